@@ -349,7 +349,7 @@ pub use quorate_protocol::health::{Health, Problem, ProblemKind};
 pub use quorate_protocol::reason::Reason;
 pub use quorate_protocol::request::{Acks, Expected, InvalidRequest, Mutation, Range, RangeEnd};
 pub use quorate_protocol::response::{Obstacle, Receipt, Refusal, Role, SessionError, Status, WriteResult};
-pub use quorate_protocol::vitals::{DiskSpace, LinkTimings, Rank, Timings};
+pub use quorate_protocol::vitals::{DiskSpace, LinkTimings, Rank, Timings, Usage};
 pub use quorate_protocol::{
     Configuration, ConfigurationChange, ConfigurationError, ConfiguredMember, MemberRole, Members,
 };

@@ -84,6 +84,22 @@ pub struct Timings {
     pub links: Vec<LinkTimings>,
     /// Its disk space.
     pub space: DiskSpace,
+    /// What matters for a move of slots.
+    pub usage: Usage,
+}
+
+/// What a node's keys take, and how they are written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The memory of the keys, without the room that deleted ones have left.
+    pub memory_bytes: u64,
+    /// Their size in a checkpoint.
+    pub disk_bytes: u64,
+    /// The size above which the disk counts as too small; `None` if the disk does not say.
+    pub disk_bytes_max: Option<u64>,
+    /// The batches across slots that the node has taken since it has started.
+    pub batches_across_slots: u64,
 }
 
 /// The space on a node's disk.

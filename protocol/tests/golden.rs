@@ -590,6 +590,9 @@ fn timings_response() -> extension::Response<'static> {
     let space = &mut timings.space;
     (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
         (Some(7), Some(8), 10, 11);
+    let usage = &mut timings.usage;
+    (usage.memory_bytes, usage.disk_bytes, usage.disk_bytes_max, usage.batches_across_slots) =
+        (12, 13, Some(14), 15);
     timings.links.push(LinkTimings::new(node(2), time(5), time(6)));
     extension::Response::new(300, extension::Outcome::Timings(timings.into()))
 }

@@ -10,6 +10,8 @@
 
 use std::str::FromStr;
 
+use crate::escapes::escaped;
+
 /// The proxy keeps the keys that begin with this out of database 0.
 pub const NAMESPACE: &[u8] = b"\xffredis/";
 
@@ -57,6 +59,17 @@ impl Database {
         (1..PREFIXES.len()).map(Self).find(|database| stored.starts_with(database.prefix()))
     }
 
+    /// The database of a key or prefix of the cluster, and its name there. The proxy's own keys stay as they are.
+    pub fn split(stored: &[u8]) -> (Self, &[u8]) {
+        let database = Self::of(stored).unwrap_or_default();
+        (database, &stored[database.prefix().len()..])
+    }
+
+    /// The words that follow a key in a message; none for database 0.
+    pub fn in_words(self) -> String {
+        if self.0 == 0 { String::new() } else { format!(" in database {}", self.0) }
+    }
+
     /// From 0 to 15.
     #[inline]
     pub fn number(self) -> usize {
@@ -73,6 +86,20 @@ impl Database {
     #[inline]
     pub fn stored(self, key: &[u8]) -> Vec<u8> {
         [self.prefix(), key].concat()
+    }
+}
+
+/// A key of the cluster, for people: `user:7 in database 1`.
+pub fn shown(stored: &[u8]) -> String {
+    let (database, name) = Database::split(stored);
+    escaped(name) + &database.in_words()
+}
+
+/// The keys with a prefix, for people: `keys in database 1 that begin with "user:"`.
+pub fn keys_with(prefix: &[u8]) -> String {
+    match Database::split(prefix) {
+        (database, []) => format!("keys{}", database.in_words()),
+        (database, name) => format!("keys{} that begin with \"{}\"", database.in_words(), escaped(name)),
     }
 }
 

@@ -4,7 +4,7 @@
 //! client's own small functions cannot be inlined into it.
 
 use quorate_protocol::extension::{Expiry, Record, WriteResult};
-use quorate_protocol::shard::{Report, Request, ShardId, slot_of};
+use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
@@ -118,4 +118,16 @@ pub fn node_status(body: &[u8]) -> NodeStatus {
 /// An entry, for the same tests.
 pub fn entry(key: &[u8], record: Record<'_>) -> Entry {
     Entry::new(key, record)
+}
+
+/// The memory that the keys of all shards take, and its limit.
+pub async fn memory(client: &Client) -> Result<(u64, u64), Error> {
+    let owners = client.shards().map().await?.map(|map| map.split(&Slots::all()).into_keys().collect());
+    let calls = owners
+        .unwrap_or(vec![HOME])
+        .into_iter()
+        .map(|its| client.handle.routing.status(its, client.deadline));
+    join_all(calls.collect()).await.into_iter().try_fold((0, 0_u64), |(used, limit), status| {
+        status.map(|its| (used + its.view().memory_bytes, limit.saturating_add(its.view().memory_bytes_max)))
+    })
 }

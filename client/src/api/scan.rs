@@ -114,11 +114,6 @@ impl Scan<'_> {
         self
     }
 
-    /// The scan as it is, with what each page has seen.
-    pub(super) fn into_inner(self) -> Entries {
-        self.0
-    }
-
     /// Gives an [`Entry`] for each key. Call this before reading the first item.
     pub fn entries(mut self) -> Entries {
         self.0.parameters.details = true;

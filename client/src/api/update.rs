@@ -1,7 +1,6 @@
 //! Changes that the client makes with several calls: updating a value, and deleting a range.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -9,7 +8,7 @@ use quorate_protocol::shard::slot_of;
 use quorate_protocol::{limits, user};
 
 use super::Data;
-use crate::shards::join_all;
+use crate::shards::{HOME, join_all};
 use crate::{Client, Condition, Consistency, Error, KeyRange, Refusal, Value, WriteCall, Written};
 
 /// How long an update gives way to others, or half of its deadline if that is less.
@@ -138,7 +137,7 @@ impl Client {
         self.delete_range(crate::prefix(&prefix)).await
     }
 
-    /// Removes the keys of a range, and returns how many it has removed. Keys that are written meanwhile may stay,
+    /// Removes the keys of a range, and returns how many it has removed. Keys that are created meanwhile may stay,
     /// and the cluster's own keys, such as its users, always stay.
     ///
     /// This is not atomic: it reads the keys and removes them in batches, each within the client's deadline. After
@@ -148,22 +147,20 @@ impl Client {
     }
 
     async fn delete_pages(&self, range: KeyRange) -> Result<u64, Error> {
-        let mut scan = self
-            .scan(range)
-            .keys_only()
-            .items_per_page(DELETES_MAX)
-            .consistency(Consistency::Linearizable)
-            .into_inner();
-        let (mut removed, mut began) = (0, None);
-        while let Some(page) = poll_fn(|cx| scan.poll_page(cx)).await.transpose()? {
-            // Newer keys are passed over. Otherwise writers could keep the call busy for ever.
-            let began = &*began.get_or_insert(page.seen);
-            let old = page
-                .entries
-                .iter()
-                .filter(|its| its.revision <= began.of(&its.key) && !user::is_reserved(&its.key));
-            let old: Vec<_> = old.map(|entry| &entry.key[..]).collect();
-            let written = write_batches(self, &old, |key| key, |key| self.delete(*key)).await?;
+        let keys = || self.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
+        // Without an end, writers of ascending keys could keep the call busy for ever.
+        let last = match keys().reverse().items_per_page(1).next().await {
+            None => return Ok(0),
+            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => None,
+            Some(last) => Some(last?.key),
+        };
+        let is_within = |key: &[u8]| last.as_deref().is_none_or(|last| key <= last);
+        let (mut scan, mut removed, mut goes_on) = (keys().items_per_page(DELETES_MAX), 0, true);
+        while goes_on && let Some(page) = scan.next_page().await.transpose()? {
+            goes_on = page.items.iter().all(|item| is_within(&item.key));
+            let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();
+            found.retain(|key| is_within(key) && !user::is_reserved(key));
+            let written = write_batches(self, &found, |key| key, |key| self.delete(*key)).await?;
             removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)
@@ -178,8 +175,14 @@ pub async fn write_batches<'a, T>(
     write: impl Fn(&'a T) -> WriteCall<'a>,
 ) -> Result<Vec<Written>, Error> {
     if !client.is_sharded() && !items.is_empty() {
-        match client.batch_of(items.iter().map(&write)).await {
-            Err(error) if error.is_across_slots() => {}
+        // An ordinary batch would count as a reason not to shard the cluster.
+        let all = || client.batch_of(items.iter().map(&write));
+        let written = match all().into_parameters().run_in_shard(HOME).await {
+            Err(Error::Refused(Refusal::Unsupported(_))) => all().await,
+            written => written,
+        };
+        match written {
+            Err(error) if error.is_moved() || error.is_across_slots() => {}
             written => return Ok(vec![written?]),
         }
     }

@@ -452,6 +452,10 @@ struct Listener {
 }
 
 impl link::Listener for Listener {
+    fn has_choice(&self, welcome: &Welcome) -> bool {
+        self.shared.note(&self.link, |route, at| route.has_choice(at, welcome)) == Some(true)
+    }
+
     fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError> {
         let accept = |route: &mut Route, at| match welcome.cluster_id {
             None if route.is_bound() => Err(ConnectError::Unformed),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::ProblemKind;
+use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step, Survey};
 
 use super::Place;
@@ -21,6 +22,8 @@ pub struct Plan {
     pub drain: Option<Drain>,
     /// Or which of its writes are given up.
     pub loss: Option<Loss>,
+    /// Whether they are given up because the region has not answered.
+    pub(crate) is_unanswered: bool,
     /// The steps that change the rosters.
     pub steps: Vec<(Place, Step)>,
     /// The regions that copy from all others.
@@ -143,9 +146,11 @@ impl Plan {
                 // It has never joined, and so has no writes.
                 (Ok(report), _) if has_seat(report) && Loss::of(own, &reports).within.is_none() => {}
                 (Err(error), _) if !is_forced || error.kind() == ErrorKind::Refused => {
-                    return Err(error.clone().of_region(name).advised(&how_to_give_up(name)));
+                    return Err(not_removed(name, error.clone()));
                 }
-                _ => plan.loss = Some(Loss::of(own, &reports)),
+                (report, _) => {
+                    (plan.loss, plan.is_unanswered) = (Some(Loss::of(own, &reports)), report.is_err())
+                }
             }
             roster.remove(own);
         }
@@ -230,6 +235,17 @@ pub(crate) fn merged<'a>(reports: impl Iterator<Item = &'a Report>) -> Result<Op
 
 pub(crate) fn seat_of(roster: &Roster, name: &str) -> Option<Occupant> {
     roster.regions().find(|(_, region)| region.name == name).map(|(own, _)| own)
+}
+
+/// The refusal to remove a region that has failed with this error.
+pub(crate) fn not_removed(name: &str, error: Error) -> Error {
+    let advice = match error.reason() {
+        Reason::Tls | Reason::Unauthenticated => {
+            format!("give its CA and access token with --credentials; or {}", how_to_give_up(name))
+        }
+        _ => how_to_give_up(name),
+    };
+    error.of_region(name).advised(&advice)
 }
 
 pub(super) fn how_to_give_up(name: &str) -> String {

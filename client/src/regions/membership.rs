@@ -3,9 +3,11 @@
 //! So a refusal has changed no roster and no stage. Each function can be dropped at any time, and be called again.
 
 use std::future::poll_fn;
+use std::mem::replace;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_lite::future::or;
 use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, Stage, Step, Survey};
@@ -16,6 +18,10 @@ use super::exchange::{self, PATIENCE};
 use super::{Network, Place, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
 use crate::shards::join_all;
+
+/// A copy fails if a full region has taken nothing in this many rounds. Each waits longer for it to make room.
+const STALLS_MAX: u32 = 4;
+const STALL_PAUSE: Duration = Duration::from_millis(400);
 
 /// Is told the names of a sender and a receiver, and how many of the sender's changes the receiver has merged.
 type Progress<'a> = &'a (dyn Fn(&str, &str, Position) + Send + Sync);
@@ -105,12 +111,26 @@ impl Plan {
         for (at, its) in &self.steps {
             step(network, *at, its.clone(), PATIENCE).await.map_err(self.of(*at))?;
         }
-        let mut copies = Vec::new();
-        for &to in &self.copying {
-            let senders = (0..self.clusters.len()).filter(|from| *from != to);
-            copies.extend(senders.map(|from| self.catch_up(network, (from, to), progress)));
+        all(self.copying.iter().map(|to| self.copy(network, *to, progress)).collect()).await
+    }
+
+    /// Brings a new region the keys of all others. Their tombstones may fill it, and it can drop those only once the others
+    /// have heard from it.
+    async fn copy(&self, network: &dyn Network, new: Place, progress: Progress<'_>) -> Result<(), Error> {
+        let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
+        let (mut furthest, mut stalls) = (0, 0);
+        loop {
+            match all(others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect())
+                .await
+            {
+                Err(error) if exchange::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
+                copied => return copied,
+            }
+            all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect()).await?;
+            let last = exchange::state(network, new).await.map_err(self.of(new))?.last;
+            stalls = if replace(&mut furthest, last) < last { 0 } else { stalls + 1 };
+            network.pause(STALL_PAUSE * stalls).await;
         }
-        all(copies).await
     }
 
     /// Sends the changes from before the plan. It does not wait for later ones, which may come faster than they go.

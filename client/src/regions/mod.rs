@@ -25,7 +25,7 @@ use crate::model::error::Error;
 use crate::shards::Boxed;
 
 pub use decision::{Drain, Loss, Named, Plan};
-pub(crate) use decision::{merged, refuse, seat_of, state};
+pub(crate) use decision::{merged, not_removed, refuse, seat_of, state};
 pub(crate) use exchange::PATIENCE;
 pub use exchange::{Until, exchange};
 pub(crate) use membership::plan_removal;
@@ -37,7 +37,8 @@ pub type Place = usize;
 
 /// Some clusters and the clock.
 pub trait Network: Send + Sync {
-    /// Sends a request to the leader of a cluster, again and again, until there is an answer or no time is left.
+    /// Sends a request to the leader of a cluster, again and again, until there is an answer or no time is left. For a
+    /// page of changes, the time begins again whenever the link has got further.
     ///
     /// The first poll sends the request if there is a connection, and it may then arrive although the future is
     /// dropped. If a [`Step::Put`] may have been applied, the error is [`Error::OutcomeUnknown`].

@@ -21,7 +21,7 @@ use quorate_protocol::region::{
 };
 
 use super::{Calls, Network, Place};
-use crate::cluster::deadline::DEADLINE_MAX;
+use crate::cluster::deadline::{self, DEADLINE_MAX};
 use crate::model::error::{Error, ErrorKind, Unknown, Why};
 
 /// How long a read waits before it tries again, if members have refused what it has found. Each try sends
@@ -92,6 +92,8 @@ struct Call<'a> {
     id: Option<u64>,
     /// The newest turn of each seat in any answer.
     turns: Turns,
+    /// A member whose answer counts although its time is far ahead of the client's.
+    ahead: Option<Place>,
 }
 
 impl<'a> Call<'a> {
@@ -101,6 +103,7 @@ impl<'a> Call<'a> {
             deadline: network.now() + within.min(DEADLINE_MAX),
             id: None,
             turns: Turns::default(),
+            ahead: None,
         }
     }
 
@@ -114,6 +117,11 @@ impl<'a> Call<'a> {
 }
 
 impl Held {
+    /// The time above which the next write must be.
+    fn time(&self) -> Micros {
+        self.version.as_ref().map_or(0, |its| its.stamp.time).max(self.floor)
+    }
+
     fn rank(&self) -> Option<(Micros, u64, bool)> {
         self.version.as_ref().map(Version::rank)
     }
@@ -178,9 +186,12 @@ impl Quorum {
         let call = &mut Call::new(network, within);
         let mut time = network.wall_clock();
         if self.mode == Mode::TwoRounds {
-            for Held { version, floor, .. } in self.read(call, key).await? {
-                time = time.max(version.map_or(0, |its| its.stamp.time).max(floor).saturating_add(1));
-            }
+            time = self
+                .read(call, key)
+                .await?
+                .iter()
+                .map(|held| held.time().saturating_add(1))
+                .fold(time, Micros::max);
         } else {
             // A clock that is set back a little keeps the order. After a larger step, members would refuse the time.
             match self.time.fetch_max(time, Ordering::Relaxed) {
@@ -201,7 +212,12 @@ impl Quorum {
             _ => Err(Error::BadAnswer),
         };
         let needed = if self.mode == Mode::TwoRounds { self.r.max(self.w) } else { self.r };
-        self.round(call, Request::Get(key.into()), needed, found).await
+        // Members with the right time would refuse a stamp that follows from such an answer.
+        let latest = call.network.wall_clock().saturating_add(AHEAD_MAX);
+        let is_ahead = |held: &Held| held.time() > latest;
+        let all = self.round(call, Request::Get(key.into()), needed, found, is_ahead).await?;
+        call.ahead = all.iter().find(|held| is_ahead(held)).map(|held| held.at);
+        Ok(all)
     }
 
     async fn write(&self, call: &mut Call<'_>, version: Version) -> Result<Stored, Error> {
@@ -216,7 +232,15 @@ impl Quorum {
             may_be_stored |= matches!(stored, Ok(_) | Err(Error::OutcomeUnknown(_)));
             stored
         };
-        match self.round(call, Request::Step(Step::Put(version)), self.w, stored).await {
+        let answers = self.round(call, Request::Step(Step::Put(version)), self.w, stored, |_| false).await;
+        let blame = |error: Error| match call.ahead {
+            Some(at) => error.advised(&format!(
+                "the timestamp follows one of member {}, whose clock may be wrong",
+                at + 1
+            )),
+            None => error,
+        };
+        match answers.map_err(blame) {
             Ok(answers) => {
                 Ok(Stored { stamp, copies: answers.len(), is_superseded: answers.contains(&true) })
             }
@@ -231,12 +255,15 @@ impl Quorum {
 
     /// Sends a request to all members, and returns what `judge` makes of the first answers that are enough. It fails only
     /// after an answer that counts, or once all have ended.
+    ///
+    /// Any `needed` answers will do. So if only some of them are odd, it waits a little for others to take their place.
     async fn round<T>(
         &self,
         call: &mut Call<'_>,
         request: Request,
         needed: usize,
         mut judge: impl FnMut(usize, Result<Answer, Error>) -> Result<(View, T), Error>,
+        is_odd: impl Fn(&T) -> bool,
     ) -> Result<Vec<T>, Error> {
         let network = call.network;
         let within = call.deadline.saturating_duration_since(network.now());
@@ -246,8 +273,19 @@ impl Quorum {
         };
         let mut calls = Calls::new((0..self.members).map(ask).collect());
         let (mut answers, mut failure) = (Vec::<(View, T)>::new(), None);
-        while answers.len() < needed && calls.len() > 0 {
-            let (at, answer) = calls.next().await;
+        let are_enough = |answers: &[(View, T)], odd| {
+            answers.iter().filter(|(_, its)| is_odd(its) == odd).count() >= needed
+        };
+        let mut patience = None;
+        while !are_enough(&answers, false) && !are_enough(&answers, true) && calls.len() > 0 {
+            let next = match answers.len() < needed {
+                true => Some(calls.next().await),
+                false => {
+                    deadline::within(patience.get_or_insert_with(|| network.pause(within / 4)), calls.next())
+                        .await
+                }
+            };
+            let Some((at, answer)) = next else { break };
             match judge(at, answer) {
                 Ok((view, result)) => {
                     call.learn(&view)?;
@@ -264,6 +302,9 @@ impl Quorum {
             let replaced =
                 || Error::bad_request("a member was removed, or is named twice: see 'quorate regions'");
             return Err(failure.unwrap_or_else(replaced));
+        }
+        if are_enough(&answers, false) {
+            answers.retain(|(_, its)| !is_odd(its));
         }
         self.check_overlap(call.turns.iter().filter(|turn| *turn % 2 == 1).count())?;
         Ok(answers.into_iter().map(|(_, result)| result).collect())

@@ -237,3 +237,25 @@ fn the_loss_includes_the_wait_for_the_region_that_is_down() {
     let loss = block_on(plan_removal(&network, &clusters, (1, true))).unwrap().loss.unwrap();
     assert_eq!((loss.since, loss.within), (Some(7), Some(PATIENCE + Duration::from_secs(1))));
 }
+
+#[test]
+fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
+    let stamp = Stamp { time: 3_600_000_000, ..Stamp::default() };
+    for (answering, expected) in [(3, None), (2, Some(stamp))] {
+        let members = Scripted(Mutex::new(|at: Place, request: Request| {
+            let view = View { id: 1, own: at as u8, turns: roster().turns() };
+            (at < answering).then(|| match request {
+                Request::Get(key) => Answer::Found {
+                    version: (at == 0).then_some(Version { key, stamp, content: None }),
+                    floor: 0,
+                    view,
+                },
+                _ => Answer::Stepped { outcome: Outcome::Done, view: Some(view) },
+            })
+        }));
+        let quorum = Quorum::new(3, (2, 2), Mode::TwoRounds, 99).unwrap();
+        assert_eq!(block_on(quorum.get(&members, b"key", Duration::MAX)).unwrap().stamp, expected);
+        let stored = block_on(quorum.put(&members, (b"key", None), Duration::MAX)).unwrap();
+        assert_eq!(stored.stamp.time, expected.unwrap_or_default().time + 1);
+    }
+}

@@ -23,7 +23,7 @@ use crate::model::error::Error;
 
 pub use legs::{InvalidPosition, Legs, WatchPosition};
 pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
-pub use mover::{MoveProgress, MoveStage, Mover};
+pub use mover::{Copies, MoveProgress, MoveStage, Mover};
 pub use router::{HOME, Router};
 pub(crate) use {legs::Place, router::no_owner, router::unknown};
 

@@ -18,7 +18,7 @@ use quorate_protocol::shard::{
     Answer, Map, Move, MoveId, Report, Request, Secret, ShardId, Slots, Stage, Standing, State, Step,
 };
 
-use super::{Router, unknown};
+use super::{Boxed, Router, unknown};
 use crate::model::error::Error;
 
 /// The most slots of one move. Each move walks through all keys of its source, so there should be few.
@@ -84,6 +84,14 @@ pub struct Mover<'a> {
     pub secret: &'a (dyn Fn() -> Secret + Sync),
     /// Is told after each page and each move.
     pub progress: &'a (dyn Fn(&MoveProgress) + Sync),
+    /// Without it, the source drops its keys as soon as the target has committed them.
+    pub copies: Option<&'a dyn Copies>,
+}
+
+/// Knows on how many nodes the keys of a move are.
+pub trait Copies: Sync {
+    /// Ends once all that the target has committed is as safe as it was at the source.
+    fn are_safe(&self, from: ShardId, to: ShardId) -> Boxed<'_, Result<(), Error>>;
 }
 
 impl Mover<'_> {
@@ -168,10 +176,19 @@ impl Mover<'_> {
     }
 
     /// Ends a move that has begun, one way or the other. Returns whether the target has taken the slots.
-    async fn conclude(&self, Move { id, to, slots, .. }: &Move) -> Result<bool, Error> {
+    async fn conclude(&self, open: &Move) -> Result<bool, Error> {
+        self.end(open, true).await
+    }
+
+    /// Aborts a move, unless its slots are released.
+    pub(crate) async fn call_off(&self, open: &Move) -> Result<(), Error> {
+        self.end(open, false).await.map(drop)
+    }
+
+    async fn end(&self, Move { id, to, slots, .. }: &Move, is_wanted: bool) -> Result<bool, Error> {
         let (from, to, stage) = (id.from, *to, MoveStage::Copying);
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
-        let copied = self.copy(*id, &mut progress).await;
+        let copied = if is_wanted { self.copy(*id, &mut progress).await } else { Ok(None) };
         // An open move would keep the target full, and every later command would fail in the same way.
         let is_full = copied.as_ref().is_err_and(|error| error.reason() == Reason::MemoryFull);
         let released = if is_full { None } else { copied? };
@@ -184,6 +201,9 @@ impl Mover<'_> {
             let target = self.step(to, Step::Take(ticket)).await?;
             if target.is_restored || target.moving.is_some_and(|moving| moving.id == *id) {
                 return Err(restored(to));
+            }
+            if let Some(copies) = self.copies {
+                copies.are_safe(from, to).await?;
             }
             self.step(from, Step::Finish(*id)).await?;
         } else {

@@ -358,3 +358,33 @@ fn a_replica_is_a_source_only_while_it_has_its_link() {
         assert_eq!((code, said.contains("without a link")), (Some(expected), link == "down"), "{said}");
     }
 }
+
+#[test]
+fn a_dry_run_needs_no_cluster_and_says_what_keeps_applications_from_switching() {
+    let usual = "cmdstat_get:calls=9,usec=1\r\ncmdstat_client|list:calls=1\r\ncmdstat_psync:calls=1\r\n";
+    let judged = |script| {
+        let (from, _) = source(&[b"a", b"large", b"queue"], answers(script));
+        import(&from, &from, "", &["--dry-run"]).1
+    };
+    assert!(judged(vec![("INFO commandstats", Reply::bulk(usual))]).starts_with("you can switch"));
+    assert!(judged(vec![("INFO commandstats", Reply::error("NOPERM"))]).contains("in use are unknown"));
+    let said = judged(vec![
+        ("INFO commandstats", Reply::bulk(format!("{usual}cmdstat_lpush:calls=7,usec=1\r\n"))),
+        ("INFO memory", Reply::bulk("maxmemory_policy:allkeys-lru\r\n")),
+        ("TYPE queue", Reply::Status("list".into())),
+        ("STRLEN large", Reply::Integer(2_000_000)),
+    ]);
+    let expected = [
+        "do not switch",
+        "lacks these",
+        "LPUSH: 7 calls",
+        "allkeys-lru",
+        "write 1 key",
+        "type list",
+        "over 1 MiB",
+    ];
+    assert!(
+        said.lines().count() == 7 && said.lines().zip(expected).all(|(line, its)| line.contains(its)),
+        "{said}"
+    );
+}

@@ -49,6 +49,7 @@ mod servers;
 mod session_reads;
 mod shards;
 mod shards_down;
+mod shards_fitness;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;

@@ -46,10 +46,10 @@ fn step(shard: &TestCluster, step: Step) -> State {
 }
 
 #[test]
-fn a_move_that_another_mover_has_just_begun_is_completed() {
+fn an_open_move_that_the_plan_wants_is_completed() {
     let shards = builder(1).start_shards(2).unwrap();
     step(&shards[0], Step::Begin { slots: Slots::from(0..100), to: 2, secret: [7; 16], after: 0 });
-    block_on(connect(&shards[0]).shards().move_slots(&Slots::from(100..101), 2)).unwrap();
+    block_on(connect(&shards[0]).shards().move_slots(&Slots::from(0..101), 2)).unwrap();
     assert!(ask(&shards[1], Request::Report).state.unwrap().owned.covers(&Slots::from(0..101)));
 }
 
@@ -146,7 +146,13 @@ fn a_mover_names_a_shard_that_loses_its_quorum_during_a_sweep() {
     let map = state.map.clone();
     let router = Router::new(Arc::new(Leaderless(report, AtomicU32::new(0))));
     router.learn(&map);
-    let mover = Mover { router: &router, patience: Duration::ZERO, secret: &|| [7; 16], progress: &|_| {} };
+    let mover = Mover {
+        router: &router,
+        patience: Duration::ZERO,
+        secret: &|| [7; 16],
+        progress: &|_| {},
+        copies: None,
+    };
     let error = block_on(mover.settle(1)).unwrap_err();
     assert!(error.kind() == ErrorKind::Retryable && error.to_string().contains("shard 1"), "{error}");
 }

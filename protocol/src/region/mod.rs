@@ -90,6 +90,8 @@ pub enum Request {
     /// Asks how much memory any cluster would need with further records. The answer is [`Answer::Room`].
     Room(Size),
     /// Asks for the leader's [time](Answer::Time). Release 0.1.3 knows neither this request nor the later ones.
+    ///
+    /// From then on, the connection gets a pong with the id 0 whenever more of a slow request has arrived.
     Time,
     /// Like [`Step::Deliver`], but the receiver counts its lag from when the parcel was read.
     Deliver {

@@ -43,6 +43,7 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         mut server,
         unfinished_bytes_max,
         shard,
+        is_stand_in,
         listen,
         peer_address,
         advertise,
@@ -97,7 +98,11 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         if let Some(warning) = unencrypted(server.tls.as_ref(), addresses) {
             tracing::warn!("{warning}");
         }
-        server::run(ExtendedSettings { server, unfinished_bytes_max, shard }, listeners, shutdown)
+        server::run(
+            ExtendedSettings { server, unfinished_bytes_max, shard, is_stand_in },
+            listeners,
+            shutdown,
+        )
     };
     run().map_err(|error| {
         if exit_code(&error) == EXIT_DISK && !matches!(error, ServerError::Node(NodeError::DiskTimeout(_))) {

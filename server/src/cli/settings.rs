@@ -139,6 +139,17 @@ struct ClusterSettings {
     /// until 'quorate shards add' has added them
     #[arg(long, value_name = "NUMBER", env = "QUORATE_SHARD", default_value = "1")]
     shard: Number<ShardId>,
+    /// These empty replicas replace a lost shard. Even as shard 1, they serve no key before 'quorate shards repair'
+    #[arg(
+        long,
+        action = ArgAction::Set,
+        env = "QUORATE_STAND_IN",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        default_value = "false",
+        value_name = "BOOL"
+    )]
+    stand_in: bool,
     /// The cluster's name. Replicas and clients of another cluster are refused
     #[arg(long, value_name = "NAME", env = "QUORATE_CLUSTER", default_value = CLUSTER)]
     cluster: String,
@@ -281,6 +292,7 @@ pub(super) struct Plan {
     /// See [`server::ExtendedSettings`].
     pub(super) unfinished_bytes_max: usize,
     pub(super) shard: ShardId,
+    pub(super) is_stand_in: bool,
     /// The address at which to listen for clients.
     pub(super) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
@@ -343,6 +355,7 @@ impl Settings {
             server,
             unfinished_bytes_max,
             shard,
+            is_stand_in: self.cluster.stand_in,
             listen,
             peer_address,
             advertise,

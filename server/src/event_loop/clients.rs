@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_lite::future;
 use quorate_protocol::handshake::{Hello, HelloRefusal, ReplicaHello, Reply, Role};
 use quorate_protocol::response::{Outcome, Refusal, Response};
-use quorate_protocol::{MessageError, frame, limits, parse_prefix, reason};
+use quorate_protocol::{MessageError, frame, limits, parse_prefix, reason, region};
 use quorate_tls::TlsError;
 
 use super::EventLoop;
@@ -14,7 +14,7 @@ use super::effects::ClientLink;
 use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::{OUTPUT_BYTES_SOFT, STRANGER_IN_FLIGHT_MAX, tls};
-use crate::node::{ClientId, Credentials, Event, Request};
+use crate::node::{ClientId, Credentials, Event, Operation, Request};
 use crate::replica::Time;
 
 /// The largest number of requests that the node takes from one connection in one turn (iteration) of the
@@ -29,6 +29,9 @@ const TURN_BYTES_MAX: usize = 256 << 10;
 
 /// How long a connection that sent invalid data stays open for the answers to its earlier requests.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
+
+/// How often a replicator is told that its request is still arriving. A client suspects a longer silence.
+const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves one connection until it ends. Returns the reason for the end.
 pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> StreamError {
@@ -173,7 +176,12 @@ async fn requests(
         };
         let received =
             link.stream.receive(&mut receiver, limits::REQUEST_BYTES_MAX, || event_loop.now(), take).await;
-        permit.count_memory(&receiver, event_loop.now());
+        let now = event_loop.now();
+        permit.count_memory(&receiver, now);
+        if link.is_replicator.get() && link.stream.renew_frame(now, PROGRESS_PAUSE) {
+            link.stream.push(|out| frame::encode(&Response { id: 0, outcome: Outcome::Pong }, out));
+            link.stream.flush(now);
+        }
         if let Err(StreamError::Frame(frame_error)) = &received {
             error = Some(frame_error.to_string());
         }
@@ -209,6 +217,10 @@ fn request(
 ) -> Result<(), String> {
     match Request::parse(body) {
         Ok(request) => {
+            if matches!(&request.operation, Operation::Region(its) if matches!(**its, region::Request::Time))
+            {
+                link.is_replicator.set(true);
+            }
             link.in_flight.received(&request);
             event_loop.handle(now, Event::Request { client, request });
         }

@@ -359,6 +359,8 @@ pub(crate) struct ClientLink {
     /// Whether this link is already in the list of links whose answers are sent at the end of the loop's
     /// turn.
     pub(crate) is_touched: Cell<bool>,
+    /// Whether the client carries the changes of another region, over a link that may be very slow.
+    pub(super) is_replicator: Cell<bool>,
 }
 
 impl ClientLink {
@@ -367,6 +369,7 @@ impl ClientLink {
             certificate: stream.client_name().zip(stream.peer_expiry()),
             stream,
             in_flight: InFlight::default(),
+            is_replicator: Cell::new(false),
             is_touched: Cell::new(false),
         }
     }

@@ -352,6 +352,15 @@ impl Stream {
         self.blocked.notify(1);
     }
 
+    /// Gives the unfinished frame its whole time again, if it is older than `age`. Returns whether it was.
+    pub(crate) fn renew_frame(&self, now: Time, age: Time) -> bool {
+        let is_older = self.frame_began.get().is_some_and(|began| now.saturating_sub(began) > age);
+        if is_older {
+            self.frame_began.set(Some(now));
+        }
+        is_older
+    }
+
     /// When the first bytes of the unfinished frame arrived, if there is such a frame.
     pub(crate) fn frame_began(&self) -> Option<Time> {
         self.frame_began.get()

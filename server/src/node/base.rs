@@ -25,6 +25,8 @@ pub(super) struct Base {
     pub(super) settings: NodeSettings,
     /// The shard that this node was started for. Once its cluster has joined, the log says which it is.
     pub(super) shard: ShardId,
+    /// Whether it serves no key until then.
+    pub(super) waits_to_join: bool,
     pub(super) members: Members,
     pub(super) access: Access,
     pub(super) storage: Storage,
@@ -43,6 +45,7 @@ impl Base {
         Self {
             settings,
             shard: 1,
+            waits_to_join: false,
             members,
             access: Access::new(&storage.store),
             storage,

@@ -27,7 +27,7 @@ impl ShardWait {
 
     pub(super) fn of_cluster(base: &Base, cluster: impl FnOnce() -> Option<ClusterId>) -> Option<Self> {
         match base.storage.store.shard() {
-            None => (base.shard != 1).then_some(Self::Add),
+            None => base.waits_to_join.then_some(Self::Add),
             Some(own) if own.is_restored() => Some(Self::Repair),
             Some(own) => own.is_replaced(cluster).then_some(Self::Replaced),
         }
@@ -35,7 +35,7 @@ impl ShardWait {
 
     pub(super) fn why(self) -> &'static str {
         match self {
-            Self::Add => "its shard was not added yet: run 'quorate shards add'",
+            Self::Add => "its shard was not added yet: run 'quorate shards add', or 'repair' for a stand-in",
             Self::Repair => "its shard was restored from a backup: run 'quorate shards repair'",
             Self::Replaced => {
                 "another cluster has replaced its shard: stop it, and use the other shards' addresses"

@@ -119,6 +119,12 @@ impl Node {
     /// Says [which shard](crate::server::ExtendedSettings::shard) this node's cluster is to become.
     pub fn of_shard(mut self, shard: ShardId) -> Self {
         self.base.shard = shard;
+        self.waiting_if(shard != 1)
+    }
+
+    /// Makes the node serve no key until its cluster is a shard.
+    pub(crate) fn waiting_if(mut self, waits: bool) -> Self {
+        self.base.waits_to_join |= waits;
         self
     }
 

@@ -18,11 +18,13 @@ pub struct ExtendedSettings {
     /// The number of the shard that this replica's cluster is, or is to become. With any other than 1, the replica
     /// serves no key until its cluster was added as that shard.
     pub shard: ShardId,
+    /// Whether the replica waits in that way also as shard 1, because its empty cluster is to replace a lost shard.
+    pub is_stand_in: bool,
 }
 
 impl From<ServerSettings> for ExtendedSettings {
     /// Gives every further setting its default.
     fn from(server: ServerSettings) -> Self {
-        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX, shard: 1 }
+        Self { server, unfinished_bytes_max: UNFINISHED_BYTES_MAX, shard: 1, is_stand_in: false }
     }
 }

@@ -261,7 +261,7 @@ enum EndReason {
 async fn serve(
     executor: Rc<LocalExecutor<'static>>,
     reactor: Rc<Reactor>,
-    ExtendedSettings { server: settings, unfinished_bytes_max, shard }: ExtendedSettings,
+    ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in }: ExtendedSettings,
     mut listeners: Listeners,
     stop_request: Rc<StopRequest>,
     killed: impl Future<Output = ()>,
@@ -293,7 +293,8 @@ async fn serve(
     listeners.need_peers(settings.node.nodes.len() > 1)?;
     let lock = opened.lock.place();
     let pulse = inquiries.pulse.clone();
-    let event_loop = open(&settings, shard, opened, reactor.clone(), stop_request.clone(), pulse)?;
+    let event_loop =
+        open(&settings, (shard, is_stand_in), opened, reactor.clone(), stop_request.clone(), pulse)?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
@@ -488,7 +489,7 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
 /// Starts the log thread and the event loop of a recovered node.
 fn open(
     settings: &ServerSettings,
-    shard: quorate_protocol::shard::ShardId,
+    (shard, is_stand_in): (quorate_protocol::shard::ShardId, bool),
     opened: Opened,
     reactor: Rc<Reactor>,
     stop: Rc<StopRequest>,
@@ -518,7 +519,8 @@ fn open(
         pulse,
     };
     let in_flight_max = settings.node.in_flight_max;
-    let node = Node::new(settings.node.clone(), opened.state, counters).of_shard(shard);
+    let node =
+        Node::new(settings.node.clone(), opened.state, counters).of_shard(shard).waiting_if(is_stand_in);
     let tls = settings.tls.clone();
     Ok(EventLoop::new(node, writer, inbox, reactor, settings.connections_max, in_flight_max, tls))
 }

@@ -163,3 +163,19 @@ fn a_shard_that_is_restored_or_recovered_says_that_it_waits_for_a_repair() {
         assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
     }
 }
+
+#[test]
+fn a_stand_in_for_the_first_shard_takes_no_write_before_its_repair() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |name, flags| Node::start(directory.path(), name, flags);
+    let (one, two, stand_in) =
+        (start("one", &[]), start("two", &["--shard", "2"]), start("new", &["--stand-in"]));
+    block_on(one.client().shards().add([two.clients.to_string()])).unwrap();
+    block_on(one.client().shards().move_slots(&upper_slots(), 2)).unwrap();
+    drop(one);
+    stand_in.server.wait_logged("this node serves no key");
+    let both = Client::connect([stand_in.clients, two.clients].map(|its| its.to_string())).unwrap();
+    block_on(both.with_deadline(two.client().deadline()).set("a", "1")).unwrap();
+    block_on(two.client().shards().repair(&[stand_in.clients.to_string()], true)).unwrap();
+    assert!(!stand_in.waits() && block_on(stand_in.client().get("a")).unwrap().value.is_some());
+}

@@ -53,7 +53,8 @@ impl Sharded {
             let its = Started::start(case, shard, &directory, seed, access).await;
             started.push(its.with_context(|| format!("shard {shard}"))?);
         }
-        let shards = started[0].nodes.served.client_of_all()?.shards();
+        // A shard that the load makes slow is to get its slots all the same.
+        let shards = started[0].nodes.served.client_of_all()?.shards().force(true);
         let further = &started[1..case.shards.unwrap_or(1).into()];
         if !further.is_empty() {
             grow(&shards, further.iter().map(addresses).collect()).await?;

@@ -113,11 +113,12 @@ impl Drop for Mover {
 pub(super) fn run_if_child() -> bool {
     let Ok(order) = std::env::var(ORDER) else { return false };
     let (servers, task): (Vec<String>, Task) = serde_json::from_str(&order).unwrap();
-    let shards = Client::connect(servers).unwrap().shards().on_progress(|progress| match progress.stage {
-        MoveStage::Moved => say(MOVED),
-        MoveStage::Aborted => say(ABORTED),
-        _ => {}
-    });
+    let shards =
+        Client::connect(servers).unwrap().shards().force(true).on_progress(|progress| match progress.stage {
+            MoveStage::Moved => say(MOVED),
+            MoveStage::Aborted => say(ABORTED),
+            _ => {}
+        });
     let mut call = pin!(async {
         match task {
             Task::Add(servers) => shards.add(servers).await.map(drop),

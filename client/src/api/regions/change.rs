@@ -1,13 +1,17 @@
 //! [`Change`]: finds all clusters that a change of the regions concerns, and plans it. Only [`Change::make`] writes.
 
+use std::fmt::Display;
 use std::time::Duration;
 
-use quorate_protocol::region::{Conditions, Report, Roster, Step, Survey};
+use futures_lite::future::zip;
+use quorate_protocol::handshake::HelloRefusal::{TooManyConnections, WrongRole};
+use quorate_protocol::region::{Conditions, Region, Report, Roster, Step, Survey};
 
 use super::network::Clients;
 use super::{Regions, no_region, random};
 use crate::api::shards::{Depth, survey};
-use crate::regions::{self, Named, Plan, merged, refuse, room, seat_of, state};
+use crate::cluster::link::{ConnectError, ask_for_welcome};
+use crate::regions::{self, Named, Plan, merged, not_removed, refuse, room, seat_of, state};
 use crate::shards::join_all;
 use crate::{Client, Error, ErrorKind};
 
@@ -113,8 +117,15 @@ impl<'a> Change<'a> {
         for (name, addresses) in &clusters[1..] {
             network.all.push(regions.client(name, addresses)?);
         }
-        let plan = regions::plan_removal(&network, &clusters, (leaving, is_forced)).await?;
-        Ok(Self { plan, regions, network })
+        let planned = regions::plan_removal(&network, &clusters, (leaving, is_forced));
+        let nodes = if is_forced { &clusters[leaving].1[..] } else { &[] };
+        let knocks: Vec<_> =
+            nodes.chunks(1).map(|node| regions.sign_of_life(seats[leaving].1, node)).collect();
+        let (plan, signs) = zip(planned, join_all(knocks)).await;
+        match (plan?, signs.into_iter().flatten().next()) {
+            (plan, Some(sign)) if plan.is_unanswered => Err(not_removed(name, sign)),
+            (plan, _) => Ok(Self { plan, regions, network }),
+        }
     }
 
     /// Carries out the plan.
@@ -124,6 +135,19 @@ impl<'a> Change<'a> {
 }
 
 impl Regions {
+    /// What a node sends back, if anything. The error of a whole region may be that of another node, which is down.
+    async fn sign_of_life(&self, region: &Region, node: &[String]) -> Option<Error> {
+        let client = self.client(&region.name, node).ok()?;
+        let runs = |but: &dyn Display| Error::bad_request(format!("its node at {} runs, but {but}", node[0]));
+        match ask_for_welcome(&node[0].as_str().into(), &client.handle.shared.settings).await {
+            Ok(welcome) => (welcome.cluster_id?.0 == region.cluster).then(|| runs(&"no leader has answered")),
+            Err(
+                error @ (ConnectError::Tls(_) | ConnectError::Refused(WrongRole(_) | TooManyConnections)),
+            ) => Some(runs(&format!("{error}; see --credentials"))),
+            Err(_) => None,
+        }
+    }
+
     async fn meet(&self, (name, addresses): &Named) -> Result<Met, Error> {
         let met = meet_all(&self.client(name, addresses)?).await.map_err(|error| error.of_region(name))?;
         match <[Met; 1]>::try_from(met) {

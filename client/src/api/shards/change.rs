@@ -6,10 +6,10 @@ use quorate_protocol::reason::Reason;
 use quorate_protocol::shard::{Location, Map, Report, Request, ShardId, Slots, Standing, Step};
 
 use super::look::{Look, advised, ask, refused_at};
-use super::{Shards, overtaken, secret, users};
+use super::{Shards, overtaken, safety, secret, users};
 use crate::shards::plan::{PlannedMove, balance};
 use crate::shards::whole::{FlawKind, Plan, Seen, Survey, drain, taken};
-use crate::shards::{Mover, Router, join_all, unknown};
+use crate::shards::{Boxed, Copies, Mover, Router, join_all, unknown};
 use crate::{Client, Error};
 
 /// How often a removal empties its shard while other commands give it slots.
@@ -131,7 +131,14 @@ impl<'a> Change<'a> {
         Err(overtaken())
     }
 
-    async fn make(&self, moves: Vec<PlannedMove>) -> Result<(), Error> {
+    async fn make(&mut self, moves: Vec<PlannedMove>) -> Result<(), Error> {
+        // Another command may have added a shard, or moved slots, since the plan was checked.
+        let is_checked =
+            |new: &PlannedMove| self.plan.moves.iter().any(|its| (its.from, its.to) == (new.from, new.to));
+        if !moves.iter().all(is_checked) {
+            self.finish().await?;
+            self.shards.check_targets(&self.survey, &moves).await.map_err(|error| Error::in_part(&error))?;
+        }
         for PlannedMove { to, slots, .. } in moves {
             self.mover().move_slots(&slots, to).await?;
         }
@@ -144,9 +151,14 @@ impl<'a> Change<'a> {
         self.settle().await
     }
 
-    /// Ends the moves that have begun.
+    /// Ends the moves that have begun. One that the survey has not seen has just been checked by its own command.
     pub(super) async fn settle(&self) -> Result<(), Error> {
         let running: Vec<_> = self.survey.members().filter(|its| its.serves()).map(Seen::shard).collect();
+        for open in Vec::from_iter(self.survey.moves()) {
+            if self.plan.calls_off(open) && running.contains(&open.id.from) && running.contains(&open.to) {
+                self.mover().call_off(open).await?;
+            }
+        }
         for shard in running {
             self.mover().settle(shard).await?;
         }
@@ -189,7 +201,7 @@ impl<'a> Change<'a> {
 
     pub(super) fn mover(&self) -> Mover<'_> {
         let (patience, progress) = (self.client.deadline, &*self.shards.progress);
-        Mover { router: self.router(), patience, secret: &secret, progress }
+        Mover { router: self.router(), patience, secret: &secret, progress, copies: Some(self) }
     }
 
     fn location(&self, shard: ShardId) -> Result<Location, Error> {
@@ -202,6 +214,12 @@ impl<'a> Change<'a> {
 
     fn router(&self) -> &Router {
         &self.client.handle.routing.router
+    }
+}
+
+impl Copies for Change<'_> {
+    fn are_safe(&self, from: ShardId, to: ShardId) -> Boxed<'_, Result<(), Error>> {
+        Box::pin(safety::await_copies(&self.client, from, to, self.shards.is_forced))
     }
 }
 

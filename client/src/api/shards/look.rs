@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::net::Shutdown;
+use std::ops::RangeInclusive;
 use std::sync::Mutex;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_io::Timer;
 use async_net::TcpStream;
@@ -23,20 +24,17 @@ use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::shards::join_all;
-use crate::shards::whole::{FlawKind, Memory, Seen, Silent, Survey};
-use crate::{Client, Consistency, Error, Refusal};
+use crate::shards::whole::{FlawKind, Seen, Silent, Survey};
+use crate::{Client, Consistency, Error, Refusal, internal};
 
 /// The longest wait for an address that a command can do without.
-const GRACE_MAX: Duration = Duration::from_secs(3);
+pub(super) const GRACE_MAX: Duration = Duration::from_secs(3);
 
 /// How often a silent address is checked for a reason not to wait for it.
 const SILENCE_POLL: Duration = Duration::from_millis(100);
 
 /// How often the shards are asked while their answers contradict each other in ever new ways.
 const LOOKS_MAX: usize = 8;
-
-/// About what a store needs for a key, beyond the key and its value.
-const KEY_OVERHEAD_BYTES: u64 = 48;
 
 /// How much a survey finds out.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -45,7 +43,7 @@ pub enum Depth {
     Named,
     /// Where all shards are. This needs no leader, so reports may be old.
     Places,
-    /// Also their users and their memory.
+    /// Also their users and their clocks.
     Full,
 }
 
@@ -234,13 +232,7 @@ impl Look {
 
     fn note(&mut self, report: Report, named: Vec<String>, is_argument: bool) {
         let Some(known) = self.seen.iter_mut().find(|its| its.report.cluster == report.cluster) else {
-            return self.seen.push(Seen {
-                report,
-                named,
-                is_argument,
-                users: Err(Error::Deadline),
-                memory: None,
-            });
+            return self.seen.push(Seen { named, is_argument, ..Seen::new(report) });
         };
         known.named = BTreeSet::from_iter(known.named.drain(..).chain(named)).into_iter().collect();
         known.is_argument |= is_argument;
@@ -250,7 +242,7 @@ impl Look {
         }
     }
 
-    /// Reads users and memory of the clusters that lack them, and then their reports again, which are thus not old.
+    /// Reads users and clocks of the clusters that lack them, and then their reports again, which are thus not old.
     async fn examine(&mut self) {
         let mut calls = Vec::new();
         for its in self
@@ -266,10 +258,15 @@ impl Look {
                     Err(error) => Err(error),
                 };
                 if its.doubt().is_none() {
-                    match future::zip(ask(&client, Request::Report), memory(&client)).await {
-                        (Ok(report), memory) => (its.report, its.memory) = (report, memory),
+                    match future::zip(ask(&client, Request::Report), clock(&client)).await {
+                        (Ok(report), clock) => (its.report, its.clock) = (report, clock),
                         (Err(error), _) => its.users = Err(error),
                     }
+                }
+                let Report { addresses, cluster, .. } = &its.report;
+                if its.doubt().is_none() && its.named.iter().any(|named| !addresses.contains(named)) {
+                    let brief = client.with_deadline(client.deadline.min(GRACE_MAX));
+                    its.unreached = identify(&brief, addresses, Some(*cluster), || false).await.err();
                 }
             });
         }
@@ -330,6 +327,15 @@ async fn identify(
         }
         Err(Error::Deadline)
     };
+    let client = connect(client, addresses.to_vec(), cluster);
+    unless_closed(addresses, future::or(ask(&client, Request::Report), needless)).await
+}
+
+/// Ends a call early if no node listens at its addresses.
+pub(super) async fn unless_closed<T>(
+    addresses: &[String],
+    call: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     let closed = async {
         Timer::after(SILENCE_POLL).await;
         for address in addresses {
@@ -340,8 +346,7 @@ async fn identify(
         }
         Err(Error::Unreachable(format!("no node listens at {}", addresses.join(",")).into()))
     };
-    let client = connect(client, addresses.to_vec(), cluster);
-    future::or(ask(&client, Request::Report), future::or(needless, closed)).await
+    future::or(call, closed).await
 }
 
 /// The kernel accepts connections for a paused process, too. But only one that runs closes them when the client does.
@@ -353,10 +358,10 @@ async fn hangs(address: String) -> bool {
         && within(Timer::after(GRACE_MAX), stream.read(&mut [0])).await.is_none()
 }
 
-async fn memory(client: &Client) -> Option<Memory> {
-    let status = client.status(false).await.ok()?;
-    let status = status.view();
-    // A store also counts the room that deleted keys have left, which neither moves nor keeps new keys out.
-    let bytes = status.memory_bytes.min(status.store_bytes + KEY_OVERHEAD_BYTES * status.keys);
-    Some(Memory { bytes, bytes_max: status.memory_bytes_max })
+/// See [`Seen::clock`].
+async fn clock(client: &Client) -> Option<RangeInclusive<i64>> {
+    let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let (asked, client) = (SystemTime::now(), client.with_consistency(Consistency::Linearizable));
+    let now = ms(internal::records(&client, &[RESERVED.into()], false).await.ok()?.now);
+    Some(now - ms(SystemTime::now())..=now - ms(asked))
 }

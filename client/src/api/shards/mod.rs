@@ -6,6 +6,7 @@ mod change;
 mod look;
 mod repair;
 pub(super) mod routing;
+mod safety;
 mod users;
 
 use std::hash::{BuildHasher, RandomState};
@@ -66,8 +67,9 @@ impl Shards {
         Self { progress: Arc::new(progress), ..self }
     }
 
-    /// Lets the first move begin although applications have sent batches across slots, which then fail. Also
-    /// lets moves begin whose keys seem too large for their target, and a repair replace a shard whose nodes hang.
+    /// Lets slots move although their target is not fit, or although applications have sent batches across slots, which
+    /// then fail. Also lets a shard be added whose advertised addresses do not answer, and a repair replace a shard
+    /// whose nodes hang.
     pub fn force(self, is_forced: bool) -> Self {
         Self { is_forced, ..self }
     }
@@ -218,7 +220,13 @@ impl Shards {
         }
         let plan = decide(&survey, task, self.is_forced)?;
         let change = Change::new(self, look, survey, plan)?;
-        change.check_rights().map(|()| change)
+        change.check_rights()?;
+        self.check_targets(&change.survey, &change.plan.moves).await?;
+        Ok(change)
+    }
+
+    async fn check_targets(&self, survey: &Survey, moves: &[PlannedMove]) -> Result<(), Error> {
+        if self.is_forced { Ok(()) } else { safety::check_targets(&self.client, survey, moves).await }
     }
 
     async fn operation<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
@@ -243,7 +251,9 @@ pub async fn dry_run(shards: &Shards, task: &Task, arguments: &[String]) -> Resu
     // Every user may see this plan.
     if let Task::Rebalance = task {
         let survey = shards.look().await?.complete().await;
-        return decide(&survey, task, shards.is_forced).map(|plan| (survey, plan));
+        let plan = decide(&survey, task, shards.is_forced)?;
+        shards.check_targets(&survey, &plan.moves).await?;
+        return Ok((survey, plan));
     }
     shards.begin(task, arguments).await.map(|change| (change.survey, change.plan))
 }

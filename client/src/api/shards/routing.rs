@@ -15,7 +15,7 @@ use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::shared::{PROBE_KEY, Shared};
 use crate::model::lock;
-use crate::model::reply::Reply;
+use crate::model::reply::{NodeStatus, Reply};
 use crate::model::settings::Settings;
 use crate::shards::clusters::Clusters;
 use crate::shards::{HOME, Router, join_all};
@@ -49,6 +49,16 @@ impl Routing {
     pub(crate) fn at(&self, shard: ShardId) -> Arc<Shared> {
         let map = self.router.map();
         self.clusters.at(map.as_ref().and_then(|map| Some((shard, map.location(shard)?))))
+    }
+
+    /// The status of the node that a shard's leader is thought to be.
+    pub(crate) async fn status(&self, shard: ShardId, within: Duration) -> Result<NodeStatus, Error> {
+        let shared = self.at(shard);
+        let mut call = Call::new(&shared, Deadline::after(within), Policy::Harmless(Target::Leader));
+        match call.run(&Operation::Status { histograms: false }).await? {
+            Reply::Status(status) => Ok(status),
+            _ => Err(Error::BadAnswer),
+        }
     }
 
     /// Runs a read at each owner of some slots. See [`Router::read`]. `token` tells what an answer has seen.

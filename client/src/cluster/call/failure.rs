@@ -150,7 +150,7 @@ impl Call<'_> {
         }
     }
 
-    fn out_of_time(&self) -> Error {
+    pub(crate) fn out_of_time(&self) -> Error {
         self.shared.explain(self.attempts.out_of_time())
     }
 

@@ -25,7 +25,7 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
-use super::handshake::{ConnectError, Connected, ServerName, connect};
+use super::handshake::{ConnectError, Connected, ServerName, check_serves, connect};
 use super::liveness::ServerState;
 use super::tls::Channel;
 use super::{DEADLINE_GRAIN, Link, State};
@@ -48,6 +48,9 @@ const AT_ONCE_BYTES_MAX: usize = 16 << 20;
 
 /// A listener that is told when a link has made or lost a connection.
 pub(crate) trait Listener {
+    /// Whether the client could still take another cluster than that of this server.
+    fn has_choice(&self, welcome: &Welcome) -> bool;
+
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
     fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError>;
@@ -73,7 +76,10 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
             return;
         }
         let connected = async {
-            let connected = connect(&mut name, &link.settings, attempt, || link.accepted()).await?;
+            let mut connected = connect(&mut name, &link.settings, attempt, || link.accepted()).await?;
+            if listener.has_choice(&connected.welcome) {
+                check_serves(&mut connected, &link.settings).await?;
+            }
             listener.welcomed(&connected.welcome)?;
             Ok(connected)
         };
@@ -298,7 +304,8 @@ impl<'a> Connection<'a> {
     fn hand_out(&mut self) -> Result<(), String> {
         let mut used = 0;
         let mut state = lock(&self.link.state);
-        let time = state.lanes.time(Instant::now());
+        let now = Instant::now();
+        let time = state.lanes.time(now);
         loop {
             let rest = &self.input[used..self.filled];
             let decoded =
@@ -306,6 +313,7 @@ impl<'a> Connection<'a> {
             let Some(frame) = decoded else { break };
             used += frame.bytes;
             match parse::<Response<'_>>(frame.body) {
+                Ok(Response { id: 0, outcome: Outcome::Pong }) => state.progressed = now,
                 Ok(response) => {
                     state.lanes.answered(response.id, frame.bytes, time);
                     answer(&mut state, response, frame.body, &mut self.wakers)?;
@@ -329,6 +337,9 @@ impl<'a> Connection<'a> {
                     );
                 }
             }
+        }
+        if used < self.filled {
+            state.progressed = now;
         }
         state.has_heard();
         self.link.tell_of_free_slots(state);

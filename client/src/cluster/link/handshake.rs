@@ -11,10 +11,14 @@ use async_io::Timer;
 use async_net::TcpStream;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
-use quorate_protocol::{VERSION, frame, limits, parse};
+use quorate_protocol::health::ProblemKind;
+use quorate_protocol::reason::Reason;
+use quorate_protocol::response::{Outcome, Response};
+use quorate_protocol::{VERSION, extension, frame, limits, parse};
 use quorate_tls::TlsError;
 use thiserror::Error;
 
+use super::encode_extension;
 use super::tls::Channel;
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
@@ -40,6 +44,8 @@ pub(crate) enum ConnectError {
     NotQuorate,
     #[error("the node has joined no cluster yet, so it may not belong to that of this client")]
     Unformed,
+    #[error("its cluster serves no key to this client now")]
+    ServesNoKey,
     /// The address has accepted the connection, but no answer came. Another program listens there, or the
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]
@@ -141,6 +147,32 @@ pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> R
     Ok(connected.welcome)
 }
 
+/// Fails if the node's shard waits, or if the node does not know the client's user, as a removed shard may not.
+pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings) -> Result<(), ConnectError> {
+    // Without a leader, a node does not know whether its shard still waits.
+    connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
+    let (Connected { stream, channel, .. }, mut question) = (connected, Vec::new());
+    encode_extension(extension::Operation::Health, 1, 0, &mut question);
+    let asked = async {
+        match channel {
+            Some(channel) => channel.send(stream, &question).await?,
+            None => stream.write_all(&question).await?,
+        }
+        answer(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
+    };
+    let answer = within(settings.connect_timeout, asked).await?;
+    let serves = match (parse(&answer), parse(&answer)) {
+        (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
+            refusal.reason() == Reason::Unsupported
+        }
+        (_, Ok(extension::Response { outcome: extension::Outcome::Health(health), .. })) => {
+            health.problem(ProblemKind::ShardWaits).is_none()
+        }
+        _ => true,
+    };
+    if serves { Ok(()) } else { Err(ConnectError::ServesNoKey) }
+}
+
 async fn greet_any(
     addresses: &[SocketAddr],
     settings: &Settings,
@@ -187,7 +219,8 @@ async fn greet(
         None => stream.write_all(&hello).await?,
     }
     let sent = Instant::now();
-    match answer(&mut stream, channel.as_mut()).await? {
+    let reply = answer(&mut stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
+    match parse(&reply).map_err(|_| ConnectError::NotQuorate)? {
         Reply::Welcome(welcome) if welcome.version == VERSION => {
             Ok(Connected { stream, channel, welcome, round_trip: sent.elapsed() })
         }
@@ -215,9 +248,13 @@ fn is_its_own(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }
 
-/// Reads the server's answer, which is exactly one frame. A server sends nothing more before the first
+/// Reads the server's answer, which is exactly one frame. A server sends nothing more before the next
 /// request.
-async fn answer(stream: &mut TcpStream, mut channel: Option<&mut Channel>) -> Result<Reply, ConnectError> {
+async fn answer(
+    stream: &mut TcpStream,
+    mut channel: Option<&mut Channel>,
+    bytes_max: usize,
+) -> Result<Vec<u8>, ConnectError> {
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
     let mut received = Vec::new();
     loop {
@@ -227,10 +264,8 @@ async fn answer(stream: &mut TcpStream, mut channel: Option<&mut Channel>) -> Re
             Some(channel) => channel.receive(stream, &mut buffer[..read], &mut received).await??,
             None => received.extend_from_slice(&buffer[..read]),
         }
-        match frame::decode(&received, limits::HELLO_BYTES_MAX) {
-            Ok(Some(frame)) if frame.bytes == received.len() => {
-                return parse(frame.body).map_err(|_| ConnectError::NotQuorate);
-            }
+        match frame::decode(&received, bytes_max) {
+            Ok(Some(frame)) if frame.bytes == received.len() => return Ok(frame.body.into()),
             Ok(None) => {}
             Ok(Some(_)) | Err(_) => return Err(ConnectError::NotQuorate),
         }

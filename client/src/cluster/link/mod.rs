@@ -103,6 +103,8 @@ struct State {
     queued_bytes: u64,
     /// How many times data was received from the server so far.
     heard: u64,
+    /// When a transfer has last got further, in either direction.
+    progressed: Instant,
     /// Whether the server owes an answer. Queuing a request sets this. It is cleared when data arrives and no
     /// call is left waiting for an answer.
     is_owed: bool,
@@ -149,6 +151,7 @@ impl State {
             output: Vec::new(),
             queued_bytes: 0,
             heard: 0,
+            progressed: Instant::now(),
             is_owed: false,
             liveness: Liveness::default(),
             look_at: None,

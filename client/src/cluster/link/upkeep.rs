@@ -48,6 +48,15 @@ impl Link {
         lock(&self.state).liveness.answers_elsewhere();
     }
 
+    /// When a part of a long request or answer has last arrived, or [`note_progress`](Self::note_progress) was called.
+    pub(crate) fn progressed(&self) -> Instant {
+        lock(&self.state).progressed
+    }
+
+    pub(crate) fn note_progress(&self) {
+        lock(&self.state).progressed = Instant::now();
+    }
+
     pub(crate) fn note_commit_time(&self, time: Duration) {
         lock(&self.state).commit_time = time;
     }

@@ -35,6 +35,16 @@ impl Route {
         self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
     }
 
+    /// Whether the client has no cluster yet, and has an untried address that this server does not call its cluster's.
+    pub(crate) fn has_choice(&self, at: usize, welcome: &Welcome) -> bool {
+        let is_other = |(other, server): (usize, &Server)| {
+            other != at
+                && server.lost.is_none()
+                && welcome.nodes.iter().all(|node| *node.address != *server.address)
+        };
+        self.cluster.is_none() && !welcome.nodes.is_empty() && self.servers.iter().enumerate().any(is_other)
+    }
+
     /// Notes the nodes that a server has reported on a connection that was made only to ask for them.
     ///
     /// This changes neither the leader nor which servers the client avoids, because calls use other

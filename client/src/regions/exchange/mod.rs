@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::or;
 use quorate_protocol::extension::Timestamp;
+use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{
     Answer, Occupant, Outcome, Page, Parcel, Position, Request, Stage, State, Step,
 };
@@ -46,14 +47,13 @@ const PAGES_MAX: usize = 64;
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 const WINDOW_STEP_BYTES: usize = 128 << 10;
 
-/// A page gets this time for each byte that is on its way. That is enough for 0.5 Mbit/s.
-const TIME_PER_BYTE: Duration = Duration::from_micros(18);
-
 /// About the size of a version besides its key and value.
 const VERSION_BYTES: usize = 48;
 
 /// How often the two regions compare their digests, or are asked for the time, or whether they can be upgraded.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
+
+const HOLDS_VALUES_BACK: &str = "it takes some values only once their sender has the deletes of all others";
 
 /// When an exchange ends, if nothing fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -191,7 +191,7 @@ impl<'a> Link<'a> {
         let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
         let (mut stored, mut end_due, mut digest_due) = (sent, self.network.now(), self.network.now());
         let (mut bytes_under_way, mut window) = (0, 0);
-        let (mut clock, mut clock_due) = (self.clock(0).await?, self.network.now() + CHECK_EVERY);
+        let (mut clock, mut clock_due) = (self.clock().await?, self.network.now() + CHECK_EVERY);
         loop {
             let has_room = sending.len() < PAGES_MAX && bytes_under_way <= window;
             match if has_room { or(sending.next(), &mut reading).await } else { sending.next().await } {
@@ -205,13 +205,11 @@ impl<'a> Link<'a> {
                         digest_due = if parcel.digest.is_empty() { digest_due } else { now + CHECK_EVERY };
                         (sent, bytes_under_way) = (through, bytes_under_way + bytes);
                         let read_at = clock.filter(|_| is_end).map(|clock| clock.at(read));
-                        sending.running.push(self.send(parcel, read_at, page, bytes_under_way));
+                        sending.running.push(self.send(parcel, read_at, page));
                     }
                     if now >= clock_due {
                         clock_due = now + CHECK_EVERY;
-                        sending
-                            .running
-                            .push(Box::pin(async move { Event::Timed(self.clock(bytes_under_way).await) }));
+                        sending.running.push(Box::pin(async move { Event::Timed(self.clock().await) }));
                     }
                     let pause = if !is_end && through > after { Duration::ZERO } else { PACE };
                     // Another exchange may be ahead.
@@ -248,11 +246,11 @@ impl<'a> Link<'a> {
     }
 
     /// None if the receiver is too old to take the time of a parcel.
-    async fn clock(&self, bytes_under_way: usize) -> Result<Option<Clock>, Error> {
+    async fn clock(&self) -> Result<Option<Clock>, Error> {
         if !self.has_parcels {
             return Ok(None);
         }
-        match self.network.ask(self.to, Request::Time, patience(bytes_under_way)).await {
+        match self.network.ask(self.to, Request::Time, PATIENCE).await {
             Ok(Answer::Time(time)) => Ok(Some(Clock { time, arrived: self.network.now() })),
             Err(Error::Refused(Refusal::Unsupported(_))) => Ok(None),
             answer => answer.and(Err(Error::BadAnswer)),
@@ -283,20 +281,14 @@ impl<'a> Link<'a> {
         })
     }
 
-    fn send(
-        &self,
-        parcel: Box<Parcel>,
-        read_at: Option<Timestamp>,
-        page: Sent,
-        bytes_under_way: usize,
-    ) -> Boxed<'_, Event> {
+    fn send(&self, parcel: Box<Parcel>, read_at: Option<Timestamp>, page: Sent) -> Boxed<'_, Event> {
         let request = match read_at {
             Some(read_at) => Request::Deliver { parcel, read_at },
             None if self.has_parcels => Request::Step(Step::Deliver(parcel)),
             None => Request::Step(Step::Merge(parcel.page)),
         };
         Box::pin(async move {
-            match self.network.ask(self.to, request, patience(bytes_under_way)).await {
+            match self.network.ask(self.to, request, PATIENCE).await {
                 Err(Error::Refused(Refusal::Unsupported(_))) if read_at.is_some() => Event::OlderLeader,
                 answer => Event::Answered(answer.and_then(outcome), page),
             }
@@ -322,16 +314,15 @@ impl Sent {
     }
 }
 
-fn patience(bytes_under_way: usize) -> Duration {
-    PATIENCE + TIME_PER_BYTE * bytes_under_way as u32
+/// Whether an exchange has failed because its receiver lacks memory, or has lacked it.
+pub(super) fn is_for_lack_of_room(error: &Error) -> bool {
+    error.reason() == Reason::MemoryFull || error.to_string().ends_with(HOLDS_VALUES_BACK)
 }
 
 fn lacks_values(is_full: bool) -> Error {
     Error::Refused(match is_full {
         true => Obstacle::MemoryFull.into(),
-        false => Refusal::NotReady(
-            "it takes some values only once their sender has the deletes of all others".into(),
-        ),
+        false => Refusal::NotReady(HOLDS_VALUES_BACK.into()),
     })
 }
 

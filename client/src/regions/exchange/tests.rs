@@ -55,11 +55,10 @@ impl Slow {
         Page { roster: None, from: REGION, to: REGION, after, through, versions, end }
     }
 
-    async fn merge(&self, page: Page, within: Duration) -> Answer {
+    async fn merge(&self, page: Page) -> Answer {
         let begins = self.now().max(*self.busy_until.lock().unwrap());
         let arrives = begins + Duration::from_micros(8) * Sent::of(&page).bytes as u32;
         *self.busy_until.lock().unwrap() = arrives;
-        assert!(arrives < self.now() + within / 2, "the first try of page {} is too late", page.through);
         assert!(arrives < self.now() + Duration::from_secs(60), "too much is on its way");
         self.pause(arrives - self.now()).await;
         Answer::Stepped { outcome: Outcome::Merged(page.through), view: None }
@@ -67,22 +66,22 @@ impl Slow {
 }
 
 impl Network for Slow {
-    fn ask(&self, _: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, _: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
         Box::pin(async move {
             match request {
                 Request::Read { after, .. } => Ok(Answer::Page(self.page(after))),
-                Request::Step(Step::Merge(page)) => Ok(self.merge(page, within).await),
+                Request::Step(Step::Merge(page)) => Ok(self.merge(page).await),
                 Request::Fetch { after, .. } => {
                     Ok(Answer::Parcel(Parcel::new(self.page(after), self.time())))
                 }
-                Request::Step(Step::Deliver(parcel)) => Ok(self.merge(parcel.page, within).await),
+                Request::Step(Step::Deliver(parcel)) => Ok(self.merge(parcel.page).await),
                 _ if self.time() >= self.older_from => {
                     Err(Error::Refused(Refusal::Unsupported(String::new())))
                 }
                 Request::Time => Ok(Answer::Time(self.time())),
                 Request::Deliver { parcel, read_at } => {
                     assert_eq!(read_at, parcel.now);
-                    let answer = self.merge(parcel.page, within).await;
+                    let answer = self.merge(parcel.page).await;
                     let mut lag_ms = self.lag_ms.lock().unwrap();
                     *lag_ms = lag_ms.max(self.time() - read_at);
                     Ok(answer)

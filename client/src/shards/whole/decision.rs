@@ -1,11 +1,9 @@
 //! [`decide`]: refuses a command, or says what it will do.
 
-use std::collections::BTreeMap;
-
 use quorate_protocol::ClusterId;
-use quorate_protocol::response::Refusal;
-use quorate_protocol::shard::{Location, Map, ShardId, Slots, Standing};
+use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing};
 
+use super::fitness::misdirects;
 use super::{FlawKind, Seen, Survey, repair};
 use crate::model::error::Error;
 use crate::shards::plan::{PlannedMove, Settlement, balance};
@@ -53,21 +51,26 @@ impl Plan {
         let (moves, settlement, users_to) = Default::default();
         Self { map, added: None, moves, settlement, users_from: None, users_to, hindrance: None }
     }
+
+    /// Whether an open move is called off. Only its own command has checked it, and that may have been long ago.
+    pub fn calls_off(&self, open: &Move) -> bool {
+        let wants = |its: &PlannedMove| {
+            (its.from, its.to) == (open.id.from, open.to) && its.slots.covers(&open.slots)
+        };
+        let is_released = self.map.last_move(&open.slots) >= open.id.number;
+        !is_released && !self.moves.iter().any(wants)
+    }
 }
 
-/// Makes the plan for a task. `is_forced` lets slots move although that may harm applications, or may not fit.
+/// Makes the plan for a task. `is_forced` adds a shard although the map may not lead to it.
 pub fn decide(survey: &Survey, task: &Task, is_forced: bool) -> Result<Plan, Error> {
     let moves = match task {
-        Task::Add => return add(survey),
+        Task::Add => return add(survey, is_forced),
         Task::Repair { accept_empty } => return repair::decide(survey, *accept_empty),
         Task::Rebalance => balance(sound(survey, None)?, None),
         Task::Move(slots, to) => gather(survey, slots, *to)?,
         Task::Remove(shard) => drain(sound(survey, Some(*shard))?, *shard)?,
     };
-    if !is_forced {
-        check_batches(survey)?;
-        check_memory(survey, &moves)?;
-    }
     Ok(Plan { moves, ..Plan::new(survey.sharded()?.clone()) })
 }
 
@@ -122,42 +125,7 @@ pub(crate) fn drain(map: &Map, shard: ShardId) -> Result<Vec<PlannedMove>, Error
     Ok(balance(&map, Some(shard)))
 }
 
-fn check_batches(survey: &Survey) -> Result<(), Error> {
-    let undivided = survey.members().filter(|its| its.state().is_some_and(|state| !state.is_divided));
-    match undivided.map(|its| its.report.batches_across_slots).sum::<u64>() {
-        0 => Ok(()),
-        batches => Err(Error::bad_request(format!(
-            "applications have sent batches across slots since the first shard was added ({batches} so far), and \
-             these fail after the first move: give their keys a common {{tag}}, then use --force"
-        ))),
-    }
-}
-
-/// Assumes that all slots of a shard are equally large.
-fn check_memory(survey: &Survey, moves: &[PlannedMove]) -> Result<(), Error> {
-    let memory = |shard| survey.member(shard)?.memory;
-    let mut gains = BTreeMap::<ShardId, u64>::new();
-    for PlannedMove { from, to, slots } in moves {
-        // The target may have the keys of an open move already.
-        let slots = survey.moves().fold(slots.clone(), |left, open| left.without(&open.slots));
-        let (bytes, owned) = (memory(*from).map_or(0, |its| its.bytes), survey.slots_of(*from).len().max(1));
-        *gains.entry(*to).or_default() += bytes * slots.len() as u64 / owned as u64;
-    }
-    for (to, gain) in gains {
-        let free = memory(to).map_or(u64::MAX, |its| its.bytes_max.saturating_sub(its.bytes));
-        if gain > free {
-            let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
-            return Err(Refusal::BadRequest(format!(
-                "shard {to} has no memory for more keys: it would get about {gain:.1} MiB, and has {free:.1} MiB free. \
-                 Restart its nodes with a larger --memory-mib, add a shard, or try it with --force{}",
-                survey.way_back(|_, standing| standing == Standing::Leaving)
-            )).into());
-        }
-    }
-    Ok(())
-}
-
-fn add(survey: &Survey) -> Result<Plan, Error> {
+fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     let refuse = |why: String| Err(Error::bad_request(why));
     let [new] = survey.seen.iter().filter(|its| its.is_argument).collect::<Vec<_>>()[..] else {
         return refuse("these nodes belong to different clusters: add one shard at a time".into());
@@ -178,6 +146,9 @@ fn add(survey: &Survey) -> Result<Plan, Error> {
         return refuse(format!("shard {shard} has keys: add an empty one"));
     }
     check_name(new, first)?;
+    if let Some(why) = [new, first].into_iter().find_map(misdirects).filter(|_| !is_forced) {
+        return refuse(format!("{why}, or use --force if applications reach it there"));
+    }
     let location = |its: &Seen| Location::new(its.report.cluster, its.report.addresses.clone());
     let mut map = survey.map.clone().unwrap_or_else(|| Map::new(vec![location(first)]));
     let version = match map.location(shard) {

@@ -3,6 +3,7 @@
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, ShardId};
 
+use super::fitness::{clocks_differ, misdirects};
 use super::{Seen, Survey};
 use crate::model::error::{Error, ErrorKind};
 
@@ -29,6 +30,10 @@ pub enum FlawKind {
     NotAdded,
     /// A shard lacks the newest users.
     Users,
+    /// A shard answers, but not at the addresses that it advertises.
+    Advertised,
+    /// Two shards have different times.
+    Clocks,
     /// A shard does not know where another is.
     Addresses,
     /// A replaced cluster runs, and serves nothing.
@@ -49,6 +54,8 @@ impl FlawKind {
             Self::Unowned => "unowned",
             Self::NotAdded => "not-added",
             Self::Users => "users",
+            Self::Advertised => "advertised",
+            Self::Clocks => "clocks",
             Self::Addresses => "addresses",
             Self::Retired => "retired",
         }
@@ -104,6 +111,11 @@ impl Survey {
         let mut flaws: Vec<_> = self.seen.iter().filter_map(|its| self.flaw_of(its, map)).collect();
         flaws.extend(self.shards().filter_map(|(shard, _)| self.not_reached(shard)));
         flaws.extend(self.overlaps());
+        flaws.extend(
+            self.members()
+                .filter_map(|its| Some(Flaw::new(FlawKind::Advertised, Some(its), misdirects(its)?))),
+        );
+        flaws.extend(self.wrong_clocks());
         let unowned = self.unowned();
         if !unowned.is_empty() {
             let text = format!(
@@ -227,7 +239,7 @@ impl Survey {
             ),
             Some(error) => format!(
                 "shard {shard}: {error}; start its nodes. If they have moved, run `{repair}` with a new address. If \
-                 they are lost, do so with that of a restored backup, or of an empty cluster with --shard {shard}"
+                 they are lost, do so with that of a restored backup, or of an empty cluster with --shard {shard} --stand-in"
             ),
             None => format!(
                 "shard {shard} is not among these addresses, and a restored shard leads to no other: run `{repair}` \
@@ -242,6 +254,13 @@ impl Survey {
             may_pass: error.is_some_and(|error| error.kind() != ErrorKind::Refused),
             ..Flaw::new(FlawKind::NotReached, None, text)
         })
+    }
+
+    /// The shard whose time is nearest to that of this machine counts as right.
+    fn wrong_clocks(&self) -> impl Iterator<Item = Flaw> {
+        let right = self.members().min_by_key(|its| its.clock.as_ref().map_or(i64::MAX, |ms| ms.end().abs()));
+        self.members()
+            .filter_map(move |its| Some(Flaw::new(FlawKind::Clocks, Some(its), clocks_differ(right?, its)?)))
     }
 
     fn overlaps(&self) -> Vec<Flaw> {

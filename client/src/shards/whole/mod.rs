@@ -11,6 +11,7 @@
 //!   original.
 
 mod decision;
+pub(crate) mod fitness;
 mod flaws;
 mod repair;
 mod survey;
@@ -20,4 +21,4 @@ mod tests;
 pub use decision::{Plan, Task, decide};
 pub(crate) use decision::{drain, taken};
 pub use flaws::{Flaw, FlawKind};
-pub use survey::{Memory, Seen, Silent, Survey, Users};
+pub use survey::{Seen, Silent, Survey, Users};

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use quorate_protocol::shard::{Location, Map, Move, Report, ShardId, Slots, Standing, State};
 use quorate_protocol::{ClusterId, Index};
@@ -30,8 +31,10 @@ pub struct Seen {
     pub is_argument: bool,
     /// Its users. They are read before the report, and linearizably.
     pub users: Result<Users, Error>,
-    /// None if it has not told.
-    pub memory: Option<Memory>,
+    /// By how many milliseconds its time may be ahead of this machine's; none if it has not told.
+    pub clock: Option<RangeInclusive<i64>>,
+    /// Why the addresses that it advertises do not lead to it.
+    pub unreached: Option<Error>,
 }
 
 /// Addresses that have not answered.
@@ -58,16 +61,13 @@ pub struct Users {
     pub records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-/// The memory of a shard's leader.
-#[derive(Clone, Copy, Debug)]
-pub struct Memory {
-    /// What its keys take.
-    pub bytes: u64,
-    /// Its limit.
-    pub bytes_max: u64,
-}
-
 impl Seen {
+    /// A cluster of which only the report is known.
+    pub fn new(report: Report) -> Self {
+        let (named, is_argument, clock, unreached) = Default::default();
+        Self { report, named, is_argument, users: Err(Error::Deadline), clock, unreached }
+    }
+
     /// The number of the shard that it is, or is to become.
     pub fn shard(&self) -> ShardId {
         self.report.shard

@@ -33,7 +33,7 @@ fn seen(map: &Map, shard: ShardId, is_restored: bool) -> Seen {
     let (name, token) = (String::new(), Token::default());
     let report = Report { cluster, name, addresses, shard, token, keys: 0, batches_across_slots: 0, state };
     let users = Ok(Users { version, revision: None, records: [(vec![version as u8], Vec::new())].into() });
-    Seen { report, named: Vec::new(), is_argument: false, users, memory: None }
+    Seen { users, ..Seen::new(report) }
 }
 
 /// The shards after some moves, and a restored backup of each from any time.

@@ -140,7 +140,7 @@ impl Peer {
     /// Returns the id of the next request.
     pub(crate) fn id(&mut self) -> u64 {
         let body = self.frame().expect("a request");
-        parse::<Request<'_>>(&body).unwrap().id
+        quorate_protocol::parse_prefix(&body).unwrap()
     }
 
     /// Returns the id of the next request, and what `look` returns for it.
@@ -158,10 +158,15 @@ impl Peer {
 
     /// Takes the next request, which must be a write. Returns its id, and its number in a session.
     pub(crate) fn write(&mut self) -> (u64, Option<SessionSequence>) {
-        self.request(|operation| match operation {
-            Operation::Write { options, .. } => options.session,
+        use extension::Operation::WriteSlots;
+        let body = self.frame().expect("a request");
+        match (parse(&body), parse(&body)) {
+            (Ok(Request { id, operation: Operation::Write { options, .. }, .. }), _)
+            | (_, Ok(extension::Request { id, operation: WriteSlots { options, .. }, .. })) => {
+                (id, options.session)
+            }
             other => panic!("{other:?} is no write"),
-        })
+        }
     }
 
     /// Takes the next request, which must be a watch. Returns its id, and the index after which it continues.

@@ -4,6 +4,7 @@ use redis::Commands;
 
 use super::{Face, kinds, small};
 use crate::commands::quorate_fed;
+use crate::programs::users::add;
 use crate::programs::{Program, quorate, servers};
 use crate::shards::builder;
 
@@ -63,4 +64,31 @@ fn an_export_of_all_databases_or_of_one_goes_back_into_them() {
         quorate_fed(&servers(&cluster), &["import"], lines).success();
         assert_eq!(kinds(&raw.ask("SELECT 0 ; GET a ; SELECT 3 ; HGET a f")), ["+OK", first, "+OK", "$3"]);
     }
+}
+
+#[test]
+fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
+    let (cluster, face) = small(&[]);
+    let command =
+        |line: &str| quorate(&servers(&cluster), &Vec::from_iter(line.split(' ').chain(["--database", "1"])));
+    for line in ["set a 1", "increment a", "cas b 1 --revision absent", "ttl b 1h", "delete b"] {
+        command(line).printed();
+    }
+    assert_eq!(["get a", "scan"].map(|line| command(line).printed()), ["2\n", "a\t2\n"]);
+    assert!(command("watch --with-current --count 1").printed().contains("\ta\t2"));
+    let lines = command("export").printed() + "\nplain\t3\n";
+    quorate_fed(&servers(&cluster), &["import", "--database", "2"], lines).code(2);
+    assert_eq!(face.connect().ask("DBSIZE ; SELECT 2 ; MGET a plain"), ":0 ; +OK ; *[$2 $-1]");
+    for wrong in ["status", "delete --prefix=", "users add root --admin --read="] {
+        assert_eq!(command(wrong).ended().status.code(), Some(2), "{wrong}");
+    }
+
+    let root = add("", &servers(&cluster), &["root", "--admin"]);
+    let shop = add(&root, &servers(&cluster), &["shop", "--database", "2", "--read", ""]);
+    assert!(quorate(&servers(&cluster), &["users"]).printed().contains("read all keys in database 2"));
+    let said = face.connect().ask(&format!("AUTH {shop} ; SELECT 1 ; GET cart/7"));
+    assert!(
+        said.contains("\"cart/\" in database 1") && said.contains("shop --database 1 --read cart/'"),
+        "{said}"
+    );
 }

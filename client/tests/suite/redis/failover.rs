@@ -185,3 +185,16 @@ fn a_script_that_never_has_all_its_keys_fails_alone() {
         wait_for("the cluster is in time", || Some(raw.ask(pipeline)).filter(|its| !its.contains("-UN")));
     assert!(kinds(&replies) == ["+OK", "-ERR", "$1"] && replies.contains("in KEYS"), "{replies}");
 }
+
+#[test]
+fn a_script_is_known_although_its_first_run_has_failed() {
+    let mut cluster = crate::shards::builder(1).start().unwrap();
+    let face = impatient(&cluster, "200ms");
+    let (mut raw, digest) = (face.connect(), sha1_smol::Sha1::from("return 1").digest());
+    wait_for("the proxy works", || (raw.ask("GET a") == "$-1").then_some(()));
+    cluster.kill_leader().unwrap();
+    assert_eq!(kinds(&raw.ask("MULTI ; EVAL 'return 1' 1 a ; EXEC")), ["+OK", "+QUEUED", "-UNAVAILABLE"]);
+    assert_eq!(raw.ask(&format!("SCRIPT EXISTS {digest} ; SCRIPT FLUSH")), "*[:1] ; +OK");
+    assert!(raw.ask("WATCH a ; MULTI ; EVAL 'return 1' 1 a ; EXEC").contains("-EXECABORT"));
+    assert_eq!(raw.ask(&format!("SCRIPT EXISTS {digest}")), "*[:1]");
+}

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod bad_input;
+mod batches;
 mod commands;
 mod databases;
 mod failover;

@@ -285,3 +285,29 @@ fn refusals_are_counted_by_their_reason_and_logged_once_with_the_remedy() {
         assert!(line.contains(remedy) && !line.contains("secret"), "{line}");
     }
 }
+
+#[test]
+fn the_log_names_each_refused_command_once_also_if_a_script_swallows_the_error() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let (mut face, _) = observed(&cluster, &[]);
+    let log = BufReader::new(face.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let scripts = r#"EVAL "redis.pcall('zadd')" 0, EVAL "return cmsgpack" 0"#;
+    for command in
+        format!("PUBLISH a b, publish a c, LPUSH a b, CLIENT LIST, CLIENT KILL, {scripts}").split(", ")
+    {
+        face.connect().ask(command);
+    }
+    for (name, line) in
+        ["PUBLISH", "LPUSH", "CLIENT LIST", "CLIENT KILL", "ZADD", "EVAL"].into_iter().zip(log)
+    {
+        assert!(line.contains(&format!(" {name} was refused")), "{line}");
+    }
+}
+
+#[test]
+fn info_has_the_memory_of_all_shards() {
+    let shards =
+        crate::shards::builder(1).settings(|node| node.memory_bytes_max = 4_000_000).start_shards(2).unwrap();
+    let info = Face::start(&shards[0], &[]).connect().ask("INFO memory");
+    assert!(info.contains("used_memory:") && info.contains("maxmemory:8000000"), "{info}");
+}

@@ -69,3 +69,26 @@ fn a_renewal_does_not_send_the_value_again() {
     }
     assert!(sent > 0 && network.requests_with("logged-in") == sent);
 }
+
+#[test]
+fn a_counter_holds_only_if_one_region_alone_writes_it_and_the_help_says_so() {
+    use crate::programs::{Program, quorate, servers, wait_for};
+    let [(eu, at_eu), (us, at_us)] = [(); 2].map(|()| super::small(&[]));
+    let run = |line: &str| quorate(&servers(&eu), &Vec::from_iter(line.split(' '))).printed();
+    run(&format!(
+        "regions add eu={} us={} --database 1 --prefix s/ --conditions local",
+        servers(&eu),
+        servers(&us)
+    ));
+    assert!(run("regions").contains("keys in database 1 that begin with \"s/\""));
+    at_eu.connect().ask("SELECT 1 ; INCRBY s/both 1000");
+    at_us.connect().ask("SELECT 1 ; INCRBY s/own 7 ; INCR s/both");
+    let regions = crate::shards::connect(&us).regions();
+    let _from_us = smol::spawn(async move { regions.exchange().await });
+    wait_for("the counts arrive", || {
+        (at_eu.connect().ask("SELECT 1 ; GET s/own") == "+OK ; $7").then_some(())
+    });
+    assert_ne!(at_eu.connect().ask("SELECT 1 ; GET s/both"), "+OK ; $1001");
+    let help = Vec::from_iter(run("regions add --help").split_whitespace()).join(" ");
+    assert!(help.contains("only if one region alone writes its key"), "{help}");
+}

@@ -88,7 +88,7 @@ fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move(
         let faults = scope.spawn(|| {
             for (shard, to) in shards.iter_mut().zip([2, 3, 1]) {
                 shard.kill_leader().unwrap();
-                mover.shards().move_slots(&Slots::from(3000..4000), to).wait().unwrap();
+                mover.shards().force(true).move_slots(&Slots::from(3000..4000), to).wait().unwrap();
             }
         });
         for round in 1.. {

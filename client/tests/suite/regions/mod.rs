@@ -6,6 +6,7 @@ mod library;
 mod recovery;
 mod room;
 mod secured;
+mod slow_link;
 
 use std::time::Duration;
 

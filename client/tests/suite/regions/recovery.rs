@@ -141,7 +141,7 @@ fn a_difference_that_no_position_shows_is_named_with_the_commands_that_mend_it()
 }
 
 #[test]
-fn a_region_that_was_removed_by_force_takes_no_writes_once_its_exchange_knows() {
+fn a_region_that_was_removed_by_force_serves_only_exports_once_its_exchange_knows() {
     let (mut clusters, [eu, us]) = regions();
     clusters[1].stop(node()).unwrap();
     block_on(eu.regions().remove("us", true)).unwrap();
@@ -149,6 +149,8 @@ fn a_region_that_was_removed_by_force_takes_no_writes_once_its_exchange_knows() 
     let _from_us = exchange(&us);
     assert!(problem(&clusters[1], "region-waits").contains("regions remove us"));
     is_refused(us.set("shared/key", "1").wait(), "being removed");
+    is_refused(us.get("shared/key").wait(), "being removed");
+    assert_eq!(block_on(us.scan("shared/"..).next()), None);
 }
 
 #[test]

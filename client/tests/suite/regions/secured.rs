@@ -114,3 +114,12 @@ fn a_leaderless_client_needs_only_its_keys_and_finds_the_members_with_the_files_
     eu.cluster.kill(super::node()).unwrap();
     assert_eq!(eu.command(&app, "get s/key --leaderless 2,1 --rounds 1").printed(), "value\n");
 }
+
+#[test]
+fn force_does_not_give_up_a_region_whose_certificate_is_unknown() {
+    let (_credentials, [eu, _us]) = &regions();
+    let mut command = eu.command(&eu.admin, "regions remove us --force");
+    command.env_remove("QUORATE_CREDENTIALS");
+    let (code, _, said) = ended(command.ended());
+    assert!(code == Some(1) && said.contains("runs, but") && said.contains("--credentials"), "{said}");
+}

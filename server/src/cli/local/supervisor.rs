@@ -185,7 +185,7 @@ impl Supervisor<'_> {
         };
         let tables: String = self.clusters.iter().map(|shard| title(shard) + &shard.table()).collect();
         let is_sharded = self.clusters.iter().any(|cluster| matches!(cluster.group, Group::Shard(2..)));
-        let flags = if is_sharded { " --order slot" } else { "" };
+        let flags = if is_sharded { " --order slot --split-across-slots" } else { "" };
         let victim = self.clusters[0].leading();
         format!(
             "{tables}export QUORATE_SERVERS={servers}\n\n\

@@ -54,7 +54,8 @@ pub(super) fn run(
         return Ok(refuse(&error, configuration));
     }
     // With the default settings, each node would become a cluster of its own.
-    if let (true, None, None, Ok(old)) = (in_place, config, peer_address, Identity::load(&**disk, &server.data))
+    if let (true, None, None, Ok(old)) =
+        (in_place, config, peer_address, Identity::load(&**disk, &server.data))
         && old.quorums.replicas() > server.identity.quorums.replicas()
     {
         let (node, replicas) = (old.node, old.quorums.replicas());

@@ -11,7 +11,8 @@ impl Settings {
         let Some(id) = self.replica.id else {
             return wrong("--id is missing: --join needs a number that no other replica of the cluster has");
         };
-        let ClusterSettings { replica, quorum, leader, durability, cluster, shard: _ } = &self.cluster;
+        let ClusterSettings { replica, quorum, leader, durability, cluster, shard: _, stand_in: _ } =
+            &self.cluster;
         let is_own =
             |replica: &String| replica.split_once('=').is_some_and(|(of, _)| of.trim() == id.to_string());
         let given = [

@@ -3,6 +3,7 @@
 //! [`check`] has one `match` over all operations, without a wildcard. So the compiler demands that each new
 //! operation is added here.
 
+use quorate_command_line::database::Database;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::user::{self, Right, User};
 use quorate_protocol::{reason, region, shard};
@@ -40,7 +41,7 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         Operation::Read { query: Query::Version(key), .. } => may_read(known(user)?, key),
         Operation::Read { query: Query::Keys { keys, .. }, .. } => {
             let user = known(user)?;
-            keys.iter().try_for_each(|key| may_read(user, key))
+            keys.iter().filter(|key| **key != user::RESERVED).try_for_each(|key| may_read(user, key))
         }
         Operation::Read { query: Query::Range(range, ..), .. } | Operation::Watch { range, .. } => {
             match known(user)?.may_read_range(range) {
@@ -116,7 +117,8 @@ fn may_write_any<'a>(user: &User) -> Result<(), MissingRight<'a>> {
 /// The prefix for which an administrator would probably allow access to a key: everything up to its last
 /// slash, or the whole key if it has none.
 fn folder(key: &[u8]) -> &[u8] {
-    key.iter().rposition(|byte| *byte == b'/').map_or(key, |slash| &key[..=slash])
+    let after_slash = Database::split(key).1.iter().rev().position(|byte| *byte == b'/');
+    &key[..key.len() - after_slash.unwrap_or(0)]
 }
 
 impl MissingRight<'_> {
@@ -130,12 +132,16 @@ impl MissingRight<'_> {
                 return reason::not_allowed(name, "administer the cluster", "--admin");
             }
         };
-        let prefix = &prefix[..prefix.len().min(SHOWN_BYTES)];
+        let (database, prefix) = Database::split(&prefix[..prefix.len().min(SHOWN_BYTES)]);
         let keys = match prefix {
             [] => "all keys".into(),
             prefix => format!("keys that begin with {:?}", String::from_utf8_lossy(prefix)),
         };
-        reason::not_allowed(name, &format!("{act} {keys}"), &format!("{flag} {}", argument(prefix)))
+        let options = match database.number() {
+            0 => format!("{flag} {}", argument(prefix)),
+            number => format!("--database {number} {flag} {}", argument(prefix)),
+        };
+        reason::not_allowed(name, &format!("{act} {keys}{}", database.in_words()), &options)
     }
 }
 

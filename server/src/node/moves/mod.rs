@@ -18,7 +18,7 @@ use super::requester::Requester;
 use super::writes::{Writes, is_across_slots};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
-use crate::store::Store;
+use crate::store::{Shard, Store};
 use hold::Hold;
 use progress::Progress;
 
@@ -34,7 +34,7 @@ pub(super) struct Moves {
     pub(super) progress: Progress,
     /// The last entry of a sweep that this node has appended.
     swept: (Term, Index),
-    batches_across_slots: u64,
+    pub(super) batches_across_slots: u64,
     /// The id of this cluster, which takes too long to compute for each request.
     cluster: Option<ClusterId>,
 }
@@ -143,18 +143,20 @@ impl Moves {
         may_span_slots: bool,
     ) -> Result<(), Refusal> {
         let own = base.storage.store.shard();
-        if own.is_none() && base.shard == 1 {
+        if let Operation::Write { write, .. } = operation
+            && write.steps().len() > 1
+            && !may_span_slots
+            && replica.is_leader()
+            && !own.is_some_and(Shard::lacks_slots)
+        {
+            self.batches_across_slots += u64::from(is_across_slots(write));
+        }
+        if own.is_none() && !base.waits_to_join {
             return Ok(());
         }
         self.cluster = self.cluster.or_else(|| base.members.identity().cluster_id());
         if let Some(wait) = ShardWait::of_cluster(base, || self.cluster).filter(|_| operation.has_slots()) {
             return Err(Refusal::NotReady(wait.why().into()));
-        }
-        if let Operation::Write { write, .. } = operation
-            && own.is_some_and(|own| !own.is_divided())
-            && replica.is_leader()
-        {
-            self.batches_across_slots += u64::from(!may_span_slots && is_across_slots(write));
         }
         Ok(())
     }

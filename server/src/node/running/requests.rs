@@ -194,7 +194,9 @@ impl Running {
                 requester.tell(Outcome::Pong, effects);
             }
             Operation::Timings => {
-                let timings = self.vitals.timings(now, &self.replica, base);
+                let mut timings = self.vitals.timings(now, &self.replica, base);
+                timings.usage = base.storage.usage();
+                timings.usage.batches_across_slots = self.moves.batches_across_slots;
                 requester.tell_result(extension::Outcome::Timings(timings.into()), effects);
             }
         }

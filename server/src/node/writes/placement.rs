@@ -3,6 +3,7 @@
 //! The store knows only the applied steps of its shard or region, but a new write comes after all steps in the log.
 //! So the leader notes the steps that matter. The store checks the slot again when it applies the write (R33).
 
+use quorate_command_line::database::keys_with;
 use quorate_protocol::extension::{Action, Expiry, Payload, Write};
 use quorate_protocol::region::{self, Conditions, Stage};
 use quorate_protocol::response::Refusal;
@@ -69,7 +70,9 @@ impl Placement {
         if let Some(own) = store.region() {
             check_shared(store, own, write)?;
         }
-        if store.shard().is_some_and(Shard::is_divided) && !may_span_slots && is_across_slots(write) {
+        // A shard without slots sends the write on, as another may have them all.
+        let has_a_part = |own: &Shard| own.lacks_slots() && !own.owned().is_empty();
+        if !may_span_slots && is_across_slots(write) && store.shard().is_some_and(has_a_part) {
             // A write that is also too large gets the same refusal as in a cluster without shards.
             return check_renewals(store, write).and(Err(shard::across_slots()));
         }
@@ -121,9 +124,10 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
     for step in shared.filter(|_| own.conditions() == Conditions::Refused) {
         if !is_blind(&step) {
             return Err(Refusal::BadRequest(format!(
-                "keys that begin with {:?} are shared with other regions, which could change them at the same time. So \
-                 they can only be set and deleted: use another key for a condition, an increment, a lock or a new TTL",
-                String::from_utf8_lossy(&own.roster().prefix)
+                "{} are shared with other regions, which could change them at the same time. So they can only be set \
+                 and deleted: use another key for a condition, an increment, a lock or a new TTL, or see --conditions \
+                 local of 'quorate regions add'",
+                keys_with(&own.roster().prefix)
             )));
         } else if matches!(step.action, Action::Put { expiry: Expiry::Keep, .. })
             && store.get(step.key).is_none()
@@ -137,11 +141,10 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
 }
 
 /// Refuses to read shared keys in a new region, which would call those absent that it has not copied yet.
-/// An earlier copy would show deleted ones. It still answers for ranges, so that its keys can be exported.
+/// A removed region or an earlier copy would show deleted ones. Those still answer for ranges, for an export.
 #[inline]
 pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
-    let Some(own) = store.region().filter(|own| own.stage() == Stage::Copying || own.is_earlier_copy())
-    else {
+    let Some(own) = store.region().filter(|own| matches!(own.stage(), Stage::Copying | Stage::Closed)) else {
         return Ok(());
     };
     let check = |key| if own.shares(key) { serving_region(store, key).map(drop) } else { Ok(()) };
@@ -149,7 +152,7 @@ pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refus
         Query::Key(key) => check(key),
         Query::Version(key) => check(key),
         Query::Keys { keys, .. } => keys.iter().try_for_each(|key| check(key)),
-        Query::Range(..) if own.is_earlier_copy() => Ok(()),
+        Query::Range(..) if own.stage() == Stage::Closed => Ok(()),
         Query::Range(range, ..) => {
             let first = range.start.max(user::common_prefix(range)).max(&own.roster().prefix);
             if range.end.includes(first) { check(first) } else { Ok(()) }
@@ -161,12 +164,7 @@ pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refus
 pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Region, Refusal> {
     let why = match store.region().map(|own| (own, own.stage())) {
         None | Some((_, Stage::Left)) => "it is no region: add it with 'quorate regions add'".into(),
-        Some((own, _)) if !own.shares(key) => {
-            format!(
-                "only keys that begin with {:?} are shared",
-                String::from_utf8_lossy(&own.roster().prefix)
-            )
-        }
+        Some((own, _)) if !own.shares(key) => format!("only {} are shared", keys_with(&own.roster().prefix)),
         Some((own, Stage::Serving)) => return Ok(own),
         Some((_, Stage::Copying)) => {
             let why =
@@ -176,7 +174,7 @@ pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Reg
         Some((own, _)) if own.is_earlier_copy() => {
             "this region's data is an earlier copy: see 'quorate regions'".into()
         }
-        Some(_) => "this region is being removed: write shared keys in another".into(),
+        Some(_) => "this region is being removed: use shared keys in another".into(),
     };
     Err(Refusal::BadRequest(why))
 }

@@ -145,7 +145,13 @@ async fn run_movers() {
 }
 
 fn mover(router: &Router) -> Mover<'_> {
-    Mover { router, patience: PATIENCE, secret: &|| u128::from(any()).to_le_bytes(), progress: &|_| {} }
+    Mover {
+        router,
+        patience: PATIENCE,
+        secret: &|| u128::from(any()).to_le_bytes(),
+        progress: &|_| {},
+        copies: None,
+    }
 }
 
 async fn move_some() -> Result<(), Error> {

@@ -83,6 +83,11 @@ impl Shard {
         self.eras.marks.is_some()
     }
 
+    /// Whether another shard has a slot now.
+    pub(crate) fn lacks_slots(&self) -> bool {
+        self.owned().len() < shard::SLOTS.into()
+    }
+
     /// Whether the shard was restored from a backup, and has not resumed.
     pub fn is_restored(&self) -> bool {
         self.standing.is_restored

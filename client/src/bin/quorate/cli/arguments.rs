@@ -98,6 +98,12 @@ pub(super) struct Arguments {
     #[arg(long, global = true, help_heading = EVERYWHERE)]
     escaped: bool,
 
+    /// The keys and prefixes are in this database of the Redis proxy, from 0 to 15
+    ///
+    /// `import` puts all keys into it. The lines of `export` name their database themselves.
+    #[arg(long, value_name = "N", global = true, help_heading = EVERYWHERE)]
+    pub(super) database: Option<Database>,
+
     /// Whether `--escaped` is missing, and would change a key.
     #[arg(skip)]
     pub(super) looks_escaped: bool,
@@ -286,9 +292,6 @@ pub(super) enum Command {
     /// The line of a key that expires has its expiry, as `expires_at_ms` in milliseconds since 1970. JSON
     /// has that field and `kind` also in `scan` and `watch`.
     Export {
-        /// Print only this database of the Redis proxy, from 1 to 15. An import puts the keys back into it
-        #[arg(long, value_name = "N", value_parser = Database::with_prefix)]
-        database: Option<Database>,
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
         #[arg(default_value = "")]
         prefix: OsString,

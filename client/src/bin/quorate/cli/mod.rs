@@ -158,7 +158,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
 }
 
 async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {
-    let format = arguments.format;
+    let (format, database) = (arguments.format, arguments.database.unwrap_or_default());
     match &arguments.command {
         Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
             let call = client.set(key.as_bytes(), value.as_bytes());
@@ -207,14 +207,17 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             let keys = reader(client, *freshness)?.scan(prefix(start.as_bytes()));
             let keys = if *reverse { keys.reverse() } else { keys };
             let keys = if *keys_only { keys.keys_only() } else { keys };
-            let show = |out: &mut _, entry: &_, token| output::scanned(out, format, entry, !keys_only, token);
+            let show = |out: &mut _, mut entry: Entry, token| {
+                entry.key.drain(..database.prefix().len());
+                output::scanned(out, format, &entry, !keys_only, token)
+            };
             scan(keys, *limit, out, show).await.map(|keys| arguments.hint_if_none(keys))
         }
-        Command::Watch(arguments) => watch::run(client, arguments, format, out).await,
-        Command::Export { prefix: start, database, freshness } => {
-            let start = database.unwrap_or_default().stored(start.as_bytes());
-            let show = |out: &mut _, entry: &_, _| output::exported(out, format, entry);
-            let keys = scan(reader(client, *freshness)?.scan(prefix(&start)), None, out, show).await?;
+        Command::Watch(arguments) => watch::run(client, arguments, database, format, out).await,
+        Command::Export { prefix: start, freshness } => {
+            let show = |out: &mut _, entry, _| output::exported(out, format, &entry);
+            let keys =
+                scan(reader(client, *freshness)?.scan(prefix(start.as_bytes())), None, out, show).await?;
             out.flush()?;
             arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");
@@ -225,12 +228,12 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         }
         Command::Import { skip_bad, if_absent, redis } => {
             if let Some(url) = &redis.from_redis {
-                return import::redis::run(client, url, redis, format, out).await;
+                return import::redis::run(client, url, redis, arguments.database, format, out).await;
             }
             if io::stdin().is_terminal() {
                 say("reading lines from the terminal: press Ctrl-D after the last one");
             }
-            import::run(client, *skip_bad, *if_absent, format, io::stdin(), out).await
+            import::run(client, *skip_bad, *if_absent, arguments.database, format, io::stdin(), out).await
         }
         Command::Admit { node: id } => {
             let node = node(Some(*id))?.expect("one was named");
@@ -258,11 +261,7 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         }
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,
         #[cfg(not(feature = "redis"))]
-        Command::Redis(_) => {
-            let message = "this program was built without the Redis proxy: install a C++ compiler, and build it \
-                           again with `./install` or `--features redis`";
-            Err(Failure::new(Exit::WrongUse, message))
-        }
+        Command::Redis(_) => Err(without_proxy()),
         #[cfg(feature = "redis")]
         Command::Redis(_) => unreachable!("done above"),
         Command::Status { .. }
@@ -273,6 +272,12 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
         | Command::Regions { .. }
         | Command::Shards { .. } => unreachable!("done above"),
     }
+}
+
+fn without_proxy() -> Failure {
+    let message = "this program was built without the Redis proxy: install a C++ compiler, and build it again with \
+                   `./install` or `--features redis`";
+    Failure::new(Exit::WrongUse, message)
 }
 
 /// Checks certificates before they are used. The client would take an error in them for a temporary one, and try
@@ -369,7 +374,7 @@ async fn scan<W: Write>(
     scan: Scan<'_>,
     limit: Option<u64>,
     out: &mut W,
-    show: impl Fn(&mut W, &Entry, SessionToken) -> io::Result<()>,
+    show: impl Fn(&mut W, Entry, SessionToken) -> io::Result<()>,
 ) -> Result<u64, Failure> {
     let mut left = limit.unwrap_or(u64::MAX);
     let page_items = usize::try_from(left).unwrap_or(usize::MAX).min(SCAN_PAGE_ITEMS);
@@ -379,7 +384,7 @@ async fn scan<W: Write>(
         && let Some(page) = scan.next_page().await
     {
         let page = page.map_err(read_failure)?;
-        for item in page.entries.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+        for item in page.entries.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             show(out, item, page.token)?;
             left -= 1;
             shown += 1;

@@ -22,7 +22,7 @@ use crate::redis::metrics;
 use crate::redis::tls::Certificate;
 
 /// How many warnings may wait for standard error. Further ones are dropped, so that the face never waits.
-const WARNINGS_MAX: usize = 16;
+const WARNINGS_MAX: usize = 256;
 
 pub(super) async fn run(
     arguments: &Arguments,

@@ -12,7 +12,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
 use futures_lite::{FutureExt, future};
-use quorate_client::{Client, Error, Event, Events, Refusal, WatchPosition, prefix};
+use quorate_client::{Client, Entry, Error, Event, Events, Refusal, WatchPosition, prefix};
+use quorate_command_line::database::Database;
 use quorate_protocol::request::InvalidRequest;
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
@@ -27,6 +28,7 @@ use super::signals::StopSignals;
 pub(super) async fn run(
     client: &Client,
     arguments: &WatchArguments,
+    database: Database,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
@@ -37,7 +39,9 @@ pub(super) async fn run(
     let mut printed = arguments.after.clone();
     let mut is_counted = false;
     let show = async {
-        show(&mut watch, arguments.count, format, out, &mut printed).await.inspect(|()| is_counted = true)
+        show(&mut watch, arguments.count, database, format, out, &mut printed)
+            .await
+            .inspect(|()| is_counted = true)
     };
     let ended = told_to_stop().or(reader_gone()).or(show).await;
     match ended {
@@ -67,6 +71,7 @@ fn begin(client: &Client, arguments: &WatchArguments) -> Events {
 async fn show(
     watch: &mut Events,
     count: Option<u64>,
+    database: Database,
     format: Format,
     out: &mut impl Write,
     printed: &mut Option<WatchPosition>,
@@ -83,7 +88,12 @@ async fn show(
             }
         };
         let Some(event) = next else { break };
-        let event = event.map_err(|error| failure(error, watch.position()))?;
+        let mut event = event.map_err(|error| failure(error, watch.position()))?;
+        if let Event::Set(Entry { key, .. }) | Event::Deleted { key, .. } | Event::Expired { key, .. } =
+            &mut event
+        {
+            key.drain(..database.prefix().len());
+        }
         output::event(out, format, &event, watch.position())?;
         left -= u64::from(event != Event::Current);
     }

@@ -1,10 +1,10 @@
-//! [`Census`]: the section Keyspace of `INFO`. The cluster counts no keys by their prefix, so this reads all names.
+//! [`Census`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 
-use quorate_client::{Client, Entry, Error};
+use quorate_client::{Client, Entry, Error, internal};
 use quorate_command_line::database::Database;
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 
@@ -18,6 +18,8 @@ const GLANCE_PAUSE: Duration = Duration::from_secs(10);
 pub(super) struct Census {
     lines: RefCell<Option<String>>,
     began: Cell<Option<Instant>>,
+    memory: Cell<Option<(u64, u64)>>,
+    memory_asked: Cell<Option<Instant>>,
 }
 
 #[derive(Default)]
@@ -38,6 +40,15 @@ impl Census {
             return self.lines.borrow().clone();
         }
         self.renew(&client.with_deadline(GLANCE_PAGE_TIME_MAX), GLANCE_KEYS_MAX).await.ok()?
+    }
+
+    /// The recent memory of the keys and its limit, if they are cheap to have.
+    pub(super) async fn memory(&self, client: &Client) -> Option<(u64, u64)> {
+        if self.memory_asked.get().is_none_or(|asked| asked.elapsed() >= GLANCE_PAUSE) {
+            self.memory_asked.set(Some(Instant::now()));
+            self.memory.set(internal::memory(&client.with_deadline(GLANCE_PAGE_TIME_MAX)).await.ok());
+        }
+        self.memory.get()
     }
 
     async fn renew(&self, client: &Client, keys_max: usize) -> Result<Option<String>, Error> {

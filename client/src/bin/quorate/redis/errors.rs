@@ -35,6 +35,10 @@ pub(super) const REPLY_TOO_LARGE: Reply = said(
     "ERR the reply is too large, so nothing was written: it may have 64 MiB, or less while other connections hold much \
      memory",
 );
+pub(super) const WRITE_TOO_LARGE: Reply =
+    said("ERR a command, transaction or script may write 2 MiB, so nothing was written: split it");
+pub(super) const TRANSACTION_TOO_SLOW: Reply =
+    said("ERR the transaction took more than a second, so nothing was written: split it");
 pub(super) const LOCAL_TOO_LARGE: Reply = said(
     "ERR SCRIPT, CONFIG, INFO and their like may have 1 MiB in a transaction, with their replies, so nothing was \
      written: send them before it",

@@ -32,3 +32,8 @@ pub(crate) mod tls;
 mod users;
 
 use quorate_client::redis::{hash, resp};
+
+/// Whether the proxy has a command of this name.
+pub(crate) fn is_command(name: &str) -> bool {
+    commands::find(name.as_bytes()).is_some()
+}

@@ -224,6 +224,15 @@ impl<'a> Overlay<'a> {
         self.change(key, change, Option::take)
     }
 
+    /// Removes a key, and tells only whether it existed. So a rival that overwrites it meanwhile is no conflict.
+    pub(super) fn discard(&mut self, key: &Bytes) -> bool {
+        let (is_first_look, existed) = (!self.slots.contains_key(key), self.remove(key).is_some());
+        if is_first_look && existed {
+            self.slots[key].condition = Some(Condition::Present);
+        }
+        existed
+    }
+
     pub(super) fn retime(&mut self, key: &Bytes, expiry: Expiry) {
         if self.get(key).is_some_and(|item| (item.expiry, expiry) != (Expiry::Never, Expiry::Never)) {
             self.change(key, Change::Deadline, |item| item.iter_mut().for_each(|item| item.expiry = expiry));

@@ -2,7 +2,8 @@
 //!
 //! Errors that Redis would give, too, are the application's business. No line of the log has a key or a value.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
 
 use smol::channel::Sender;
 
@@ -11,16 +12,19 @@ use super::resp::Reply;
 /// A longer word is no command, and may be a secret.
 const NAME_BYTES_MAX: usize = 24;
 
+/// The most commands that are logged for one reason.
+const NAMES_MAX: usize = 128;
+
 pub(super) const NO_TICKETS: &str = "no_tickets";
 
 struct Reason {
     label: &'static str,
-    /// How its errors begin.
+    /// How its errors begin. `*` stands for any text.
     starts: &'static [&'static str],
     remedy: &'static str,
 }
 
-const REASONS: [Reason; 12] = [
+const REASONS: [Reason; 15] = [
     Reason {
         label: "unknown_command",
         starts: &["ERR unknown command", "ERR Unknown Redis command"],
@@ -71,7 +75,7 @@ const REASONS: [Reason; 12] = [
             "ERR the pattern",
             "ERR SCRIPT, CONFIG",
         ],
-        remedy: "keep keys within 4 KiB and values within 1 MiB, name the keys of scripts in KEYS, and let transactions and scripts do less at once",
+        remedy: "keep keys within 4 KiB and values within 1 MiB, name the keys of scripts in KEYS, and let transactions and scripts do less at once. For the batches of a cache, start the proxy with --split-across-slots",
     },
     Reason {
         label: "login",
@@ -81,12 +85,27 @@ const REASONS: [Reason; 12] = [
     Reason {
         label: "permission",
         starts: &["NOPERM"],
-        remedy: "grant it with 'quorate users allow', with --database for a database other than 0",
+        remedy: "grant it with 'quorate users allow', as the error says. Without --database, the empty prefix opens all 16 databases",
     },
     Reason {
         label: "memory",
         starts: &["OOM"],
         remedy: "nothing is evicted, so delete keys, give them a TTL, or raise --memory-mib of the nodes",
+    },
+    Reason {
+        label: "script_library",
+        starts: &["ERR *global variable 'cmsgpack'", "ERR *global variable 'struct'"],
+        remedy: "scripts have no cmsgpack and no struct, so keep this library on a Redis",
+    },
+    Reason {
+        label: "unknown_script",
+        starts: &["NOSCRIPT"],
+        remedy: "the rest of its transaction has run, so let the application load its scripts on each new connection",
+    },
+    Reason {
+        label: "shared_key",
+        starts: &["ERR * are shared with other regions"],
+        remedy: "keep locks and counters outside the shared prefix, and for sessions run 'quorate regions add' with --conditions local",
     },
     Reason {
         label: NO_TICKETS,
@@ -98,6 +117,8 @@ const REASONS: [Reason; 12] = [
 #[derive(Default)]
 pub(super) struct Refusals {
     counts: [Cell<u64>; REASONS.len()],
+    /// The commands that were logged, for each reason.
+    logged: [RefCell<HashSet<String>>; REASONS.len()],
     log: Option<Sender<String>>,
 }
 
@@ -106,30 +127,51 @@ impl Refusals {
         Self { log: Some(log), ..Self::default() }
     }
 
-    /// Counts the refusals in a reply.
-    pub(super) fn note(&self, reply: &Reply) {
+    /// Counts the refusals in the reply to a command.
+    pub(super) fn note(&self, command: &str, reply: &Reply) {
         match reply {
-            Reply::Array(items) => items.iter().for_each(|item| self.note(item)),
+            Reply::Array(items) => items.iter().for_each(|item| self.note(command, item)),
+            // Outside a transaction, this only tells a library to send the script.
+            Reply::Error(text) if text.starts_with("NOSCRIPT") && command != "exec" => {}
             Reply::Error(text) => {
-                if let Some(reason) =
-                    REASONS.iter().find(|its| its.starts.iter().any(|start| text.starts_with(start)))
-                {
-                    self.count(reason.label, unknown_name(text).unwrap_or_default());
+                if let Some(at) = reason_of(text) {
+                    self.counts[at].update(|count| count + 1);
+                    // The script's own line has named the command that it lacks.
+                    if !text.contains(" from script") {
+                        let unknown =
+                            text.strip_prefix("ERR unknown ").and_then(|rest| rest.split('\'').nth(1));
+                        self.log(at, format!("{command} {}", as_name(unknown.unwrap_or_default())).trim());
+                    }
                 }
             }
             _ => {}
         }
     }
 
-    /// Counts a refusal, and logs it if it is the first for its reason. `name` is that of the command, or empty.
-    pub(super) fn count(&self, label: &str, name: &str) {
-        let (reason, count) =
-            REASONS.iter().zip(&self.counts).find(|(its, _)| its.label == label).expect("it is listed");
-        if count.replace(count.get() + 1) == 0
-            && let Some(log) = &self.log
+    /// Logs the refusal of a command that a script has called. It counts once it reaches the client.
+    pub(super) fn log_in_script(&self, command: &[u8], reply: &Reply) {
+        if let Reply::Error(text) = reply
+            && let Some(at) = reason_of(text)
         {
-            let what = if name.is_empty() { "a request" } else { name };
-            _ = log.try_send(format!("{what} was refused ({label}, logged only once): {}", reason.remedy));
+            self.log(at, as_name(str::from_utf8(command).unwrap_or_default()));
+        }
+    }
+
+    /// Counts a refusal that no client sees.
+    pub(super) fn count(&self, label: &str) {
+        let at = REASONS.iter().position(|its| its.label == label).expect("it is listed");
+        self.counts[at].update(|count| count + 1);
+        self.log(at, "");
+    }
+
+    /// Logs a refusal if it is the first of this command for its reason. The name may be empty.
+    fn log(&self, at: usize, command: &str) {
+        let (Reason { label, remedy, .. }, mut logged) = (&REASONS[at], self.logged[at].borrow_mut());
+        let what = if command.is_empty() { "a request".into() } else { command.to_uppercase() };
+        if let Some(log) = self.log.as_ref().filter(|_| logged.len() < NAMES_MAX && !logged.contains(&what))
+            && log.try_send(format!("{what} was refused ({label}, logged only once): {remedy}")).is_ok()
+        {
+            logged.insert(what);
         }
     }
 
@@ -138,7 +180,16 @@ impl Refusals {
     }
 }
 
-fn unknown_name(error: &str) -> Option<&str> {
-    let name = error.strip_prefix("ERR unknown ")?.split('\'').nth(1)?;
-    (name.len() <= NAME_BYTES_MAX && name.bytes().all(|byte| byte.is_ascii_graphic())).then_some(name)
+fn reason_of(error: &str) -> Option<usize> {
+    let fits = |pattern: &&str| {
+        let (start, later) = pattern.split_once('*').unwrap_or((pattern, ""));
+        error.strip_prefix(start).is_some_and(|rest| rest.contains(later))
+    };
+    REASONS.iter().position(|its| its.starts.iter().any(fits))
+}
+
+/// Returns a word if it looks like a command, and else nothing.
+fn as_name(word: &str) -> &str {
+    let is_plain = word.bytes().all(|byte| byte.is_ascii_alphabetic() || b"._-".contains(&byte));
+    if is_plain && word.len() <= NAME_BYTES_MAX { word } else { "" }
 }

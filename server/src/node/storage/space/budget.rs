@@ -16,6 +16,11 @@ pub(super) fn needed_bytes(checkpoint: u64) -> u64 {
     4 * checkpoint + 2 * AMPLE_BYTES
 }
 
+/// The smallest checkpoint for which this space is low.
+pub(super) fn low_from(usable: u64) -> u64 {
+    usable.checked_sub(LOW_BYTES).map_or(0, |spare| spare / 3 + 1)
+}
+
 /// The largest checkpoint of which two fit, with a quarter of one for the log.
 pub(super) fn data_bytes_max(usable: u64) -> u64 {
     usable.saturating_sub(2 * MARGIN_BYTES) / 9 * 4
@@ -73,7 +78,7 @@ impl Budget {
     }
 
     pub(super) fn is_low(&self) -> bool {
-        self.usable < 3 * self.data + LOW_BYTES
+        self.data >= low_from(self.usable)
     }
 
     pub(super) fn lack(&self) -> Lack {

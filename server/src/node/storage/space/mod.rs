@@ -15,7 +15,7 @@ mod budget;
 
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::response::Obstacle;
-use quorate_protocol::vitals::DiskSpace;
+use quorate_protocol::vitals::{DiskSpace, Usage};
 
 use super::Storage;
 use crate::checkpoint;
@@ -24,7 +24,8 @@ use crate::log::{Allowance, LogCommand};
 use crate::node::effects::Effects;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Replica, Time};
-use budget::{AMPLE_BYTES, Budget, Lack, data_bytes_max, needed_bytes};
+use crate::store::Growth;
+use budget::{AMPLE_BYTES, Budget, Lack, data_bytes_max, low_from, needed_bytes};
 
 const MEASURE_EVERY: Time = Time::from_secs(1);
 
@@ -192,5 +193,13 @@ impl Storage {
         space.needed_bytes = needed_bytes(checkpoint::expected_bytes(&self.store));
         space.failed_checkpoints = self.checkpoints.retries.failures;
         space
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        let mut usage = Usage::default();
+        usage.memory_bytes = self.store.data_memory_bytes_with(Growth::default());
+        usage.disk_bytes = checkpoint::expected_bytes(&self.store);
+        usage.disk_bytes_max = self.space.usable().map(low_from);
+        usage
     }
 }

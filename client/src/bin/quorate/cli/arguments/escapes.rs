@@ -1,11 +1,12 @@
-//! `--escaped`: arguments that name keys and values as they are printed.
+//! `--escaped` and `--database`: turns arguments into the keys and values that the cluster has.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use quorate_command_line::database::{Database, NAMESPACE};
 use quorate_command_line::escapes::decoded;
 
-use super::{Arguments, Command, RegionsCommand, ShardsCommand, UsersChange};
+use super::{Arguments, Command, RegionsCommand, ShardsCommand, UsersArguments, UsersChange};
 use crate::cli::exit::{Exit, Failure, say};
 use crate::cli::write;
 
@@ -38,7 +39,8 @@ impl Arguments {
                 false => decode(value)?,
             }
         }
-        Ok(())
+        let placed = self.database.map_or(Ok(()), |database| self.command.put_into(database));
+        placed.map_err(|why| Failure::new(Exit::WrongUse, format!("--database {why}")))
     }
 
     /// For commands that succeed without finding a key, so that a missing `--escaped` would go unnoticed.
@@ -50,6 +52,33 @@ impl Arguments {
 }
 
 impl Command {
+    fn put_into(&mut self, database: Database) -> Result<(), &'static str> {
+        match self {
+            Self::Import { .. } => return Ok(()),
+            // The command refuses this itself.
+            Self::Delete { prefix: Some(prefix), .. } if prefix.is_empty() => return Ok(()),
+            Self::Users(UsersArguments {
+                change: Some(UsersChange::Add { rights, .. } | UsersChange::Allow { rights, .. }),
+                ..
+            }) if rights.admin => return Err("cannot limit --admin: leave one out"),
+            _ => {}
+        }
+        let keys = self.keys();
+        if keys.is_empty() {
+            return Err("has no effect without a key or prefix: give one, or leave it out");
+        }
+        for key in keys {
+            let stored = database.stored(key.as_bytes());
+            if NAMESPACE.starts_with(&stored) {
+                return Err(
+                    "0 needs a longer prefix, as this one covers the databases 1 to 15, too: for all keys, leave it out",
+                );
+            }
+            *key = OsString::from_vec(stored);
+        }
+        Ok(())
+    }
+
     /// The arguments that are keys or prefixes. All commands are named, so that a new one is not forgotten.
     fn keys(&mut self) -> Vec<&mut OsString> {
         match self {
@@ -62,7 +91,7 @@ impl Command {
             | Self::Export { prefix: key, .. }
             | Self::Shards { command: Some(ShardsCommand::Slot { key }) } => vec![key],
             Self::Delete { key, prefix, .. } => key.iter_mut().chain(prefix).collect(),
-            Self::Watch(watch) => watch.key.iter_mut().chain([&mut watch.prefix]).collect(),
+            Self::Watch(watch) => vec![watch.key.as_mut().unwrap_or(&mut watch.prefix)],
             Self::Lock(lock) => vec![&mut lock.name],
             Self::Regions {
                 command: Some(RegionsCommand::Add { prefix: key, .. } | RegionsCommand::Conflicts { key, .. }),

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use quorate_command_line::database::Database;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "From Redis")]
@@ -12,9 +11,9 @@ pub(in crate::cli) struct RedisSource {
     /// database N. Stop its writers first
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "skip_bad")]
     pub(in crate::cli) from_redis: Option<String>,
-    /// The database of the Redis proxy that gets the keys [default: 0]
-    #[arg(long, value_name = "N", requires = "from_redis")]
-    pub(in crate::cli) database: Option<Database>,
+    /// Write nothing, and say what this Redis uses that the proxy lacks: commands, types, sizes and eviction
+    #[arg(long, requires = "from_redis")]
+    pub(in crate::cli) dry_run: bool,
     /// The user in Redis, if it is not `default`
     #[arg(long, value_name = "NAME", requires = "from_redis")]
     pub(in crate::cli) redis_user: Option<String>,

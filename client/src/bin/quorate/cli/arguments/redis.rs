@@ -33,7 +33,7 @@ pub(in crate::cli) struct RedisArguments {
     /// and lets a pipeline run at all shards at once
     #[arg(long, env = "QUORATE_REDIS_ORDER", default_value = "connection", value_parser = ["connection", "slot"])]
     pub(in crate::cli) order: String,
-    /// With shards: accept MSET, and transactions without WATCH, for keys in several slots. They are then atomic
+    /// Split MSET, and transactions without WATCH, if they are too large or span shards. They are then atomic
     /// only for each slot, which is enough for a cache
     #[arg(long, env = "QUORATE_REDIS_SPLIT_ACROSS_SLOTS")]
     pub(in crate::cli) split_across_slots: bool,

@@ -60,8 +60,8 @@ pub(in crate::cli) enum RegionsCommand {
         /// How long a deleted key is remembered after all regions know of it. It cannot change [default: 10m]
         #[arg(long, value_name = "DURATION", value_parser = time_to_live, requires = "prefix")]
         keep_tombstones: Option<Duration>,
-        /// With `local`, each region decides conditions, increments and new TTLs by its own copy. Locks and counters
-        /// then hold only within a region. This sets all regions, also later [default: as it is; at first `refused`]
+        /// With `local`, each region decides conditions, increments and new TTLs by its own copy. A lock or counter
+        /// holds only if one region alone writes its key. This sets all regions, also later [default: as it is; at first `refused`]
         #[arg(long, value_name = "local|refused", value_parser = conditions)]
         conditions: Option<Conditions>,
         #[command(flatten)]

@@ -30,6 +30,9 @@ pub(in crate::cli) enum ShardsCommand {
         /// The address at which clients reach a node of the new shard
         #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = server)]
         nodes: Vec<String>,
+        /// Add it although this machine does not reach the addresses that the shards advertise
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         dry: DryRun,
     },
@@ -65,7 +68,7 @@ pub(in crate::cli) enum ShardsCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// End open moves, give all shards the same users and addresses, and let restored shards serve
+    /// Call off open moves, give all shards the same users and addresses, and let restored shards serve
     ///
     /// The newest users win. After a restore, each slot goes to the shard that has its newest keys. A shard that was
     /// replaced stops serving.
@@ -80,7 +83,8 @@ pub(in crate::cli) enum ShardsCommand {
         /// Give up the keys of slots that no shard has, and serve these slots empty
         #[arg(long)]
         accept_empty: bool,
-        /// Replace a shard although its nodes still take connections. If they go on, its slots have two owners
+        /// Replace a shard although its nodes still take connections. If they go on, its slots have two owners. Also
+        /// end a move although nodes of its target are down
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -96,7 +100,8 @@ pub(in crate::cli) enum ShardsCommand {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(in crate::cli) struct Force {
-    /// Move although the keys seem not to fit, or although applications send batches across slots, which then fail
+    /// Move although the target is not fit, or applications send batches across slots. Without this, the command
+    /// names all that speaks against the move
     #[arg(long)]
     pub(in crate::cli) force: bool,
 }

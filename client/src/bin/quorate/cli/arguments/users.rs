@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use clap::{Args, Subcommand};
-use quorate_command_line::database::Database;
 use quorate_protocol::user::{self, InvalidUser, NAME_LETTERS_MAX, PREFIX_BYTES_MAX, Right};
 
 use crate::cli::exit::{Exit, Failure};
@@ -92,17 +91,14 @@ pub(in crate::cli) struct RightsArguments {
     /// Set and delete the keys that begin with PREFIX; "" for all keys. Can be given several times
     #[arg(long, value_name = "PREFIX")]
     pub(super) write: Vec<OsString>,
-    /// The prefixes are in this database of the Redis proxy, from 1 to 15
-    #[arg(long, value_name = "N", value_parser = Database::with_prefix, conflicts_with = "admin")]
-    database: Option<Database>,
     /// Do everything: read and write all keys, and change users, members, the quorum and the leader
     #[arg(long)]
-    admin: bool,
+    pub(super) admin: bool,
 }
 
 impl RightsArguments {
     pub(in crate::cli) fn rights(&self) -> Result<Vec<Right>, Failure> {
-        let bytes = |prefix: &OsString| self.database.unwrap_or_default().stored(prefix.as_bytes());
+        let bytes = |prefix: &OsString| prefix.as_bytes().to_vec();
         let read = self.read.iter().map(|prefix| Right::Read(bytes(prefix)));
         let write = self.write.iter().map(|prefix| Right::Write(bytes(prefix)));
         let rights: Vec<_> =

@@ -20,6 +20,7 @@
 //! - A signal drops the future that the import is waiting for. No function here may lose track of a batch if
 //!   that happens at one of its `await` points.
 
+mod lacks;
 pub(super) mod redis;
 mod source;
 
@@ -30,6 +31,7 @@ use std::time::SystemTime;
 
 use futures_lite::future;
 use quorate_client::{Client, Error, Refusal, WriteCall, internal};
+use quorate_command_line::database::Database;
 use quorate_protocol::request;
 use smol::Task;
 
@@ -62,13 +64,15 @@ pub(super) async fn run(
     client: &Client,
     skip_bad: bool,
     if_absent: bool,
+    database: Option<Database>,
     format: Format,
     input: impl Read + Send + 'static,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let mut import = Import { if_absent, ..Import::new(client) };
-    let ended =
-        import.run(async |import| import.take(&mut Lines::new(input), format, skip_bad).await).await?;
+    let ended = import
+        .run(async |import| import.take(&mut Lines::new(input), format, database, skip_bad).await)
+        .await?;
     let ended = ended.unwrap_or_else(|| Err(import.stopped()));
     let counts = output::imported(
         out,
@@ -150,9 +154,25 @@ fn written_before(line: u64, later_may_be: bool) -> String {
     }
 }
 
+/// What `--database` does to the keys.
+struct Relocation {
+    /// The database of the first line.
+    from: Option<Database>,
+    to: Database,
+}
+
 /// Parses a line, and checks that the cluster would accept its key and value.
-fn pair(format: Format, line: &[u8]) -> Result<Pair, String> {
-    let pair = lines::parse(format, line)?;
+fn pair(format: Format, moved: &mut Option<Relocation>, line: &[u8]) -> Result<Pair, String> {
+    let mut pair = lines::parse(format, line)?;
+    if let Some(Relocation { from, to }) = moved {
+        let (own, name) = Database::split(&pair.key);
+        if *from.get_or_insert(own) != own {
+            return Err(
+                "its key is of another database than the first, and --database would merge the two".into()
+            );
+        }
+        pair.key = to.stored(name);
+    }
     request::Write::One(pair.set()).check().map_err(|error| error.to_string())?;
     Ok(pair)
 }
@@ -255,9 +275,10 @@ impl<'a> Import<'a> {
         &mut self,
         lines: &mut Lines<R>,
         format: Format,
+        database: Option<Database>,
         skip_bad: bool,
     ) -> Result<(), Failure> {
-        let mut cells = Cells::default();
+        let (mut cells, mut moved) = (Cells::default(), database.map(|to| Relocation { from: None, to }));
         loop {
             if !lines.has_another() {
                 self.send().await;
@@ -271,7 +292,7 @@ impl<'a> Import<'a> {
                 false => line,
             };
             let parsed = line.map_err(|reason| (number, reason)).and_then(|line| {
-                let pair = pair(format, &line);
+                let pair = pair(format, &mut moved, &line);
                 let cell = (format == Format::Text).then(|| cells.broken(number, &line, pair.is_ok()));
                 pair.map_err(|reason| cell.flatten().unwrap_or((number, reason)))
             });

@@ -12,19 +12,20 @@ use std::time::{Instant, SystemTime};
 use quorate_client::redis::hash;
 use quorate_client::redis::resp::{Answers, Bytes, Reply};
 use quorate_client::{Client, ValueKind};
-use quorate_command_line::database::Database;
+use quorate_command_line::database::{Database, shown};
 use quorate_command_line::escapes::escaped;
 use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
+use super::lacks::Lacks;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
 use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progress};
 use crate::cli::lines::{Attributes, Pair};
-use crate::cli::output;
-use crate::cli::safety::count;
+use crate::cli::safety::{count, size};
+use crate::cli::{output, without_proxy};
 
 /// About how many keys a page of `SCAN` has.
 const PAGE_KEYS: &[u8] = b"500";
@@ -45,6 +46,11 @@ const NAME_BYTES_MAX: usize = 60;
 /// Modules of Redis bring their own types. With this many reasons, further types are counted together.
 const REASONS_MAX: usize = 64;
 
+#[cfg(feature = "redis")]
+const IS_COMMAND: Option<fn(&str) -> bool> = Some(crate::redis::is_command);
+#[cfg(not(feature = "redis"))]
+const IS_COMMAND: Option<fn(&str) -> bool> = None;
+
 const TOO_LARGE: &str = "value over 1 MiB";
 const GONE: &str = "expired or deleted";
 
@@ -52,19 +58,31 @@ pub(in crate::cli) async fn run(
     client: &Client,
     url: &str,
     options: &RedisSource,
+    database: Option<Database>,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let source = Source::open(url, options, client.deadline()).await?;
+    let source = Source::open(url, options, database, client.deadline()).await?;
     let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_deadlines: true };
+    if options.dry_run {
+        return copier.compare(format, out).await;
+    }
     let mut import = Import::new(client);
-    let ended = import.run(async |import| copier.all(import).await).await?;
+    let copy = async |import: &mut Import<'_>| {
+        let write = async |pair| {
+            import.add(0, pair).await;
+            import.failed.is_none()
+        };
+        copier.all(write).await
+    };
+    let ended = import.run(copy).await?;
     say_for_now("");
     let printed = printed(copier.report(&import, format, out), out);
     let Failure { exit, message } = match (import.failed, ended) {
-        (Some((_, key, error)), _) if may_concern_one_line(&error) => {
-            Failure::new(exit_of(&error), format!("the cluster refuses the key {}: {error}", name(&key)))
-        }
+        (Some((_, key, error)), _) if may_concern_one_line(&error) => Failure::new(
+            exit_of(&error),
+            format!("the cluster refuses the key {}: {error}", shown(&key[..key.len().min(NAME_BYTES_MAX)])),
+        ),
         (Some((.., error)), _) => Failure::new(exit_of(&error), super::reason(&error)),
         (None, None) => Failure::new(Exit::Stopped, "stopped by a signal"),
         (None, Some(Err(failure))) => failure,
@@ -89,8 +107,40 @@ struct Key {
 }
 
 impl Copier {
-    async fn all(&mut self, import: &mut Import<'_>) -> Result<(), Failure> {
-        let (mut cursor, mut shown_at) = (Bytes::from("0"), Instant::now());
+    /// Says whether applications can switch from the source to the proxy. This needs no cluster.
+    async fn compare(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
+        let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
+        let (lacks, mut keys, mut bytes) = (Lacks::ask(&mut self.source, is_known).await?, 0, 0);
+        let tally = async |pair: Pair| {
+            (keys, bytes) = (keys + 1, bytes + (pair.key.len() + pair.value.len()) as u64);
+            true
+        };
+        self.all(tally).await?;
+        say_for_now("");
+        self.skipped.remove(GONE);
+        let (obstacles, skipped) = (lacks.text(), self.skipped());
+        let fits = obstacles.is_empty() && skipped == 0;
+        if format == Format::Json {
+            let json = json!({ "fits": fits, "commands": lacks.commands, "eviction": lacks.eviction, "keys": keys,
+                "bytes": bytes, "skipped": skipped, "reasons": self.reasons() });
+            return Ok(writeln!(out, "{json}")?);
+        }
+        let verdict = match fits {
+            true => "you can switch: the proxy has all that this Redis has used since its start",
+            false => "do not switch yet",
+        };
+        writeln!(
+            out,
+            "{verdict}\n{obstacles}would write {} with {}, and skip {skipped}",
+            count(keys, "key"),
+            size(bytes)
+        )?;
+        Ok(self.list_skipped(out)?)
+    }
+
+    /// Reads all keys, until `take` returns false.
+    async fn all(&mut self, mut take: impl AsyncFnMut(Pair) -> bool) -> Result<(), Failure> {
+        let (mut cursor, mut read, mut shown_at) = (Bytes::from("0"), 0, Instant::now());
         loop {
             let names = self.scan(&mut cursor).await?;
             let keys = self.types(names).await?;
@@ -102,16 +152,16 @@ impl Copier {
             };
             for part in keys.split_inclusive(is_last) {
                 for pair in self.fetch(part).await? {
-                    import.add(0, Pair { key: self.source.target.stored(&pair.key), ..pair }).await;
-                }
-                if import.failed.is_some() {
-                    return Ok(());
+                    read += 1;
+                    if !take(Pair { key: self.source.target.stored(&pair.key), ..pair }).await {
+                        return Ok(());
+                    }
                 }
             }
             if cursor == "0" {
                 return Ok(());
             }
-            say_progress(&self.counts(import), &mut shown_at);
+            say_progress(&format!("{} read, {} skipped", count(read, "key"), self.skipped()), &mut shown_at);
         }
     }
 
@@ -217,6 +267,8 @@ impl Copier {
                 self.skip(GONE, &key.name);
             } else if pair.value.len() > VALUE_BYTES_MAX {
                 self.skip(TOO_LARGE, &key.name);
+            } else if matches!(pair.value[..], [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..]) {
+                self.skip("type hyperloglog", &key.name);
             } else if key.is_hash && self.has_field_deadlines {
                 let number = fields().len().to_string();
                 let start = [b"HPTTL", &key.name[..], b"FIELDS", number.as_bytes()];
@@ -272,8 +324,11 @@ impl Copier {
         self.skipped.values().map(|(keys, _)| keys).sum()
     }
 
-    fn counts(&self, import: &Import<'_>) -> String {
-        format!("{} written, {} skipped", count(import.written, "key"), self.skipped())
+    fn reasons(&self) -> Json {
+        self.skipped
+            .iter()
+            .map(|(reason, (keys, names))| json!({ "reason": reason, "count": keys, "keys": names }))
+            .collect()
     }
 
     fn report(&self, import: &Import<'_>, format: Format, out: &mut impl Write) -> io::Result<()> {
@@ -281,13 +336,14 @@ impl Copier {
             let expired = self.skipped.get(GONE).map_or(0, |(keys, _)| *keys);
             let mut json =
                 output::import_json(import.written, self.skipped(), expired, import.client.session_token());
-            let reasons = self.skipped.iter();
-            json["reasons"] = reasons
-                .map(|(reason, (keys, names))| json!({ "reason": reason, "count": keys, "keys": names }))
-                .collect();
+            json["reasons"] = self.reasons();
             return writeln!(out, "{json}");
         }
-        writeln!(out, "{}", self.counts(import))?;
+        writeln!(out, "{} written, {} skipped", count(import.written, "key"), self.skipped())?;
+        self.list_skipped(out)
+    }
+
+    fn list_skipped(&self, out: &mut impl Write) -> io::Result<()> {
         self.skipped.iter().try_for_each(|(reason, (keys, names))| {
             let more = if *keys > names.len() as u64 { ", …" } else { "" };
             writeln!(out, "  {reason}: {} (\"{}\"{more})", count(*keys, "key"), names.join("\", \""))

@@ -47,9 +47,14 @@ pub(super) struct Source {
 
 impl Source {
     /// Connects, logs in, and selects the database. Says which keys the import will not see.
-    pub(super) async fn open(url: &str, options: &RedisSource, time_max: Duration) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        url: &str,
+        options: &RedisSource,
+        chosen: Option<Database>,
+        time_max: Duration,
+    ) -> Result<Self, Failure> {
         let ((address, database), password) = (parse(url).map_err(wrong)?, password(options)?);
-        let target = options.database.unwrap_or_default();
+        let target = chosen.unwrap_or_default();
         let stream = within(time_max, TcpStream::connect(&address)).await.map_err(|error| {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
         })?;
@@ -83,7 +88,7 @@ impl Source {
                 other => return Err(source.refusal("SELECT", &other)),
             }
         }
-        if options.database.is_none() && Database::new(database.into()).is_some_and(|its| its != target) {
+        if chosen.is_none() && Database::new(database.into()).is_some_and(|its| its != target) {
             say(format_args!(
                 "the keys go into database 0: for a library that selects database {database}, add --database {database}"
             ));
@@ -92,19 +97,17 @@ impl Source {
     }
 
     async fn look_around(&mut self, database: u32, allows_node: bool) -> Result<(), Failure> {
-        let Reply::Bulk(info) = self.call(&[b"INFO"]).await? else {
+        let Some(fields) = self.info(&[]).await? else {
             say("Redis refuses INFO: check yourself that no keys are in other databases, or on other nodes");
             return Ok(());
         };
-        let info = String::from_utf8_lossy(&info);
-        let fields: HashMap<_, _> = info.lines().filter_map(|line| line.split_once(':')).collect();
-        if fields.get("cluster_enabled") == Some(&"1") && !allows_node {
+        if fields.get("cluster_enabled").is_some_and(|its| its == "1") && !allows_node {
             return Err(self.refused(
                 "is a node of a Redis Cluster, and holds only the keys of its own slots: import from each primary, \
                  with --redis-cluster-node",
             ));
         }
-        if fields.get("master_link_status") == Some(&"down") {
+        if fields.get("master_link_status").is_some_and(|its| its == "down") {
             let why = "is a replica without a link to its primary, so keys may be missing or old: wait for the link, \
                        import from the primary, or end the replication with REPLICAOF NO ONE";
             return Err(Failure { exit: Exit::Later, ..self.refused(why) });
@@ -119,6 +122,19 @@ impl Source {
             ));
         }
         Ok(())
+    }
+
+    /// The fields of `INFO`; none if Redis refuses it.
+    pub(super) async fn info(
+        &mut self,
+        sections: &[&[u8]],
+    ) -> Result<Option<HashMap<String, String>>, Failure> {
+        let Reply::Bulk(info) = self.call(&[&[&b"INFO"[..]], sections].concat()).await? else {
+            return Ok(None);
+        };
+        let info = String::from_utf8_lossy(&info);
+        let fields = info.lines().filter_map(|line| line.split_once(':'));
+        Ok(Some(fields.map(|(name, value)| (name.into(), value.into())).collect()))
     }
 
     /// Adds a command to the pipeline. It is sent when the next answer is awaited.

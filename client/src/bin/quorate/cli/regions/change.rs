@@ -41,7 +41,8 @@ pub(super) async fn run(
     match (task, change.plan.loss) {
         (Task::Add(named), _) => {
             let names: Vec<_> = named.iter().map(|(name, _)| name).collect();
-            print(format!("added {}", numbered("region", &names)), json!({ "added": names }))?;
+            let verb = if new_regions(&change.plan).is_empty() { "updated" } else { "added" };
+            print(format!("{verb} {}", numbered("region", &names)), json!({ "added": names }))?;
             say("each region needs a running `quorate regions replicate`, which sends its changes");
         }
         (Task::Remove(name), None) => {
@@ -66,10 +67,13 @@ pub(super) async fn run(
     Ok(())
 }
 
-async fn make(change: &RegionsChange<'_>) -> Result<(), Failure> {
-    let plan = &change.plan;
+fn new_regions(plan: &Plan) -> Vec<&str> {
     let founder = plan.steps.iter().filter(|(_, step)| matches!(step, Step::Join { is_first: true, .. }));
-    let new: Vec<_> = plan.copying.iter().chain(founder.map(|(at, _)| at)).map(|at| plan.name(*at)).collect();
+    plan.copying.iter().chain(founder.map(|(at, _)| at)).map(|at| plan.name(*at)).collect()
+}
+
+async fn make(change: &RegionsChange<'_>) -> Result<(), Failure> {
+    let new = new_regions(&change.plan);
     let advice = match new.is_empty() {
         true => RUN_AGAIN.to_owned(),
         false => {

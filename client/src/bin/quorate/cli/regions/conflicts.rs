@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_client::internal::{self, join_all, no_region};
 use quorate_client::{Error, Regions};
+use quorate_command_line::database;
 use quorate_command_line::duration;
 use quorate_command_line::escapes::escaped;
 use quorate_protocol::region::{Conflict, Region, Roster, Stamp};
@@ -82,7 +83,7 @@ fn row(its: &Conflict, roster: &Roster) -> [String; 5] {
         None if stamp.seat().is_none() => "(a client)".into(),
         name => name.unwrap_or("(removed)").into(),
     };
-    [ago + " ago", escaped(&its.lost.key), name(&its.winner), name(&its.lost.stamp), lost]
+    [ago + " ago", database::shown(&its.lost.key), name(&its.winner), name(&its.lost.stamp), lost]
 }
 
 fn json(its: &Conflict, roster: &Roster) -> Json {

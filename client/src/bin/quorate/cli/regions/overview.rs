@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::SystemTime;
 
 use quorate_client::{RegionReport, Regions};
+use quorate_command_line::database::keys_with;
 use quorate_command_line::escapes::escaped;
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::region::{AHEAD_MAX, Conditions, LAG_MS_MAX, SKEW_MS_MAX, Stage, Survey};
@@ -90,9 +91,15 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         insert_bytes(&mut json, "prefix", Some(&roster.prefix));
         return Ok(writeln!(out, "{}", Json::Object(json))?);
     }
+    if reports.iter().all(|its| its.report.iter().flat_map(|its| &its.state).any(|own| own.last == 0)) {
+        notes.push(
+            "no such key was written yet: check the prefix and the Redis database of your applications"
+                .into(),
+        );
+    }
     let verdict = if problems.is_empty() { "well" } else { "has problems" };
-    let (prefix, regions) = (escaped(&roster.prefix), count(reports.len() as u64, "region"));
-    writeln!(out, "{verdict}: the keys that begin with \"{prefix}\" are shared by {regions}\n{table}")?;
+    let (keys, regions) = (keys_with(&roster.prefix), count(reports.len() as u64, "region"));
+    writeln!(out, "{verdict}: the {keys} are shared by {regions}\n{table}")?;
     Ok(problems
         .iter()
         .chain(&notes)

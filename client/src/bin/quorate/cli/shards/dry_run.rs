@@ -10,7 +10,7 @@ use super::{move_json, move_words};
 /// The task of a dry run, its addresses, and whether it is forced; none if the command is no dry run.
 pub(super) fn task(command: &ShardsCommand) -> Option<(Task, &[String], bool)> {
     let (dry, task, addresses, is_forced): (_, _, &[String], _) = match command {
-        ShardsCommand::Add { nodes, dry } => (dry, Task::Add, nodes, false),
+        ShardsCommand::Add { nodes, dry, force } => (dry, Task::Add, nodes, *force),
         ShardsCommand::Rebalance { dry, force } => (dry, Task::Rebalance, &[], force.force),
         ShardsCommand::Move { slots, to, dry, force } => {
             (dry, Task::Move(slots.clone(), *to), &[], force.force)
@@ -57,11 +57,10 @@ fn steps(task: &Task, survey: &Survey, plan: &Plan) -> Vec<String> {
     match (plan.added, &plan.hindrance) {
         (Some(shard), _) => steps.push(format!("let the cluster at {} be shard {shard}", at(shard))),
         (_, Some(error)) => steps.push(format!("then fail: {error}")),
-        _ => steps.extend(
-            survey
-                .moves()
-                .map(|its| format!("end the open move of {}", move_words(its.id.from, its.to, &its.slots))),
-        ),
+        _ => steps.extend(survey.moves().map(|its| {
+            let verb = if plan.calls_off(its) { "call off" } else { "complete" };
+            format!("{verb} the open move of {}", move_words(its.id.from, its.to, &its.slots))
+        })),
     }
     let from = plan.users_from.and_then(|id| Some(survey.cluster(id)?.shard()));
     if let Some(from) = from.filter(|_| !plan.users_to.is_empty()) {

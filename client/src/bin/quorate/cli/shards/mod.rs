@@ -71,8 +71,8 @@ async fn carry_out(
             let shard = shards.map().await?.map_or(1, |map| map.owner(slot).shard);
             return Ok((format!("slot {slot} in shard {shard}"), json!({ "slot": slot, "shard": shard })));
         }
-        ShardsCommand::Add { nodes, .. } => {
-            let shard = shards.add(nodes).await?;
+        ShardsCommand::Add { nodes, force, .. } => {
+            let shard = shards.force(*force).add(nodes).await?;
             return Ok((format!("shard {shard} belongs to the cluster"), json!({ "shard": shard })));
         }
         ShardsCommand::Repair { restored, accept_empty, force, .. } => {

@@ -198,7 +198,7 @@ impl Whole {
         let mut table = Table::new();
         table
             .load_style(UTF8_FULL_CONDENSED)
-            .set_header(["shard", "slots", "keys", "memory", "nodes up", "servers"]);
+            .set_header(["shard", "slots", "keys", "memory", "n", "nodes up", "servers"]);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
         for shard @ Shard { id, location, slots, report, .. } in &self.shards {
             let health = Some(shard.health().0).filter(|its| *its != WELL).map(|its| format!("\n{its}"));
@@ -207,6 +207,9 @@ impl Whole {
                 slots.len().to_string(),
                 report.as_ref().map_or("?".into(), |report| report.keys.to_string()),
                 shard.memory_bytes().map_or("?".into(), size),
+                answers(&shard.nodes)
+                    .next()
+                    .map_or("?".into(), |its| its.status.view().quorums.quorum().to_string()),
                 format!("{} of {}{}", shard.nodes_up(), location.addresses.len(), health.unwrap_or_default()),
                 location.addresses.join("\n"),
             ]);
@@ -223,7 +226,7 @@ impl Whole {
         for Move { id, to, slots, .. } in self.survey.moves() {
             let what = move_words(id.from, *to, slots);
             notes.push(format!(
-                "a move of {what} is open: if its command has ended, run it again, or `quorate shards repair`"
+                "a move of {what} is open: if its command has ended, run it again, or end the move with `quorate shards repair`"
             ));
         }
         for shard @ Shard { id, .. } in &self.shards {
@@ -237,7 +240,7 @@ impl Whole {
                 (_, Some(state)) if state.is_sweeping => {
                     "is removing keys that it does not own: this ends by itself".into()
                 }
-                (_, Some(state)) if state.owned.is_empty() => {
+                (_, Some(state)) if state.owned.is_empty() && shard.health().0 == WELL => {
                     "has no slots: `quorate shards rebalance` gives it some".into()
                 }
                 _ => continue,

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use quorate_command_line::escapes::escaped;
+use quorate_command_line::database::{Database, shown};
 use quorate_protocol::user::{Right, User};
 use serde_json::{Map, Value as Json, json};
 
@@ -64,9 +64,9 @@ pub(super) fn step(change: &UsersChange, changed: &Changed) -> String {
 
 /// Describes the rights of a user, for example `read a/, read b/, write a/`.
 fn rights(user: &User) -> String {
-    let prefix = |prefix: &[u8]| match prefix {
-        [] => "all keys".into(),
-        prefix => escaped(prefix),
+    let prefix = |prefix: &[u8]| match Database::split(prefix) {
+        (database, []) => format!("all keys{}", database.in_words()),
+        _ => shown(prefix),
     };
     let rights = user.rights.iter().map(|right| match right {
         Right::Administer => "do everything".into(),

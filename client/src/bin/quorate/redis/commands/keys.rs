@@ -5,7 +5,7 @@ use crate::redis::overlay::{Overlay, type_name};
 use crate::redis::resp::Reply;
 
 pub(super) fn delete(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    Ok(command.keys().filter_map(|key| overlay.remove(key)).count().into())
+    Ok(command.keys().filter(|key| overlay.discard(key)).count().into())
 }
 
 pub(super) fn exists(overlay: &mut Overlay<'_>, command: &Command) -> Answer {

@@ -7,6 +7,7 @@ pub(super) mod pattern;
 mod strings;
 
 use std::ops::Deref;
+use std::rc::Rc;
 
 use quorate_command_line::database::Database;
 use quorate_protocol::request::check_key;
@@ -17,6 +18,7 @@ pub(super) use self::strings::amount;
 use super::errors::{self, NOT_AN_INTEGER, quoted};
 use super::overlay::Overlay;
 use super::resp::{self, ARGUMENT_OVERHEAD_BYTES, Bytes, Reply};
+use super::scripts::Source;
 
 /// The answer to a command. Both sides go to the client.
 pub(super) type Answer = Result<Reply, Reply>;
@@ -140,6 +142,8 @@ pub(super) struct Command {
     pub(super) database: Database,
     /// For the random numbers of a script, which are the same in each of its runs.
     pub(super) seed: i32,
+    /// Its script or why it has none, once the connection has accepted the command.
+    pub(super) script: Option<Box<Result<Rc<Source>, Reply>>>,
     words: Vec<Bytes>,
 }
 
@@ -150,7 +154,7 @@ impl Command {
         if words.len() < fewest || words.len() > fewest && spec.arity > 0 {
             return Err(errors::arity(spec.name));
         }
-        let mut command = Self { spec, database, seed: fastrand::i32(..), words };
+        let mut command = Self { spec, database, seed: fastrand::i32(..), script: None, words };
         if database.number() > 0 {
             for at in command.key_positions() {
                 command.words[at] = database.stored(&command[at]).into();
@@ -161,11 +165,20 @@ impl Command {
 
     /// The same command with other arguments, which are taken from this one.
     pub(super) fn with(&self, arguments: Vec<Bytes>) -> Self {
-        Self { words: [self[0].clone()].into_iter().chain(arguments).collect(), ..*self }
+        Self { words: [self[0].clone()].into_iter().chain(arguments).collect(), script: None, ..*self }
     }
 
     pub(super) fn is_script(&self) -> bool {
         matches!(self.spec.action, Action::Script)
+    }
+
+    /// The keys and the other arguments of a script.
+    pub(super) fn keys_and_arguments(&self) -> Result<(&[Bytes], &[Bytes]), Reply> {
+        let count = usize::try_from(integer(&self[2])?)
+            .or(Err(Reply::error("ERR Number of keys can't be negative")))?;
+        self[3..]
+            .split_at_checked(count)
+            .ok_or(Reply::error("ERR Number of keys can't be greater than number of args"))
     }
 
     pub(super) fn name(&self) -> &'static str {

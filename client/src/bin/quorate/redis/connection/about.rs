@@ -1,6 +1,6 @@
 //! The commands about the connection, the face and its scripts. Libraries send most of them when they connect.
 
-use quorate_client::Client;
+use quorate_client::{Client, internal};
 use quorate_command_line::database::Database;
 use quorate_protocol::shard::{SLOTS, slot_of};
 
@@ -52,7 +52,7 @@ fn arity(command: &Command, subcommand: &str) -> Reply {
 pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
     let names: &[_] = match command.name() {
         "unwatch" => return Ok(Reply::OK),
-        "info" => return Ok(info(session, &command[1..], None)),
+        "info" => return Ok(info(session, &command[1..], None, None)),
         "command" if command.len() == 1 => return Ok(TABLE.iter().map(describe).collect()),
         // Without `DOCS`, redis-cli uses its own help.
         "command" => &["count", "getkeys", "info", "list"],
@@ -62,7 +62,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         _ => &["flush"],
     };
     let name = subcommand(command, names)?;
-    let scripts = session.user.as_ref().and_then(|user| user.scripts.as_ref()).ok_or(NO_SCRIPTS);
+    let scripts = session.scripts().ok_or(NO_SCRIPTS);
     match (command.name(), name, &command[2..]) {
         ("client", "getname", []) => Ok(session.name.clone().into()),
         ("client", "id", []) => Ok(Reply::Integer(session.id as i64)),
@@ -74,7 +74,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
             Some(_) => Ok(Reply::OK),
             None => Err(Reply::error(format!("ERR Unrecognized option '{}'", quoted(what)))),
         },
-        ("script", "load", [source]) => Ok(Reply::bulk(scripts?.load(source)?)),
+        ("script", "load", [source]) => Ok(Reply::bulk(scripts?.load(source)?.digest.clone())),
         ("script", "exists", digests @ [_, ..]) => {
             scripts.map(|scripts| digests.iter().map(|digest| Reply::from(scripts.exists(digest))).collect())
         }
@@ -157,10 +157,22 @@ pub(super) async fn info_with_keys(
         _ if wanted.is_empty() || asks_for(&["default"]) => user.census.glance(&user.client).await,
         _ => None,
     };
-    Ok(info(session, wanted, key_space))
+    let memory = match wanted {
+        [only] if is(only, "memory") => internal::memory(&user.client).await.ok(),
+        _ if wanted.is_empty() || asks_for(&["memory", "default", "all", "everything"]) => {
+            user.census.memory(&user.client).await
+        }
+        _ => None,
+    };
+    Ok(info(session, wanted, key_space, memory))
 }
 
-fn info(session: &Session<'_>, wanted: &[Bytes], key_space: Option<String>) -> Reply {
+fn info(
+    session: &Session<'_>,
+    wanted: &[Bytes],
+    key_space: Option<String>,
+    memory: Option<(u64, u64)>,
+) -> Reply {
     let (face, counts) = (session.face, &session.face.counts);
     let server = format!(
         "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nprocess_id:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",
@@ -170,10 +182,12 @@ fn info(session: &Session<'_>, wanted: &[Bytes], key_space: Option<String>) -> R
         face.started.elapsed().as_secs(),
     );
     let (connections, commands) = (counts.connections_total.get(), counts.commands.get());
+    let memory =
+        memory.map(|(used, limit)| format!("used_memory:{used}\nmaxmemory:{limit}\n")).unwrap_or_default();
     let sections = [
         ("Server", server),
         ("Clients", format!("connected_clients:{}\n", counts.connections.get())),
-        ("Memory", "maxmemory_policy:noeviction\n".into()),
+        ("Memory", memory + "maxmemory_policy:noeviction\n"),
         ("Persistence", "loading:0\n".into()),
         ("Stats", format!("total_connections_received:{connections}\ntotal_commands_processed:{commands}\n")),
         ("Replication", "role:master\n".into()),

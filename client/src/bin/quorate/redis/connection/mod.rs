@@ -96,6 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     self.wire.send_down_to(self.session.room()).await?;
                     let reply = Box::pin(self.alone(&command)).await;
                     self.catch_up().await;
+                    self.session.face.counts.refusals.note(command.name(), &reply);
                     self.wire.reply(&reply, self.session.version);
                     if command.name() == "quit" {
                         return Ok(());
@@ -120,11 +121,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 Err(error) => return Pause::Broken(error),
             };
             match self.session.accept(request) {
-                Accepted::Unit(unit) => {
+                (name, Accepted::Unit(unit)) => {
                     *bytes += unit.weight();
-                    self.pipeline.push(unit);
+                    self.pipeline.push(name, unit);
                 }
-                Accepted::Alone(command) => return Pause::Alone(command),
+                (_, Accepted::Alone(command)) => return Pause::Alone(command),
             }
         }
         Pause::Full
@@ -140,7 +141,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             let round = self.pipeline.run_round(self.session.face, user, &mut self.session.copies);
             future::or(round, self.wire.read_ahead(user.client.deadline())).await;
         }
-        while let Some(reply) = self.pipeline.pop() {
+        while let Some((name, reply)) = self.pipeline.pop() {
+            self.session.face.counts.refusals.note(name, &reply);
             self.wire.reply(&reply, self.session.version);
         }
     }

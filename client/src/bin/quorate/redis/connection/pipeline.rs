@@ -46,8 +46,11 @@ pub(super) struct Pipeline {
     answers: Vec<Answer>,
     /// The answers that the client still has to get.
     owed: Range<usize>,
+    /// The names of the client's commands, for the log.
+    names: Vec<&'static str>,
     /// How many units the next round may have. This follows the size of the groups that fit.
     share: usize,
+    has_new_units: bool,
     /// The size of the replies that wait for earlier ones.
     pub(super) bytes_held: usize,
     pub(super) outages: Outages,
@@ -55,8 +58,8 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     pub(super) fn new() -> Self {
-        let (waiting, answers, owed, outages) = Default::default();
-        Self { waiting, answers, owed, share: UNITS_MAX, bytes_held: 0, outages }
+        let (waiting, answers, owed, names, outages) = Default::default();
+        Self { waiting, answers, owed, names, share: UNITS_MAX, has_new_units: false, bytes_held: 0, outages }
     }
 
     pub(super) fn replies_owed(&self) -> usize {
@@ -64,10 +67,12 @@ impl Pipeline {
     }
 
     /// Adds a unit. After the first round, all replies have to be taken before the next is added.
-    pub(super) fn push(&mut self, unit: Unit) {
+    pub(super) fn push(&mut self, name: &'static str, unit: Unit) {
         let own = self.answers.len();
         debug_assert_eq!(own, self.owed.end);
         self.answers.push(Answer::Missing);
+        self.names.push(name);
+        self.has_new_units = true;
         self.owed.end += 1;
         match unit {
             Unit::Said(reply) => self.answer(own, reply),
@@ -75,13 +80,15 @@ impl Pipeline {
         }
     }
 
-    /// Takes the next reply, if it is complete.
-    pub(super) fn pop(&mut self) -> Option<Reply> {
+    /// Takes the next reply with the name of its command, if it is complete.
+    pub(super) fn pop(&mut self) -> Option<(&'static str, Reply)> {
         let next = self.owed.clone().next().filter(|next| self.is_complete(*next))?;
-        let reply = self.take(next);
+        let reply = (self.names[next], self.take(next));
         self.owed.start += 1;
         if self.owed.is_empty() {
             self.owed = 0..0;
+            self.names.clear();
+            self.names.shrink_to(KEPT_UNITS);
             self.answers.clear();
             self.answers.shrink_to(KEPT_UNITS);
             self.waiting.shrink_to(KEPT_UNITS);
@@ -97,6 +104,14 @@ impl Pipeline {
     }
 
     pub(super) async fn run_round(&mut self, face: &Face, user: &Rc<User>, copies: &mut Copies) {
+        // All slots may be back in one shard. No call would tell the proxy so, as it refuses such a unit by itself.
+        let is_refused = |(_, unit): &&(_, Unit)| !unit.suits_shards(face.settings.splits_across_slots);
+        if mem::take(&mut self.has_new_units)
+            && user.layout().is_sharded
+            && let Some((_, unit)) = self.waiting.iter().find(is_refused)
+        {
+            Box::pin(user.update_map(unit)).await;
+        }
         let (mut jobs, positions) = self.plan(face, user);
         if jobs.len() == 1 {
             let job = engine::run(user, jobs.remove(0)).await;
@@ -109,7 +124,10 @@ impl Pipeline {
         // The units of a job without an answer are its last ones.
         for (position, job) in positions.into_iter().rev() {
             if let Some(unit) = jobs[job].units.pop_back() {
-                self.waiting.push_front((position, unit));
+                match jobs[job].is_too_large && jobs[job].units.is_empty() {
+                    true => self.replace(position, split::halve(unit)),
+                    false => self.waiting.push_front((position, unit)),
+                }
             } else {
                 self.answer(position.own, jobs[job].replies.pop().expect("a job keeps or answers each unit"));
                 answered += 1;

@@ -2,18 +2,19 @@
 
 use std::mem;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_client::Error;
 use quorate_command_line::database::Database;
 
 use super::wait::Copies;
 use super::{about, key_space};
-use crate::redis::commands::{Action, Command, is, selected};
-use crate::redis::engine::{self, Unit, User, Watched};
-use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH};
+use crate::redis::commands::{Action, Command, find, is, selected};
+use crate::redis::engine::{self, UNIT_TIME_MAX, Unit, User, Watched};
+use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH, TRANSACTION_TOO_SLOW};
 use crate::redis::face::{Face, Peer};
 use crate::redis::resp::{Bytes, Reply, Request, Version};
+use crate::redis::scripts::Scripts;
 
 /// The largest command, and the largest transaction with its watched keys.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
@@ -60,6 +61,8 @@ struct Transaction {
     queued: Option<Vec<Command>>,
     /// A command was refused instead of being queued.
     is_spoiled: bool,
+    /// That was for a limit which Redis does not have.
+    is_over_limit: bool,
     bytes: usize,
 }
 
@@ -102,6 +105,11 @@ impl<'a> Session<'a> {
         self.room().min(COMMAND_BYTES_MAX)
     }
 
+    /// None if scripts are switched off.
+    pub(super) fn scripts(&self) -> Option<&Scripts> {
+        self.user.as_ref()?.scripts.as_ref()
+    }
+
     pub(super) fn bytes_held(&self) -> usize {
         self.transaction.bytes
     }
@@ -118,24 +126,28 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Decides what becomes of a request.
-    pub(super) fn accept(&mut self, request: Request) -> Accepted {
+    /// Decides what becomes of a request. Also returns the name of its command, which is empty if there is none.
+    pub(super) fn accept(&mut self, request: Request) -> (&'static str, Accepted) {
         self.face.counts.commands.update(|count| count + 1);
         let is_exec = matches!(&request, Request::Command(words) if is(&words[0], "exec"));
+        let mut spec = None;
         let command = match request {
             Request::Command(words) => Command::new(words, self.database),
             Request::TooLarge(name) => {
+                spec = name.as_deref().and_then(find);
                 // One without a name may have been a `WATCH`, too.
                 self.transaction.is_unguarded |= name.is_none_or(|name| is(&name, "watch"));
                 Err(if self.user.is_some() { COMMAND_TOO_LARGE } else { NO_AUTH })
             }
         };
         let accepted = command.and_then(|command| {
+            spec = Some(command.spec);
             self.check_login(&command)?;
             self.place(command)
         });
-        accepted.unwrap_or_else(|mut refusal| {
+        let accepted = accepted.unwrap_or_else(|mut refusal| {
             self.transaction.is_spoiled = self.transaction.queued.is_some();
+            self.transaction.is_over_limit |= self.transaction.is_spoiled && refusal == COMMAND_TOO_LARGE;
             if is_exec && let Reply::Error(why) = &refusal {
                 self.transaction = Transaction::default();
                 refusal = Reply::error(format!(
@@ -144,7 +156,8 @@ impl<'a> Session<'a> {
                 ));
             }
             Accepted::Unit(Unit::Said(refusal))
-        })
+        });
+        (spec.map_or("", |spec| spec.name), accepted)
     }
 
     /// Returns an error if the command is refused, which spoils a transaction.
@@ -176,7 +189,7 @@ impl<'a> Session<'a> {
             (_, Action::Control, _) | (_, Action::Local | Action::Alone, None) => {
                 Ok(Accepted::Alone(command))
             }
-            (_, _, None) => Ok(Accepted::Unit(Unit::new(command))),
+            (_, _, None) => Ok(Accepted::Unit(Unit::new(command, self.scripts()))),
             (_, Action::Alone, Some(_)) => Err(Reply::error("ERR Command not allowed inside a transaction")),
             _ if transaction.bytes + command.weight() > bytes_max => Err(COMMAND_TOO_LARGE),
             (_, _, Some(queued)) => {
@@ -188,7 +201,15 @@ impl<'a> Session<'a> {
     }
 
     fn execute(&mut self) -> Unit {
-        let Transaction { watched, is_unguarded, queued, is_spoiled, .. } = mem::take(&mut self.transaction);
+        let Transaction { watched, is_unguarded, queued, is_spoiled, is_over_limit, .. } =
+            mem::take(&mut self.transaction);
+        let began = Instant::now();
+        // Redis would have run this transaction, so a library may never send its scripts again.
+        if let Some(scripts) = self.scripts().filter(|_| is_unguarded || is_over_limit) {
+            let new = queued.iter().flatten().filter(|command| matches!(command.name(), "eval" | "eval_ro"));
+            new.take_while(|_| began.elapsed() < UNIT_TIME_MAX)
+                .for_each(|command| _ = scripts.load(&command[1]));
+        }
         if is_spoiled {
             return Unit::Said(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
@@ -205,7 +226,8 @@ impl<'a> Session<'a> {
                 room = room.checked_sub(command.weight() + reply.weight()).ok_or(LOCAL_TOO_LARGE)?;
                 Ok(Unit::Said(reply))
             }
-            _ => Ok(Unit::new(command)),
+            Action::Script if began.elapsed() > UNIT_TIME_MAX => Err(TRANSACTION_TOO_SLOW),
+            _ => Ok(Unit::new(command, self.scripts())),
         });
         units
             .collect::<Result<_, _>>()

@@ -1,6 +1,9 @@
-//! Divides a unit whose keys are at several places into one part for each, and joins their replies.
+//! Divides a unit that is too large, or whose keys are at several places, and joins the replies of its parts.
 
 use std::collections::BTreeMap;
+
+use quorate_client::shards::HOME;
+use quorate_protocol::shard::{Slots, slot_of};
 
 use crate::redis::commands::{Command, Keys};
 use crate::redis::engine::{Layout, Place, Unit, Watched};
@@ -24,19 +27,26 @@ enum Kind {
 
 /// Divides a unit that [suits shards](Unit::suits_shards).
 pub(super) fn divide(unit: Unit, layout: &Layout) -> (Seam, Vec<Unit>) {
-    divide_beside(unit, layout, Place::Anywhere)
+    divide_beside(unit, &|key| layout.place(key), Place::Anywhere)
+}
+
+/// Divides such a unit of several slots in two. Each slot stays in one part, and so stays atomic.
+pub(super) fn halve(unit: Unit) -> (Seam, Vec<Unit>) {
+    let slots: Slots = unit.keys().filter_map(|key| slot_of(key)).collect();
+    let middle = slots.iter().nth(slots.len() / 2);
+    divide_beside(unit, &|key| Place::Slot(HOME, (slot_of(key) >= middle).into()), Place::Anywhere)
 }
 
 /// A command without keys goes to the place `beside`.
-fn divide_beside(unit: Unit, layout: &Layout, beside: Place) -> (Seam, Vec<Unit>) {
-    let first = unit.keys().next().map_or(beside, |key| layout.place(key));
+fn divide_beside(unit: Unit, place_of: &dyn Fn(&[u8]) -> Place, beside: Place) -> (Seam, Vec<Unit>) {
+    let first = unit.keys().next().map_or(beside, |key| place_of(key));
     match unit {
         Unit::Command(command) if matches!(command.spec.keys, Keys::All | Keys::Pairs) => {
-            divide_keys(&command, layout)
+            divide_keys(&command, place_of)
         }
         Unit::Transaction(transaction) => {
             let (mut parts, mut seams) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-            for (seam, pieces) in transaction.1.into_iter().map(|unit| divide_beside(unit, layout, first)) {
+            for (seam, pieces) in transaction.1.into_iter().map(|unit| divide_beside(unit, place_of, first)) {
                 seam.places
                     .iter()
                     .zip(pieces)
@@ -53,8 +63,8 @@ fn divide_beside(unit: Unit, layout: &Layout, beside: Place) -> (Seam, Vec<Unit>
     }
 }
 
-fn divide_keys(command: &Command, layout: &Layout) -> (Seam, Vec<Unit>) {
-    let of_keys: Vec<_> = command.keys().map(|key| layout.place(key)).collect();
+fn divide_keys(command: &Command, place_of: &dyn Fn(&[u8]) -> Place) -> (Seam, Vec<Unit>) {
+    let of_keys: Vec<_> = command.keys().map(|key| place_of(key)).collect();
     let mut parts = BTreeMap::<_, Vec<_>>::new();
     for (place, words) in
         of_keys.iter().zip(command[1..].chunks(if command.spec.keys == Keys::Pairs { 2 } else { 1 }))

@@ -103,7 +103,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     }
 
     pub(super) fn reply(&mut self, reply: &Reply, version: Version) {
-        self.face.counts.refusals.note(reply);
         if !self.is_mute {
             reply.encode(version, &mut self.output.bytes);
         }

@@ -28,7 +28,11 @@ pub(super) fn of(unit: &Unit) -> Option<Direct<'_>> {
     Some(match command.name() {
         "incr" | "decr" | "incrby" | "decrby" => Direct::Add(&command[1], amount(command).ok()?),
         "expire" | "pexpire" | "expireat" | "pexpireat" if command.len() == 3 => {
-            Direct::Retime(&command[1], plain_expiry(command).ok()?)
+            match plain_expiry(command).ok()? {
+                // A delete also works at the memory limit.
+                Expiry::At(1) => Direct::Delete(&command[1..2]),
+                expiry => Direct::Retime(&command[1], expiry),
+            }
         }
         "set" if command.len() == 4 && is(&command[3], "keepttl") => {
             Direct::Replace(&command[1], &command[2])

@@ -11,7 +11,7 @@ use super::tickets::Ticket;
 use super::unit::{OverLimit, Runner};
 use super::{Job, Layout, Place, UNITS_MAX, Unit, User, direct, snapshot};
 use crate::redis::commands::Keys;
-use crate::redis::errors::REPLY_TOO_LARGE;
+use crate::redis::errors::{REPLY_TOO_LARGE, WRITE_TOO_LARGE};
 use crate::redis::overlay::{Missed, Overlay, Snapshot, Wanted};
 use crate::redis::resp::{Bytes, Reply};
 
@@ -44,6 +44,17 @@ pub(super) enum Setback {
     Failed(Error),
 }
 
+impl Setback {
+    /// Whether the first of this many units is too large for one read or write.
+    fn is_size_of_first(&self, units: usize) -> bool {
+        match self {
+            Self::OverLimit(0, reply) => *reply == WRITE_TOO_LARGE,
+            Self::Failed(error) => units == 1 && error.reason() == Reason::TooLarge,
+            _ => false,
+        }
+    }
+}
+
 impl From<Error> for Setback {
     fn from(error: Error) -> Self {
         Self::Failed(error)
@@ -68,8 +79,10 @@ pub(super) async fn run_alone(user: &User, job: &mut Job) {
 pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Ticket<'a>>) -> Option<Bytes> {
     let (counts, layout, now) = (&user.common.counts, user.layout(), Instant::now());
     jobs.iter_mut().filter(|job| job.deadline <= now).for_each(|job| job.fail(counts, 1, &Error::Deadline));
-    let mut jobs: Vec<_> =
-        jobs.iter_mut().filter(|job| job.replies.is_empty() && job.layout == layout).collect();
+    let mut jobs: Vec<_> = jobs
+        .iter_mut()
+        .filter(|job| job.replies.is_empty() && !job.is_too_large && job.layout == layout)
+        .collect();
     let place = jobs.first()?.place;
     jobs.retain(|job| job.place == place);
     let mut group =
@@ -81,9 +94,18 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
             Ok(answers) => break Ok(answers),
             Err(Setback::Conflict(key)) => {
                 counts.conflicts.update(|count| count + 1);
+                jobs.iter_mut().for_each(|job| job.conflicts += 1);
                 return Some(key);
             }
             Err(Setback::Misplaced) => return None,
+            Err(setback)
+                if user.common.splits_across_slots
+                    && setback.is_size_of_first(count)
+                    && units[0].has_parts(group.layout.is_sharded) =>
+            {
+                jobs[0].is_too_large = true;
+                return None;
+            }
             Err(Setback::OverLimit(0, reply)) => {
                 break Ok(Answers { replies: vec![reply], ..Answers::default() });
             }
@@ -202,7 +224,7 @@ impl<'a> Group<'a> {
         Runner {
             overlay: Overlay::new(snapshot),
             scripts: user.scripts.as_ref(),
-            scripts_run: &user.common.counts.scripts,
+            counts: &user.common.counts,
             room: user.common.counts.room(),
             began: Instant::now(),
             is_sharded: self.layout.is_sharded,
@@ -255,7 +277,7 @@ impl<'a> Group<'a> {
             None => internal::write_steps(&client, steps).await,
         };
         match written.as_ref().map_err(Error::reason) {
-            Err(Reason::AcrossSlots) if !self.layout.is_sharded => user.has_met_shards.set(true),
+            Err(Reason::AcrossSlots) if !self.layout.is_sharded => user.met_shards.set(Some(Instant::now())),
             Err(Reason::Unsupported) if shard.is_some() => user.met_old_nodes.set(Some(Instant::now())),
             _ => return Ok(written?),
         }

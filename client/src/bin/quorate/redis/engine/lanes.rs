@@ -7,16 +7,20 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
+use std::time::Instant;
 
 use futures_lite::future::yield_now;
 use quorate_client::internal::join_all;
+use quorate_protocol::shard::Slots;
 
+use super::claims::slots_of;
 use super::mailbox::Mailbox;
+use super::tickets::{Ticket, patience};
 use super::user::User;
-use super::{Job, group};
+use super::{Job, Unit, group};
 use crate::redis::resp::Bytes;
 
-/// After this many conflicts in a row, a lane asks the other proxies to take turns.
+/// After this many conflicts in a row, a lane asks the other proxies to take turns. After one more it claims its slots.
 const LOSSES_MAX: u32 = 2;
 
 /// The lanes of one user.
@@ -33,6 +37,13 @@ struct Lane {
     /// Each job with the way back to its connection.
     waiting: RefCell<Vec<(Job, Mailbox)>>,
     keys: RefCell<Vec<Bytes>>,
+}
+
+impl Lane {
+    fn has_unit_of_several_keys(&self) -> bool {
+        let has_several = |unit: &Unit| unit.keys().any(|key| Some(key) != unit.keys().next());
+        self.waiting.borrow().iter().flat_map(|(job, _)| &job.units).any(has_several)
+    }
 }
 
 impl Lanes {
@@ -80,13 +91,32 @@ pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
 
 /// Runs one group after the other, until no job waits.
 async fn drive(user: Rc<User>, lane: Rc<Lane>) {
-    let (mut lost, mut losses) = (None, 0);
+    let (mut lost, mut losses, mut claim) = (None::<Bytes>, 0, None::<(Ticket<'_>, Slots, Instant)>);
     while !lane.waiting.borrow().is_empty() {
+        // A claim lasts while the lane loses, as the writes that were under way still come in between. Others
+        // heed it only for half of the time until the next, in case it never wins.
+        claim.take_if(|(_, slots, since)| {
+            !lost.iter().any(|key| slots.has_key(key)) || since.elapsed() > 2 * patience(&user)
+        });
+        let slots = || slots_of(&*lane.keys.borrow());
+        match &lost {
+            _ if claim.is_some() => {}
+            Some(key) if losses > LOSSES_MAX && lane.has_unit_of_several_keys() => {
+                let slots = slots().with(&slots_of([key]));
+                claim = Box::pin(user.tickets.claim(&user, key, &slots))
+                    .await
+                    .map(|its| (its, slots, Instant::now()));
+            }
+            _ if user.tickets.claims().cover_any(lane.keys.borrow().iter()) => {
+                Box::pin(user.tickets.claims().give_way(&slots(), None)).await
+            }
+            _ => {}
+        }
         let has_lost = losses >= LOSSES_MAX;
         let hot = user.tickets.hot(lane.keys.borrow().iter()).cloned();
         let ticket = match lost.filter(|_| has_lost).or(hot) {
-            Some(key) => Box::pin(user.tickets.draw(&user, &key, has_lost)).await,
-            None => None,
+            Some(key) if claim.is_none() => Box::pin(user.tickets.draw(&user, &key, has_lost)).await,
+            _ => None,
         };
         let (mut jobs, backs): (Vec<_>, Vec<_>) = lane.waiting.take().into_iter().unzip();
         lost = group::run(&user, &mut jobs, ticket).await;

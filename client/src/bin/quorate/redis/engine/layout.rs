@@ -36,16 +36,22 @@ pub(in crate::redis) struct Layout {
 }
 
 impl Layout {
+    fn owner(&self, slot: Slot) -> ShardId {
+        self.map.as_ref().map_or(HOME, |map| map.owner(slot).shard)
+    }
+
     pub(in crate::redis) fn place(&self, key: &[u8]) -> Place {
-        let Some(slot) = self.is_sharded.then(|| slot_of(key)).flatten() else { return Place::Shard(HOME) };
-        let shard = self.map.as_ref().map_or(HOME, |map| map.owner(slot).shard);
+        let Some(slot) = self.is_sharded.then(|| slot_of(key)).flatten() else {
+            return Place::Shard(self.owner(0));
+        };
+        let shard = self.owner(slot);
         if self.has_old_nodes { Place::Slot(shard, slot) } else { Place::Shard(shard) }
     }
 
     /// The place of all these keys; none if they have several.
     pub(in crate::redis) fn common_place<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> Option<Place> {
         if !self.is_sharded {
-            return Some(Place::Shard(HOME));
+            return Some(Place::Shard(self.owner(0)));
         }
         let mut places = keys.map(|key| self.place(key));
         let first = places.next().unwrap_or(Place::Anywhere);

@@ -4,6 +4,7 @@
 //! one *group*. A group is one read, a run on an overlay, and one write with conditions. The jobs of several connections
 //! form a group in a *pool* if they cannot meet a conflict, and in a *lane* if they want the same key.
 
+mod claims;
 mod direct;
 mod group;
 mod lanes;
@@ -24,7 +25,7 @@ use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
 pub(super) use self::layout::{Layout, Place};
 pub(super) use self::snapshot::revisions;
-pub(super) use self::unit::{Unit, Watched};
+pub(super) use self::unit::{UNIT_TIME_MAX, Unit, Watched};
 pub(super) use self::user::{Common, User};
 use super::counts::Counts;
 use super::resp::{Bytes, Reply};
@@ -44,6 +45,10 @@ pub(super) struct Job {
     pub(super) written: Vec<(Bytes, Receipt)>,
     /// Why the cluster has not answered, if it has not.
     pub(super) failure: Option<Error>,
+    /// Whether the first unit has to be divided.
+    pub(super) is_too_large: bool,
+    /// How often another writer has come between its read and its write.
+    conflicts: u32,
     /// The layout by which the units belong to the place.
     layout: Layout,
     deadline: Instant,
@@ -59,6 +64,8 @@ impl Job {
             replies,
             written,
             failure,
+            is_too_large: false,
+            conflicts: 0,
             layout,
             deadline: Instant::now() + user.client.deadline(),
         }
@@ -68,9 +75,9 @@ impl Job {
         self.units.iter().flat_map(Unit::keys)
     }
 
-    /// Whether the job goes back to its connection: with answers, or because its keys may be elsewhere now.
+    /// Whether the job goes back to its connection: with answers, to be divided, or because its keys may be elsewhere now.
     fn is_over(&self, user: &User) -> bool {
-        !self.replies.is_empty() || self.layout != user.layout()
+        !self.replies.is_empty() || self.is_too_large || self.layout != user.layout()
     }
 
     /// Answers the first units.
@@ -83,7 +90,15 @@ impl Job {
     fn fail(&mut self, counts: &Counts, count: usize, error: &Error) {
         for unit in self.units.drain(..count) {
             let is_certain = error.kind() == ErrorKind::OutcomeUnknown && !unit.may_write();
-            self.replies.push(counts.failed(if is_certain { &Error::Deadline } else { error }));
+            self.replies.push(match counts.failed(if is_certain { &Error::Deadline } else { error }) {
+                Reply::Error(text) if self.conflicts > 1 && error.kind() != ErrorKind::Refused => {
+                    Reply::error(format!(
+                        "{text}; it had {} conflicts with other writers of its keys",
+                        self.conflicts
+                    ))
+                }
+                reply => reply,
+            });
         }
         if count > 0 {
             self.failure = Some(error.clone());
@@ -120,7 +135,12 @@ pub(super) async fn run(user: &Rc<User>, mut job: Job) -> Job {
     if writes {
         user.tickets.follow(user);
     }
-    if writes && (!job.is_blind() || user.lanes.have_key_of(&job) || user.tickets.hot(job.keys()).is_some()) {
+    let has_rivals = |job: &Job| {
+        user.lanes.have_key_of(job)
+            || user.tickets.hot(job.keys()).is_some()
+            || user.tickets.claims().cover_any(job.keys())
+    };
+    if writes && (!job.is_blind() || has_rivals(&job)) {
         job = lanes::run(user, job).await;
         job.units.append(&mut job.deferred);
         return job;

@@ -20,15 +20,19 @@ use async_io::Timer;
 use event_listener::Event;
 use quorate_client::internal::within;
 use quorate_client::{Change, ErrorKind, Reason, Watch, starting_with};
-use quorate_protocol::shard::{SLOTS, slot_of};
+use quorate_protocol::shard::{SLOTS, Slots, slot_of};
 use smol::Task;
 
 use super::User;
+use super::claims::Claims;
 use crate::redis::refusals::NO_TICKETS;
 use crate::redis::resp::Bytes;
 
 const PREFIX: &[u8] = b"\xffredis/ticket/";
 const DIGITS: usize = 16;
+
+/// A [claim](super::claims) has this in place of a digest.
+const CLAIM: Digits = *b"claim-of-slots--";
 
 /// How long a key stays hot after a proxy has said that it loses.
 const HOT_TIME: Duration = Duration::from_secs(1);
@@ -55,7 +59,7 @@ fn slot_index(key: &[u8]) -> usize {
     slot_of(key).unwrap_or(0).into()
 }
 
-type Digits = [u8; DIGITS];
+pub(super) type Digits = [u8; DIGITS];
 
 fn digits(number: u64) -> Digits {
     std::array::from_fn(|at| b"0123456789abcdef"[(number >> (60 - 4 * at)) as usize & 15])
@@ -76,6 +80,7 @@ pub(super) struct Tickets {
 struct Board {
     /// By the digests of their keys.
     queues: RefCell<HashMap<Digits, Queue>>,
+    claims: Claims,
     refused: Cell<Option<(Instant, Reason)>>,
 }
 
@@ -105,7 +110,7 @@ impl Tickets {
         let mut follower = self.follower.borrow_mut();
         if follower.as_ref().is_none_or(Task::is_finished) && self.board.refusal().is_none() {
             let watch = user.client.watch(starting_with(PREFIX));
-            *follower = Some(user.common.executor.spawn(self.board.clone().follow(watch)));
+            *follower = Some(user.common.executor.spawn(self.board.clone().follow(watch, patience(user))));
         }
     }
 
@@ -122,28 +127,56 @@ impl Tickets {
         keys.filter(|key| queues.get(&digest(key)).is_some_and(|queue| !queue.is_cold(now))).min()
     }
 
-    /// Draws a ticket for a key, and waits for its turn, for at most a quarter of the time that a command has.
+    pub(super) fn claims(&self) -> &Claims {
+        &self.board.claims
+    }
+
+    /// Draws a ticket for a key, and waits until it is the first.
     pub(super) async fn draw<'a>(&self, user: &'a User, hot: &[u8], has_lost: bool) -> Option<Ticket<'a>> {
+        let (name, value) = (digest(hot), if has_lost { "lost" } else { "" });
+        self.enqueue(user, hot, name, value, async |own| self.board.wait(name, own).await).await
+    }
+
+    /// Claims slots in the shard of a key, and waits for earlier claims.
+    pub(super) async fn claim<'a>(&self, user: &'a User, hot: &[u8], slots: &Slots) -> Option<Ticket<'a>> {
+        self.enqueue(user, hot, CLAIM, &slots.to_string(), async |own| {
+            self.claims().give_way(slots, Some(own)).await
+        })
+        .await
+    }
+
+    async fn enqueue<'a>(
+        &self,
+        user: &'a User,
+        hot: &[u8],
+        name: Digits,
+        value: &str,
+        wait: impl AsyncFnOnce(Digits),
+    ) -> Option<Ticket<'a>> {
         if let Some(reason) = self.board.refusal() {
             if reason == Reason::NotAllowed {
-                user.common.counts.refusals.count(NO_TICKETS, "");
+                user.common.counts.refusals.count(NO_TICKETS);
             }
             return None;
         }
-        let (name, own, tag) =
-            (digest(hot), digits(fastrand::u64(..)), format!("{{{}}}", TAGS[slot_index(hot)]));
+        let (own, tag) = (digits(fastrand::u64(..)), format!("{{{}}}", TAGS[slot_index(hot)]));
         let ticket = Ticket { user, key: [PREFIX, tag.as_bytes(), &name, &own].concat() };
         user.common.counts.tickets.update(|count| count + 1);
         let wait = async {
-            match user.client.set(&ticket.key, if has_lost { "lost" } else { "" }).ttl(TICKET_TTL).await {
-                Ok(_) => self.board.wait(name, own).await,
+            match user.client.set(&ticket.key, value).ttl(TICKET_TTL).await {
+                Ok(_) => wait(own).await,
                 Err(error) if error.kind() == ErrorKind::Refused => self.board.refuse(error.reason()),
                 Err(_) => {}
             }
         };
-        within(Timer::after(TICKET_TTL.min(user.client.deadline() / 4)), wait).await;
+        within(Timer::after(patience(user)), wait).await;
         Some(ticket)
     }
+}
+
+/// A wait for others takes at most a quarter of the time that a command has.
+pub(super) fn patience(user: &User) -> Duration {
+    TICKET_TTL.min(user.client.deadline() / 4)
 }
 
 impl Queue {
@@ -180,10 +213,10 @@ impl Board {
         self.refused.get().filter(|(at, _)| at.elapsed() < REFUSED_PAUSE).map(|(_, reason)| reason)
     }
 
-    async fn follow(self: Rc<Self>, mut watch: Watch) {
+    async fn follow(self: Rc<Self>, mut watch: Watch, patience: Duration) {
         while let Some(change) = watch.next().await {
             match change {
-                Ok(change) => self.note(&change),
+                Ok(change) => self.note(&change, patience),
                 Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(TURN_TIME_MAX).await,
                 Err(error) if error.reason() == Reason::HistoryLost => return,
                 Err(error) => return self.refuse(error.reason()),
@@ -191,8 +224,11 @@ impl Board {
         }
     }
 
-    fn note(&self, Change { key, value, .. }: &Change) {
+    fn note(&self, Change { key, value, .. }: &Change, patience: Duration) {
         let (_, &[.., name, ticket]) = key.as_rchunks::<DIGITS>() else { return };
+        if name == CLAIM {
+            return self.claims.note(ticket, value.as_deref(), patience);
+        }
         let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
         if !queues.contains_key(&name) {
             queues.retain(|_, queue| !queue.is_unused(now));
@@ -252,7 +288,7 @@ mod tests {
         let (board, name) = (Board::default(), digest(b"hot"));
         for (ticket, is_drawn) in [(9, true), (4, true), (7, true), (1, true), (4, false)] {
             let key = [PREFIX, b"{0}", &name, &digits(ticket)].concat();
-            board.note(&Change { index: 0, key, value: is_drawn.then(Vec::new) });
+            board.note(&Change { index: 0, key, value: is_drawn.then(Vec::new) }, TICKET_TTL);
         }
         for (own, left) in [(9, &[9, 7, 1][..]), (7, &[7, 1])] {
             block_on(board.wait(name, digits(own)));

@@ -1,6 +1,6 @@
 //! [`Unit`]: what is atomic, and how it runs on an overlay.
 
-use std::cell::Cell;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use indexmap::IndexMap;
@@ -9,14 +9,17 @@ use quorate_command_line::database::Database;
 use quorate_protocol::limits::{REQUEST_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::layout::are_in_one_slot;
-use crate::redis::commands::{self, Action, Command, Keys, integer};
-use crate::redis::errors::{COMMAND_TOO_LARGE, CROSS_SLOT, NO_SCRIPTS, REPLY_TOO_LARGE};
+use crate::redis::commands::{self, Action, Command, Keys};
+use crate::redis::counts::Counts;
+use crate::redis::errors::{
+    COMMAND_TOO_LARGE, CROSS_SLOT, NO_SCRIPTS, REPLY_TOO_LARGE, TRANSACTION_TOO_SLOW, WRITE_TOO_LARGE,
+};
 use crate::redis::overlay::Overlay;
 use crate::redis::resp::{Bytes, Reply};
-use crate::redis::scripts::Scripts;
+use crate::redis::scripts::{Scripts, Source};
 
 /// The longest that one transaction may hold the thread. A script has a shorter limit of its own.
-const UNIT_TIME_MAX: Duration = Duration::from_secs(1);
+pub(in crate::redis) const UNIT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The keys of `WATCH`, and their revisions at that time.
 pub(in crate::redis) type Watched = IndexMap<Bytes, Option<Index>>;
@@ -30,11 +33,15 @@ pub(in crate::redis) enum Unit {
 }
 
 impl Unit {
-    /// Answers a command at once if its words are enough for that.
-    pub(in crate::redis) fn new(command: Command) -> Self {
+    /// Answers a command at once if its words are enough for that. A script is kept or looked up now, in the order of the
+    /// connection, as the cluster may answer in another order, or not at all.
+    pub(in crate::redis) fn new(mut command: Command, scripts: Option<&Scripts>) -> Self {
         match command.spec.action {
             Action::Constant(answer) => Self::Said(answer(&command).unwrap_or_else(|refusal| refusal)),
-            Action::Script => Self::Command(command),
+            Action::Script => {
+                command.script = Some(script_of(&command, scripts).into());
+                Self::Command(command)
+            }
             _ => command.check_keys().map_or_else(Self::Said, |()| Self::Command(command)),
         }
     }
@@ -91,6 +98,13 @@ impl Unit {
             || are_in_one_slot(self.keys())
     }
 
+    /// Whether `--split-across-slots` allows to run the unit in parts. Without shards, a script may use any slot.
+    pub(super) fn has_parts(&self, is_sharded: bool) -> bool {
+        self.suits_shards(true)
+            && (is_sharded || !self.commands().any(Command::is_script))
+            && !are_in_one_slot(self.keys())
+    }
+
     pub(in crate::redis) fn may_write(&self) -> bool {
         self.commands().any(Command::may_write)
     }
@@ -114,6 +128,16 @@ impl Unit {
     }
 }
 
+fn script_of(command: &Command, scripts: Option<&Scripts>) -> Result<Rc<Source>, Reply> {
+    let scripts = scripts.ok_or(NO_SCRIPTS)?;
+    command.keys_and_arguments()?;
+    if command.name().starts_with("evalsha") {
+        scripts.source(&command[1])
+    } else {
+        scripts.load(&command[1])
+    }
+}
+
 /// Only a script may name an impossible key, as long as it does not use it.
 fn possible_keys(command: &Command) -> impl Iterator<Item = &Bytes> {
     command.keys().filter(|key| !command.is_script() || command.check(key).is_ok())
@@ -127,7 +151,7 @@ pub(super) struct Runner<'a> {
     pub(super) overlay: Overlay<'a>,
     /// None if scripts are switched off.
     pub(super) scripts: Option<&'a Scripts>,
-    pub(super) scripts_run: &'a Cell<u64>,
+    pub(super) counts: &'a Counts,
     /// How many bytes the replies may still have.
     pub(super) room: usize,
     pub(super) began: Instant,
@@ -164,8 +188,7 @@ impl Runner<'_> {
     }
 
     fn check_time(&self) -> Result<(), OverLimit> {
-        let late = "ERR the transaction took more than a second, so nothing was written: split it";
-        if self.began.elapsed() > UNIT_TIME_MAX { Err(OverLimit(Reply::error(late))) } else { Ok(()) }
+        if self.began.elapsed() > UNIT_TIME_MAX { Err(OverLimit(TRANSACTION_TOO_SLOW)) } else { Ok(()) }
     }
 
     fn command(&mut self, command: &Command) -> Result<Reply, OverLimit> {
@@ -176,33 +199,29 @@ impl Runner<'_> {
             Action::Constant(answer) => answer(command),
             _ => self.script(command).unwrap_or_else(Ok).map(Ok)?,
         };
-        let large = "ERR a command, transaction or script may write 2 MiB, so nothing was written: split it";
         match answer {
-            _ if self.overlay.bytes_written > REQUEST_BYTES_MAX => Err(OverLimit(Reply::error(large))),
+            _ if self.overlay.bytes_written > REQUEST_BYTES_MAX => Err(OverLimit(WRITE_TOO_LARGE)),
             Ok(reply) | Err(reply) => Ok(reply),
         }
     }
 
     /// Runs `EVAL` or one of its like. The outer error says that the script has not begun.
     fn script(&mut self, command: &Command) -> Result<Result<Reply, OverLimit>, Reply> {
-        let scripts = self.scripts.ok_or(NO_SCRIPTS)?;
-        let count = usize::try_from(integer(&command[2])?)
-            .or(Err(Reply::error("ERR Number of keys can't be negative")))?;
-        let too_many = Reply::error("ERR Number of keys can't be greater than number of args");
-        let (keys, arguments) = command[3..].split_at_checked(count).ok_or(too_many)?;
-        let digest = if command.name().starts_with("evalsha") {
-            command[1].clone()
-        } else {
-            scripts.load(&command[1])?.into()
-        };
-        self.scripts_run.update(|count| count + 1);
+        let (scripts, source) = self.scripts.zip(command.script.as_deref()).ok_or(NO_SCRIPTS)?;
+        let (source, (keys, arguments)) = (&source.clone()?, command.keys_and_arguments()?);
+        self.counts.scripts.update(|count| count + 1);
         self.anchor = possible_keys(command).next().cloned().or(self.anchor.take());
         let (mut over, mut database) = (None, command.database);
         let keys: Vec<_> = keys.iter().map(|key| key.slice(database.prefix().len()..)).collect();
-        let ended = scripts.run(&digest, [&keys, arguments], command.seed, &mut |words, may_write| {
+        let ended = scripts.run(source, [&keys, arguments], command.seed, &mut |words, may_write| {
+            let name = words.first().cloned().unwrap_or_default();
             let called = match (&over, callable(words, database, may_write && command.may_write())) {
                 (Some(OverLimit(reply)), _) => return Reply::clone(reply),
-                (_, Err(reply)) => return reply,
+                (_, Err(reply)) => {
+                    // The script may swallow this error, and Redis's words for it do not name the command.
+                    self.counts.refusals.log_in_script(&name, &reply);
+                    return reply;
+                }
                 (None, Ok(called)) => called,
             };
             if called.name() == "select" {

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use async_io::Timer;
 use futures_lite::future;
 use quorate_client::{Builder, Client, Error, internal};
-use quorate_protocol::shard::{Map, Request};
+use quorate_protocol::shard::{Map, Request, slot_of};
 use smol::LocalExecutor;
 
+use super::Unit;
 use super::lanes::Lanes;
 use super::layout::Layout;
 use super::pools::Pools;
@@ -26,6 +27,12 @@ const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
 
 /// After this time, old nodes may have been upgraded.
 const OLD_NODES_TIME: Duration = Duration::from_secs(60);
+
+/// After this time, the map shows a move that has begun, or the move was taken back.
+const SHARDS_TIME: Duration = Duration::from_secs(1);
+
+/// How long a command that is about to get `CROSSSLOT` waits for a newer map.
+const MAP_WAIT: Duration = Duration::from_millis(250);
 
 /// What all users have in common.
 #[derive(Clone)]
@@ -46,8 +53,8 @@ pub(in crate::redis) struct User {
     pub(super) lanes: Lanes,
     pub(super) pools: Pools,
     pub(super) tickets: Tickets,
-    /// The cluster has refused a write across slots. The map shows that only when the first move has ended.
-    pub(super) has_met_shards: Cell<bool>,
+    /// When the cluster has last refused a write across slots, although the map had one owner for all.
+    pub(super) met_shards: Cell<Option<Instant>>,
     pub(super) met_old_nodes: Cell<Option<Instant>>,
     /// When the cluster has last said that there is no such user; none if it has taken a call since.
     pub(in crate::redis) refused: Cell<Option<Instant>>,
@@ -58,8 +65,7 @@ impl User {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Scripts::default);
-        let (cursors, census, lanes, pools, tickets, has_met_shards, met_old_nodes, refused) =
-            Default::default();
+        let (cursors, census, lanes, pools, tickets, met_shards, met_old_nodes, refused) = Default::default();
         let common = common.clone();
         Ok(Rc::new(Self {
             client,
@@ -70,7 +76,7 @@ impl User {
             lanes,
             pools,
             tickets,
-            has_met_shards,
+            met_shards,
             met_old_nodes,
             refused,
         }))
@@ -78,11 +84,22 @@ impl User {
 
     pub(in crate::redis) fn layout(&self) -> Layout {
         let map = self.client.is_sharded().then(|| internal::router(&self.client).map()).flatten();
-        let is_divided = |map: &Map| map.owners().any(|(_, owner)| (owner.shard, owner.number) != (1, 0));
+        let is_divided = |map: &Map| map.owners().any(|(_, owner)| owner.shard != map.owner(0).shard);
         Layout {
-            is_sharded: self.has_met_shards.get() || map.as_deref().is_some_and(is_divided),
+            is_sharded: self.met_shards.get().is_some_and(|at| at.elapsed() < SHARDS_TIME)
+                || map.as_deref().is_some_and(is_divided),
             has_old_nodes: self.met_old_nodes.get().is_some_and(|at| at.elapsed() < OLD_NODES_TIME),
             map,
+        }
+    }
+
+    /// Learns the map from the shard of a unit's first key.
+    pub(in crate::redis) async fn update_map(&self, unit: &Unit) {
+        let router = internal::router(&self.client);
+        let owner = router.owner(unit.keys().find_map(|key| slot_of(key)));
+        let before = router.map();
+        if router.report(owner, Request::Report, MAP_WAIT).await.is_ok() && router.map() != before {
+            self.met_shards.set(None);
         }
     }
 

@@ -14,6 +14,7 @@ mod values;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -41,35 +42,46 @@ pub(super) struct Scripts {
 struct Script {
     function: mlua::Function,
     may_write: bool,
-    source_bytes: usize,
+    source: Rc<Source>,
     last_use: u64,
 }
 
+/// The script of a command that was accepted. It can run even if it is flushed or dropped meanwhile.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) digest: String,
+    text: Vec<u8>,
+}
+
 impl Scripts {
-    /// Compiles and keeps a script, or finds it. Returns its SHA-1 in lower-case hex.
-    pub(super) fn load(&self, source: &[u8]) -> Result<String, Reply> {
+    /// Compiles and keeps a script, or finds it.
+    pub(super) fn load(&self, source: &[u8]) -> Result<Rc<Source>, Reply> {
         if source.len() > SOURCE_BYTES_MAX {
             let text =
                 format!("ERR the script is longer than {SOURCE_BYTES_MAX} bytes, and nothing was written");
             return Err(Reply::error(text + ". Pass its data as arguments"));
         }
         let digest = sha1_hex(source);
-        if self.find(digest.as_bytes()).is_some() {
-            return Ok(digest);
+        if let Some(known) = self.find(digest.as_bytes()) {
+            return Ok(known.source);
         }
-        let (may_write, body) = shebang(source).map_err(|text| Reply::error(format!("ERR {text}")))?;
-        let function = self.interpreter()?.compile(body)?;
+        let source = Rc::new(Source { digest, text: source.into() });
+        let new = self.compile(&source)?;
         let mut kept = self.kept.borrow_mut();
-        let mut bytes = source.len() + kept.values().map(|script| script.source_bytes).sum::<usize>();
+        let mut bytes =
+            source.text.len() + kept.values().map(|script| script.source.text.len()).sum::<usize>();
         while kept.len() >= KEPT_SCRIPTS_MAX || bytes > KEPT_SOURCE_BYTES_MAX {
             let Some((oldest, script)) = kept.iter().min_by_key(|(_, script)| script.last_use) else { break };
-            bytes -= script.source_bytes;
+            bytes -= script.source.text.len();
             let oldest = oldest.clone();
             kept.remove(&oldest);
         }
-        let script = Script { function, may_write, source_bytes: source.len(), last_use: self.next_use() };
-        kept.insert(digest.clone().into(), script);
-        Ok(digest)
+        kept.insert(source.digest.clone().into(), new);
+        Ok(source)
+    }
+
+    pub(super) fn source(&self, digest: &[u8]) -> Result<Rc<Source>, Reply> {
+        Ok(self.find(digest).ok_or(Reply::error("NOSCRIPT No matching script. Please use EVAL."))?.source)
     }
 
     pub(super) fn exists(&self, digest: &[u8]) -> bool {
@@ -84,15 +96,20 @@ impl Scripts {
     /// `Err` says that it went over a limit, and that the caller must discard its writes.
     pub(super) fn run(
         &self,
-        digest: &[u8],
+        source: &Rc<Source>,
         keys_and_arguments: [&[Bytes]; 2],
         seed: i32,
         call: &mut Call<'_>,
     ) -> Result<Reply, Reply> {
-        match self.find(digest) {
-            Some(script) => self.interpreter()?.run(&script, digest, keys_and_arguments, seed, call),
-            None => Ok(Reply::error("NOSCRIPT No matching script. Please use EVAL.")),
-        }
+        let digest = source.digest.as_bytes();
+        let script = self.find(digest).map_or_else(|| self.compile(source), Ok)?;
+        self.interpreter()?.run(&script, digest, keys_and_arguments, seed, call)
+    }
+
+    fn compile(&self, source: &Rc<Source>) -> Result<Script, Reply> {
+        let (may_write, body) = shebang(&source.text).map_err(|text| Reply::error(format!("ERR {text}")))?;
+        let function = self.interpreter()?.compile(body)?;
+        Ok(Script { function, may_write, source: source.clone(), last_use: self.next_use() })
     }
 
     fn find(&self, digest: &[u8]) -> Option<Script> {

@@ -15,8 +15,12 @@ fn fake(words: Vec<Bytes>, may_write: bool) -> Reply {
 }
 
 fn eval(scripts: &Scripts, source: &str) -> Result<Reply, Reply> {
-    let digest = scripts.load(source.as_bytes())?;
-    scripts.run(digest.as_bytes(), [&["key".into()], &["a".into(), "7".into()]], fastrand::i32(..), &mut fake)
+    scripts.run(
+        &scripts.load(source.as_bytes())?,
+        [&["key".into()], &["a".into(), "7".into()]],
+        fastrand::i32(..),
+        &mut fake,
+    )
 }
 
 /// The reply in RESP3, with spaces for line ends.
@@ -265,10 +269,14 @@ fn the_scripts_that_were_used_least_recently_are_dropped() {
     for (count, padding) in [(KEPT_SCRIPTS_MAX, 0), (KEPT_SOURCE_BYTES_MAX / 100_000, 100_000)] {
         let scripts = Scripts::default();
         let load = |number: usize| {
-            scripts.load(format!("return {number}{}", " ".repeat(padding)).as_bytes()).unwrap()
+            scripts.load(format!("return {number}{}", " ".repeat(padding)).as_bytes()).unwrap().digest.clone()
         };
         let digests: Vec<_> = (0..count).map(load).collect();
-        let run = |digest: &str| shown(&scripts.run(digest.as_bytes(), [&[], &[]], 0, &mut fake).unwrap());
+        let run = |digest: &str| {
+            let (Ok(reply) | Err(reply)) =
+                scripts.source(digest.as_bytes()).and_then(|its| scripts.run(&its, [&[], &[]], 0, &mut fake));
+            shown(&reply)
+        };
         assert_eq!(run(&digests[0].to_uppercase()), ":0");
         load(count);
         assert!(run(&digests[1]).starts_with("-NOSCRIPT "));

@@ -1,0 +1,108 @@
+//! Asks the nodes what [`fitness`] needs to know: before a move, and before its source drops the keys.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use futures_lite::future::try_zip;
+use quorate_protocol::reason::Reason;
+use quorate_protocol::response::{FollowerStatus, Role};
+use quorate_protocol::shard::ShardId;
+use quorate_protocol::vitals::Usage;
+
+use super::look::{GRACE_MAX, unless_closed};
+use crate::model::settings::Settings;
+use crate::shards::join_all;
+use crate::shards::plan::PlannedMove;
+use crate::shards::whole::fitness::{self, Inspected};
+use crate::shards::whole::{Seen, Survey};
+use crate::{Client, Error, ErrorKind, NodeStatus};
+
+const POLL: Duration = Duration::from_millis(100);
+
+/// Refuses moves whose targets are not fit. A shard that has just started or joined gets a moment to become well.
+pub(super) async fn check_targets(
+    client: &Client,
+    survey: &Survey,
+    moves: &[PlannedMove],
+) -> Result<(), Error> {
+    let (shards, began) =
+        (BTreeSet::from_iter(moves.iter().flat_map(|its| [its.from, its.to])), Instant::now());
+    loop {
+        let concerned = survey.members().filter(|its| shards.contains(&its.shard()));
+        let calls: Vec<_> = concerned.map(|its| inspect_all(client, its)).collect();
+        match fitness::check(survey, &join_all(calls).await.into_iter().collect(), moves) {
+            Err(error) if error.kind() == ErrorKind::Retryable && began.elapsed() < GRACE_MAX => {
+                _ = Timer::after(POLL).await
+            }
+            checked => return checked,
+        }
+    }
+}
+
+async fn inspect_all(client: &Client, shard: &Seen) -> (ShardId, Vec<Result<Inspected, Error>>) {
+    let mut calls = Vec::new();
+    for address in shard.report.addresses.chunks(1) {
+        let (servers, cluster_id) = (address.to_vec(), Some(shard.report.cluster));
+        let node = client.changed(|its| Settings { servers, cluster_id, discovers: false, ..its });
+        calls.push(unless_closed(address, inspect(node.with_deadline(GRACE_MAX))));
+    }
+    (shard.shard(), join_all(calls).await)
+}
+
+async fn inspect(node: Client) -> Result<Inspected, Error> {
+    let (status, health) = try_zip(node.status(false), node.health()).await?;
+    let usage = match node.timings().await {
+        Err(error) if error.reason() == Reason::Unsupported => {
+            let mut usage = Usage::default();
+            (usage.memory_bytes, usage.disk_bytes) = (status.view().memory_bytes, status.view().store_bytes);
+            usage
+        }
+        timings => timings?.usage,
+    };
+    Ok(Inspected { status, problems: health.problems, usage })
+}
+
+/// Waits until all that a target has committed is as safe as it was at the source. Fails if the nodes that lack it get no
+/// further within the client's deadline, unless `is_forced`.
+pub(super) async fn await_copies(
+    client: &Client,
+    from: ShardId,
+    to: ShardId,
+    is_forced: bool,
+) -> Result<(), Error> {
+    let (source, mut target) = try_zip(leader_of(client, from), leader_of(client, to)).await?;
+    let (last, mut known, mut since) = (target.view().last, Vec::new(), Instant::now());
+    loop {
+        let lacks = |its: &&FollowerStatus<'_>| its.durable < last;
+        let awaited = fitness::awaited(&source.view(), &target.view(), is_forced);
+        let lacking: Vec<_> =
+            awaited.iter().filter(lacks).map(|its| (its.node, its.durable, its.checkpoint)).collect();
+        let Some(&(node, ..)) = lacking.first() else { return Ok(()) };
+        if lacking != known {
+            (known, since) = (lacking, Instant::now());
+        } else if since.elapsed() > client.deadline && is_forced {
+            return Ok(());
+        } else if since.elapsed() > client.deadline {
+            return Err(Error::in_part(&format!(
+                "shard {from} keeps its copy of the moved keys, as node {node} of shard {to} lacks them: start that \
+                 node, or use --force"
+            )));
+        }
+        Timer::after(POLL).await;
+        target = leader_of(client, to).await?;
+    }
+}
+
+async fn leader_of(client: &Client, shard: ShardId) -> Result<NodeStatus, Error> {
+    let began = Instant::now();
+    while let Some(left) = client.deadline.checked_sub(began.elapsed()) {
+        let status =
+            client.handle.routing.status(shard, left).await.map_err(|error| error.of_shard(shard))?;
+        if status.view().role == Role::Leader {
+            return Ok(status);
+        }
+        Timer::after(POLL).await;
+    }
+    Err(Error::Deadline.of_shard(shard))
+}

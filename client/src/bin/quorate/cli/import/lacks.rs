@@ -1,0 +1,62 @@
+//! [`Lacks`]: the commands and the eviction of a Redis that the proxy does not have.
+
+use std::collections::BTreeMap;
+
+use quorate_command_line::escapes::escaped;
+
+use super::source::Source;
+use crate::cli::exit::Failure;
+use crate::cli::safety::count;
+
+/// Operators, replicas and this import send these. Applications do without them.
+const OF_TOOLS: &str = "acl bgrewriteaof bgsave debug failover hpttl lastsave latency lolwut memory module monitor object \
+                        psync replconf replicaof role save shutdown slaveof slowlog sync";
+
+pub(super) struct Lacks {
+    /// With their calls since Redis has started; none if it does not tell.
+    pub(super) commands: Option<BTreeMap<String, u64>>,
+    /// Its `maxmemory-policy`, if that evicts.
+    pub(super) eviction: Option<String>,
+}
+
+impl Lacks {
+    pub(super) async fn ask(source: &mut Source, is_known: fn(&str) -> bool) -> Result<Self, Failure> {
+        let lacking = |(field, value): (String, String)| {
+            let name = field.strip_prefix("cmdstat_")?;
+            let calls =
+                value.strip_prefix("calls=")?.split(',').next()?.parse().ok().filter(|calls| *calls > 0)?;
+            let command = name.split('|').next()?;
+            // Of the subcommands that the proxy lacks, only this one changes what an application reads.
+            let is_lacking = name == "client|tracking"
+                || !is_known(command) && OF_TOOLS.split(' ').all(|its| its != command);
+            is_lacking.then(|| (escaped(name.to_uppercase().replace('|', " ").as_bytes()), calls))
+        };
+        let is_replica =
+            source.info(&[b"replication"]).await?.is_some_and(|its| its.contains_key("master_host"));
+        let statistics =
+            source.info(&[b"commandstats"]).await?.filter(|fields| !fields.is_empty() && !is_replica);
+        let policy =
+            source.info(&[b"memory"]).await?.and_then(|mut fields| fields.remove("maxmemory_policy"));
+        Ok(Self {
+            commands: statistics.map(|fields| fields.into_iter().filter_map(lacking).collect()),
+            eviction: policy.filter(|its| its != "noeviction").map(|its| escaped(its.as_bytes())),
+        })
+    }
+
+    /// A line for each obstacle.
+    pub(super) fn text(&self) -> String {
+        let mut text = match &self.commands {
+            Some(commands) if commands.is_empty() => String::new(),
+            Some(commands) => {
+                let lines =
+                    commands.iter().map(|(name, calls)| format!("  {name}: {}\n", count(*calls, "call")));
+                format!("the proxy lacks these commands:\n{}", String::from_iter(lines))
+            }
+            None => "the commands in use are unknown: ask a primary that gives INFO commandstats\n".into(),
+        };
+        if let Some(policy) = &self.eviction {
+            text += &format!("Redis is set to evict keys ({policy}), but a full cluster refuses writes\n");
+        }
+        text
+    }
+}

@@ -1,0 +1,88 @@
+//! [`Claims`]: lets a transaction on many busy keys get through.
+//!
+//! A [ticket](super::tickets) is for one key, so such a transaction would lose at the next. A *claim* is a ticket whose
+//! value lists slots. A proxy holds its writes to these slots back until the claims that it has seen before are gone. It
+//! does not wait for later ones, so the rivals do not starve either.
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use event_listener::Event;
+use quorate_client::internal::within;
+use quorate_protocol::shard::{Slots, slot_of};
+
+use super::tickets::Digits;
+use crate::redis::resp::Bytes;
+
+/// Further claims are ignored.
+const CLAIMS_MAX: usize = 256;
+
+/// The claims that the watch has shown, in their order.
+#[derive(Default)]
+pub(super) struct Claims {
+    all: RefCell<Vec<Claim>>,
+    changed: Event,
+}
+
+struct Claim {
+    id: Digits,
+    slots: Slots,
+    /// Its proxy may have died, or lose against clients that know no claims.
+    until: Instant,
+}
+
+pub(super) fn slots_of<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Slots {
+    keys.into_iter().filter_map(|key| slot_of(key)).collect()
+}
+
+impl Claims {
+    /// Notes a claim with the value of its ticket, or its end.
+    pub(super) fn note(&self, id: Digits, value: Option<&[u8]>, lasts: Duration) {
+        let (mut all, now) = (self.all.borrow_mut(), Instant::now());
+        all.retain(|its| its.id != id && its.until > now);
+        let slots = value.and_then(|value| str::from_utf8(value).ok()?.parse().ok());
+        all.extend(slots.map(|slots| Claim { id, slots, until: now + lasts }));
+        all.truncate(CLAIMS_MAX);
+        self.changed.notify(usize::MAX);
+    }
+
+    pub(super) fn cover_any<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
+        let mut all = self.all.borrow_mut();
+        all.retain(|its| its.until > Instant::now());
+        !all.is_empty() && keys.any(|key| all.iter().any(|its| its.slots.has_key(key)))
+    }
+
+    /// Waits for the present claims on any of these slots, or only for those before the caller's `own`.
+    pub(super) async fn give_way(&self, slots: &Slots, own: Option<Digits>) {
+        while own.is_some_and(|own| !self.has(own)) {
+            self.changed.listen().await;
+        }
+        let earlier: Vec<_> = (self.all.borrow().iter())
+            .take_while(|its| Some(its.id) != own)
+            .filter(|its| !its.slots.common(slots).is_empty())
+            .map(|its| (its.id, its.until))
+            .collect();
+        for (id, until) in earlier {
+            while self.has(id) && within(Timer::at(until), self.changed.listen()).await.is_some() {}
+        }
+    }
+
+    fn has(&self, id: Digits) -> bool {
+        self.all.borrow().iter().any(|its| its.id == id)
+    }
+}
+
+#[test]
+fn a_write_waits_only_for_earlier_claims_on_its_slots() {
+    use futures_lite::future::{block_on, poll_once};
+    let (claims, slots, hour) = (Claims::default(), Slots::from(5..6), Duration::from_secs(3600));
+    claims.note([1; 16], Some(b"0-9"), hour);
+    claims.note([2; 16], Some(b"10-19"), hour);
+    assert!(block_on(poll_once(claims.give_way(&slots, Some([1; 16])))).is_some());
+    let mut write = Box::pin(claims.give_way(&slots, None));
+    assert!(block_on(poll_once(&mut write)).is_none());
+    claims.note([3; 16], Some(b"5"), hour);
+    claims.note([1; 16], None, hour);
+    assert!(block_on(poll_once(&mut write)).is_some());
+}

@@ -1,0 +1,193 @@
+//! Whether the target of a move keeps the keys as well as their source does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_protocol::Durability;
+use quorate_protocol::health::Problem;
+use quorate_protocol::response::{FollowerStatus, Refusal, Role, Status};
+use quorate_protocol::shard::{ShardId, Slots, Standing};
+use quorate_protocol::vitals::Usage;
+
+use super::{Seen, Survey};
+use crate::model::error::Error;
+use crate::model::reply::NodeStatus;
+use crate::shards::plan::PlannedMove;
+
+/// The replicas of one cluster allow their clocks the same difference.
+const CLOCK_TOLERANCE_MS: i64 = 1000;
+
+/// A move leaves one part in this many of the target's memory free, as its hash table grows in steps.
+const SPARE_MEMORY_PARTS: u64 = 8;
+
+/// What one node has said about itself.
+pub(crate) struct Inspected {
+    pub(crate) status: NodeStatus,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) usage: Usage,
+}
+
+/// The answers of the nodes of some shards.
+pub(crate) type Inspection = BTreeMap<ShardId, Vec<Result<Inspected, Error>>>;
+
+/// The source or target of a move.
+struct Side<'a> {
+    seen: &'a Seen,
+    nodes: &'a [Result<Inspected, Error>],
+}
+
+/// Refuses moves with all its objections, as `--force` overrides them all. If only health is the matter, the error is
+/// temporary.
+pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMove]) -> Result<(), Error> {
+    let side = |shard| Some(Side { seen: survey.member(shard)?, nodes: inspection.get(&shard)? });
+    let (mut lasting, mut passing, mut gains) = (Vec::new(), Vec::new(), BTreeMap::<_, Usage>::new());
+    for PlannedMove { from, to, slots } in moves {
+        let (source, target) = side(*from).zip(side(*to)).ok_or(Error::BadAnswer)?;
+        // The target may have the keys of an open move already. All slots are taken to be equally large.
+        let slots = survey
+            .moves()
+            .filter(|open| open.to == *to)
+            .fold(slots.clone(), |left, open| left.without(&open.slots));
+        let share = |bytes| bytes * slots.len() as u64 / survey.slots_of(*from).len().max(1) as u64;
+        if let Some(leader) = source.leader() {
+            let gain = gains.entry(*to).or_default();
+            gain.memory_bytes += share(leader.usage.memory_bytes);
+            gain.disk_bytes += share(leader.usage.disk_bytes);
+        }
+        lasting.extend([source.seen, target.seen].map(misdirects));
+        lasting.extend([clocks_differ(source.seen, target.seen), target.weakness(&source), source.batches()]);
+        passing.extend([source.leader().map_or_else(|| source.illness(), |_| None), target.illness()]);
+    }
+    // Programs find the reason in the first words.
+    lasting.splice(..0, gains.iter().map(|(to, gain)| side(*to)?.shortage(gain)));
+    let mut said = BTreeSet::new();
+    let all: Vec<_> = lasting
+        .iter()
+        .chain(&passing)
+        .flatten()
+        .map(String::as_str)
+        .filter(|its| said.insert(*its))
+        .collect();
+    let way_back = survey.way_back(|_, standing| standing == Standing::Leaving);
+    let text = format!("{}. To move all the same, use --force{way_back}", all.join(". Also, "));
+    match lasting.iter().any(Option::is_some) {
+        true => Err(Refusal::BadRequest(text).into()),
+        false if all.is_empty() => Ok(()),
+        false => Err(Error::Unreachable(text.into())),
+    }
+}
+
+impl Side<'_> {
+    fn leader(&self) -> Option<&Inspected> {
+        let leaders = self.nodes.iter().flatten().filter(|its| its.status.view().role == Role::Leader);
+        leaders.max_by_key(|its| its.status.view().term)
+    }
+
+    /// Why `quorate status` would not call the shard well.
+    fn illness(&self) -> Option<String> {
+        let own = self.nodes.iter().find_map(|node| match node {
+            Ok(its) => Some(format!("node {}: {}", its.status.view().node, its.problems.first()?.text)),
+            Err(error) => Some(error.to_string()),
+        });
+        let why = own.or_else(|| {
+            let Some(leader) = self.leader().map(|its| its.status.view()) else {
+                return Some("no node leads".into());
+            };
+            let voters = 1 + leader.followers.iter().filter(|its| its.voting).count();
+            match leader.followers.iter().find(|its| !its.reachable || its.obstacle.is_some()) {
+                Some(its) => Some(format!("node {} takes no writes", its.node)),
+                None => (voters < leader.quorums.replicas().into()).then(|| "a node is not admitted".into()),
+            }
+        })?;
+        let shard = self.seen.shard();
+        Some(format!("shard {shard} is not well ({why}): see `quorate --shard {shard} status`"))
+    }
+
+    fn weakness(&self, source: &Self) -> Option<String> {
+        let (own, other) = (self.leader()?.status.view(), source.leader()?.status.view());
+        let (n, needed) = (own.quorums.quorum(), other.quorums.quorum());
+        let (m, wanted) = (own.quorums.replicas(), other.quorums.replicas());
+        let lacks = [
+            (m < wanted).then(|| format!("{wanted} voting nodes instead of {m}")),
+            (n < needed).then(|| format!("n = {needed} instead of {n}")),
+            (own.durability == Durability::Os && other.durability == Durability::Fsync)
+                .then(|| "--durability fsync".into()),
+            (has_learner(&other) && !has_learner(&own)).then(|| "a learner as its standby".into()),
+        ];
+        let lacks = lacks.into_iter().flatten().reduce(|all, more| all + " and " + &more)?;
+        Some(format!(
+            "shard {} survives less than shard {}: give it {lacks}",
+            self.seen.shard(),
+            source.seen.shard()
+        ))
+    }
+
+    fn shortage(&self, gain: &Usage) -> Option<String> {
+        let lack = |what, gain: u64, free: u64, remedy| {
+            let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
+            let shard = self.seen.shard();
+            (gain > free).then(|| {
+                format!(
+                    "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has room for \
+                     {free:.1} MiB. {remedy}, or add a shard"
+                )
+            })
+        };
+        self.nodes.iter().flatten().find_map(|Inspected { status, usage, .. }| {
+            let limit = status.view().memory_bytes_max;
+            let memory = (limit - limit / SPARE_MEMORY_PARTS).saturating_sub(usage.memory_bytes);
+            let disk = usage.disk_bytes_max.unwrap_or(u64::MAX).saturating_sub(usage.disk_bytes);
+            lack("memory", gain.memory_bytes, memory, "Restart its nodes with a larger --memory-mib")
+                .or_else(|| lack("disk space", gain.disk_bytes, disk, "Enlarge its disks"))
+        })
+    }
+
+    /// Each node has counted while it led. One of release 0.1.3 tells only in the leader's report.
+    fn batches(&self) -> Option<String> {
+        let counted: u64 = self.nodes.iter().flatten().map(|its| its.usage.batches_across_slots).sum();
+        let batches = counted.max(self.seen.report.batches_across_slots);
+        (batches > 0 && self.seen.state()?.owned == Slots::all()).then(|| {
+            format!(
+                "applications have sent batches across slots ({batches} since the nodes have started), and these fail \
+                 while several shards have slots: give their keys a common {{tag}}"
+            )
+        })
+    }
+}
+
+/// Says so if clients would not find a cluster by the map.
+pub(super) fn misdirects(its: &Seen) -> Option<String> {
+    let (shard, address, error) = (its.shard(), its.address(), its.unreached.as_ref()?);
+    Some(format!(
+        "shard {shard} answers at {address}, but not where it sends clients ({error}): correct its --advertise"
+    ))
+}
+
+/// Says so if keys would expire at another time after a move between these two.
+pub(super) fn clocks_differ(one: &Seen, other: &Seen) -> Option<String> {
+    let (own, others) = one.clock.as_ref().zip(other.clock.as_ref())?;
+    let ms = (own.start() - others.end()).max(others.start() - own.end());
+    let (one, other, seconds) = (one.shard(), other.shard(), (ms + 500) / 1000);
+    (ms > CLOCK_TOLERANCE_MS).then(|| {
+        format!(
+            "the clocks of shards {one} and {other} differ by {seconds} s, so keys and locks that move would expire at \
+             the wrong time: set them, as by NTP"
+        )
+    })
+}
+
+/// The target's followers that must have the keys before the source may drop its own. Both statuses are those of leaders.
+pub(crate) fn awaited<'a>(
+    source: &Status<'_>,
+    target: &Status<'a>,
+    is_forced: bool,
+) -> Vec<FollowerStatus<'a>> {
+    // At any n, the source's old keys are on more than one disk.
+    let needs_all = !is_forced && target.quorums.quorum() < source.quorums.quorum().max(2);
+    let is_needed =
+        |its: &FollowerStatus<'_>| its.reachable || if its.voting { needs_all } else { has_learner(source) };
+    target.followers.iter().copied().filter(is_needed).collect()
+}
+
+fn has_learner(leader: &Status<'_>) -> bool {
+    leader.followers.len() >= leader.quorums.replicas().into()
+}
