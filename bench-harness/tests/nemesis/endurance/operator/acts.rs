@@ -11,6 +11,7 @@ use quorate_protocol::shard::{SLOTS, ShardId};
 
 use super::shell::{Line, Shell};
 use super::site::Cluster;
+use super::unequal::{self, Difference};
 use super::view::KEYS;
 use crate::support::DEADLINE;
 
@@ -19,6 +20,9 @@ const SHARDS_MAX: usize = 4;
 
 /// A write to a shard that is down waits for all of its time. The rules allow it to fail.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// This outlasts a run, unless a clock is wrong.
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 pub(super) struct Operator<'a> {
     pub(super) shell: Shell<'a>,
@@ -37,7 +41,7 @@ impl<'a> Operator<'a> {
         let addresses = shell.site.addresses(&clusters);
         let line = |verb, arguments: &str| Line::new(addresses[..1].to_vec(), verb, arguments);
         let client = Client::builder().servers(addresses[..1].to_vec()).deadline(DEADLINE).connect()?;
-        client.batch_of(KEYS.map(|key| client.set(key, "first"))).wait()?;
+        KEYS.into_iter().try_for_each(|key| client.set(key, "first").ttl(TTL).wait().map(drop))?;
         drop(client);
         shell.site.observe()?;
         let printed = shell.succeed(line("users add", "root --admin"))?.printed;
@@ -51,6 +55,9 @@ impl<'a> Operator<'a> {
 
     /// Works on sound shards, has a mishap, and works on.
     pub(super) fn make_mistakes(&mut self) -> Result<()> {
+        if let Some(difference) = self.rng.choice(Difference::possible()).filter(|_| self.rng.u8(..3) == 0) {
+            self.try_out(difference)?;
+        }
         (0..self.rng.u8(2..7)).try_for_each(|_| self.work())?;
         self.have_a_mishap()?;
         (0..self.rng.u8(3..9)).try_for_each(|_| match self.rng.u8(..10) {
@@ -59,6 +66,10 @@ impl<'a> Operator<'a> {
             3 => self.repair(&[]),
             _ => self.work(),
         })
+    }
+
+    pub(super) fn try_out(&mut self, difference: Difference) -> Result<()> {
+        unequal::try_out(&mut self.shell, difference, &mut self.rng)
     }
 
     /// Does away with some of the clusters that are no shards, and forgets the others.
@@ -205,7 +216,7 @@ impl<'a> Operator<'a> {
     /// Adds a new cluster, whose number may be taken, or any that runs.
     fn add_a_shard(&mut self, servers: Vec<String>) -> Result<()> {
         let site = &mut self.shell.site;
-        let highest = site.clusters.iter().map(|its| its.view.shard).fold(2, ShardId::max);
+        let highest = site.unused_number() - 1;
         let new = match self.rng.u8(..6) {
             0 | 1 => self.rng.choice(site.all(Cluster::runs)).context("no cluster runs")?,
             2 => site.create(self.rng.u16(2..=highest))?,

@@ -14,7 +14,7 @@
 //!
 //! # Omissions
 //!
-//! Nodes stop only between commands, and a shard has one node unless it is changing its members. `shards/` of the
+//! Nodes stop only between commands, and a shard has one node unless it is [`unequal`] or is changing its members. `shards/` of the
 //! nemesis has failovers and load during moves.
 
 mod acts;
@@ -24,6 +24,7 @@ mod regions;
 mod rules;
 mod shell;
 mod site;
+mod unequal;
 mod view;
 
 use anyhow::Result;
@@ -46,7 +47,18 @@ struct Runs {
 
 #[test]
 fn shards_survive_a_careless_operator() {
-    run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, passes);
+    run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, |seed, commands, programs, journal| {
+        passes(seed, programs, journal, |operator| work(operator, commands))
+    });
+}
+
+#[test]
+fn no_slot_moves_to_a_shard_that_is_not_fit() {
+    let seeds = (unequal::Difference::possible().len() as u64, 0);
+    run_seeds(&Runs { sample: seeds, all: seeds, at_once: 5 }, |seed, _, programs, journal| {
+        let all = unequal::Difference::possible();
+        passes(seed, programs, journal, |operator| operator.try_out(all[seed as usize % all.len()]))
+    });
 }
 
 fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
@@ -66,12 +78,17 @@ fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
     assert!(failed.is_empty(), "repeat the runs that have failed with QUORATE_OPERATOR_SEED: {failed:?}");
 }
 
-/// Makes one run of at least this many commands, and prints its summary.
-fn passes(seed: u64, commands: u64, programs: &Programs, journal: &Journal) -> bool {
+/// Makes one run, and prints its summary.
+fn passes(
+    seed: u64,
+    programs: &Programs,
+    journal: &Journal,
+    work: impl FnOnce(&mut Operator<'_>) -> Result<()>,
+) -> bool {
     let directory = tempfile::tempdir().unwrap();
     let shell = Shell::new(Site::new(programs, directory.path().to_owned()).unwrap(), journal);
     let mut operator = Operator::new(shell, Rng::with_seed(seed));
-    if let Err(error) = work(&mut operator, commands) {
+    if let Err(error) = operator.set_up().and_then(|()| work(&mut operator)) {
         operator.shell.violation(format!("progress: {error:#}"));
     }
     let Shell { site, commands, violations, .. } = operator.shell;
@@ -89,7 +106,6 @@ fn passes(seed: u64, commands: u64, programs: &Programs, journal: &Journal) -> b
 }
 
 fn work(operator: &mut Operator<'_>, commands: u64) -> Result<()> {
-    operator.set_up()?;
     while operator.shell.commands < commands && operator.shell.violations == 0 {
         operator.make_mistakes()?;
         advice::follow(&mut operator.shell)?;

@@ -10,6 +10,7 @@ use quorate_protocol::shard::Slots;
 
 use super::shell::{Ended, Line};
 use super::site::{Cluster, Site};
+use super::unequal::Difference;
 use super::view::View;
 
 /// The running clusters that a command names, and those to which their maps lead. A restored map leads nowhere.
@@ -77,6 +78,7 @@ impl Step<'_> {
                 ("wrong cluster", self.only_what_was_meant_changes(at)),
                 ("owners", self.no_slot_gets_a_second_owner(at)),
                 ("keys", self.keys_keep_their_values(at)),
+                ("fitness", self.slots_go_only_to_a_fit_shard(at)),
                 ("users", self.users_never_get_older(at)),
             ]);
         }
@@ -120,6 +122,21 @@ impl Step<'_> {
             let are_peers = after.names(self.after(other)) && self.after(other).names(after);
             let is_excused = !are_peers && (!is_seen || before.slots().covers(&both));
             ensure!(both.is_empty() || is_excused, "c{at} and c{other} both serve the slots {both}");
+        }
+        Ok(())
+    }
+
+    fn slots_go_only_to_a_fit_shard(&self, at: usize) -> Result<()> {
+        let (before, after) = (&self.before[at], self.after(at));
+        match self.site.clusters[at].difference.filter(|_| !self.has("--force")) {
+            None => {}
+            Some(Difference::Quorum) => {
+                ensure!(after.slots().covers(&before.slots()), "keys of c{at} have fewer copies now")
+            }
+            Some(Difference::AdvertisesClosedPort) => {
+                ensure!(!after.is_shard(), "the map leads nowhere for c{at}")
+            }
+            Some(other) => ensure!(after.slots().is_empty(), "c{at} has got slots despite its {other:?}"),
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_protocol::shard::ShardId;
 
 use super::super::programs::{Process, Programs};
+use super::unequal::Difference;
 use super::view::{Seal, View};
 use crate::support::{DEADLINE, text};
 
@@ -57,6 +58,7 @@ pub(super) struct Cluster {
     pub(super) restored: Option<View>,
     /// The users whose removal its data has seen.
     pub(super) removals: BTreeSet<String>,
+    pub(super) difference: Option<Difference>,
 }
 
 pub(super) struct Node {
@@ -133,6 +135,33 @@ impl<'a> Site<'a> {
         self.found(node, &format!("an empty shard {shard}"))
     }
 
+    pub(super) fn unused_number(&self) -> ShardId {
+        self.clusters.iter().map(|its| its.view.shard).fold(2, ShardId::max) + 1
+    }
+
+    /// Starts an empty cluster that is unlike the others. It cannot be started again.
+    pub(super) fn create_unequal(&mut self, shard: ShardId, difference: Difference) -> Result<usize> {
+        let mut nodes =
+            Vec::from_iter((1..=difference.nodes()).map(|id| Node { id, ..self.node(shard, None) }));
+        let mut options = format!("--shard={shard} --quorum={} {OPTIONS}", nodes.len().min(2));
+        options.extend(nodes.iter().map(|its| format!(" --replica={}={}", its.id, its.peer_address)));
+        if difference == Difference::AdvertisesClosedPort {
+            options += &format!(" --advertise={}", self.new_address());
+        }
+        for Node { id, address, data, process, .. } in &mut nodes {
+            let mut command = self.command("/usr/bin/env", "");
+            command.args(difference.wrapper(data)).arg(self.programs.directory.join("quorate-server"));
+            command.args(format!("--id={id} --listen={address} --data={data} {options}").split_whitespace());
+            *process = Some(Process::start(&mut command, self.directory.join(format!("{data}.log")))?);
+        }
+        if difference == Difference::DeadNode {
+            self.view(&nodes)?;
+            let follower = nodes.iter().position(|its| View::take(&its.address, &self.token).is_err());
+            nodes.remove(follower.context("all nodes lead")?);
+        }
+        self.enter(nodes, Some(difference), &format!("an empty shard {shard} that differs: {difference:?}"))
+    }
+
     pub(super) fn back_up(&mut self, at: usize) -> Result<Backup> {
         let (name, cluster) = (format!("backup-{}", self.schedule.len()), &self.clusters[at]);
         self.tool(&format!("backup {} {name}", cluster.nodes[0].data))?;
@@ -188,7 +217,7 @@ impl<'a> Site<'a> {
 
     pub(super) fn destroy(&mut self, at: usize) {
         self.note(format!("c{at} is gone"));
-        self.drop_oldest_node(at);
+        self.stale.extend(self.clusters[at].nodes.drain(..).map(|node| node.address));
     }
 
     /// Takes new views, and returns the earlier ones.
@@ -261,8 +290,11 @@ impl<'a> Site<'a> {
 
     fn found(&mut self, mut node: Node, what: &str) -> Result<usize> {
         node.process = Some(self.launch(&node)?);
-        let (nodes, at) = (vec![node], self.clusters.len());
-        let (view, seal) = self.view(&nodes)?;
+        self.enter(vec![node], None, what)
+    }
+
+    fn enter(&mut self, nodes: Vec<Node>, difference: Option<Difference>, what: &str) -> Result<usize> {
+        let ((view, seal), at) = (self.view(&nodes)?, self.clusters.len());
         self.clusters.push(Cluster {
             nodes,
             view,
@@ -270,6 +302,7 @@ impl<'a> Site<'a> {
             world: None,
             restored: None,
             removals: BTreeSet::new(),
+            difference,
         });
         self.note(format!("c{at} starts as {what}"));
         Ok(at)
