@@ -98,6 +98,8 @@ pub struct Usage {
     pub disk_bytes: u64,
     /// The size above which the disk counts as too small; `None` if the disk does not say.
     pub disk_bytes_max: Option<u64>,
+    /// Whether the node has only just started, and has yet to ask its disk.
+    pub is_disk_unmeasured: bool,
     /// The batches across slots that the node has taken since it has started.
     pub batches_across_slots: u64,
 }

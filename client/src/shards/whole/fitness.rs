@@ -85,6 +85,9 @@ impl Side<'_> {
     /// Why `quorate status` would not call the shard well.
     fn illness(&self) -> Option<String> {
         let own = self.nodes.iter().find_map(|node| match node {
+            Ok(its) if its.usage.is_disk_unmeasured => {
+                Some(format!("node {} is starting", its.status.view().node))
+            }
             Ok(its) => Some(format!("node {}: {}", its.status.view().node, its.problems.first()?.text)),
             Err(error) => Some(error.to_string()),
         });

@@ -42,6 +42,7 @@ pub(crate) struct Space {
     /// The size of those files when the measurement under way began.
     measuring: Option<u64>,
     measure_at: Time,
+    is_measured: bool,
     /// Whether a checkpoint has found the disk full since the last sweep.
     pub(super) was_full: bool,
     pub(super) is_pressed: bool,
@@ -78,7 +79,7 @@ impl Storage {
     /// Takes the result of [`Effects::measure_disk`].
     pub(crate) fn measured(&mut self, free: Option<u64>) {
         let own = self.own_bytes().min(self.space.measuring.take().unwrap_or(u64::MAX));
-        self.space.free = free;
+        (self.space.free, self.space.is_measured) = (free, true);
         self.space.usable.rotate_right(1);
         self.space.usable[0] = own.saturating_add(free.unwrap_or(0));
     }
@@ -200,6 +201,7 @@ impl Storage {
         usage.memory_bytes = self.store.data_memory_bytes_with(Growth::default());
         usage.disk_bytes = checkpoint::expected_bytes(&self.store);
         usage.disk_bytes_max = self.space.usable().map(low_from);
+        usage.is_disk_unmeasured = !self.space.is_measured;
         usage
     }
 }
