@@ -15,7 +15,7 @@ use quorate_protocol::Durability;
 
 const KEYS: u64 = 100_000;
 const VALUE: &[u8] = &[b'v'; 100];
-const DEADLINE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn ping(client: &Client, _: u64) {
     client.ping().await.unwrap();
@@ -34,7 +34,7 @@ async fn get(client: &Client, number: u64) {
 fn calls(criterion: &mut Criterion) {
     let cluster = LazyCell::new(|| in_process::start(1, 1, Durability::Os));
     for (clients, in_flight) in [(1, 1), (1, 256), (64, 1)] {
-        let calls = LazyCell::new(|| Calls::new(&cluster, clients, DEADLINE));
+        let calls = LazyCell::new(|| Calls::new(&cluster, clients, TIMEOUT));
         let mut group = criterion.benchmark_group(format!("client-{clients}x{in_flight}"));
         group.sampling_mode(SamplingMode::Flat);
         let together = (clients * in_flight) as u64;

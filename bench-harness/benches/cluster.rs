@@ -14,7 +14,7 @@ use quorate_protocol::Durability;
 const REPLICAS: u8 = 3;
 const KEYS: u64 = 100_000;
 const VALUE: &[u8] = &[b'v'; 100];
-const DEADLINE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of writes in flight when the throughput is measured.
 const IN_FLIGHT: usize = 64;
@@ -31,7 +31,7 @@ fn writes(criterion: &mut Criterion) {
         // The cluster starts when it is first needed, and never if the benchmark is filtered out.
         let running = LazyCell::new(|| {
             let cluster = in_process::start(REPLICAS, quorum, Durability::Fsync);
-            (Calls::new(&cluster, 1, DEADLINE), cluster)
+            (Calls::new(&cluster, 1, TIMEOUT), cluster)
         });
         group.throughput(Throughput::Elements(1));
         group.bench_function(format!("n{quorum}-alone"), |bencher| {

@@ -1,4 +1,4 @@
-//! Measures the leader's quorum function, which runs once in every turn in which a replica reports progress.
+//! Measures the leader's quorum function, which runs once in every iteration in which a replica reports progress.
 
 use std::hint::black_box;
 

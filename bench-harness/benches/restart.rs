@@ -19,7 +19,7 @@ use quorate_server::directory::DirectorySettings;
 use quorate_server::disk::{Disk, RealDisk};
 use quorate_server::log::{Log, LogSettings};
 use quorate_server::node::{self, NodeSettings, Opened};
-use quorate_server::replica::Promise;
+use quorate_server::replica::HardState;
 use tempfile::TempDir;
 
 const KEYS: u64 = 1_000_000;
@@ -42,7 +42,7 @@ impl Directory {
         let temporary = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let new =
             Self { disk: Arc::new(RealDisk), path: temporary.path().join("data"), _temporary: temporary };
-        new.promise();
+        new.hard_state();
         new.write_checkpoint();
         new.write_log();
         new
@@ -66,9 +66,9 @@ impl Directory {
     }
 
     /// Stores a vote for term 1, as a log must not have entries of a later term than the stored one.
-    fn promise(&self) {
+    fn hard_state(&self) {
         let Opened { mut vote, state, .. } = self.open();
-        vote.store(Promise { term: 1, voted_for: Some(state.identity.node) }).unwrap();
+        vote.store(HardState { term: 1, voted_for: Some(state.identity.node) }).unwrap();
     }
 
     fn write_checkpoint(&self) {

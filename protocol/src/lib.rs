@@ -14,7 +14,7 @@
 //! - [`shard`]: slots, the map of the shards, and the messages with which slots move.
 //! - [`peer`]: the messages between replicas.
 //! - [`entry`]: one entry of the replicated log, with the same bytes on every connection and disk.
-//! - [`user`]: users, their rights, and the keys that hold them.
+//! - [`user`]: users, their permissions, and the keys that hold them.
 //!
 //! # Compatibility
 //!

@@ -126,7 +126,7 @@ pub struct HandOverRequest {
     pub term: Term,
     /// The new leader; none if any replica may lead.
     pub to: Option<NodeId>,
-    /// The last entry that the follower had applied when it checked the client's rights.
+    /// The last entry that the follower had applied when it checked the client's permissions.
     pub applied: Index,
 }
 

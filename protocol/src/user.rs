@@ -1,4 +1,4 @@
-//! Users, their rights, and the keys that hold them.
+//! Users, their permissions, and the keys that hold them.
 //!
 //! A user is an ordinary key of the store, so all replicas, checkpoints and backups have it:
 //!
@@ -23,7 +23,7 @@ use crate::parse;
 use crate::request::{Range, RangeEnd};
 
 /// The prefix of all keys that belong to the cluster itself. The key that consists only of this prefix never
-/// has a value. Every client may read that key, even without rights, because the answer tells up to which
+/// has a value. Every client may read that key, even without permissions, because the answer tells up to which
 /// entry the node has applied the log.
 pub const RESERVED: &[u8] = b"\0quorate\0";
 
@@ -46,10 +46,10 @@ pub const NAME_LETTERS_MAX: usize = 64;
 /// change to a new one.
 pub const TOKENS_MAX: usize = 2;
 
-/// The most rights of a user.
+/// The most permissions of a user.
 pub const RIGHTS_MAX: usize = 64;
 
-/// The longest prefix of keys in a right, in bytes.
+/// The longest prefix of keys in a permission, in bytes.
 pub const PREFIX_BYTES_MAX: usize = 256;
 
 /// The number of random bytes in a token.
@@ -64,13 +64,13 @@ const FORMAT: u8 = 1;
 /// The BLAKE3 hash of a token's text.
 pub type TokenHash = [u8; 32];
 
-/// A user: the hashes of its tokens, and its rights.
+/// A user: the hashes of its tokens, and its permissions.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct User {
     /// The hashes of the valid tokens, the oldest first; at most [`TOKENS_MAX`].
     #[serde(deserialize_with = "bounded::<_, _, TOKENS_MAX>")]
     pub tokens: Vec<TokenHash>,
-    /// What the user may do; at most [`RIGHTS_MAX`] rights.
+    /// What the user may do; at most [`RIGHTS_MAX`] permissions.
     #[serde(deserialize_with = "bounded::<_, _, RIGHTS_MAX>")]
     pub rights: Vec<Right>,
 }
@@ -80,7 +80,7 @@ pub struct User {
 pub enum Right {
     /// Read the keys that begin with this prefix. An empty prefix stands for all keys.
     Read(#[serde(with = "serde_bytes")] Vec<u8>),
-    /// Set and delete the keys that begin with this prefix. A write with a condition also needs the right to
+    /// Set and delete the keys that begin with this prefix. A write with a condition also needs the permission to
     /// read its key, because the answer tells the key's revision.
     Write(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Do everything: read and write all keys, and change users, members, the quorum and the leader.
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_has_no_more_tokens_rights_and_bytes_of_a_prefix_than_allowed() {
+    fn a_user_has_no_more_tokens_permissions_and_bytes_of_a_prefix_than_allowed() {
         let valid = |user: &User| User::from_value(&user.to_value()).map(drop);
         let many = |tokens, rights, bytes| User {
             tokens: vec![[7; 32]; tokens],

@@ -159,7 +159,7 @@ pub(crate) enum Mutant {
     /// clock shows it again.
     DueKeyOnlyHidden,
     /// A checkpoint lacks the deadlines, so the keys of a node that loads it never expire.
-    DeadlinesNotInCheckpoint,
+    ExpiriesNotInCheckpoint,
     /// Writes do not remove due keys, and the leader's entry spares a key that has just got a new revision. So a
     /// counter that is written all the time never expires.
     BusyKeyNeverExpires,

@@ -16,11 +16,11 @@ use quorate_server::testing::TestCluster;
 use smol::LocalExecutor;
 
 /// How long a cluster may take to form.
-const START_DEADLINE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Starts a cluster, and waits until all nodes follow a leader.
 pub(crate) fn start(replicas: u8, quorum: u8, durability: Durability) -> TestCluster {
-    let builder = TestCluster::builder(replicas, quorum).durability(durability).patience(START_DEADLINE);
+    let builder = TestCluster::builder(replicas, quorum).durability(durability).patience(START_TIMEOUT);
     let cluster = builder.inside(env!("CARGO_TARGET_TMPDIR")).start_with(|server| {
         // Nodes of tests have small segments and never poll. Benchmarks need the defaults of a real server.
         let real = ServerSettings::new(server.identity.clone(), server.node.nodes, server.data.clone());

@@ -14,7 +14,7 @@ use quorate_server::directory::{DirectoryError, Identity};
 use quorate_server::disk::{Disk, RealDisk};
 use quorate_server::log::{Durable, LogCommand, LogEvent, LogSettings};
 use quorate_server::node::{self, ClientId, Effects, Event, Node, TransferCommand};
-use quorate_server::replica::{Membership, Promise, ReadFor, Time};
+use quorate_server::replica::{HardState, Membership, ReadFor, Time};
 use quorate_server::store::Store;
 use quorate_server::{DirectorySettings, NodeSettings};
 use tempfile::TempDir;
@@ -58,7 +58,7 @@ impl LoneNode {
         options.session = Some(SessionSequence { session, sequence: 0, lowest_open: 1 });
     }
 
-    /// Takes this many writes in one turn, and answers them.
+    /// Takes this many writes in one iteration, and answers them.
     pub(crate) fn write(&mut self, request: &mut Request<'_>, count: u64) {
         for open in 0..count {
             if let Operation::Write { options, .. } = &mut request.operation
@@ -74,10 +74,10 @@ impl LoneNode {
     }
 
     fn finish(&mut self) {
-        self.node.finish_turn(Time::ZERO, &mut self.world).unwrap();
+        self.node.finish_iteration(Time::ZERO, &mut self.world).unwrap();
         while let Some(durable) = self.world.appended.take() {
             self.node.handle(Time::ZERO, Event::Log(LogEvent::Durable(durable)), &mut self.world);
-            self.node.finish_turn(Time::ZERO, &mut self.world).unwrap();
+            self.node.finish_iteration(Time::ZERO, &mut self.world).unwrap();
         }
     }
 }
@@ -108,8 +108,8 @@ impl Effects for World {
     fn read_log(&mut self, _: ReadFor, _: Index, _: Index, _: usize) {}
     fn transfer(&mut self, _: TransferCommand) {}
     fn discard(&mut self, _: Store) {}
-    fn store_promise(&mut self, _: Promise) -> Stored { Ok(()) }
-    fn store_led(&mut self, _: Promise) -> Stored { Ok(()) }
+    fn store_hard_state(&mut self, _: HardState) -> Stored { Ok(()) }
+    fn store_led(&mut self, _: HardState) -> Stored { Ok(()) }
     fn store_held(&mut self, _: Option<(Term, Index)>) -> Stored { Ok(()) }
     fn store_members(&mut self, _: &Membership) -> Stored { Ok(()) }
     fn store_identity(&mut self, _: &Identity) -> Stored { Ok(()) }

@@ -333,7 +333,7 @@ impl<'a> Quorum<'a> {
             adds_low_us: added.map(|added| added.low),
             adds_high_us: added.map(|added| added.high),
             sustained,
-            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained != Some(false) && goal.is_kept(us)),
+            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained != Some(false) && goal.is_met(us)),
             ..base
         }
     }

@@ -2,14 +2,14 @@
 //! side.
 //!
 //! For the latency, a pair consists of the slices that the two cases had in one round, or without slices of their
-//! runs in one repeat. For the rate, unbroken runs come first.
+//! runs in one repeat. For the rate, continuous runs come first.
 
 use serde::Serialize;
 
 use super::rows::{Row, rows};
 use crate::model::failure::Failure;
 use crate::model::plan::Plan;
-use crate::model::report::{Percentile, Report, Run, Turn};
+use crate::model::report::{Percentile, Report, Run, Slice};
 use crate::model::statistics::{Estimate, median};
 use crate::model::units::{percent, rounded};
 
@@ -50,11 +50,11 @@ impl Cost {
         let repeats: Vec<_> = row.runs.iter().filter_map(of_repeat).collect();
         let by_repeat = repeats.len() >= REPEATS_MIN && !row.case.shares_cluster_with(baseline.case);
         let alpha = plan.alpha(&plan.cases[row.case_number]);
-        let difference = |parts: fn(&Run) -> Vec<Turn>, figure: fn(&Turn) -> Option<f64>| {
+        let difference = |parts: fn(&Run) -> Vec<Slice>, figure: fn(&Slice) -> Option<f64>| {
             let (mut differences, mut bases) = (Vec::new(), Vec::new());
-            for [turns, others] in repeats.iter().map(|runs| runs.map(parts)) {
+            for [slices, others] in repeats.iter().map(|runs| runs.map(parts)) {
                 let pairs =
-                    turns.iter().zip(&others).filter_map(|(its, other)| figure(its).zip(figure(other)));
+                    slices.iter().zip(&others).filter_map(|(its, other)| figure(its).zip(figure(other)));
                 let (more, their_bases): (Vec<_>, Vec<_>) =
                     pairs.map(|(its, base)| (its - base, base)).unzip();
                 differences.extend(if by_repeat { Vec::from_iter(median(&more)) } else { more });
@@ -66,10 +66,10 @@ impl Cost {
         Some(Self {
             case_number: row.case_number,
             baseline: baseline.case_number,
-            p50_us: difference(turns, |turn| turn.p50_us)?,
-            per_second: [whole, turns]
+            p50_us: difference(slices, |slice| slice.p50_us)?,
+            per_second: [whole, slices]
                 .into_iter()
-                .find_map(|parts| difference(parts, |turn| Some(turn.per_second)))?,
+                .find_map(|parts| difference(parts, |slice| Some(slice.per_second)))?,
         })
     }
 }
@@ -97,20 +97,20 @@ pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
 }
 
 /// The slices of a run, or the whole run if it has none.
-pub(super) fn turns(run: &Run) -> Vec<Turn> {
-    if run.turns.is_empty() { whole(run) } else { run.turns.clone() }
+pub(super) fn slices(run: &Run) -> Vec<Slice> {
+    if run.slices.is_empty() { whole(run) } else { run.slices.clone() }
 }
 
-fn whole(run: &Run) -> Vec<Turn> {
+fn whole(run: &Run) -> Vec<Slice> {
     let calls = run.calls();
     let [p50_us, p99_us] = [Percentile::P50, Percentile::P99].map(|at| calls.latency_us.known(at));
-    vec![Turn { per_second: calls.per_second, p50_us, p99_us }]
+    vec![Slice { per_second: calls.per_second, p50_us, p99_us }]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::report::sample::{in_turns, whole};
+    use crate::model::report::sample::{in_slices, whole};
 
     fn added(report: &Report) -> Vec<Option<Difference>> {
         rows(report).iter().map(|row| Some(row.cost?.p50_us)).collect()
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_few_percent_are_found_although_the_machine_drifts_by_far_more() {
-        let [None, Some(two), Some(three)] = added(&in_turns("", [400.0, 412.0, 412.0]))[..] else {
+        let [None, Some(two), Some(three)] = added(&in_slices("", [400.0, 412.0, 412.0]))[..] else {
             panic!()
         };
         assert!(two.added.low > 0.0 && (two.added.low..two.added.high).contains(&12.0), "{two:?}");
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_a_loss_that_is_shown_and_exceeds_the_tolerance_fails() {
-        let fails = |later, tolerance| check(&in_turns("", [400.0, later]), tolerance).is_err();
+        let fails = |later, tolerance| check(&in_slices("", [400.0, later]), tolerance).is_err();
         assert_eq!([412.0, 400.0, 388.0].map(|later| fails(later, 0.0)), [true, false, false]);
         assert!(!fails(412.0, 0.05));
     }
@@ -147,11 +147,11 @@ mod tests {
 
     #[test]
     fn clusters_that_differ_by_chance_in_each_repeat_are_not_called_different() {
-        let mut report = in_turns("", [400.0, 400.0]);
+        let mut report = in_slices("", [400.0, 400.0]);
         report.plan.cases[1].tls = true;
         report.runs.clear();
         for (repeat, luck) in (1..).zip([440.0, 390.0, 430.0, 380.0, 420.0]) {
-            let runs = in_turns("", [400.0, luck]).runs.into_iter().zip(report.plan.cases.clone());
+            let runs = in_slices("", [400.0, luck]).runs.into_iter().zip(report.plan.cases.clone());
             report.runs.extend(runs.map(|(run, case)| Run { repeat, case, ..run }));
         }
         let found = added(&report)[1].unwrap();

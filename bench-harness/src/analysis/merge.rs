@@ -166,7 +166,7 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         machine: None,
         others_share: None,
         verified: verified(runs),
-        turns: Vec::new(),
+        slices: Vec::new(),
         restart: None,
         receipts: receipts(runs)?,
         ids: runs.iter().flat_map(|run| run.ids.clone()).collect(),

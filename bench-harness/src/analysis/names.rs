@@ -102,7 +102,9 @@ fn aspects(case: &Case) -> Vec<Aspect> {
     };
     let reads = match (load.reads, load.read_from) {
         (reads, _) if reads <= 0.0 => "no reads".to_owned(),
-        (reads, _) if matches!(case.system, System::Style(_)) => format!("{} % reads", percent(reads)),
+        (reads, _) if matches!(case.system, System::ReplicationModel(_)) => {
+            format!("{} % reads", percent(reads))
+        }
         (reads, ReadFrom::Leader) => format!("{} % reads from the leader", percent(reads)),
         (reads, ReadFrom::Followers) => format!("{} % reads from followers", percent(reads)),
         (reads, ReadFrom::Replicas) => format!("{} % reads from all replicas", percent(reads)),

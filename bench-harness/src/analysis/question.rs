@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::{scale, styles};
+use super::{models, scale};
 use crate::model::plan::{Case, System};
 use crate::model::report::Report;
 
@@ -24,8 +24,9 @@ pub(crate) enum Question {
     Builds,
     /// What do more shards and replicas give?
     Scale,
-    /// Which style of replication suits what?
-    Styles,
+    /// Which replication model suits what?
+    #[serde(rename = "styles")]
+    Models,
 }
 
 impl Question {
@@ -35,7 +36,7 @@ impl Question {
         let candidates = [
             (Self::Search, report.goal.is_some()),
             (Self::Receipts, !any(&|case| !case.receipts)),
-            (Self::Styles, !styles::columns(report).is_empty()),
+            (Self::Models, !models::columns(report).is_empty()),
             (Self::Scale, !scale::lines(report).is_empty()),
             (Self::Builds, any(&|case| matches!(case.system, System::Build(_)))),
             (

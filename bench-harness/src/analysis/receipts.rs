@@ -33,7 +33,7 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
             keeps_goal: goal
                 .zip(goal_us)
                 .filter(|_| shows(row, quorum))
-                .map(|(goal, us)| sustained && goal.is_kept(us)),
+                .map(|(goal, us)| sustained && goal.is_met(us)),
             ..AnswerRow::new(row.case, quorum, row.case.place.clone(), Some(row))
         }
     };

@@ -128,12 +128,12 @@ impl<'a> Row<'a> {
     }
 
     /// The median latency of writes, to be read beside that of other cases. At a given rate it is that of the slices,
-    /// as the machine drifts between two unbroken runs by more than cases may differ.
+    /// as the machine drifts between two continuous runs by more than cases may differ.
     pub(crate) fn write_median_us(&self) -> Option<f64> {
-        let slices = self.runs.iter().flat_map(|run| &run.turns).filter_map(|slice| slice.p50_us);
-        let unbroken = self.figure(&WRITE_P50)?;
-        let are_all_sliced = !self.is_closed() && self.runs.iter().all(|run| !run.turns.is_empty());
-        median(&slices.collect::<Vec<_>>()).filter(|_| are_all_sliced).or(Some(unbroken))
+        let slices = self.runs.iter().flat_map(|run| &run.slices).filter_map(|slice| slice.p50_us);
+        let continuous = self.figure(&WRITE_P50)?;
+        let are_all_sliced = !self.is_closed() && self.runs.iter().all(|run| !run.slices.is_empty());
+        median(&slices.collect::<Vec<_>>()).filter(|_| are_all_sliced).or(Some(continuous))
     }
 
     /// Returns a figure with its unit.

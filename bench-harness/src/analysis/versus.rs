@@ -3,7 +3,7 @@
 //! A pair is the two runs of one repeat, which follow each other. Most of the machine's drift cancels in the
 //! ratio of a pair. So a line has the median of these ratios, which need not be the ratio of its two medians.
 
-use super::costs::turns;
+use super::costs::slices;
 use crate::model::plan::{Case, PeerKind, Preparation, System};
 use crate::model::report::{Report, Run};
 use crate::model::statistics::median;
@@ -91,11 +91,11 @@ impl Quantity {
 
     /// The measurements of a run. In reports before release 0.1.3 it has several.
     fn samples(self, run: &Run) -> Vec<Option<f64>> {
-        let turns = turns(run).into_iter();
+        let slices = slices(run).into_iter();
         match self {
-            Self::Writes | Self::Reads => turns.map(|turn| Some(turn.per_second)).collect(),
-            Self::Median => turns.map(|turn| turn.p50_us).collect(),
-            Self::P99 => turns.map(|turn| turn.p99_us).collect(),
+            Self::Writes | Self::Reads => slices.map(|slice| Some(slice.per_second)).collect(),
+            Self::Median => slices.map(|slice| slice.p50_us).collect(),
+            Self::P99 => slices.map(|slice| slice.p99_us).collect(),
             Self::Disk => vec![run.leader().and_then(|leader| leader.disk_bytes_per_write)],
             Self::Memory => {
                 let added = run.restart.map(|its| its.rss_filled_bytes.saturating_sub(its.rss_empty_bytes));
@@ -150,7 +150,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::model::plan::Plan;
     use crate::model::plan::tests::case;
-    use crate::model::report::{PeerDescription, Restart, Turn, sample};
+    use crate::model::report::{PeerDescription, Restart, Slice, sample};
 
     /// A report in which Quorate makes twice the writes of Redis and 0.8 times its reads, in the same time.
     /// It takes 1.5 times its memory, and half of its time to restart.
@@ -162,7 +162,7 @@ pub(crate) mod tests {
             let is_redis = case.system == REDIS;
             let of = |quorate, redis| if is_redis { redis } else { quorate };
             let per_second = if case.load.reads > 0.0 { of(80_000, 100_000) } else { of(30_000, 15_000) };
-            let turn = Turn { per_second: per_second as f64, p50_us: Some(500.0), p99_us: Some(2_000.0) };
+            let slice = Slice { per_second: per_second as f64, p50_us: Some(500.0), p99_us: Some(2_000.0) };
             let restart = Restart {
                 rss_empty_bytes: 8_000_000,
                 rss_filled_bytes: 8_000_000 + of(240, 160) * load.keys,
@@ -178,7 +178,7 @@ pub(crate) mod tests {
             report.runs.push(Run {
                 case_number,
                 case: case.clone(),
-                turns: vec![turn; 3],
+                slices: vec![slice; 3],
                 restart: (case.preparation == Some(Preparation::Restart)).then_some(restart),
                 peer: is_redis.then_some(peer),
                 harness: None,
@@ -189,11 +189,11 @@ pub(crate) mod tests {
         report
     }
 
-    /// The first line of a report whose first two runs have these rates in their turns.
+    /// The first line of a report whose first two runs have these rates in their slices.
     fn writes(rates: [&[f64]; 2]) -> ([f64; 2], f64, [usize; 2], Standing) {
         let mut report = report();
         for (run, rates) in report.runs.iter_mut().zip(rates) {
-            run.turns = rates.iter().map(|rate| Turn { per_second: *rate, ..run.turns[0] }).collect();
+            run.slices = rates.iter().map(|rate| Slice { per_second: *rate, ..run.slices[0] }).collect();
         }
         let line = lines(&report).remove(0);
         (line.medians, line.ratio, [line.pairs_won, line.pairs], line.standing())

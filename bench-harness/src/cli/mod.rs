@@ -72,7 +72,7 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
         Some(Command::Scale(options)) => {
             run_or_print(options.plan()?, options.dry_run, &options.output_options)
         }
-        Some(Command::Styles(options)) => {
+        Some(Command::Models(options)) => {
             run_or_print(options.plan()?, options.dry_run, &options.output_options)
         }
         Some(Command::Predict(options)) => predict(options),

@@ -188,7 +188,7 @@ fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
         asked_per_second: rate,
         per_second: run.all_calls().map(|calls| calls.per_second).sum(),
         latency_us,
-        kept: goal.is_kept(latency_us) && run.failed() == 0 && run.is_sustained(),
+        kept: goal.is_met(latency_us) && run.failed() == 0 && run.is_sustained(),
     }
 }
 
@@ -275,12 +275,12 @@ mod tests {
     #[test]
     fn a_rate_keeps_the_goal_only_if_its_calls_were_carried_out() {
         let goal: LatencyGoal = "max=10s".parse().unwrap();
-        let is_kept = |run: &Run| judge_trial(run, 39_000.0, &goal).kept;
+        let is_met = |run: &Run| judge_trial(run, 39_000.0, &goal).kept;
         let (mut failed, mut slow) = (run(2), run(2));
         failed.writes.unknown = 1;
         slow.generator.issued /= 2;
         assert_eq!(
-            [run(2), failed, slow, run_with_a_backlog(2)].each_ref().map(is_kept),
+            [run(2), failed, slow, run_with_a_backlog(2)].each_ref().map(is_met),
             [true, false, false, false]
         );
     }

@@ -29,7 +29,7 @@ const GOALS: [(&str, Percentile); 5] = [
 
 impl LatencyGoal {
     /// Whether a latency at the goal's percentile meets it.
-    pub fn is_kept(&self, latency_us: f64) -> bool {
+    pub fn is_met(&self, latency_us: f64) -> bool {
         latency_us <= self.at_most.as_secs_f64() * 1e6
     }
 
@@ -87,7 +87,7 @@ mod tests {
             assert!(text.parse::<LatencyGoal>().is_err(), "{text}");
         }
         let goal: LatencyGoal = "p99=5ms".parse().unwrap();
-        assert!(goal.is_kept(5000.0));
-        assert!(!goal.is_kept(5000.1));
+        assert!(goal.is_met(5000.0));
+        assert!(!goal.is_met(5000.1));
     }
 }

@@ -1,9 +1,10 @@
-//! Measures cases: starts their systems, gives each case an unbroken run, and verifies that they kept all
+//! Measures cases: starts their systems, gives each case a continuous run, and verifies that they kept all
 //! acknowledged writes. Cases that are up together, and have sustained their load, also get short slices.
 //!
 //! The calling thread starts the nodes and observes the load. The nodes end when it ends.
 
 mod catch_up;
+mod continuous;
 mod effects;
 mod faults;
 pub mod interrupt;
@@ -17,7 +18,6 @@ mod stage;
 mod stops;
 mod surge;
 mod tally;
-mod unbroken;
 
 use std::path::Path;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub struct RunContext<'a> {
 pub fn load_time(plan: &Plan, steps: &[Step]) -> Duration {
     let cases: Vec<_> = steps.iter().map(|step| &plan.cases[step.case]).collect();
     let (rounds, slice) =
-        plan.turns.filter(|_| cases.len() > 1).map(|its| its.rounds(&cases)).unwrap_or_default();
+        plan.slicing.filter(|_| cases.len() > 1).map(|its| its.rounds(&cases)).unwrap_or_default();
     (cases[0].load.warmup + cases[0].load.duration + slice * rounds) * cases.len() as u32
 }
 
@@ -98,7 +98,7 @@ async fn measure(steps: &[Step], stages: &mut Vec<Stage>, context: &RunContext<'
     for step in steps {
         let stage = clusters.iter().position(|its| its.shares_cluster_with(&plan.cases[step.case]));
         let stage = &mut stages[stage.expect("each case has a cluster")];
-        stage.run_unbroken(*step, context).await?;
+        stage.run_continuous(*step, context).await?;
         if clusters.len() > 1 {
             context.interrupt.or(stage.rest(REST_TIME_MAX)).await?;
         }

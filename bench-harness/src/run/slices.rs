@@ -6,7 +6,7 @@ use super::RunContext;
 use super::progress::LoadState;
 use super::stage::Stage;
 use crate::model::failure::Failure;
-use crate::model::report::{Turn, tenths};
+use crate::model::report::{Slice, tenths};
 
 /// Gives each run of these stages a slice in every round.
 pub(super) async fn measure(stages: &mut [Stage], context: &RunContext<'_>) -> Result<(), Failure> {
@@ -15,8 +15,8 @@ pub(super) async fn measure(stages: &mut [Stage], context: &RunContext<'_>) -> R
         its.runs.iter().enumerate().map(move |(run, its)| (stage, run, &plan.cases[its.case_number]))
     });
     let mut order: Vec<_> = runs.collect();
-    let turns = plan.turns.expect("only such a plan measures cases together");
-    let (rounds, length) = turns.rounds(&order.iter().map(|(.., case)| *case).collect::<Vec<_>>());
+    let slicing = plan.slicing.expect("only such a plan measures cases together");
+    let (rounds, length) = slicing.rounds(&order.iter().map(|(.., case)| *case).collect::<Vec<_>>());
     let first = &stages[0].runs[0];
     let mut random = fastrand::Rng::with_seed(
         plan.seed ^ (u64::from(first.repeat) << 48) ^ ((first.case_number as u64) << 32),
@@ -36,7 +36,7 @@ pub(super) async fn measure(stages: &mut [Stage], context: &RunContext<'_>) -> R
             let [p50_us, p99_us] =
                 [0.5, 0.99].map(|at| times.map(|times| tenths(times.value_at_quantile(at) as f64 / 1e3)));
             let per_second = tenths(calls.acknowledged as f64 / load.taken.as_secs_f64());
-            stage.runs[run].turns.push(Turn { per_second, p50_us, p99_us });
+            stage.runs[run].slices.push(Slice { per_second, p50_us, p99_us });
             stage.record = Some(load.record);
             let [p50_us, p99_us] = [p50_us, p99_us].map(|its| its.unwrap_or(0.0) as u64);
             context.progress.advance(length, || LoadState {

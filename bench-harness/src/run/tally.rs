@@ -7,11 +7,11 @@ use anyhow::bail;
 use quorate_client::NodeStatus;
 use quorate_client::load::{self, Live};
 
+use super::continuous::SystemState;
 use super::faults::InjectedFault;
 use super::progress::LoadState;
 use super::sampler::Sampler;
 use super::surge::Surge;
-use super::unbroken::SystemState;
 use super::{catch_up, effects, stops};
 use crate::model::plan::{Action, Case, Step, System};
 use crate::model::report::{Calls, Distribution, Event, Follower, Generator, Node, Run, Second, tenths};
@@ -122,7 +122,7 @@ impl<'a> Tally<'a> {
             verified: None,
             leaders: self.sampler.leaders,
             receipts: None,
-            turns: Vec::new(),
+            slices: Vec::new(),
             restart: None,
             shards: Vec::new(),
             rebalance: None,
@@ -186,9 +186,9 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Fails if no call succeeded. For a style that is cut, that is a result.
+/// Fails if no call succeeded. For a replication model that is cut, that is a result.
 pub(super) fn check_acknowledged(run: &Run) -> anyhow::Result<()> {
-    let is_cut = matches!(run.case.system, System::Style(_)) && !run.events.is_empty();
+    let is_cut = matches!(run.case.system, System::ReplicationModel(_)) && !run.events.is_empty();
     if run.all_calls().all(|calls| calls.acknowledged == 0) && !is_cut {
         bail!("no call was acknowledged: {}", run.main_failure().unwrap_or("choose a longer --duration"));
     }

@@ -7,11 +7,11 @@ pub mod directories;
 pub mod environment;
 pub mod generator;
 pub mod launcher;
+mod models;
 pub mod peers;
 mod process;
 pub mod quorate;
 pub mod resources;
-mod styles;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,11 +28,11 @@ use crate::model::plan::{Capacity, Case, Load, Plan, System};
 use crate::model::report::{Copies, Environment, Run, Verified};
 use access::Access;
 use generator::Generator;
+use models::Sites;
 use peers::PeerCluster;
 use quorate::cluster::Cluster;
 use quorate::nodes::Nodes;
 use quorate::{Connected, Sharded, Started};
-use styles::Placed;
 
 /// How long restarted servers may take to load their data.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(600);
@@ -138,7 +138,9 @@ pub async fn start(
         }
         System::Connected(servers) => Box::new(Connected::connect(servers, case, load_time, access).await?),
         System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
-        System::Style(replication) => Box::new(Placed::start(*replication, case, directory, seed).await?),
+        System::ReplicationModel(replication) => {
+            Box::new(Sites::start(*replication, case, directory, seed).await?)
+        }
     })
 }
 

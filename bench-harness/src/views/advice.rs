@@ -196,7 +196,7 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
             .row
             .cost
             .is_some_and(|cost| !report.plan.cases[cost.baseline].shares_cluster_with(line.row.case));
-        is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().turns.is_empty()
+        is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().slices.is_empty()
     };
     let too_few = format!("Without slices, differences need --repeats {PAIRS_MIN} or more.");
     let few_clusters = format!(

@@ -24,9 +24,9 @@ pub(super) fn write_all(document: &mut Document, rows: &[Row<'_>]) {
 
 fn case(document: &mut Document, row: &Row<'_>) {
     document.text(format!("{}; {}.", row.case, row.case.load));
-    if let turns @ 1.. = row.typical().turns.len() {
+    if let slices @ 1.. = row.typical().slices.len() {
         document
-            .text(format!("Compared in {}, between those of other cases.", counted(turns as u64, "slice")));
+            .text(format!("Compared in {}, between those of other cases.", counted(slices as u64, "slice")));
     }
     faults(document, row);
     if row.runs.len() > 1 {

@@ -73,7 +73,7 @@ fn environment(document: &mut Document, report: &Report) {
 
 fn plan(document: &mut Document, report: &Report) {
     let plan = &report.plan;
-    let how = match (&report.goal, plan.turns, plan.shuffle) {
+    let how = match (&report.goal, plan.slicing, plan.shuffle) {
         (Some(goal), ..) => format!("the rates that a search for {} has tried", goal.goal),
         (None, Some(_), _) => {
             format!("each measured {}, beside those that it is compared with", plan.times())

@@ -49,7 +49,7 @@ const CASE: [Column<Run>; 4] = [
     ("case_number", |run| run.case_number.to_string()),
     ("repeat", |run| run.repeat.to_string()),
     ("system", |run| match &run.case.system {
-        System::Peer(PeerKind::Face) => PeerKind::STORED_PROXY.to_owned(),
+        System::Peer(PeerKind::Proxy) => PeerKind::STORED_PROXY.to_owned(),
         other => system(other),
     }),
     ("quorum", |run| run.case.quorum.to_string()),

@@ -1,12 +1,12 @@
 //! The title and the first sentence of each kind of report.
 
 use super::summary::added;
-use super::{advice, scale, styles, troubles, versus};
+use super::{advice, models, scale, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
+use crate::analysis::models::columns;
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::lines;
-use crate::analysis::styles::columns;
 use crate::model::figures::{
     GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERY, STOPPED, WRITE_P50, WRITES_PER_S,
 };
@@ -25,7 +25,7 @@ pub(super) fn title(question: Question) -> &'static str {
         Question::Versus => "Quorate beside other stores",
         Question::Builds => "This build beside another",
         Question::Scale => "How a cluster scales",
-        Question::Styles => "Replication models",
+        Question::Models => "Replication models",
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) fn sentence(report: &Report) -> String {
             .unwrap_or_else(|| of_each(|group| stores(group).or_else(|| speed(group)))),
         Question::Builds => of_each(builds),
         Question::Scale => scale::sentence(&lines(report)),
-        Question::Styles => styles::conclusion(&columns(report)).join(" "),
+        Question::Models => models::conclusion(&columns(report)).join(" "),
     }
 }
 
@@ -124,7 +124,7 @@ fn speed(group: &Group<'_>) -> Option<String> {
 /// How Quorate differs from each other store. Its proxy stands in for Redis, and is compared with that.
 fn stores(group: &Group<'_>) -> Option<String> {
     let row = |system: System| group.lines.iter().map(|line| &line.row).find(|row| row.case.system == system);
-    let proxy = System::Peer(PeerKind::Face);
+    let proxy = System::Peer(PeerKind::Proxy);
     let compared = |subject: &str, ours: &Row<'_>, is_other: &dyn Fn(&System) -> bool| {
         // At a given rate all stores answer as many calls.
         let is_closed = ours.case.load.arrivals == Arrivals::Closed;

@@ -14,11 +14,11 @@ mod document;
 mod headline;
 mod html;
 pub mod markdown;
+mod models;
 pub(crate) mod prediction;
 mod receipts;
 mod remarks;
 mod scale;
-mod styles;
 mod summary;
 pub mod terminal;
 #[cfg(test)]
@@ -34,10 +34,10 @@ pub use troubles::troubles;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::costs::Cost;
+use crate::analysis::models::columns;
 use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::analysis::scale::lines;
-use crate::analysis::styles::columns;
 use crate::model::report::Report;
 use document::Block;
 
@@ -87,7 +87,7 @@ pub fn page(report: &Report) -> String {
 /// The picture with which a page without faults opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
     html::svg_file(&match Question::of(report) {
-        Question::Styles => charts::styles::svg(&columns(report)),
+        Question::Models => charts::models::svg(&columns(report)),
         Question::Scale => charts::scale::svg(&lines(report)),
         Question::Receipts => charts::costs::side_by_side(&charts::costs::of_answers(&answer::rows(report))),
         Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {

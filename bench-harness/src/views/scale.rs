@@ -65,7 +65,7 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
         ));
     }
     document.note(
-        "A ratio is that of two unbroken runs. Memory is that of the largest node: its store's own estimate, and \
+        "A ratio is that of two continuous runs. Memory is that of the largest node: its store's own estimate, and \
          what is resident with all buffers.",
     );
     if report.runs.iter().all(|run| run.verified.is_some() && !run.has_lost()) {

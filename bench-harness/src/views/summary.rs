@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::document::{Block, Document};
-use super::{advice, charts, headline, receipts, remarks, scale, styles, timeline, versus};
+use super::{advice, charts, headline, models, receipts, remarks, scale, timeline, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
+use crate::analysis::models::columns;
 use crate::analysis::names::common_settings;
 use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::analysis::scale::lines;
-use crate::analysis::styles::columns;
 use crate::model::figures::{self, Figure};
 use crate::model::floor::link_between;
 use crate::model::plan::{Case, NodeLink, PeerKind, System};
@@ -51,14 +51,14 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     }
     document.add(Block::Warnings(remarks::warnings(report)));
     let question = Question::of(report);
-    // The answer for styles is a list.
-    if question != Question::Styles {
+    // The answer for models is a list.
+    if question != Question::Models {
         document.add(Block::Lead(headline::sentence(report)));
     }
     match question {
         _ if report.runs.is_empty() => {}
         Question::Scale => scale::write(document, report, &lines(report)),
-        Question::Styles => styles::write(document, report, &columns(report)),
+        Question::Models => models::write(document, report, &columns(report)),
         Question::Receipts => receipts::write(document, report),
         Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
             cases(document, report, question)

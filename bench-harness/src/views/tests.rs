@@ -11,7 +11,7 @@ use super::terminal::WIDTH;
 use super::*;
 use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
 use crate::model::report::sample::{
-    in_turns, large, report, run, run_with_a_backlog, run_with_a_kill, run_with_a_pause, whole,
+    in_slices, large, report, run, run_with_a_backlog, run_with_a_kill, run_with_a_pause, whole,
 };
 use crate::model::report::{CatchUp, Event, Run, State, Verified};
 
@@ -24,7 +24,7 @@ fn places() -> Report {
         ("regions", [400.0, 10_500.0, 70_500.0]),
         ("slow-disk", [400.0, 430.0, 15_000.0]),
     ] {
-        for mut run in in_turns(place, medians_us).runs {
+        for mut run in in_slices(place, medians_us).runs {
             let mut highest = run.clone();
             (highest.case.load.in_flight, highest.writes.per_second) = (64, 250_000.0);
             run.case.load.arrivals = Arrivals::Open { per_second: 1_000.0, spacing: Spacing::Poisson };
@@ -171,14 +171,14 @@ fn failed_calls_and_stops_are_columns_if_there_were_any() {
 fn single_runs_have_no_cost_and_a_faster_larger_quorum_has_another_cause() {
     let text = words(&whole());
     assert!(!text.contains("adds") && text.contains("--repeats 3"), "{text}");
-    let text = words(&in_turns("", [400.0, 380.0]));
+    let text = words(&in_slices("", [400.0, 380.0]));
     assert!(text.contains(" -") && text.contains("how the nodes share this machine"), "{text}");
 }
 
 #[test]
 fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
     let against = |system: System, medians_us| {
-        let mut runs = in_turns("", medians_us).runs;
+        let mut runs = in_slices("", medians_us).runs;
         (runs[0].case.system, runs[0].case.quorum) = (system, 2);
         of_runs(runs)
     };
@@ -197,9 +197,9 @@ fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
 }
 
 #[test]
-fn the_face_is_compared_with_redis_and_not_with_quorate() {
-    let mut runs = in_turns("", [300.0, 800.0, 400.0]).runs;
-    let systems = [System::Quorate, System::Peer(PeerKind::Redis), System::Peer(PeerKind::Face)];
+fn the_proxy_is_compared_with_redis_and_not_with_quorate() {
+    let mut runs = in_slices("", [300.0, 800.0, 400.0]).runs;
+    let systems = [System::Quorate, System::Peer(PeerKind::Redis), System::Peer(PeerKind::Proxy)];
     for ((run, system), per_second) in runs.iter_mut().zip(systems).zip([4_000.0, 2_000.0, 3_000.0]) {
         (run.case.system, run.case.quorum) = (system, 2);
         run.writes.per_second = per_second;

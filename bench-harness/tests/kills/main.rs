@@ -34,7 +34,7 @@ use quorate_client::load::{self, Control, QuorateTarget, Reads, Record, Report, 
 use quorate_client::{Client, Durability};
 use quorate_protocol::Quorums;
 use scene::{Output, Tally};
-use support::{DEADLINE, PROGRAM, sample_or_all, setting};
+use support::{PROGRAM, WAIT_MAX, sample_or_all, setting};
 use tempfile::TempDir;
 
 /// With at least this many kills, every kind of moment must have been hit, such as the writing of a
@@ -329,7 +329,7 @@ impl Run {
     /// Waits until this many more writes have been acknowledged, which shows that the cluster still works.
     fn wait_for_writes(&mut self, clients: &Clients, writes: u64) {
         let wanted = clients.load.control.acknowledged() + writes;
-        let deadline = Instant::now() + DEADLINE;
+        let deadline = Instant::now() + WAIT_MAX;
         while clients.load.control.acknowledged() < wanted {
             self.check_up(clients);
             assert!(Instant::now() < deadline, "no write is acknowledged after {}", self.tally);
@@ -338,7 +338,7 @@ impl Run {
     }
 
     fn ready(&mut self) {
-        if let Err(error) = smol::block_on(self.cluster.wait_ready(DEADLINE)) {
+        if let Err(error) = smol::block_on(self.cluster.wait_ready(WAIT_MAX)) {
             panic!("after {}: {error:#}", self.tally);
         }
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use quorate_client::{Configuration, ConfigurationChange, NodeId};
 
 use super::scene::Scene;
-use super::support::DEADLINE;
+use super::support::WAIT_MAX;
 
 /// Deadline of one step of a change, such as adding a node. Within this time, the node connects and catches
 /// up.
@@ -101,7 +101,7 @@ impl Scene {
                 return;
             }
             assert!(
-                began.elapsed() < DEADLINE,
+                began.elapsed() < WAIT_MAX,
                 "the members cannot be restored, although nothing is broken: {made:?}\n{}",
                 self.describe()
             );

@@ -25,7 +25,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::history::{Action, Call, Key, Outcome, Place, Value};
+use super::history::{Action, Call, Key, LogPosition, Outcome, Value};
 use quorate_protocol::Index;
 use quorate_protocol::shard::{ShardId, unmark};
 
@@ -111,7 +111,7 @@ fn check_keys(calls: &[Call], floors: &[Position], terms: u64) -> Result<Summary
     })
 }
 
-fn place(call: &Call) -> Option<Place> {
+fn log_position(call: &Call) -> Option<LogPosition> {
     match call.outcome {
         Outcome::Applied(at) | Outcome::Failed { at, .. } | Outcome::Read { at, .. } => Some(at),
         Outcome::Open => None,
@@ -120,7 +120,7 @@ fn place(call: &Call) -> Option<Place> {
 
 fn position(call: &Call) -> Option<Position> {
     let is_read = matches!(call.outcome, Outcome::Read { .. });
-    place(call).map(|at| 2 * at.index + u64::from(is_read))
+    log_position(call).map(|at| 2 * at.index + u64::from(is_read))
 }
 
 /// Checks that the order of the calls in the log agrees with time: a call must not come before one that had
@@ -163,7 +163,9 @@ fn check_places(calls: &[Call]) -> Result<u64, String> {
     let mut places: Vec<_> = calls
         .iter()
         .enumerate()
-        .filter_map(|(at, call)| Some((place(call)?, !matches!(call.outcome, Outcome::Read { .. }), at)))
+        .filter_map(|(at, call)| {
+            Some((log_position(call)?, !matches!(call.outcome, Outcome::Read { .. }), at))
+        })
         .collect();
     places.sort_unstable();
     let mut terms = u64::from(!places.is_empty());
@@ -303,7 +305,7 @@ impl<'a> KeyCheck<'a> {
         for (at, (call, _)) in self.calls.iter().enumerate() {
             let Action::CompareAndSet { expected, .. } = call.action else { continue };
             match call.outcome {
-                Outcome::Applied(place) => self.found.push((2 * place.index, expected)),
+                Outcome::Applied(at) => self.found.push((2 * at.index, expected)),
                 Outcome::Failed { found, .. } if found == expected => {
                     return Err(format!("a condition that held and failed: {call:?}"));
                 }
@@ -347,10 +349,10 @@ impl<'a> KeyCheck<'a> {
                     present = None;
                 }
                 (present, found) => {
-                    let (half, place) = (position % 2, position / 2);
+                    let (half, index) = (position % 2, position / 2);
                     let when = if half == 1 { "after" } else { "before" };
                     return Err(format!(
-                        "revision {found:?} was found {when} index {place}, where it was {present:?}: {:?}",
+                        "revision {found:?} was found {when} index {index}, where it was {present:?}: {:?}",
                         self.calls_at(*position)
                     ));
                 }

@@ -6,10 +6,10 @@ use super::support::sample_or_all;
 use quorate_protocol::{Index, Term, shard};
 
 use super::checker::{Summary, check, check_sharded};
-use super::history::{Action, Call, Outcome, Place, Value};
+use super::history::{Action, Call, LogPosition, Outcome, Value};
 
-fn at(index: Index) -> Place {
-    Place { index, term: 1 }
+fn at(index: Index) -> LogPosition {
+    LogPosition { index, term: 1 }
 }
 
 /// A call for key 0 that was made at tick `ticks.start` and returned at tick `ticks.end`.
@@ -196,7 +196,7 @@ fn the_order_of_time_holds_over_all_keys() {
 
 impl Call {
     fn in_term(mut self, index: Index, term: Term) -> Self {
-        self.outcome = Outcome::Applied(Place { index, term });
+        self.outcome = Outcome::Applied(LogPosition { index, term });
         self
     }
 }
@@ -220,14 +220,14 @@ fn right_history(calls: u64, seed: u64) -> Vec<Call> {
             _ => Action::CompareAndSet { expected: Some(Index::MAX), value: number },
         };
         index += u64::from(action != Action::Get);
-        let place = Place { index, term: 1 + index / 1000 };
+        let position = LogPosition { index, term: 1 + index / 1000 };
         let is_open = random.u8(..50) == 0 && action != Action::Get;
         let fails = matches!(action, Action::CompareAndSet { expected, .. } if expected != revision);
         let outcome = match action {
-            Action::Get => Outcome::Read { at: place, found },
+            Action::Get => Outcome::Read { at: position, found },
             _ if is_open => Outcome::Open,
-            Action::CompareAndSet { .. } if fails => Outcome::Failed { at: place, found: revision },
-            _ => Outcome::Applied(place),
+            Action::CompareAndSet { .. } if fails => Outcome::Failed { at: position, found: revision },
+            _ => Outcome::Applied(position),
         };
         match action {
             Action::Get => {}
@@ -265,7 +265,7 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
             }
         };
         // Makes the history wrong: the read now returns the key's previous version.
-        let Outcome::Read { at: place, found: Some((revision, _)) } = call.outcome else { unreachable!() };
+        let Outcome::Read { at: position, found: Some((revision, _)) } = call.outcome else { unreachable!() };
         let before = history.iter().rev().find_map(|other| match (other.action, other.outcome) {
             (Action::Set(value), Outcome::Applied(at)) if other.key == call.key && at.index < revision => {
                 Some((at.index, value))
@@ -273,7 +273,7 @@ fn a_long_history_that_is_right_is_taken_and_a_fault_anywhere_in_it_found() {
             _ => None,
         });
         let Some(before) = before else { continue };
-        wrong[broken].outcome = Outcome::Read { at: place, found: Some(before) };
+        wrong[broken].outcome = Outcome::Read { at: position, found: Some(before) };
         check(&wrong).expect_err("a read of an older version was taken for right");
     }
 }
@@ -286,7 +286,7 @@ fn the_calls_of_the_longest_run_are_checked() {
 
 #[test]
 fn with_shards_revisions_have_to_rise_for_each_key_and_at_each_shard() {
-    let at = |shard, term, index| Place { index, term: shard::mark(term, shard) };
+    let at = |shard, term, index| LogPosition { index, term: shard::mark(term, shard) };
     let set = |key, ticks, value, at| Call { key, ..call(ticks, Action::Set(value), Outcome::Applied(at)) };
     let before =
         [set(0, 0..1, 1, at(0, 3, 10)), set(1, 2..3, 2, at(1, 3, 90)), set(0, 4..5, 3, at(2, 1, 20))];

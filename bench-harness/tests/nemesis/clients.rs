@@ -15,7 +15,7 @@ use quorate_client::{Client, Error, ErrorKind, Expected, Receipt, Refusal, Write
 use quorate_protocol::{Index, shard};
 use smol::{LocalExecutor, Timer};
 
-use super::history::{Action, Key, Outcome, Place, Recorder, Value, value_bytes, value_of};
+use super::history::{Action, Key, LogPosition, Outcome, Recorder, Value, value_bytes, value_of};
 use super::increments;
 
 /// Deadline of a call. It is long enough for a write without faults, and short enough that a client has time
@@ -293,7 +293,7 @@ async fn ask(client: &Client, key: String, action: Action) -> Result<Outcome, Er
             written.map(|written| outcome(&written))
         }
         Action::Get => client.get(key).await.map(|lookup| Outcome::Read {
-            at: Place {
+            at: LogPosition {
                 index: lookup.token.index(),
                 term: shard::mark(lookup.token.term(), lookup.token.shard().unwrap_or(0)),
             },
@@ -307,7 +307,7 @@ async fn ask(client: &Client, key: String, action: Action) -> Result<Outcome, Er
 
 fn outcome(written: &Written) -> Outcome {
     let Receipt { term, index, .. } = written.receipt;
-    let at = Place { index, term };
+    let at = LogPosition { index, term };
     match written.result {
         Some(WriteResult::ConditionFailed { revision, .. }) => Outcome::Failed { at, found: revision },
         _ => Outcome::Applied(at),

@@ -22,7 +22,7 @@ use super::support::{sample_or_all, setting, wait_for};
 const COUNTERS: usize = 16;
 
 /// Deadline of each call. It is longer than a failover.
-const DEADLINE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 struct Tally {
@@ -96,7 +96,7 @@ fn start(servers: &[String], tally: &Arc<Tally>) -> thread::JoinHandle<Vec<(Stri
     thread::spawn(move || {
         let executor = smol::LocalExecutor::new();
         let counters = (0..COUNTERS).map(|number| {
-            let builder = Client::builder().servers(&servers).deadline(DEADLINE).read_from(ReadFrom::Spread);
+            let builder = Client::builder().servers(&servers).deadline(WAIT_MAX).read_from(ReadFrom::Spread);
             let client = builder.connect().unwrap();
             let mut counter = Counter { client, key: format!("counter/{number}"), value: 0, revision: None };
             let tally = &tally;

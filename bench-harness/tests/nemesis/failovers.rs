@@ -20,7 +20,7 @@ use super::seed;
 use super::support::{sample_or_all, setting, wait_for};
 
 /// Deadline of each call, the same as the client's default.
-const DEADLINE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 const CLIENTS: usize = 64;
 
@@ -34,7 +34,7 @@ fn clients_outlive_failovers_and_lose_nothing() {
         keys: 200,
         counters: 0,
         pause: Duration::ZERO,
-        deadline: DEADLINE,
+        deadline: WAIT_MAX,
         patient: false,
         seed: seed(),
     };

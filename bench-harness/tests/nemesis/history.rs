@@ -24,7 +24,7 @@ pub(crate) type Key = u16;
 
 /// A position in the log. In a divided cluster the index is a revision, and the term has the mark of its shard.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Place {
+pub(crate) struct LogPosition {
     pub(crate) index: Index,
     pub(crate) term: Term,
 }
@@ -46,11 +46,11 @@ pub(crate) enum Action {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     /// The write was committed at this place and took effect.
-    Applied(Place),
+    Applied(LogPosition),
     /// The compare-and-set was committed at this place without effect, as the key had this revision.
-    Failed { at: Place, found: Option<Index> },
+    Failed { at: LogPosition, found: Option<Index> },
     /// The read saw the log up to this place, and found this revision and value.
-    Read { at: Place, found: Option<(Index, Value)> },
+    Read { at: LogPosition, found: Option<(Index, Value)> },
     /// The outcome of the write is unknown. It may still take effect later.
     Open,
 }

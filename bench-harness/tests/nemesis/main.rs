@@ -107,8 +107,8 @@ fn real_processes_are_linearizable_under_a_nemesis_and_go_on_while_there_is_a_qu
     let seconds = setting("QUORATE_NEMESIS_SECONDS").unwrap_or(sample_or_all(5, 120));
     let time = Duration::from_secs(seconds) / CLUSTERS.len() as u32;
     let (mut summary, mut tally) = (Summary::default(), Tally::default());
-    for (place, cluster) in CLUSTERS.into_iter().enumerate() {
-        let (new, faults) = torment(cluster, seed() + place as u64, time, calls);
+    for (position, cluster) in CLUSTERS.into_iter().enumerate() {
+        let (new, faults) = torment(cluster, seed() + position as u64, time, calls);
         summary += new;
         tally += faults;
     }

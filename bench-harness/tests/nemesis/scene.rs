@@ -18,7 +18,7 @@ use super::checker::{self, Summary};
 use super::clients::{self, CALL, Clients, Counts, Load};
 use super::history::{Action, Call, Key, Outcome, Recorder};
 use super::liveness::LivenessCheck;
-use super::support::{DEADLINE, wait_for};
+use super::support::{WAIT_MAX, wait_for};
 
 /// How long a healthy node may take to answer a status request.
 const ANSWER: Duration = Duration::from_millis(300);
@@ -143,7 +143,7 @@ impl Scene {
             links: Links::Proxied { seed: load.seed },
         })
         .unwrap();
-        smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+        smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
         let servers: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
         let probe =
             Client::builder().servers(&servers).deadline(CALL).connect_timeout(ANSWER).connect().unwrap();
@@ -300,7 +300,7 @@ impl Scene {
                 Ok(_) => return began.elapsed(),
                 Err(error) => error.to_string(),
             };
-            if began.elapsed() > DEADLINE {
+            if began.elapsed() > WAIT_MAX {
                 let (broken, nodes) = (&self.broken, self.describe());
                 panic!("{when}: no write succeeds ({error}) with {broken:?}\n{nodes}");
             }
@@ -422,7 +422,7 @@ impl Scene {
             wait_for("a leader that says how it is", || Some(self.status(self.leader()?)?.view().commit));
         let mut stores: Vec<Vec<KeyValue>> = Vec::new();
         for node in self.nodes() {
-            smol::block_on(self.cluster.wait_applied(node, last, DEADLINE))
+            smol::block_on(self.cluster.wait_applied(node, last, WAIT_MAX))
                 .unwrap_or_else(|error| panic!("{error:#}\n{}", self.describe()));
             stores.push(self.store(node, last));
         }

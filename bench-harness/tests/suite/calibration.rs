@@ -26,7 +26,7 @@ fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
     assert!(code == 3 && said.starts_with("A backlog grows") && said.contains("node 3 (network)"), "{said}");
     assert!(three.writes.per_second <= FIT && three.call_backlog().is_some(), "{said}");
     assert!(two.backlog_of(&two.followers[1]).is_some(), "{said}");
-    assert!(runs.iter().all(|run| run.turns.is_empty()));
+    assert!(runs.iter().all(|run| run.slices.is_empty()));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 //! no longer has the log entries that it lacks.
 //!
 //! The link to the follower is slow, so that the follower can be killed during the transfer. No test depends
-//! on the speed of the machine: each waits for the condition that it needs, and fails after [`DEADLINE`].
+//! on the speed of the machine: each waits for the condition that it needs, and fails after [`WAIT_MAX`].
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::{DEADLINE, wait_for};
+use crate::support::{WAIT_MAX, wait_for};
 use bench_harness::model::plan::LinkSettings;
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Consistency, Durability, NodeStatus};
@@ -52,12 +52,12 @@ fn start() -> (Cluster, TempDir) {
         links: Links::Proxied { seed: 2026 },
     };
     let mut cluster = Cluster::start(settings).unwrap();
-    smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
     (cluster, directory)
 }
 
 fn client(cluster: &Cluster, node: u8) -> Client {
-    cluster.client(node).unwrap().with_deadline(DEADLINE)
+    cluster.client(node).unwrap().with_deadline(WAIT_MAX)
 }
 
 fn status(cluster: &Cluster, node: u8) -> Option<NodeStatus> {

@@ -101,7 +101,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         leaders: Vec::new(),
         receipts: None,
         effects: Vec::new(),
-        turns: Vec::new(),
+        slices: Vec::new(),
         restart: None,
         shards: Vec::new(),
         rebalance: None,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use smol::block_on;
 use tempfile::TempDir;
 
-use crate::support::{DEADLINE, PROGRAM, answer, said, saved, signal, wait_for, wait_for_progress};
+use crate::support::{PROGRAM, WAIT_MAX, answer, said, saved, signal, wait_for, wait_for_progress};
 
 /// Three nodes at n = 2.
 struct Host {
@@ -37,8 +37,8 @@ impl Host {
             links: Links::Proxied { seed: 1 },
         })
         .unwrap();
-        let leader = block_on(cluster.wait_ready(DEADLINE)).unwrap();
-        let client = cluster.members().client_of_all().unwrap().with_deadline(DEADLINE);
+        let leader = block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
+        let client = cluster.members().client_of_all().unwrap().with_deadline(WAIT_MAX);
         Self {
             cluster,
             client,
@@ -56,7 +56,7 @@ impl Host {
     }
 
     fn quorum(&self) -> u8 {
-        let (_, status) = block_on(self.cluster.members().wait_leader(DEADLINE, &mut || Ok(()))).unwrap();
+        let (_, status) = block_on(self.cluster.members().wait_leader(WAIT_MAX, &mut || Ok(()))).unwrap();
         status.view().quorums.quorum()
     }
 }
@@ -120,8 +120,8 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
 
 #[test]
 fn each_shard_has_a_table_and_one_that_is_down_is_named() {
-    let mut shards = TestCluster::builder(2, 2).patience(DEADLINE).start_shards(2).unwrap();
-    let client = Client::builder().servers(shards[0].addresses()).deadline(DEADLINE).connect().unwrap();
+    let mut shards = TestCluster::builder(2, 2).patience(WAIT_MAX).start_shards(2).unwrap();
+    let client = Client::builder().servers(shards[0].addresses()).deadline(WAIT_MAX).connect().unwrap();
     block_on(client.shards().add(shards[1].addresses())).unwrap();
     block_on(client.shards().rebalance()).unwrap();
     let guest =

@@ -2,7 +2,7 @@
 //!
 //! After the last restart, every acknowledged write must be on every replica, and all replicas must hold the
 //! same data. No test depends on the speed of the machine: each waits for the condition that it needs, and
-//! fails after [`DEADLINE`].
+//! fails after [`WAIT_MAX`].
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::support::{DEADLINE, wait_for};
+use crate::support::{WAIT_MAX, wait_for};
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use bench_harness::systems::quorate::lag;
 use bench_harness::systems::quorate::verify::verify;
@@ -47,7 +47,7 @@ fn start(quorum: u8) -> (Cluster, TempDir) {
 }
 
 fn wait_ready(cluster: &mut Cluster) {
-    smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
 }
 
 /// Clients that write without pauses, in a separate thread.
@@ -65,7 +65,7 @@ impl Load {
     /// Starts clients with a long deadline. All their calls succeed even on a slow machine, unless the
     /// cluster stops for good.
     fn patient(cluster: &Cluster) -> Self {
-        Self::with_deadline(cluster, 100, DEADLINE)
+        Self::with_deadline(cluster, 100, WAIT_MAX)
     }
 
     fn with_deadline(cluster: &Cluster, value_bytes: usize, deadline: Duration) -> Self {
@@ -352,7 +352,7 @@ fn an_emptied_follower_catches_up_and_counts_once_it_is_admitted() {
     wait_for_no_quorum(&client(&cluster), (1, 2));
     cluster.restart(2).unwrap();
     wait_reachable(&cluster, 2, true);
-    smol::block_on(client(&cluster).with_deadline(DEADLINE).admit(NodeId::try_from(3).unwrap())).unwrap();
+    smol::block_on(client(&cluster).with_deadline(WAIT_MAX).admit(NodeId::try_from(3).unwrap())).unwrap();
     wait_for("a voting member", || status(&cluster, 3).view().voting.then_some(()));
     cluster.kill(2).unwrap();
     write(&client(&cluster), "after");

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{DEADLINE, wait_for};
+use crate::support::{WAIT_MAX, wait_for};
 use quorate_client::{Client, Error, ErrorKind};
 use rustix::process::{Pid, Signal, kill_process};
 use smol::block_on;
@@ -45,7 +45,7 @@ impl Node {
         });
         let servers = [address.to_string()];
         // With this setting, an unanswered write is not sent again.
-        let builder = Client::builder().servers(servers).deadline(DEADLINE).exactly_once(false);
+        let builder = Client::builder().servers(servers).deadline(WAIT_MAX).exactly_once(false);
         let client = builder.connect().unwrap();
         block_on(client.set("first", "value")).unwrap();
         client

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{DEADLINE, PROGRAM, harness, saved, text, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, harness, saved, text, wait_for};
 use bench_harness::model::plan::LinkSettings;
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use bench_harness::systems::quorate::lag;
@@ -35,7 +35,7 @@ fn start(quorum: u8, links: Links) -> (Cluster, TempDir) {
         links,
     };
     let mut cluster = Cluster::start(settings).unwrap();
-    smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
     (cluster, directory)
 }
 
@@ -44,7 +44,7 @@ fn start_proxied(quorum: u8) -> (Cluster, TempDir) {
 }
 
 fn client(cluster: &Cluster) -> Client {
-    cluster.client(LEADER).unwrap().with_deadline(DEADLINE).with_consistency(Consistency::Linearizable)
+    cluster.client(LEADER).unwrap().with_deadline(WAIT_MAX).with_consistency(Consistency::Linearizable)
 }
 
 fn write(client: &Client) -> Receipt {
@@ -69,7 +69,7 @@ fn holders(receipt: &Receipt) -> Vec<u8> {
 }
 
 fn status(cluster: &Cluster, node: u8) -> NodeStatus {
-    smol::block_on(cluster.client(node).unwrap().with_deadline(DEADLINE).status(true)).unwrap()
+    smol::block_on(cluster.client(node).unwrap().with_deadline(WAIT_MAX).status(true)).unwrap()
 }
 
 fn wait_reachable(cluster: &Cluster, reachable: bool) {
@@ -131,8 +131,8 @@ fn a_write_that_all_three_must_hold_takes_a_slow_link_there_and_back() {
 fn no_write_waits_for_the_link_between_two_followers() {
     let (cluster, _directory) = start_proxied(3);
     // The delay exceeds the deadline of a write.
-    cluster.set_link_between(2, SLOW, LinkSettings::delay(DEADLINE)).unwrap();
-    let client = client(&cluster).with_deadline(DEADLINE / 2);
+    cluster.set_link_between(2, SLOW, LinkSettings::delay(WAIT_MAX)).unwrap();
+    let client = client(&cluster).with_deadline(WAIT_MAX / 2);
     for _ in 0..5 {
         assert_eq!(holders(&write(&client)), [1, 2, 3]);
     }
@@ -157,7 +157,7 @@ fn an_isolated_follower_is_done_without_when_two_of_three_are_enough_and_catches
     assert!(cluster.proxy().unwrap().traffic(LEADER, SLOW).unwrap().waiting_bytes > 0);
     cluster.heal_all().unwrap();
     wait_reachable(&cluster, true);
-    smol::block_on(cluster.wait_applied(SLOW, receipt.index, DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_applied(SLOW, receipt.index, WAIT_MAX)).unwrap();
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_follower_that_is_heard_no_more_still_hears_the_leader() {
     cluster.cut(SLOW, LEADER).unwrap();
     let receipt = write(&client(&cluster));
     assert_eq!(holders(&receipt), [1, 2]);
-    smol::block_on(cluster.wait_applied(SLOW, receipt.index, DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_applied(SLOW, receipt.index, WAIT_MAX)).unwrap();
     wait_reachable(&cluster, false);
     cluster.heal(SLOW, LEADER).unwrap();
     wait_reachable(&cluster, true);
@@ -244,7 +244,7 @@ fn a_slow_disk_stays_slow_over_a_restart_until_that_is_taken_back() {
     cluster.slow_sync(LEADER, DELAY).unwrap();
     cluster.kill(LEADER).unwrap();
     cluster.restart(LEADER).unwrap();
-    smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+    smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
     let client = client(&cluster);
     let (_, elapsed) = time_write(&client);
     assert!(elapsed >= DELAY, "{elapsed:?}");

@@ -13,14 +13,14 @@ mod harness;
 mod hung_disk;
 mod links;
 mod lost_log;
+mod models;
 mod overload;
 mod peers;
 mod runs;
 mod shards;
+mod slicing;
 mod stored;
-mod styles;
 #[path = "../support/mod.rs"]
 mod support;
 #[cfg(feature = "tls")]
 mod tls;
-mod turns;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::support::{DEADLINE, PROGRAM, saved, text, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, saved, text, wait_for};
 use bench_harness::model::plan::PeerKind;
 use bench_harness::systems::RunningSystem;
 use bench_harness::systems::peers::{PeerCluster, Settings, Unavailable};
@@ -54,7 +54,7 @@ fn a_peer_that_is_not_built_in_says_how_to_build_it() {
         (PeerKind::Redis, cfg!(feature = "redis")),
         (PeerKind::Postgres, cfg!(feature = "postgres")),
         (PeerKind::Etcd, cfg!(feature = "etcd")),
-        (PeerKind::Face, cfg!(feature = "redis")),
+        (PeerKind::Proxy, cfg!(feature = "redis")),
     ] {
         let checked = kind.check(3, 2, Durability::Fsync);
         assert_eq!(is_built_in, checked != Err(Unavailable::NotBuiltIn(kind)), "{kind}");
@@ -113,7 +113,7 @@ fn a_peer_takes_the_load_and_leaves_no_process() {
             duration: Duration::from_secs(1),
             ..Workload::default()
         };
-        let report = load::run(&workload, &cluster.target(DEADLINE), &Control::default(), None).unwrap();
+        let report = load::run(&workload, &cluster.target(WAIT_MAX), &Control::default(), None).unwrap();
         for (what, calls) in [("writes", &report.writes), ("reads", &report.reads)] {
             assert!(calls.acknowledged > 0, "{kind} acknowledged no {what}");
             assert_eq!((calls.refused, calls.unknown), (0, 0), "{kind}: {what}: {:?}", calls.reasons);
@@ -161,7 +161,7 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
 /// Only a test of the whole workspace is sure to have built `quorate`.
 #[cfg(feature = "redis")]
 #[test]
-fn the_face_is_measured_if_its_program_is_beside_the_harness() {
+fn the_proxy_is_measured_if_its_program_is_beside_the_harness() {
     let directory = tempfile::tempdir().unwrap();
     let measure = |harness: &Path| {
         let arguments = "versus --target proxy --clients 4 --reads 0.5 --keys 100 --repeats 1 --duration 1s --warmup 0s \
@@ -185,10 +185,10 @@ fn the_face_is_measured_if_its_program_is_beside_the_harness() {
     }
     let output = measure(Path::new(PROGRAM));
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let face = saved(directory.path()).runs.into_iter().find(|run| run.peer.is_some()).unwrap();
-    assert!(face.writes.acknowledged > 0 && face.reads.unwrap().acknowledged > 0);
-    assert_eq!(face.nodes.len(), 4, "the face is counted with the nodes");
-    assert!(face.peer.unwrap().acknowledgement.contains("the loss of any 1 of 3 servers"));
+    let proxy = saved(directory.path()).runs.into_iter().find(|run| run.peer.is_some()).unwrap();
+    assert!(proxy.writes.acknowledged > 0 && proxy.reads.unwrap().acknowledged > 0);
+    assert_eq!(proxy.nodes.len(), 4, "the face is counted with the nodes");
+    assert!(proxy.peer.unwrap().acknowledgement.contains("the loss of any 1 of 3 servers"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    DEADLINE, PROGRAM, harness, listen_address, nodes_of, sample_or_all, saved, side_by_side, signal, text,
+    PROGRAM, WAIT_MAX, harness, listen_address, nodes_of, sample_or_all, saved, side_by_side, signal, text,
     wait_for, wait_for_progress,
 };
 use bench_harness::model::plan::Plan;
@@ -183,7 +183,7 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
         let is_whole = nodes.iter().all(|node| Path::new(&format!("/proc/{node}")).exists());
         // A write whose connection was lost ends at once.
         while client.set("observer", "value").await.is_err() {
-            assert!(began.elapsed() < DEADLINE, "no write succeeds");
+            assert!(began.elapsed() < WAIT_MAX, "no write succeeds");
         }
         let now = Instant::now();
         longest = longest.max(now - last.unwrap_or(now));
@@ -359,14 +359,14 @@ fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     let hash = |hex: &str| std::array::from_fn(|byte| u8::from_str_radix(&hex[2 * byte..][..2], 16).unwrap());
     let secret = format!("Z{}", "z".repeat(42));
     let token = format!("bench.{secret}");
-    let cluster = quorate_server::testing::TestCluster::builder(3, 2).patience(DEADLINE).start().unwrap();
+    let cluster = quorate_server::testing::TestCluster::builder(3, 2).patience(WAIT_MAX).start().unwrap();
     let rights = vec![Right::Read(b"bench-".into()), Right::Write(b"bench-".into())];
     let [root, bench] = [(ROOT, vec![Right::Administer]), (BENCH, rights)]
         .map(|(hex, rights)| User { tokens: vec![hash(hex)], rights }.to_value());
     let keys = [key_of("root"), key_of("bench")];
     let users =
         vec![Mutation::Set { key: &keys[0], value: &root }, Mutation::Set { key: &keys[1], value: &bench }];
-    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE);
+    let client = Client::builder().servers(cluster.addresses()).deadline(WAIT_MAX);
     let client = client.token(format!("root.{secret}")).connect().unwrap();
     smol::block_on(client.batch(users)).unwrap();
 

@@ -13,7 +13,7 @@ use quorate_client::load::{self, Control, QuorateTarget, Reads, Workload};
 use quorate_protocol::shard::Slots;
 use quorate_server::testing::TestCluster;
 
-use crate::support::{DEADLINE, PROGRAM, harness, saved, text, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, harness, saved, text, wait_for};
 
 /// Runs the harness, and returns its report and what it has printed, in one line.
 fn measure(directory: &Path, arguments: &str) -> (Report, String) {
@@ -83,12 +83,12 @@ fn a_key_that_a_shard_should_not_have_is_found() {
     let members = Members::new(String::new(), [(1, servers[0].clone())].into());
     let target = QuorateTarget {
         servers,
-        deadline: DEADLINE,
+        deadline: WAIT_MAX,
         cluster: None,
         reads: Reads::Leader,
         exactly_once: true,
     };
-    let workload = Workload { keys: 1, warmup: Duration::ZERO, duration: DEADLINE, ..Workload::default() };
+    let workload = Workload { keys: 1, warmup: Duration::ZERO, duration: WAIT_MAX, ..Workload::default() };
     let control = Control::default();
     let record = thread::scope(|scope| {
         scope.spawn(|| wait_for("a write", || (control.acknowledged() > 0).then(|| control.stop())));

@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_bench-harness");
 
 /// How long the tests wait for a condition before they fail.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Reads a number from an environment variable.
 pub(crate) fn setting(name: &str) -> Option<u64> {
@@ -111,7 +111,7 @@ pub(crate) fn listen_address(node: u32) -> Option<String> {
 
 /// Calls `ask` until it returns an answer.
 pub(crate) fn wait_for<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
         if let Some(answer) = ask() {
             return answer;
@@ -138,7 +138,7 @@ pub(crate) fn signal(child: &Child, signal: Signal) {
 }
 
 pub(crate) fn wait_until_gone(directory: &Path) {
-    let deadline = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + WAIT_MAX;
     while !nodes_of(directory).is_empty() {
         assert!(Instant::now() < deadline, "nodes are left: {:?}", nodes_of(directory));
         std::thread::yield_now();

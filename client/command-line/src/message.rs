@@ -13,7 +13,7 @@ pub const EXIT_PANIC: u8 = 101;
 
 /// How long printing the message about a panic may take. After that time, the process ends even if nothing
 /// reads standard error.
-const PANIC_MESSAGE_DEADLINE: Duration = Duration::from_secs(2);
+const PANIC_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes one line to standard error: `PROGRAM: MESSAGE`.
 pub fn say(program: &str, message: impl Display) {
@@ -41,7 +41,7 @@ pub fn exit_on_panic(program: &'static str) {
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         let exit = || {
-            thread::sleep(PANIC_MESSAGE_DEADLINE);
+            thread::sleep(PANIC_MESSAGE_TIMEOUT);
             process::exit(EXIT_PANIC.into());
         };
         // This thread ends the process if printing the message takes too long. If it cannot be started, the

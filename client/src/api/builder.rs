@@ -109,7 +109,7 @@ impl Builder {
     }
 
     /// The access token of the client's user, in the form `NAME.SECRET`, as `quorate users add` prints it.
-    /// Spaces and line ends around it are ignored. Default: none. The client then has the rights of the user
+    /// Spaces and line ends around it are ignored. Default: none. The client then has the permissions of the user
     /// whom its [certificate](Self::tls) names, or else those of the user `anonymous`.
     ///
     /// With [`tls`](Self::tls), the client sends the token to every server of the cluster. Without TLS, it

@@ -11,8 +11,8 @@ use quorate_protocol::shard::{mark, shard_of};
 use quorate_protocol::vitals::Timings;
 use quorate_protocol::{ClusterId, ConfigurationChange, Members, NodeId, Term, extension};
 
+use crate::api::key_queues::KeyQueues;
 use crate::api::shards::routing::Routing;
-use crate::api::turns::Turns;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::Deadline;
@@ -54,8 +54,8 @@ pub(crate) struct Core {
     /// The cluster whose addresses the application has named.
     pub(crate) shared: Arc<Shared>,
     pub(crate) routing: Arc<Routing>,
-    pub(super) updates: Turns<Option<Value>>,
-    pub(super) lock_waiters: Turns<()>,
+    pub(super) updates: KeyQueues<Option<Value>>,
+    pub(super) lock_waiters: KeyQueues<()>,
     /// Dropping it closes the client.
     _handle: Handle,
 }
@@ -65,8 +65,8 @@ impl Core {
         Arc::new(Self {
             shared: handle.shared.clone(),
             routing: Routing::new(handle.shared.clone()),
-            updates: Turns::default(),
-            lock_waiters: Turns::default(),
+            updates: KeyQueues::default(),
+            lock_waiters: KeyQueues::default(),
             _handle: handle,
         })
     }
@@ -83,7 +83,7 @@ impl Client {
         Self { handle: Core::new(self.handle.shared.start_beside(change)), ..*self }
     }
 
-    /// Returns how long each call of this client may take, unless the call sets its own deadline.
+    /// Returns how long each call of this client may take, unless the call sets its own timeout.
     #[inline]
     pub fn deadline(&self) -> Duration {
         self.deadline

@@ -11,6 +11,7 @@ pub(crate) mod expiry;
 pub(crate) mod increment;
 #[doc(hidden)]
 pub mod internal;
+mod key_queues;
 pub(crate) mod lock;
 pub(crate) mod range;
 pub(crate) mod read;
@@ -19,7 +20,6 @@ pub(crate) mod scan;
 pub(crate) mod shards;
 pub(crate) mod steps;
 pub mod table;
-mod turns;
 mod update;
 mod usual;
 pub(crate) mod watch;

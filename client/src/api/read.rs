@@ -143,7 +143,7 @@ impl<'a> GetCall<'a> {
         self
     }
 
-    /// How long the read may take, retries included. Default: the client's deadline.
+    /// How long the read may take, retries included. Default: the client's timeout.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

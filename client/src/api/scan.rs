@@ -96,7 +96,7 @@ impl Scan<'_> {
         self
     }
 
-    /// How long each page may take, retries included. Default: the client's deadline.
+    /// How long each page may take, retries included. Default: the client's timeout.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.parameters.client.deadline = deadline;
         self

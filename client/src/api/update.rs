@@ -27,7 +27,7 @@ impl Client {
     /// that the key is absent. The key keeps its time to live. If the value stays the same, nothing is written.
     ///
     /// If another write comes in between, `change` is called again with the newer value. At most one of its
-    /// results is written. If others win or `change` runs until the client's deadline, the call ends with
+    /// results is written. If others win or `change` runs until the client's timeout, the call ends with
     /// [`Error::Deadline`]. The new value has the [kind](crate::WriteCall::kind) of plain bytes.
     ///
     /// Updates of one key by a client and its clones take turns, at about one write each. Those of different clients
@@ -53,10 +53,10 @@ impl Client {
         key: impl Into<Data<'a>>,
         change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
     ) -> Result<Option<V>, E> {
-        self.operation(self.update_in_turn(&key.into().0, change)).await
+        self.operation(self.update_queued(&key.into().0, change)).await
     }
 
-    async fn update_in_turn<V: AsRef<[u8]>, E: From<Error>>(
+    async fn update_queued<V: AsRef<[u8]>, E: From<Error>>(
         &self,
         key: &[u8],
         mut change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
@@ -140,7 +140,7 @@ impl Client {
     /// Removes the keys of a range, and returns how many it has removed. Keys that are created meanwhile may stay,
     /// and the cluster's own keys, such as its users, always stay.
     ///
-    /// This is not atomic: it reads the keys and removes them in batches, each within the client's deadline. After
+    /// This is not atomic: it reads the keys and removes them in batches, each within the client's timeout. After
     /// an error of any kind some keys may be gone, and it does no harm to call it again.
     pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
         self.operation(self.delete_pages(range.into())).await

@@ -40,7 +40,7 @@ impl Client {
     }
 
     /// Applies several writes as one batch: in order, or none of them if a condition does
-    /// not hold. Each write keeps its [`ttl`](WriteCall::ttl). The call's deadline and the number of copies are
+    /// not hold. Each write keeps its [`ttl`](WriteCall::ttl). The call's timeout and the number of copies are
     /// those of the batch. Add conditions to the batch with [`only_if`](WriteCall::only_if).
     ///
     /// ```no_run
@@ -147,7 +147,7 @@ impl<'a> WriteCall<'a> {
         self
     }
 
-    /// How long the write may take, retries included. Default: the client's deadline.
+    /// How long the write may take, retries included. Default: the client's timeout.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

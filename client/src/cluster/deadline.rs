@@ -15,13 +15,13 @@ const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// committed. That answer must arrive in time, even from a distant server.
 const COPIES_MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The longest deadline. Longer ones are cut to it, so that adding a deadline to the current time never
+/// The longest timeout. Longer ones are cut to it, so that adding a deadline to the current time never
 /// overflows.
-pub(crate) const DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The shortest deadline. A deadline of 0 is raised to this value, so that the call is still sent if it can
+/// The shortest timeout. A deadline of 0 is raised to this value, so that the call is still sent if it can
 /// be sent without waiting.
-const DEADLINE_MIN: Duration = Duration::from_nanos(1);
+const TIMEOUT_MIN: Duration = Duration::from_nanos(1);
 
 /// The shortest time for which a call waits for a connection, before it tries another server.
 const CONNECTING_MIN: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub struct Deadline {
 impl Deadline {
     /// The deadline that is this far from now.
     pub fn after(left: Duration) -> Self {
-        let left = left.clamp(DEADLINE_MIN, DEADLINE_MAX);
+        let left = left.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let looked_at = Instant::now();
         Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false }
     }

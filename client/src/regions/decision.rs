@@ -7,16 +7,16 @@ use quorate_protocol::health::ProblemKind;
 use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Occupant, Position, REGIONS_MAX, Report, Roster, Stage, State, Step, Survey};
 
-use super::Place;
+use super::ClusterIndex;
 use crate::model::error::{Error, ErrorKind};
 
-/// The name and the addresses of the cluster at one place.
+/// The name and the addresses of the cluster at one index.
 pub type Named = (String, Vec<String>);
 
 /// A change of the regions, with its parts in the order in which they happen.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// All that take part, by their places.
+    /// All that take part, by their indexes.
     pub clusters: Vec<Named>,
     /// How a region that leaves gets its last writes to the others.
     pub drain: Option<Drain>,
@@ -25,18 +25,18 @@ pub struct Plan {
     /// Whether they are given up because the region has not answered.
     pub(crate) is_unanswered: bool,
     /// The steps that change the rosters.
-    pub steps: Vec<(Place, Step)>,
+    pub steps: Vec<(ClusterIndex, Step)>,
     /// The regions that copy from all others.
-    pub copying: Vec<Place>,
+    pub copying: Vec<ClusterIndex>,
 }
 
 /// The last sending of a region.
 #[derive(Debug)]
 pub struct Drain {
     /// The region that leaves.
-    pub from: Place,
+    pub from: ClusterIndex,
     /// The others that answer. They pass on its writes and the new roster to the rest.
-    pub to: Vec<Place>,
+    pub to: Vec<ClusterIndex>,
     pub(super) own: Occupant,
     /// Its last change when it was asked.
     pub(super) last: Position,
@@ -73,11 +73,12 @@ impl Plan {
         // The present regions first. Once a new one can get a page, all must keep their tombstones for it (R38).
         seats.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
         let is_first = |at| is_new && at == 0;
-        let join = |(at, own): (Place, Occupant)| {
+        let join = |(at, own): (ClusterIndex, Occupant)| {
             (at, Step::Join { roster: roster.clone(), own: own.seat, is_first: is_first(at) })
         };
-        let copies =
-            |at: &Place| state(&reports[*at]).map_or(!is_first(*at), |its| its.stage == Stage::Copying);
+        let copies = |at: &ClusterIndex| {
+            state(&reports[*at]).map_or(!is_first(*at), |its| its.stage == Stage::Copying)
+        };
         Ok(Self {
             clusters: clusters.into(),
             steps: seats.into_iter().map(join).collect(),
@@ -90,11 +91,11 @@ impl Plan {
     pub(crate) fn to_remove(
         clusters: &[Named],
         surveys: Vec<Result<Survey, Error>>,
-        (leaving, is_forced): (Place, bool),
+        (leaving, is_forced): (ClusterIndex, bool),
     ) -> Result<Self, Error> {
         let (name, mut plan) = (&clusters[leaving].0, Self { clusters: clusters.into(), ..Self::default() });
         let mut reports: Vec<_> = surveys.iter().map(|its| its.clone().map(|its| its.report)).collect();
-        let is_earlier_copy = |at: &Place| {
+        let is_earlier_copy = |at: &ClusterIndex| {
             surveys[*at]
                 .iter()
                 .flat_map(|its| &its.problems)
@@ -110,10 +111,10 @@ impl Plan {
         let Some(mut roster) = merged(reports.iter().flatten())? else {
             return reports.into_iter().try_for_each(|report| report.map(drop)).map(|()| plan);
         };
-        let state_at = |at: Place| reports[at].as_ref().ok().and_then(state);
+        let state_at = |at: ClusterIndex| reports[at].as_ref().ok().and_then(state);
         let others: Vec<_> =
             (0..clusters.len()).filter(|at| *at != leaving && state_at(*at).is_some()).collect();
-        let copies = |at: &Place| state_at(*at).is_some_and(|its| its.stage == Stage::Copying);
+        let copies = |at: &ClusterIndex| state_at(*at).is_some_and(|its| its.stage == Stage::Copying);
         // A region that has missed its removal may have the name of its successor, which must stay.
         if let Some(own) =
             seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|its| its.own == *own))
@@ -159,8 +160,8 @@ impl Plan {
         Ok(Self { steps: told.map(|at| (at, Step::Learn(roster.clone()))).collect(), ..plan })
     }
 
-    /// The name of the cluster at a place.
-    pub fn name(&self, at: Place) -> &str {
+    /// The name of the cluster at an index.
+    pub fn name(&self, at: ClusterIndex) -> &str {
         &self.clusters[at].0
     }
 }

@@ -14,8 +14,8 @@ use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, S
 use quorate_protocol::response::Refusal;
 
 use super::decision::{Drain, Loss, Named, Plan, how_to_give_up, refuse};
-use super::exchange::{self, PATIENCE};
-use super::{Network, Place, Until, step, survey};
+use super::replicator::{self, PATIENCE};
+use super::{ClusterIndex, Network, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
 use crate::shards::join_all;
 
@@ -41,12 +41,12 @@ pub async fn add(
     plan.carry_out(network, progress).await
 }
 
-/// Takes the cluster at one place out of the regions, which `clusters` must all be. It keeps its keys, as an
+/// Takes the cluster at one index out of the regions, which `clusters` must all be. It keeps its keys, as an
 /// ordinary cluster. First the others get its last writes. If it cannot send them and `is_forced`, they go on without.
 pub async fn remove(
     network: &dyn Network,
     clusters: &[Named],
-    (leaving, is_forced): (Place, bool),
+    (leaving, is_forced): (ClusterIndex, bool),
     progress: Progress<'_>,
 ) -> Result<(), Error> {
     plan_removal(network, clusters, (leaving, is_forced)).await?.carry_out(network, progress).await
@@ -55,7 +55,7 @@ pub async fn remove(
 pub(crate) async fn plan_removal(
     network: &dyn Network,
     clusters: &[Named],
-    (leaving, is_forced): (Place, bool),
+    (leaving, is_forced): (ClusterIndex, bool),
 ) -> Result<Plan, Error> {
     let asked = network.now();
     let mut plan = Plan::to_remove(clusters, surveys(network, clusters).await, (leaving, is_forced))?;
@@ -93,7 +93,7 @@ impl Plan {
 
     pub(crate) async fn carry_out(&self, network: &dyn Network, progress: Progress<'_>) -> Result<(), Error> {
         if let Some(drain) = &self.drain {
-            // This is only what the exchange does. If a receiver has no room, the region still takes writes.
+            // This is only what the replicator does. If a receiver has no room, the region still takes writes.
             let sent =
                 all(drain.to.iter().map(|to| self.send_backlog(network, drain, *to, progress)).collect())
                     .await;
@@ -116,18 +116,23 @@ impl Plan {
 
     /// Brings a new region the keys of all others. Their tombstones may fill it, and it can drop those only once the others
     /// have heard from it.
-    async fn copy(&self, network: &dyn Network, new: Place, progress: Progress<'_>) -> Result<(), Error> {
+    async fn copy(
+        &self,
+        network: &dyn Network,
+        new: ClusterIndex,
+        progress: Progress<'_>,
+    ) -> Result<(), Error> {
         let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
         let (mut furthest, mut stalls) = (0, 0);
         loop {
             match all(others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect())
                 .await
             {
-                Err(error) if exchange::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
+                Err(error) if replicator::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
                 copied => return copied,
             }
             all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect()).await?;
-            let last = exchange::state(network, new).await.map_err(self.of(new))?.last;
+            let last = replicator::state(network, new).await.map_err(self.of(new))?.last;
             stalls = if replace(&mut furthest, last) < last { 0 } else { stalls + 1 };
             network.pause(STALL_PAUSE * stalls).await;
         }
@@ -138,7 +143,7 @@ impl Plan {
         &self,
         network: &dyn Network,
         drain: &Drain,
-        to: Place,
+        to: ClusterIndex,
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let is_sent = AtomicBool::new(false);
@@ -154,11 +159,11 @@ impl Plan {
     /// Makes a region refuse writes, and sends its last ones.
     async fn close(&self, network: &dyn Network, drain: &Drain, progress: Progress<'_>) -> Result<(), Error> {
         step(network, drain.from, Step::Close, PATIENCE).await?;
-        let closed = &exchange::state(network, drain.from).await?;
-        let send = |to: Place| async move {
+        let closed = &replicator::state(network, drain.from).await?;
+        let send = |to: ClusterIndex| async move {
             self.catch_up(network, (drain.from, to), progress).await?;
             // A leader that is deposed, and does not know it yet, answers without the last writes.
-            let merged = exchange::state(network, to).await?.peer(drain.own).map_or(0, |peer| peer.merged);
+            let merged = replicator::state(network, to).await?.peer(drain.own).map_or(0, |peer| peer.merged);
             let is_whole = closed.stage == Stage::Closed && merged >= closed.last;
             is_whole.then_some(()).ok_or(Error::Refused(Refusal::NotReady("its leader has changed".into())))
         };
@@ -168,16 +173,16 @@ impl Plan {
     async fn catch_up(
         &self,
         network: &dyn Network,
-        (from, to): (Place, Place),
+        (from, to): (ClusterIndex, ClusterIndex),
         progress: Progress<'_>,
     ) -> Result<(), Error> {
         let (sender, receiver) = (self.name(from), self.name(to));
         let merged = |position| progress(sender, receiver, position);
-        let copied = exchange::exchange(network, (from, to), Until::CaughtUp, &merged).await;
+        let copied = replicator::replicate(network, (from, to), Until::CaughtUp, &merged).await;
         copied.map_err(|error| error.of_region(&format!("{sender} to {receiver}")))
     }
 
-    fn of(&self, at: Place) -> impl Fn(Error) -> Error {
+    fn of(&self, at: ClusterIndex) -> impl Fn(Error) -> Error {
         move |error| error.of_region(self.name(at))
     }
 }

@@ -1,13 +1,13 @@
 //! What spans regions. A cluster that shares no keys needs none of it.
 //!
-//! [`exchange()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
+//! [`replicate()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
 //! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
 //! so the server's simulator runs the same code as applications.
 
 mod decision;
-mod exchange;
 mod membership;
 mod quorum;
+mod replicator;
 pub(crate) mod room;
 #[cfg(test)]
 mod tests;
@@ -26,14 +26,14 @@ use crate::shards::Boxed;
 
 pub use decision::{Drain, Loss, Named, Plan};
 pub(crate) use decision::{merged, not_removed, refuse, seat_of, state};
-pub(crate) use exchange::PATIENCE;
-pub use exchange::{Until, exchange};
 pub(crate) use membership::plan_removal;
 pub use membership::{add, remove};
 pub use quorum::{Found, Mode, Quorum, Stored};
+pub(crate) use replicator::PATIENCE;
+pub use replicator::{Until, replicate};
 
-/// A cluster's place among those that a [`Network`] reaches.
-pub type Place = usize;
+/// A cluster's index among those that a [`Network`] reaches.
+pub type ClusterIndex = usize;
 
 /// Some clusters and the clock.
 pub trait Network: Send + Sync {
@@ -42,7 +42,7 @@ pub trait Network: Send + Sync {
     ///
     /// The first poll sends the request if there is a connection, and it may then arrive although the future is
     /// dropped. If a [`Step::Put`] may have been applied, the error is [`Error::OutcomeUnknown`].
-    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>>;
+    fn ask(&self, to: ClusterIndex, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>>;
 
     /// Ends after this time.
     fn pause(&self, time: Duration) -> Boxed<'_, ()>;
@@ -55,7 +55,7 @@ pub trait Network: Send + Sync {
 }
 
 /// Asks a cluster what it is.
-pub async fn report(network: &dyn Network, at: Place, within: Duration) -> Result<Report, Error> {
+pub async fn report(network: &dyn Network, at: ClusterIndex, within: Duration) -> Result<Report, Error> {
     match network.ask(at, Request::Report, within).await? {
         Answer::Report(report) => Ok(report),
         _ => Err(Error::BadAnswer),
@@ -63,7 +63,7 @@ pub async fn report(network: &dyn Network, at: Place, within: Duration) -> Resul
 }
 
 /// Asks a cluster what it is, and what is wrong with it. Release 0.1.2 only tells the former.
-pub async fn survey(network: &dyn Network, at: Place, within: Duration) -> Result<Survey, Error> {
+pub async fn survey(network: &dyn Network, at: ClusterIndex, within: Duration) -> Result<Survey, Error> {
     match network.ask(at, Request::Survey, within).await {
         Ok(Answer::Survey(survey)) => Ok(survey),
         Err(Error::Refused(Refusal::Unsupported(_))) => report(network, at, within).await.map(Survey::new),
@@ -71,7 +71,12 @@ pub async fn survey(network: &dyn Network, at: Place, within: Duration) -> Resul
     }
 }
 
-async fn step(network: &dyn Network, at: Place, step: Step, within: Duration) -> Result<Outcome, Error> {
+async fn step(
+    network: &dyn Network,
+    at: ClusterIndex,
+    step: Step,
+    within: Duration,
+) -> Result<Outcome, Error> {
     outcome(network.ask(at, Request::Step(step), within).await?)
 }
 

@@ -20,8 +20,8 @@ use quorate_protocol::region::{
     AHEAD_MAX, Answer, Content, Micros, Outcome, REGIONS_MAX, Request, Stamp, Step, Turns, Version, View,
 };
 
-use super::{Calls, Network, Place};
-use crate::cluster::deadline::{self, DEADLINE_MAX};
+use super::{Calls, ClusterIndex, Network};
+use crate::cluster::deadline::{self, TIMEOUT_MAX};
 use crate::model::error::{Error, ErrorKind, Unknown, Why};
 
 /// How long a read waits before it tries again, if members have refused what it has found. Each try sends
@@ -79,7 +79,7 @@ pub struct Quorum {
 
 /// What one member has of a key.
 struct Held {
-    at: Place,
+    at: ClusterIndex,
     version: Option<Version>,
     floor: Micros,
 }
@@ -90,17 +90,17 @@ struct Call<'a> {
     deadline: Instant,
     /// The id of the roster, once a member has answered.
     id: Option<u64>,
-    /// The newest turn of each seat in any answer.
+    /// The newest epoch of each seat in any answer.
     turns: Turns,
     /// A member whose answer counts although its time is far ahead of the client's.
-    ahead: Option<Place>,
+    ahead: Option<ClusterIndex>,
 }
 
 impl<'a> Call<'a> {
     fn new(network: &'a dyn Network, within: Duration) -> Self {
         Self {
             network,
-            deadline: network.now() + within.min(DEADLINE_MAX),
+            deadline: network.now() + within.min(TIMEOUT_MAX),
             id: None,
             turns: Turns::default(),
             ahead: None,
@@ -128,7 +128,7 @@ impl Held {
 }
 
 impl Quorum {
-    /// Creates a client of the first `members` places of a network. Its writers count up from `random`.
+    /// Creates a client of the first `members` clusters of a network. Its writers count up from `random`.
     pub fn new(members: usize, (w, r): (usize, usize), mode: Mode, random: u64) -> Result<Self, Error> {
         if members > REGIONS_MAX || !(1..=members).contains(&w) || !(1..=members).contains(&r) {
             let why =
@@ -161,7 +161,7 @@ impl Quorum {
             } else if may_be_deleted || versions.len() - behind.count() < self.w {
                 match self.write(call, latest.clone()).await {
                     Ok(stored) if !(may_be_deleted && stored.is_superseded) => {}
-                    // The exchange brings a value to the members that cannot take it from a client.
+                    // The replicator brings a value to the members that cannot take it from a client.
                     _ if network.now() + pause < call.deadline => {
                         network.pause(pause).await;
                         pause = REPAIR_PAUSE_MAX.min(2 * pause);
@@ -289,9 +289,9 @@ impl Quorum {
             match judge(at, answer) {
                 Ok((view, result)) => {
                     call.learn(&view)?;
-                    answers.retain(|(other, _)| other.own != view.own || turn(other) > turn(&view));
+                    answers.retain(|(other, _)| other.own != view.own || epoch(other) > epoch(&view));
                     answers.push((view, result));
-                    answers.retain(|(view, _)| call.turns.get(usize::from(view.own)).copied() == turn(view));
+                    answers.retain(|(view, _)| call.turns.get(usize::from(view.own)).copied() == epoch(view));
                 }
                 // A refusal says more than that others were out of reach.
                 Err(error) if error.kind() == ErrorKind::Refused => failure = Some(error),
@@ -320,7 +320,7 @@ impl Quorum {
     }
 }
 
-/// The turn with which the member that answers has taken its seat.
-fn turn(view: &View) -> Option<u32> {
+/// The epoch with which the member that answers has taken its seat.
+fn epoch(view: &View) -> Option<u32> {
     view.turns.get(usize::from(view.own)).copied()
 }

@@ -4,8 +4,8 @@ use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Answer, Report, Request, Size, Stage};
 use quorate_protocol::response::Refusal;
 
-use super::exchange::PATIENCE;
-use super::{Network, Place, Plan, state};
+use super::replicator::PATIENCE;
+use super::{ClusterIndex, Network, Plan, state};
 use crate::model::error::Error;
 
 const MIB: u64 = 1 << 20;
@@ -39,7 +39,7 @@ pub(crate) async fn check(
 }
 
 /// The sizes of a copy of the shared keys, and of the stamps that they lack.
-async fn measure(network: &dyn Network, at: Place, prefix: &[u8]) -> Result<(Size, Size), Error> {
+async fn measure(network: &dyn Network, at: ClusterIndex, prefix: &[u8]) -> Result<(Size, Size), Error> {
     let (mut sums, mut rest) = ((Size::default(), Size::default()), Some(Vec::new()));
     while let Some(from) = rest {
         let request = Request::Measure { prefix: prefix.into(), from };
@@ -51,7 +51,7 @@ async fn measure(network: &dyn Network, at: Place, prefix: &[u8]) -> Result<(Siz
     Ok(sums)
 }
 
-async fn check_room(network: &dyn Network, at: Place, size: Size) -> Result<(), Error> {
+async fn check_room(network: &dyn Network, at: ClusterIndex, size: Size) -> Result<(), Error> {
     match network.ask(at, Request::Room(size), PATIENCE).await? {
         Answer::Room { bytes, bytes_max } if bytes <= bytes_max => Ok(()),
         Answer::Room { bytes, bytes_max } => Err(Refusal::BadRequest(format!(

@@ -15,8 +15,8 @@ use super::*;
 /// Clusters whose answers a function gives. Without one, the request hangs.
 struct Scripted<F>(Mutex<F>);
 
-impl<F: FnMut(Place, Request) -> Option<Answer> + Send> Network for Scripted<F> {
-    fn ask(&self, to: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
+impl<F: FnMut(ClusterIndex, Request) -> Option<Answer> + Send> Network for Scripted<F> {
+    fn ask(&self, to: ClusterIndex, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
         // They are of release 0.1.2.
         if matches!(request, Request::Survey | Request::Step(Step::Upgrade)) {
             return Box::pin(async { Err(Error::Refused(Refusal::Unsupported(String::new()))) });
@@ -46,11 +46,11 @@ fn roster() -> Roster {
     roster
 }
 
-fn occupant(at: Place) -> Occupant {
+fn occupant(at: ClusterIndex) -> Occupant {
     Occupant { seat: at as u8, turn: 1 }
 }
 
-fn reported(at: Place, roster: Roster, peer: Peer) -> Answer {
+fn reported(at: ClusterIndex, roster: Roster, peer: Peer) -> Answer {
     let (own, stage, peers) = (occupant(at), Stage::Serving, [peer; 8]);
     let state = State { roster, own, stage, last: 0, tombstones: 0, conflicts: 0, peers };
     Answer::Report(Report { cluster: ClusterId([0; 16]), now: 0, state: Some(state) })
@@ -78,7 +78,7 @@ fn a_read_returns_no_value_whose_delete_a_late_member_has_forgotten() {
 }
 
 #[test]
-fn a_copy_ends_although_another_exchange_is_always_ahead() {
+fn a_copy_ends_although_another_replicator_is_always_ahead() {
     let mut pages = 0;
     let regions = Scripted(Mutex::new(|at, request| match request {
         Request::Read { to, after, .. } => {
@@ -100,12 +100,12 @@ fn a_copy_ends_although_another_exchange_is_always_ahead() {
         }
         _ => Some(reported(at, roster(), Peer { caught_up_at: (pages > 2).then_some(1), ..Peer::default() })),
     }));
-    block_on(exchange(&regions, (0, 1), Until::CaughtUp, &|_| {})).unwrap();
+    block_on(replicate(&regions, (0, 1), Until::CaughtUp, &|_| {})).unwrap();
     assert!(pages > 2, "the receiver has not had a last page before");
 }
 
 #[test]
-fn the_exchange_of_a_region_that_the_others_have_removed_says_so() {
+fn the_replicator_of_a_region_that_the_others_have_removed_says_so() {
     let regions = Scripted(Mutex::new(|at, _| {
         let mut roster = roster();
         if at == 1 {
@@ -113,7 +113,7 @@ fn the_exchange_of_a_region_that_the_others_have_removed_says_so() {
         }
         Some(reported(at, roster, Peer::default()))
     }));
-    let error = block_on(exchange(&regions, (0, 1), Until::Dropped, &|_| {})).unwrap_err();
+    let error = block_on(replicate(&regions, (0, 1), Until::Dropped, &|_| {})).unwrap_err();
     assert!(error.to_string().contains("have removed this region"), "{error}");
 }
 
@@ -140,7 +140,7 @@ fn a_member_that_has_missed_its_removal_counts_in_no_round_at_any_w_and_r() {
     let mut newer = roster();
     newer.remove(occupant(0));
     let latest = Version { key: b"key".into(), stamp: Stamp { time: 5, ..Stamp::default() }, content: None };
-    let members = Scripted(Mutex::new(|at: Place, request: Request| {
+    let members = Scripted(Mutex::new(|at: ClusterIndex, request: Request| {
         let view =
             View { id: 1, own: at as u8, turns: if at == 0 { roster().turns() } else { newer.turns() } };
         match request {
@@ -166,8 +166,8 @@ fn a_write_is_not_acknowledged_by_a_member_that_its_first_round_has_shown_to_be_
     let mut newer = roster();
     newer.remove(occupant(0));
     newer.add(ClusterId([3; 16]), "name", &[]);
-    // The addresses at place 0 lead to the successor first, and then to the old member.
-    let members = Scripted(Mutex::new(|at: Place, request: Request| match request {
+    // The addresses at index 0 lead to the successor first, and then to the old member.
+    let members = Scripted(Mutex::new(|at: ClusterIndex, request: Request| match request {
         Request::Get(_) => {
             let view = View { id: 1, own: [3, 1, 2][at], turns: newer.turns() };
             Some(Answer::Found { version: None, floor: 0, view })
@@ -183,7 +183,7 @@ fn a_write_is_not_acknowledged_by_a_member_that_its_first_round_has_shown_to_be_
 
 #[test]
 fn clusters_whose_clocks_differ_are_refused_before_any_step() {
-    let clusters = Scripted(Mutex::new(|at: Place, request: Request| {
+    let clusters = Scripted(Mutex::new(|at: ClusterIndex, request: Request| {
         let report = Report { cluster: ClusterId([at as u8; 16]), now: at as u64 * 3_600_000, state: None };
         Some(match request {
             Request::Report | Request::Check(_) => Answer::Report(report),
@@ -200,7 +200,7 @@ fn clusters_whose_clocks_differ_are_refused_before_any_step() {
 struct OneDown(Mutex<Instant>);
 
 impl Network for OneDown {
-    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, to: ClusterIndex, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
         let mut roster = Roster::new(1, Vec::new(), 0);
         (0..2).for_each(|id| _ = roster.add(ClusterId([id; 16]), &id.to_string(), &[]));
         Box::pin(async move {
@@ -242,7 +242,7 @@ fn the_loss_includes_the_wait_for_the_region_that_is_down() {
 fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
     let stamp = Stamp { time: 3_600_000_000, ..Stamp::default() };
     for (answering, expected) in [(3, None), (2, Some(stamp))] {
-        let members = Scripted(Mutex::new(|at: Place, request: Request| {
+        let members = Scripted(Mutex::new(|at: ClusterIndex, request: Request| {
             let view = View { id: 1, own: at as u8, turns: roster().turns() };
             (at < answering).then(|| match request {
                 Request::Get(key) => Answer::Found {

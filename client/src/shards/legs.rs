@@ -101,16 +101,16 @@ impl Legs {
 /// The text form is opaque: print it with [`Display`](fmt::Display), and read it with [`FromStr`], which also takes
 /// the text of a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct WatchPosition(pub(crate) Place);
+pub struct WatchPosition(pub(crate) ResumePoint);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Place {
+pub(crate) enum ResumePoint {
     /// The shard of this token has to confirm that it owned all slots of the watch then.
     Token(Token),
     Legs(Legs),
 }
 
-impl Place {
+impl ResumePoint {
     /// Whether all changes were reported that a read has seen.
     pub(crate) fn has_passed(&self, seen: &Seen) -> bool {
         seen.0.iter().all(|(read, token)| match self {
@@ -130,15 +130,15 @@ pub struct InvalidPosition;
 
 impl From<SessionToken> for WatchPosition {
     fn from(token: SessionToken) -> Self {
-        Self(Place::Token(token.0))
+        Self(ResumePoint::Token(token.0))
     }
 }
 
 impl fmt::Display for WatchPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Place::Token(token) => SessionToken(*token).fmt(f),
-            Place::Legs(Legs(legs)) => legs.iter().enumerate().try_for_each(|(at, (slots, after))| {
+            ResumePoint::Token(token) => SessionToken(*token).fmt(f),
+            ResumePoint::Legs(Legs(legs)) => legs.iter().enumerate().try_for_each(|(at, (slots, after))| {
                 write!(f, "{}{}@{slots}", if at == 0 { "" } else { "+" }, SessionToken(*after))
             }),
         }
@@ -153,8 +153,9 @@ impl FromStr for WatchPosition {
             let (token, slots) = leg.split_once('@')?;
             Some((slots.parse().ok()?, token.parse::<SessionToken>().ok()?.0))
         };
-        let legs =
-            || text.split('+').map(leg).collect::<Option<_>>().map(|legs| Self(Place::Legs(Legs(legs))));
+        let legs = || {
+            text.split('+').map(leg).collect::<Option<_>>().map(|legs| Self(ResumePoint::Legs(Legs(legs))))
+        };
         text.parse::<SessionToken>().ok().map(Self::from).or_else(legs).ok_or(InvalidPosition)
     }
 }

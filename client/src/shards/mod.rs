@@ -8,9 +8,9 @@ pub(crate) mod clusters;
 mod legs;
 mod merge;
 mod mover;
+pub mod overview;
 pub mod plan;
 mod router;
-pub mod whole;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -25,7 +25,7 @@ pub use legs::{InvalidPosition, Legs, WatchPosition};
 pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
 pub use mover::{Copies, MoveProgress, MoveStage, Mover};
 pub use router::{HOME, Router};
-pub(crate) use {legs::Place, router::no_owner, router::unknown};
+pub(crate) use {legs::ResumePoint, router::no_owner, router::unknown};
 
 /// A future that any thread can run.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

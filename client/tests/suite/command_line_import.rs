@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::Child;
 use std::time::Instant;
 
-use crate::commands::{DEADLINE, end, end_by_itself, quorate, quorate_fed, start, stdout};
+use crate::commands::{WAIT_MAX, end, end_by_itself, quorate, quorate_fed, start, stdout};
 use crate::fake::{Fake, Peer, store, written};
 use crate::programs::wait_for;
 use quorate_command_line::hangup;
@@ -115,7 +115,7 @@ fn an_import_that_is_told_to_stop_twice_does_not_wait_for_what_is_in_flight() {
     // Two signals at the same time may count as one.
     while import.try_wait().unwrap().is_none() {
         kill_process(Pid::from_child(&import), Signal::INT).unwrap();
-        assert!(began.elapsed() < DEADLINE, "it does not end");
+        assert!(began.elapsed() < WAIT_MAX, "it does not end");
         std::thread::yield_now();
     }
     let (code, stdout, stderr) = end_by_itself(&mut import);

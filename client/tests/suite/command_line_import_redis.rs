@@ -326,7 +326,7 @@ fn a_key_that_the_cluster_refuses_is_named() {
 }
 
 #[test]
-fn a_face_serves_what_was_imported_from_another() {
+fn a_proxy_serves_what_was_imported_from_another() {
     let ((_old, from), (new, to)) = (small(&[]), small(&[]));
     let pairs: Vec<_> = (0..2000).map(|number| format!("key{number} {number}")).collect();
     from.connect().ask(&format!("MSET {} ; HSET h b 1 a \"\\xff\" ; EXPIRE h 3600", pairs.join(" ")));
@@ -338,14 +338,14 @@ fn a_face_serves_what_was_imported_from_another() {
 
 #[test]
 fn keys_go_into_database_0_unless_another_is_chosen() {
-    let (cluster, face) = small(&[]);
+    let (cluster, proxy) = small(&[]);
     for (key, number, more, code) in
         [(b"a", 16, &["--database", "3"][..], 0), (b"b", 3, &[], 0), (b"c", 16, &["--database", "16"], 2)]
     {
         let (from, _) = source(&[key], answers(vec![("SELECT", Reply::OK)]));
         assert_eq!(import(&servers(&cluster), &format!("redis://{from}/{number}"), "", more).0, Some(code));
     }
-    assert_eq!(face.connect().ask("KEYS * ; SELECT 3 ; KEYS *"), "*[$b] ; +OK ; *[$a]");
+    assert_eq!(proxy.connect().ask("KEYS * ; SELECT 3 ; KEYS *"), "*[$b] ; +OK ; *[$a]");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 
-use crate::commands::{DEADLINE, ended, start};
+use crate::commands::{WAIT_MAX, ended, start};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 use quorate_command_line::hangup;
 use quorate_server::testing::TestCluster;
@@ -45,7 +45,7 @@ fn next_line(output: impl Read) -> String {
 fn all_ended(mut holder: Child) -> std::process::Output {
     let (_input, (sender, receiver)) = (holder.stdin.take(), mpsc::channel());
     thread::spawn(move || sender.send(holder.wait_with_output().unwrap()));
-    receiver.recv_timeout(DEADLINE).expect("a process is left")
+    receiver.recv_timeout(WAIT_MAX).expect("a process is left")
 }
 
 fn is_free(servers: &str) -> bool {
@@ -239,7 +239,7 @@ impl Terminal {
     fn press(&mut self, keys: &str, words: &str) -> String {
         self.script.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
         loop {
-            if let Some((_, rest)) = self.lines.recv_timeout(DEADLINE).expect(words).split_once(words) {
+            if let Some((_, rest)) = self.lines.recv_timeout(WAIT_MAX).expect(words).split_once(words) {
                 return rest.trim().into();
             }
         }

@@ -1,6 +1,6 @@
 //! Tests of `quorate status`: whether it says correctly if a cluster is well.
 
-use crate::commands::{DEADLINE, end, ends_with, quorate, start, stdout};
+use crate::commands::{WAIT_MAX, end, ends_with, quorate, start, stdout};
 use crate::fake::calls::answer_slowly;
 use crate::fake::{Fake, nobody, store};
 use assert_cmd::Command;
@@ -11,7 +11,7 @@ use quorate_protocol::response::Outcome;
 fn status_of_a_server_that_does_not_run_is_known_at_once() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     let asked =
-        command.args(["--servers", &nobody(), "--timeout", "1h", "status"]).timeout(DEADLINE).assert();
+        command.args(["--servers", &nobody(), "--timeout", "1h", "status"]).timeout(WAIT_MAX).assert();
     assert!(stdout(asked.code(4)).contains("connection refused"));
 }
 

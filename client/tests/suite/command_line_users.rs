@@ -1,4 +1,4 @@
-//! Tests of users with a real cluster and the command line: tokens, rights, and what a refusal says.
+//! Tests of users with a real cluster and the command line: tokens, permissions, and what a refusal says.
 
 use crate::alone::alone;
 use crate::programs::users::{add, ended, quorate_as, refused};

@@ -195,14 +195,14 @@ fn an_update_that_always_loses_or_whose_change_fails_ends_and_writes_nothing() {
 
 #[test]
 fn an_update_whose_change_uses_up_the_deadline_writes_nothing() {
-    const DEADLINE: Duration = Duration::from_millis(300);
+    const WAIT_MAX: Duration = Duration::from_millis(300);
     let (_cluster, client) = cluster_and_client();
     client.set("key", "old").wait().unwrap();
     let slow = |_: Option<&[u8]>| {
-        thread::sleep(DEADLINE);
+        thread::sleep(WAIT_MAX);
         Some("new")
     };
-    let error = client.with_deadline(DEADLINE).update("key", slow).wait().unwrap_err();
+    let error = client.with_deadline(WAIT_MAX).update("key", slow).wait().unwrap_err();
     assert_eq!((error.kind(), text_of(&client, "key")), (ErrorKind::Retryable, Some("old".into())));
 }
 

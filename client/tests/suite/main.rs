@@ -14,7 +14,7 @@ mod command_line_import;
 mod command_line_import_redis;
 mod command_line_lock;
 mod command_line_members;
-mod command_line_rights;
+mod command_line_permissions;
 mod command_line_settings;
 mod command_line_shards;
 mod command_line_status;

@@ -181,7 +181,7 @@ fn a_repair_that_is_dropped_after_more_and_more_polls_goes_on_when_it_is_run_aga
     let (first, second) = (restore(&before, 1), restore(&after, 2));
     let restored = [servers(&first), servers(&second)];
     for round in 1.. {
-        // The short deadline ends the wait for the old shards. A busy machine may need the later, longer ones.
+        // The short timeout ends the wait for the old shards. A busy machine may need the later, longer ones.
         let (polls, deadline) = (round + round * round / 8, Duration::from_millis(10 * round as u64));
         let shards = connect([&first, &second][round % 2]).with_deadline(deadline).shards();
         let (mut repair, mut left) = (Box::pin(shards.repair(&restored, false)), polls);

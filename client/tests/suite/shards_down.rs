@@ -8,7 +8,7 @@ use quorate_server::testing::TestCluster;
 
 use crate::programs::users::add;
 use crate::programs::{servers, wait_for};
-use crate::redis::Face;
+use crate::redis::Proxy;
 use crate::shards::{builder, connect};
 
 const SHORT: Duration = Duration::from_millis(300);
@@ -57,11 +57,11 @@ fn the_proxy_checks_logins_while_the_shard_at_its_address_is_down() {
     let [first, _second] = two_shards();
     let root = add("", &servers(&first), &["root", "--admin"]);
     let app = add(&root, &servers(&first), &["app", "--read", ""]);
-    let face = Face::start(&first, &[]);
-    assert_eq!(face.connect().ask(&format!("AUTH {root} ; SET a 1")), "+OK ; +OK");
+    let proxy = Proxy::start(&first, &[]);
+    assert_eq!(proxy.connect().ask(&format!("AUTH {root} ; SET a 1")), "+OK ; +OK");
     drop(first);
-    assert_eq!(face.connect().ask(&format!("AUTH {app} ; GET a")), "+OK ; $1");
-    assert_eq!(face.connect().ask(&format!("AUTH {app} ; CLUSTER KEYSLOT a")), "+OK ; :15495");
-    let refused = face.connect().ask(&format!("AUTH {}", app.replacen("app", "eve", 1)));
+    assert_eq!(proxy.connect().ask(&format!("AUTH {app} ; GET a")), "+OK ; $1");
+    assert_eq!(proxy.connect().ask(&format!("AUTH {app} ; CLUSTER KEYSLOT a")), "+OK ; :15495");
+    let refused = proxy.connect().ask(&format!("AUTH {}", app.replacen("app", "eve", 1)));
     assert!(refused.starts_with("-WRONGPASS"), "{refused}");
 }

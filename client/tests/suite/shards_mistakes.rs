@@ -2,7 +2,7 @@
 
 use quorate_client::blocking::Wait;
 use quorate_client::shard::{Request, Slots, Step};
-use quorate_client::shards::whole::Task;
+use quorate_client::shards::overview::Task;
 use quorate_client::{Incarnation, NodeId, Reason, internal};
 use quorate_server::offline;
 use quorate_server::testing::TestCluster;

@@ -61,7 +61,7 @@ pub struct Change<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Event<'a> {
-    /// The key has got a value, or another deadline.
+    /// The key has got a value, or another expiry.
     Set {
         /// How the value is to be read.
         kind: ValueKind,
@@ -73,7 +73,7 @@ pub enum Event<'a> {
     },
     /// A write has removed the key.
     Deleted,
-    /// The key was removed because its deadline had passed.
+    /// The key was removed because its expiry had passed.
     Expired,
 }
 
@@ -96,7 +96,7 @@ impl<'a> Record<'a> {
         self.kind == ValueKind::STRING && self.deadline.is_none()
     }
 
-    /// Whether the deadline is before `now`.
+    /// Whether the expiry is before `now`.
     #[inline]
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.deadline.is_some_and(|deadline| deadline < now)

@@ -1,4 +1,4 @@
-//! Writes that are made of steps: conditions, deadlines and counters.
+//! Writes that are made of steps: conditions, expiries and counters.
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -11,7 +11,7 @@ use crate::{Index, limits, response};
 /// Any write. Its first two variants have the same bytes as those of [`request::Write`].
 ///
 /// A write is applied completely or not at all. Its conditions refer to the state before the write, but after
-/// those of its keys that are past their deadline have been removed.
+/// those of its keys that are past their expiry have been removed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Write<'a> {
@@ -62,7 +62,7 @@ pub enum Condition<'a> {
 pub enum Action<'a> {
     /// Changes nothing. The step is there for its condition.
     Check,
-    /// Sets the value, its kind and its deadline.
+    /// Sets the value, its kind and its expiry.
     Put {
         /// The new value.
         #[serde(with = "serde_bytes")]
@@ -74,14 +74,14 @@ pub enum Action<'a> {
     },
     /// Removes the key, if it exists.
     Delete,
-    /// Sets only the deadline, if the key exists.
+    /// Sets only the expiry, if the key exists.
     Retime(Expiry),
     /// Adds to a whole number of 64 bits, which is stored as decimal text. An absent key counts as 0. This must
     /// be the only step of its write.
     Add {
         /// What to add. It may be negative.
         amount: i64,
-        /// When the key expires if this step creates it. A key that exists keeps its deadline.
+        /// When the key expires if this step creates it. A key that exists keeps its expiry.
         expiry: Expiry,
     },
 }
@@ -90,10 +90,10 @@ pub enum Action<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Expiry {
-    /// The key has no deadline.
+    /// The key has no expiry.
     #[default]
     Never,
-    /// The key keeps the deadline that it has, if any.
+    /// The key keeps the expiry that it has, if any.
     Keep,
     /// This many milliseconds after the leader has taken the write, from 1 to [`limits::TTL_MS_MAX`].
     After(u64),
@@ -139,9 +139,9 @@ pub enum InvalidWrite {
     /// A time to live is 0, or above [`limits::TTL_MS_MAX`].
     #[error("a time to live must be from 1 ms to 100 years")]
     TimeToLive,
-    /// A deadline is 0, or above [`limits::DEADLINE_MAX`].
+    /// An expiry is 0, or above [`limits::DEADLINE_MAX`].
     #[error("a key's expiry must be in the years 1970 to 9999")]
-    Deadline,
+    Expiry,
     /// An [`Action::Add`] is not the only step of its write.
     #[error("an increment cannot be part of a batch: send it alone")]
     AddInBatch,
@@ -232,7 +232,7 @@ impl Step<'_> {
 }
 
 impl Expiry {
-    /// The deadline of a key that had the deadline `old`, after a write at the time `now`.
+    /// The expiry of a key that had the expiry `old`, after a write at the time `now`.
     #[inline]
     pub fn deadline(self, now: Timestamp, old: Option<Timestamp>) -> Option<Timestamp> {
         match self {
@@ -247,7 +247,7 @@ impl Expiry {
     fn check(self) -> Result<(), InvalidWrite> {
         match self {
             Self::After(ttl) if !(1..=limits::TTL_MS_MAX).contains(&ttl) => Err(InvalidWrite::TimeToLive),
-            Self::At(time) if !(1..=limits::DEADLINE_MAX).contains(&time) => Err(InvalidWrite::Deadline),
+            Self::At(time) if !(1..=limits::DEADLINE_MAX).contains(&time) => Err(InvalidWrite::Expiry),
             _ => Ok(()),
         }
     }

@@ -41,7 +41,7 @@ pub const LOST_BYTES_MAX: usize = 4 << 10;
 /// its time has come.
 pub const AHEAD_MAX: Micros = 1_000_000;
 
-/// An exchange sends a page each second, so a lag above this is a problem. The alert has the same limit.
+/// A replicator sends a page each second, so a lag above this is a problem. The alert has the same limit.
 pub const LAG_MS_MAX: u64 = 10_000;
 
 /// What a client asks of a region's leader.
@@ -54,7 +54,7 @@ pub enum Request {
     Read {
         /// The receiver.
         to: Occupant,
-        /// The last change that the exchange has read.
+        /// The last change that the replicator has read.
         after: Position,
         /// Whether the leader waits for up to a second if nothing has changed.
         waits: bool,
@@ -71,7 +71,7 @@ pub enum Request {
     Fetch {
         /// The receiver.
         to: Occupant,
-        /// The last change that the exchange has read.
+        /// The last change that the replicator has read.
         after: Position,
         /// Whether the leader waits for up to a second if nothing has changed.
         waits: bool,

@@ -62,7 +62,7 @@ impl Stamp {
         self.seat().or_else(|| Some(renewed()?.0))
     }
 
-    /// The stamp of the same value after a region has given it a new deadline. Only the writer rises. So a renewal
+    /// The stamp of the same value after a region has given it a new expiry. Only the writer rises. So a renewal
     /// beats earlier renewals and their expiry, and loses against each write that has replaced the value.
     pub fn renewed(self, seat: Seat, now: Micros) -> Self {
         const SEATS: u64 = REGIONS_MAX as u64;

@@ -12,7 +12,7 @@
 //! - `expiry`: warns of certificates that expire soon.
 //! - `session`: the bytes of one connection.
 //! - `explain`: turns errors of TLS into advice.
-//! - `host`: an ordinary certificate with a host name, for the clients of the Redis face.
+//! - `host`: an ordinary certificate with a host name, for the clients of the Redis proxy.
 //! - `absent`: the same functions for programs that are built without TLS.
 //!
 //! # Omissions

@@ -16,8 +16,8 @@ mod step;
 
 use std::{fmt, io, mem};
 
-use self::keys::KeyPlaces;
-use self::prefetch::Place;
+use self::keys::KeyRanges;
+use self::prefetch::MemoryRange;
 use self::step::{Buffers, Step};
 use crate::certificates::{dates, names};
 use crate::explain::{explain, out_of_place};
@@ -39,7 +39,7 @@ pub struct Session {
     /// TLS records that `receive` has produced for the other side, such as handshake messages. They must be
     /// sent before any later record.
     output: Vec<u8>,
-    keys: KeyPlaces,
+    keys: KeyRanges,
     state: State,
     domain: String,
 }
@@ -60,7 +60,7 @@ impl Session {
             unfinished: Vec::new(),
             early: Vec::new(),
             output: Vec::new(),
-            keys: KeyPlaces::default(),
+            keys: KeyRanges::default(),
             state: State::New,
             domain,
         }
@@ -173,13 +173,13 @@ impl Session {
     /// Begins to load what [`receive`](Self::receive) needs into the processor's caches. Call this a little
     /// earlier, for example before the system call that receives the bytes.
     pub fn prefetch_to_receive(&self) {
-        Place::of(self).prefetch();
+        MemoryRange::of(self).prefetch();
         self.keys.decrypter.prefetch();
     }
 
     /// Begins to load what [`send`](Self::send) needs into the processor's caches.
     pub fn prefetch_to_send(&self) {
-        Place::of(self).prefetch();
+        MemoryRange::of(self).prefetch();
         self.keys.encrypter.prefetch();
     }
 

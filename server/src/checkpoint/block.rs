@@ -76,7 +76,7 @@ pub(crate) fn next_block(store: &mut Store) -> (Block, bool) {
     let mut records = std::mem::take(store.unfinished());
     records.reserve(BLOCK_BYTES + limits::KEY_BYTES_MAX - records.len());
     let more = store.read_snapshot(|mut item| {
-        item.record.deadline.take_if(|_| is_on(Mutant::DeadlinesNotInCheckpoint));
+        item.record.deadline.take_if(|_| is_on(Mutant::ExpiriesNotInCheckpoint));
         encode_record(item, &mut records);
         records.len() < BLOCK_BYTES
     });

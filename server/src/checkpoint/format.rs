@@ -24,7 +24,7 @@ pub const BLOCK_BYTES: usize = 64 << 10;
 /// lowest version that can hold it, so that older releases can read it for as long as possible.
 pub(super) const VERSION: u32 = 6;
 
-/// The format version of any other checkpoint that may have deadlines, kinds and the results of increments.
+/// The format version of any other checkpoint that may have expiries, kinds and the results of increments.
 const VERSION_EXTENDED: u32 = 5;
 
 /// The format version of any other checkpoint that contains a configuration: all members, their addresses and
@@ -97,7 +97,7 @@ pub enum BlockProblem {
     /// The block is damaged.
     #[error("a block's checksum is wrong")]
     Checksum,
-    /// A record has an impossible length, revision or deadline.
+    /// A record has an impossible length, revision or expiry.
     #[error("a record is malformed")]
     Record,
     /// A key is not greater than the previous key.

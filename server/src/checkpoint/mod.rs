@@ -55,11 +55,11 @@
 //!
 //! payload of a block of records, with ascending keys. These blocks come last
 //!   0   2   key length      u16 LE
-//!   2   4   value length    u32 LE   from version 5 on, bit 31 says that kind and deadline follow the value
+//!   2   4   value length    u32 LE   from version 5 on, bit 31 says that kind and expiry follow the value
 //!   6   8   revision        u64 LE   the index of the entry that last wrote the key; at most the header's
 //!  14   …   key, value
 //!       1   kind            u8       these two are left out if both are 0
-//!       8   deadline        u64 LE   milliseconds since 1970; 0 if the key does not expire
+//!       8   expiry        u64 LE   milliseconds since 1970; 0 if the key does not expire
 //!
 //! footer, the last 76 bytes
 //!   0   8   index           u64 LE   as in the header

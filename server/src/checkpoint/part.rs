@@ -179,7 +179,7 @@ pub fn install(disk: &dyn Disk, directory: &Path, index: Index) -> Result<(), Ch
 /// [Installs](install) a partly received checkpoint if its file is complete and intact, and newer than all
 /// checkpoints of this node. Returns its index if it was installed. An incomplete file remains, because its
 /// transfer may continue. A file that cannot be opened is removed, because the leader can send it again.
-pub fn install_if_whole(
+pub fn install_if_intact(
     disk: &dyn Disk,
     directory: &Path,
     owner: Owner,
@@ -210,7 +210,7 @@ pub fn install_if_whole(
 
 /// Finds a checkpoint that was received in full, but is not [installed](install) yet. Returns its index.
 /// Changes nothing.
-pub(crate) fn find_whole(disk: &dyn Disk, directory: &Path) -> Option<Index> {
+pub(crate) fn find_intact(disk: &dyn Disk, directory: &Path) -> Option<Index> {
     let index = parts(disk, directory).ok()?.into_iter().max()?;
     let file = disk.open_read(&part_path(directory, index)).ok()?;
     Reader::open(&*file, index).and_then(Reader::check).is_ok().then_some(index)

@@ -647,7 +647,7 @@ fn the_file_is_synced_before_its_name_and_the_name_before_it_counts() {
 }
 
 #[test]
-fn kinds_deadlines_and_sums_are_stored_in_version_5_and_refused_in_the_others() {
+fn kinds_expiries_and_sums_are_stored_in_version_5_and_refused_in_the_others() {
     use WriteResult::{Counted, NotANumber, Overflow, WrongKind};
     let (key, value) = ([b'k'; limits::KEY_BYTES_MAX], vec![1; limits::VALUE_BYTES_MAX]);
     let record = extension::Record {

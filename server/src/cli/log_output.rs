@@ -34,7 +34,7 @@ use super::{EXIT_FAILURE, PROGRAM, fail, log_filter};
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 
 /// When the process ends, it waits at most this long until its last lines are written.
-const FLUSH_DEADLINE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// If another program has set the terminal to non-blocking, a write fails while the terminal is busy. The
 /// next attempt follows after this pause.
@@ -126,11 +126,11 @@ impl LogOutput {
         Ok(log)
     }
 
-    /// Waits until all lines are written, for at most [`FLUSH_DEADLINE`].
+    /// Waits until all lines are written, for at most [`FLUSH_TIMEOUT`].
     pub(super) fn flush(&self) {
         let (_, changed) = &*self.shared;
         let is_busy = |queue: &mut Queue| queue.is_writing || !queue.lines.is_empty();
-        drop(changed.wait_timeout_while(self.queue(), FLUSH_DEADLINE, is_busy));
+        drop(changed.wait_timeout_while(self.queue(), FLUSH_TIMEOUT, is_busy));
     }
 
     /// Queues a message that is written whatever the log filter says.
@@ -190,11 +190,11 @@ impl LogOutput {
     /// Records the result of writing a line. The first line written after a loss is followed by a message
     /// with the number of lost lines. The number includes all lines lost since the start, so it does not
     /// matter if an earlier message was lost, too.
-    fn written(&self, is_whole: bool) {
+    fn written(&self, is_intact: bool) {
         let mut queue = self.queue();
         queue.is_writing = false;
-        queue.lost += u64::from(!is_whole);
-        if is_whole && queue.lost > queue.lost_told {
+        queue.lost += u64::from(!is_intact);
+        if is_intact && queue.lost > queue.lost_told {
             queue.lost_told = queue.lost;
             let lines = if queue.lost == 1 { "line" } else { "lines" };
             let priority = self.at(Level::WARN).priority;

@@ -11,7 +11,7 @@ pub(super) const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// The longest time to wait for room in the socket. It is short, because the event loop stands still
 /// meanwhile.
-const DEADLINE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether systemd waits for the report of the start.
 pub(super) fn is_awaited() -> bool {
@@ -28,7 +28,7 @@ pub(super) fn started() {
 
 fn send(socket: &OsStr, message: &[u8]) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
-    sender.set_write_timeout(Some(DEADLINE))?;
+    sender.set_write_timeout(Some(TIMEOUT))?;
     // A leading `@` stands for Linux's abstract namespace: see sd_notify(3).
     #[cfg(target_os = "linux")]
     if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {

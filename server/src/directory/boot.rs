@@ -59,8 +59,8 @@ impl BootId {
     /// Parses 32 hexadecimal digits with optional hyphens.
     fn parse(text: &str) -> Option<Self> {
         let digits: String = text.trim().chars().filter(|digit| *digit != '-').collect();
-        let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        Self::new(u128::from_str_radix(&digits, 16).ok().filter(|_| is_whole)?)
+        let is_intact = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        Self::new(u128::from_str_radix(&digits, 16).ok().filter(|_| is_intact)?)
     }
 }
 

@@ -33,18 +33,18 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The lock of a data directory. It is held until this value is dropped or the process ends.
 pub struct DirectoryLock {
     _file: Arc<dyn DiskFile>,
-    place: LockPlace,
+    location: LockLocation,
 }
 
 /// Where a lock is: its directory, and the id (device and inode) of the lock file. The id is `None` if the
 /// disk has no inode numbers.
 #[derive(Clone, Debug)]
-pub(crate) struct LockPlace {
+pub(crate) struct LockLocation {
     directory: PathBuf,
     file: Option<FileId>,
 }
 
-impl LockPlace {
+impl LockLocation {
     /// Whether the lock file was deleted, moved or replaced. Another file at its path has another id, because
     /// no new file can get the id of a file that is still open. If the check itself fails, the answer is no.
     pub(crate) fn is_lost(&self, disk: &dyn Disk) -> bool {
@@ -100,13 +100,13 @@ impl DirectoryLock {
             );
         }
         let id = disk.file_id(&path).unwrap_or_default();
-        Ok(Self { _file: file, place: LockPlace { directory: directory.to_owned(), file: id } })
+        Ok(Self { _file: file, location: LockLocation { directory: directory.to_owned(), file: id } })
     }
 
     /// Where the lock file is. The caller can later use this to check whether the file was deleted or
     /// replaced.
-    pub(crate) fn place(&self) -> LockPlace {
-        self.place.clone()
+    pub(crate) fn location(&self) -> LockLocation {
+        self.location.clone()
     }
 }
 

@@ -125,8 +125,8 @@ pub(crate) fn store_members(
         return copies[0].store(disk, directory, &payload);
     }
     let found = load_copies(disk, directory)?;
-    let is_whole = found.each_ref().map(|copy| matches!(copy, Some(Ok(_))));
-    let order = if is_whole == [true, false] { [1, 0] } else { [0, 1] };
+    let is_intact = found.each_ref().map(|copy| matches!(copy, Some(Ok(_))));
+    let order = if is_intact == [true, false] { [1, 0] } else { [0, 1] };
     for at in order {
         match &found[at] {
             // The disk cannot read this file. The file cannot be overwritten either, because the system would

@@ -74,7 +74,7 @@ pub(crate) use boot::check as check_boot;
 pub(crate) use divergence::{MARKS_MAX, is_diverged, load_checksum, store_checksum, store_diverged};
 pub(crate) use error::failed;
 pub(crate) use held::{forget_held, load_held, remove_damaged, set_log_aside, store_held};
-pub(crate) use lock::{LockPlace, SharedLock};
+pub(crate) use lock::{LockLocation, SharedLock};
 pub use members::load_configuration;
 pub(crate) use members::{load_members, store_members};
 pub(crate) use recovered::{load_predecessors, store_predecessors};

@@ -97,7 +97,7 @@ fn with_os_durability_identity_and_vote_are_synced_all_the_same() {
     let settings = DirectorySettings { durability: Durability::Os, ..settings() };
     let mut made = DataDirectory::open(&disk, directory.path(), &settings, FRESH, None).unwrap();
     assert!(disk.take_operations().contains(&"sync identity.tmp".to_owned()));
-    made.vote.store(crate::replica::Promise { term: 1, voted_for: None }).unwrap();
+    made.vote.store(crate::replica::HardState { term: 1, voted_for: None }).unwrap();
     let stored = ["write vote-a", "sync vote-a", "write vote-b", "sync vote-b"];
     assert_eq!(disk.take_operations(), stored, "R30");
 }
@@ -417,12 +417,12 @@ fn a_lock_is_lost_when_its_directory_is_deleted_or_another_has_taken_its_place()
     let parent = TempDir::new().unwrap();
     let (path, elsewhere) = (parent.path().join("data"), parent.path().join("elsewhere"));
     let directory = open(&path).unwrap();
-    let place = directory.lock.place();
+    let place = directory.lock.location();
     assert!(!place.is_lost(&RealDisk));
     fs::rename(&path, &elsewhere).unwrap();
     assert!(place.is_lost(&RealDisk), "there is none");
     let other = open(&path).unwrap();
-    assert!(place.is_lost(&RealDisk) && !other.lock.place().is_lost(&RealDisk), "it is another one");
+    assert!(place.is_lost(&RealDisk) && !other.lock.location().is_lost(&RealDisk), "it is another one");
     fs::remove_dir_all(&path).unwrap();
     fs::rename(&elsewhere, &path).unwrap();
     assert!(!place.is_lost(&RealDisk), "it is back");

@@ -1,4 +1,4 @@
-//! The files `vote-a` and `vote-b`: the node's promise, which is its term and its vote in that term (R5, R6,
+//! The files `vote-a` and `vote-b`: the node's hard state, which is its term and its vote in that term (R5, R6,
 //! R18).
 //!
 //! The files `vote-a` and `vote-b` have one sector each, and the same content. They are overwritten in place,
@@ -7,7 +7,7 @@
 //! ```text
 //!   0     8   magic          "QRMVOTE\n"
 //!   8     4   version        u32 LE
-//!  12     8   sequence       u64 LE   rises with each stored promise
+//!  12     8   sequence       u64 LE   rises with each stored hard state
 //!  20     8   incarnation    u64 LE   of the directory
 //!  28     8   term           u64 LE
 //!  36     1   voted for      u8       a node's id, 0 for none
@@ -22,9 +22,9 @@
 //!
 //! # Invariants
 //!
-//! - `vote-a` is written and synced first, and then `vote-b`. A promise takes effect only after both. So a
-//!   crash can tear only one copy, and the other copy has the last promise that took effect. If the disk
-//!   damages one copy later, the other copy has the same promise.
+//! - `vote-a` is written and synced first, and then `vote-b`. A hard state takes effect only after both. So a
+//!   crash can tear only one copy, and the other copy has the last hard state that took effect. If the disk
+//!   damages one copy later, the other copy has the same hard state.
 //! - At least one copy is intact and durable at any time. A restart rewrites both copies, and begins with the
 //!   one that may not be durable.
 //! - A restart puts a new file in the place of a copy that the disk cannot read. The new file is durable
@@ -46,7 +46,7 @@ use quorate_protocol::{Incarnation, NodeId, Term};
 
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
-use crate::replica::{Promise, led_since};
+use crate::replica::{HardState, led_since};
 
 use super::error::{DirectoryError, failed};
 use super::small_file::{overwrite_block, replace_file, write};
@@ -77,7 +77,7 @@ pub struct VoteFile {
     copies: [(PathBuf, Arc<dyn DiskFile>); 2],
     incarnation: Incarnation,
     sequence: u64,
-    promise: Promise,
+    hard_state: HardState,
     led: Term,
     led_since: Term,
     failed: bool,
@@ -113,15 +113,15 @@ impl VoteFile {
         let [first_path, second_path] = paths;
         let copies = [open_or_create(disk, first_path)?, open_or_create(disk, second_path)?];
         disk.sync_directory(directory).map_err(failed("sync", directory))?;
-        let Stored { sequence, promise, led, led_since } = stored;
-        let mut vote = Self { copies, incarnation, sequence, promise, led, led_since, failed: false };
+        let Stored { sequence, hard_state, led, led_since } = stored;
+        let mut vote = Self { copies, incarnation, sequence, hard_state, led, led_since, failed: false };
         vote.write(write_order(first, second))?;
         Ok((vote, damaged))
     }
 
     /// The highest term that this node has seen, and its vote in that term.
-    pub fn promise(&self) -> Promise {
-        self.promise
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
     }
 
     /// The last term that this node has led, according to its disk; 0 for none.
@@ -136,29 +136,29 @@ impl VoteFile {
 
     /// The content of both copies.
     pub(crate) fn stored(&self) -> Stored {
-        let Self { sequence, promise, led, led_since, .. } = *self;
-        Stored { sequence, promise, led, led_since }
+        let Self { sequence, hard_state, led, led_since, .. } = *self;
+        Stored { sequence, hard_state, led, led_since }
     }
 
-    /// Durably stores a promise: a term, and this node's vote in it. The node may act on the promise only
+    /// Durably stores a hard state: a term, and this node's vote in it. The node may act on the hard state only
     /// after this has returned. After an error, every later call fails, too, so the node can take no further
     /// part in elections.
     ///
     /// # Panics
     ///
-    /// Panics if the new promise has a lower term, or changes the vote within the same term.
-    pub fn store(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        assert!(promise.may_follow(&self.promise), "{promise:?} after {:?}", self.promise);
-        self.promise = promise;
+    /// Panics if the new hard state has a lower term, or changes the vote within the same term.
+    pub fn store(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        assert!(hard_state.may_follow(&self.hard_state), "{hard_state:?} after {:?}", self.hard_state);
+        self.hard_state = hard_state;
         self.write_next()
     }
 
-    /// Stores a promise (a term, and this node's vote in it) like [`store`](Self::store). The same write also
-    /// records that this node leads in this term. The promise may be the one that is already stored.
-    pub fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.led_since = led_since(self.led_since(), self.led, promise.term);
-        self.led = promise.term;
-        self.store(promise)
+    /// Stores a hard state (a term, and this node's vote in it) like [`store`](Self::store). The same write also
+    /// records that this node leads in this term. The hard state may be the one that is already stored.
+    pub fn store_led(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        self.led_since = led_since(self.led_since(), self.led, hard_state.term);
+        self.led = hard_state.term;
+        self.store(hard_state)
     }
 
     fn write_next(&mut self) -> Result<(), DirectoryError> {
@@ -188,7 +188,7 @@ impl VoteFile {
 
 impl fmt::Debug for VoteFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("VoteFile").field("promise", &self.promise).field("failed", &self.failed).finish()
+        f.debug_struct("VoteFile").field("promise", &self.hard_state).field("failed", &self.failed).finish()
     }
 }
 
@@ -199,7 +199,7 @@ pub(crate) struct Stored {
     /// higher number is newer.
     pub(crate) sequence: u64,
     /// The highest term that this node has seen, and its vote in that term.
-    pub(crate) promise: Promise,
+    pub(crate) hard_state: HardState,
     /// The last term that this node has led, according to its disk; 0 for none.
     pub(crate) led: Term,
     /// The first of the consecutive terms up to `led` that this node has led; 0 for none. Also 0 if an older
@@ -210,13 +210,13 @@ pub(crate) struct Stored {
 impl Stored {
     /// The content of new vote files, before the node has seen any term.
     const FIRST: Self =
-        Self { sequence: 1, promise: Promise { term: 0, voted_for: None }, led: 0, led_since: 0 };
+        Self { sequence: 1, hard_state: HardState { term: 0, voted_for: None }, led: 0, led_since: 0 };
 
     /// Whether this node led in the stored term, and had all entries of earlier terms on its disk when it
     /// stored that it leads. Always false for a file from release 0.1.0, which did not
     /// wait until these entries were on the disk.
-    pub(crate) fn led_with_whole_log(&self) -> bool {
-        self.led > 0 && self.led == self.promise.term && self.led_since > 0
+    pub(crate) fn led_with_intact_log(&self) -> bool {
+        self.led > 0 && self.led == self.hard_state.term && self.led_since > 0
     }
 
     fn encode(&self, incarnation: Incarnation) -> [u8; FILE_BYTES] {
@@ -225,8 +225,8 @@ impl Stored {
         bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
         bytes[12..20].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[20..28].copy_from_slice(&incarnation.0.to_le_bytes());
-        bytes[28..36].copy_from_slice(&self.promise.term.to_le_bytes());
-        bytes[36] = self.promise.voted_for.map_or(0, NodeId::get);
+        bytes[28..36].copy_from_slice(&self.hard_state.term.to_le_bytes());
+        bytes[36] = self.hard_state.voted_for.map_or(0, NodeId::get);
         bytes[37..45].copy_from_slice(&self.led.to_le_bytes());
         bytes[45..53].copy_from_slice(&self.led_since.to_le_bytes());
         let checksum = crc32c::crc32c(&bytes[..CHECKSUM_AT]);
@@ -347,8 +347,8 @@ fn check(path: &Path, copy: &Contents, incarnation: Incarnation) -> Result<Check
             Err(_) => return Ok(Err("it contains a vote for an invalid node number")),
         },
     };
-    let promise = Promise { term: long(28), voted_for };
-    Ok(Ok(Stored { sequence: long(12), promise, led: long(37), led_since: long(45) }))
+    let hard_state = HardState { term: long(28), voted_for };
+    Ok(Ok(Stored { sequence: long(12), hard_state, led: long(37), led_since: long(45) }))
 }
 
 fn newer(first: Checked, second: Checked) -> Option<Stored> {
@@ -447,8 +447,8 @@ mod tests {
         }
     }
 
-    fn promise(term: u64, voted_for: u8) -> Promise {
-        Promise { term, voted_for: NodeId::try_from(voted_for).ok() }
+    fn hard_state(term: u64, voted_for: u8) -> HardState {
+        HardState { term, voted_for: NodeId::try_from(voted_for).ok() }
     }
 
     fn open(directory: &TempDir) -> Result<(VoteFile, Option<DamagedCopy>), DirectoryError> {
@@ -459,8 +459,8 @@ mod tests {
     fn voted() -> TempDir {
         let directory = TempDir::new().unwrap();
         let (mut vote, _) = VoteFile::open(&RealDisk, directory.path(), &identity(false)).unwrap();
-        vote.store(promise(4, 1)).unwrap();
-        vote.store(promise(7, 2)).unwrap();
+        vote.store(hard_state(4, 1)).unwrap();
+        vote.store(hard_state(7, 2)).unwrap();
         directory
     }
 
@@ -476,9 +476,9 @@ mod tests {
     fn a_new_vote_is_for_nobody_and_a_stored_one_is_loaded() {
         let directory = TempDir::new().unwrap();
         let (vote, _) = VoteFile::open(&RealDisk, directory.path(), &identity(false)).unwrap();
-        assert_eq!(vote.promise(), Promise::default());
+        assert_eq!(vote.hard_state(), HardState::default());
         let (vote, damaged) = open(&voted()).unwrap();
-        assert_eq!((vote.promise(), damaged), (promise(7, 2), None));
+        assert_eq!((vote.hard_state(), damaged), (hard_state(7, 2), None));
     }
 
     #[test]
@@ -498,7 +498,7 @@ mod tests {
         let (mut vote, _) = open(&directory).unwrap();
         assert_eq!((vote.led_since(), vote.led()), (0, 0));
         for (term, since) in [(8, 8), (9, 8), (9, 8), (11, 11), (12, 11)] {
-            vote.store_led(promise(term, 1)).unwrap();
+            vote.store_led(hard_state(term, 1)).unwrap();
             assert_eq!((vote.led_since(), vote.led()), (since, term));
             let (stored, _) = open(&directory).unwrap();
             assert_eq!((stored.led_since(), stored.led()), (since, term));
@@ -511,7 +511,7 @@ mod tests {
         let disk = TraceDisk::default();
         let (mut vote, _) = VoteFile::open(&disk, directory.path(), &identity(true)).unwrap();
         disk.take_operations();
-        vote.store(promise(8, 0)).unwrap();
+        vote.store(hard_state(8, 0)).unwrap();
         assert_eq!(disk.take_operations(), ["write vote-a", "sync vote-a", "write vote-b", "sync vote-b"]); // R5
     }
 
@@ -519,7 +519,7 @@ mod tests {
     fn a_restart_writes_both_again_beginning_with_the_one_that_may_not_be_durable() {
         let directory = voted();
         let newer = copies(&directory)[0].clone();
-        let older = Stored { sequence: 2, promise: promise(4, 1), led: 0, led_since: 0 }
+        let older = Stored { sequence: 2, hard_state: hard_state(4, 1), led: 0, led_since: 0 }
             .encode(Incarnation(11))
             .to_vec();
         let torn = [&newer[..40], &older[40..], &[1]].concat();
@@ -531,16 +531,16 @@ mod tests {
             assert_eq!(copies(&directory)[0], copies(&directory)[1]);
             let mut operations = disk.take_operations();
             operations.retain(|operation| !operation.contains("directory") && !operation.contains("length"));
-            (operations, vote.promise())
+            (operations, vote.hard_state())
         };
         let first_then_second =
             ["write vote-a", "sync vote-a", "write vote-b", "sync vote-b"].map(String::from);
         let second_then_first =
             ["write vote-b", "sync vote-b", "write vote-a", "sync vote-a"].map(String::from);
-        assert_eq!(rewritten(&newer, &newer), (second_then_first.to_vec(), promise(7, 2))); // R18
-        assert_eq!(rewritten(&newer, &older), (first_then_second.to_vec(), promise(7, 2)));
-        assert_eq!(rewritten(&torn, &older), (first_then_second.to_vec(), promise(4, 1)));
-        assert_eq!(rewritten(&newer, &torn), (second_then_first.to_vec(), promise(7, 2)));
+        assert_eq!(rewritten(&newer, &newer), (second_then_first.to_vec(), hard_state(7, 2))); // R18
+        assert_eq!(rewritten(&newer, &older), (first_then_second.to_vec(), hard_state(7, 2)));
+        assert_eq!(rewritten(&torn, &older), (first_then_second.to_vec(), hard_state(4, 1)));
+        assert_eq!(rewritten(&newer, &torn), (second_then_first.to_vec(), hard_state(7, 2)));
     }
 
     #[test]
@@ -553,7 +553,7 @@ mod tests {
                 bytes[at] ^= 1 << (at % 8);
                 put(&directory, copy, &bytes);
                 let (vote, damaged) = open(&directory).unwrap();
-                assert_eq!(vote.promise(), promise(7, 2), "byte {at}");
+                assert_eq!(vote.hard_state(), hard_state(7, 2), "byte {at}");
                 assert_eq!(damaged.unwrap().path, directory.path().join(name), "byte {at}");
                 assert_eq!(copies(&directory)[copy], whole, "byte {at}");
             }
@@ -569,16 +569,16 @@ mod tests {
             bytes.resize(length, 0);
             put(&directory, length % 2, &bytes);
             let (vote, damaged) = open(&directory).unwrap();
-            assert_eq!((vote.promise(), damaged.is_some()), (promise(7, 2), true), "{length} bytes");
+            assert_eq!((vote.hard_state(), damaged.is_some()), (hard_state(7, 2), true), "{length} bytes");
             assert_eq!(copies(&directory)[length % 2], whole, "{length} bytes");
         }
     }
 
     #[test]
-    fn every_torn_rewrite_leaves_the_last_promise_or_the_new_one() {
+    fn every_torn_rewrite_leaves_the_last_hard_state_or_the_new_one() {
         let directory = voted();
         let before = copies(&directory)[0].clone();
-        let after = Stored { sequence: 4, promise: promise(9, 1), led: 0, led_since: 0 }
+        let after = Stored { sequence: 4, hard_state: hard_state(9, 1), led: 0, led_since: 0 }
             .encode(Incarnation(11))
             .to_vec();
         for length in 0..=FILE_BYTES {
@@ -586,9 +586,9 @@ mod tests {
             for (first, second, second_is_written) in [(&torn, &before, false), (&after, &torn, true)] {
                 put(&directory, 0, first);
                 put(&directory, 1, second);
-                let found = open(&directory).unwrap().0.promise();
+                let found = open(&directory).unwrap().0.hard_state();
                 let whole = second_is_written || torn == after;
-                assert_eq!(found, if whole { promise(9, 1) } else { promise(7, 2) }, "{length} bytes");
+                assert_eq!(found, if whole { hard_state(9, 1) } else { hard_state(7, 2) }, "{length} bytes");
             }
         }
     }
@@ -622,7 +622,7 @@ mod tests {
             }
             assert_eq!(open(&directory).unwrap_err().kind().exit_code(), 4);
             let (vote, _) = VoteFile::open(&RealDisk, directory.path(), &identity(false)).unwrap();
-            assert_eq!(vote.promise(), Promise::default());
+            assert_eq!(vote.hard_state(), HardState::default());
         }
     }
 
@@ -634,7 +634,7 @@ mod tests {
             put(&directory, 0, &first[..length]);
             let (vote, _) =
                 VoteFile::open(&TraceDisk::default(), directory.path(), &identity(false)).unwrap();
-            assert_eq!(vote.promise(), Promise::default(), "{length} bytes");
+            assert_eq!(vote.hard_state(), HardState::default(), "{length} bytes");
             assert_eq!(copies(&directory), [first.to_vec(), first.to_vec()], "{length} bytes");
         }
     }
@@ -645,10 +645,11 @@ mod tests {
         put(
             &directory,
             0,
-            &Stored { sequence: 9, promise: promise(20, 3), led: 0, led_since: 0 }.encode(Incarnation(12)),
+            &Stored { sequence: 9, hard_state: hard_state(20, 3), led: 0, led_since: 0 }
+                .encode(Incarnation(12)),
         );
         let (vote, damaged) = open(&directory).unwrap();
-        assert_eq!(vote.promise(), promise(7, 2));
+        assert_eq!(vote.hard_state(), hard_state(7, 2));
         assert_eq!(damaged.unwrap().why, "it belongs to another directory");
     }
 
@@ -671,10 +672,10 @@ mod tests {
             let disk = TraceDisk::default();
             let (mut vote, _) = VoteFile::open(&disk, directory.path(), &identity(true)).unwrap();
             disk.fail(operation, io::ErrorKind::Other);
-            vote.store(promise(8, 1)).unwrap_err();
+            vote.store(hard_state(8, 1)).unwrap_err();
             disk.fail("nothing", io::ErrorKind::Other);
             disk.take_operations();
-            vote.store(promise(9, 1)).unwrap_err();
+            vote.store(hard_state(9, 1)).unwrap_err();
             assert_eq!(disk.take_operations(), [""; 0], "{operation}");
         }
     }
@@ -682,21 +683,21 @@ mod tests {
     #[test]
     #[should_panic(expected = "after Promise")]
     fn a_term_never_goes_back() {
-        open(&voted()).unwrap().0.store(promise(6, 0)).unwrap();
+        open(&voted()).unwrap().0.store(hard_state(6, 0)).unwrap();
     }
 
     #[test]
     #[should_panic(expected = "after Promise")]
     fn a_vote_is_not_changed_within_its_term() {
-        open(&voted()).unwrap().0.store(promise(7, 1)).unwrap(); // R6
+        open(&voted()).unwrap().0.store(hard_state(7, 1)).unwrap(); // R6
     }
 
     #[test]
     fn a_vote_may_be_cast_later_in_a_promised_term() {
         let directory = voted();
         let (mut vote, _) = open(&directory).unwrap();
-        vote.store(promise(8, 0)).unwrap();
-        vote.store(promise(8, 3)).unwrap();
-        assert_eq!(open(&directory).unwrap().0.promise(), promise(8, 3));
+        vote.store(hard_state(8, 0)).unwrap();
+        vote.store(hard_state(8, 3)).unwrap();
+        assert_eq!(open(&directory).unwrap().0.hard_state(), hard_state(8, 3));
     }
 }

@@ -13,19 +13,19 @@ use super::EventLoop;
 use super::effects::ClientLink;
 use crate::net::guard::{Permit, Port};
 use crate::net::stream::{Receiver, Stream, StreamError};
-use crate::net::{OUTPUT_BYTES_SOFT, STRANGER_IN_FLIGHT_MAX, tls};
+use crate::net::{OUTPUT_BYTES_SOFT, UNAUTHENTICATED_IN_FLIGHT_MAX, tls};
 use crate::node::{ClientId, Credentials, Event, Operation, Request};
 use crate::replica::Time;
 
-/// The largest number of requests that the node takes from one connection in one turn (iteration) of the
+/// The largest number of requests that the node takes from one connection in one iteration of the
 /// event loop. A client that sends many requests gets them processed in batches: the node reads one batch
 /// while the previous one is synced.
-const TURN_REQUESTS_MAX: usize = 128;
+const ITERATION_REQUESTS_MAX: usize = 128;
 
 /// After reading this number of request bytes from a connection, the event loop ends its turn. Without this
 /// limit, a client that sends faster than the node reads would keep the loop reading, and no write would
 /// reach the log.
-const TURN_BYTES_MAX: usize = 256 << 10;
+const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// How long a connection that sent invalid data stays open for the answers to its earlier requests.
 const LAST_ANSWERS: Duration = Duration::from_secs(2);
@@ -69,7 +69,7 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
 }
 
 /// Answers a hello, the first message of a client. Also returns the client's credentials, which are checked
-/// again with each request. A stranger is welcomed, too: this node may lag behind and not know its user yet. It
+/// again with each request. An unauthenticated connection is welcomed, too: this node may lag behind and not know its user yet. It
 /// then refuses the request, and the client asks the leader.
 fn welcome(
     event_loop: &EventLoop,
@@ -86,8 +86,8 @@ fn welcome(
     let welcome = event_loop.welcome_client(hello.cluster)?;
     let credentials = Credentials::new(hello.authentication).or_certificate(stream.client_name());
     let node = event_loop.node.borrow();
-    if !node.is_stranger(event_loop.now(), &credentials) {
-        if !event_loop.guard.has_place(node.is_administrator(&credentials)) {
+    if !node.is_unauthenticated(event_loop.now(), &credentials) {
+        if !event_loop.guard.has_room(node.is_administrator(&credentials)) {
             return Err(HelloRefusal::TooManyConnections);
         }
         permit.introduced();
@@ -145,8 +145,8 @@ async fn requests(
     let is_formed = || event_loop.node.borrow().replica().is_some();
     let (knows_cluster, mut is_outdated) = (is_formed(), false);
     loop {
-        let in_flight_max = match permit.is_stranger() {
-            true => STRANGER_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
+        let in_flight_max = match permit.is_unauthenticated() {
+            true => UNAUTHENTICATED_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
             false => event_loop.in_flight_max(),
         };
         // The node stops reading from a client that does not read its answers, or that has too many requests
@@ -170,7 +170,7 @@ async fn requests(
             bytes += body.len();
             error = request(event_loop, now, client, link, body).err();
             error.is_none()
-                && taken < TURN_REQUESTS_MAX
+                && taken < ITERATION_REQUESTS_MAX
                 && link.in_flight.is_below(in_flight_max)
                 && link.stream.waiting() <= OUTPUT_BYTES_SOFT
         };
@@ -199,9 +199,9 @@ async fn requests(
         if let Err(error) = received {
             return error;
         }
-        if taken == TURN_REQUESTS_MAX || bytes >= TURN_BYTES_MAX {
+        if taken == ITERATION_REQUESTS_MAX || bytes >= ITERATION_BYTES_MAX {
             bytes = 0;
-            future::yield_now().await; // Lets a turn run before more is read.
+            future::yield_now().await; // Lets an iteration run before more is read.
         }
     }
 }

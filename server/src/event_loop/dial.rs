@@ -30,7 +30,7 @@ use quorate_protocol::{Incarnation, NodeId, REPLICA_VERSION, VERSION, limits, pa
 use quorate_tls::TlsError;
 
 use super::EventLoop;
-use crate::net::HELLO_DEADLINE;
+use crate::net::HELLO_TIMEOUT;
 use crate::net::address::{Resolver, connect, joined};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
@@ -39,10 +39,10 @@ use crate::replica::Time;
 
 /// Longest time for looking up a host name. A system may need more than ten seconds if the first of its name
 /// servers does not answer.
-pub(crate) const NAME_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const NAME_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each address of a replica gets at least this time to answer, even if the replica has many addresses.
-const ADDRESS_DEADLINE_MIN: Duration = Duration::from_secs(1);
+const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// Opens connections to one other replica.
 pub(crate) struct PeerDialer {
@@ -74,8 +74,8 @@ pub(super) struct Link {
 pub(super) enum DialError {
     #[error("the host name cannot be looked up: {0}")]
     Name(io::Error),
-    #[error("looking up the host name took longer than {} s", NAME_DEADLINE.as_secs())]
-    NameDeadline,
+    #[error("looking up the host name took longer than {} s", NAME_TIMEOUT.as_secs())]
+    NameTimeout,
     #[error("{0}")]
     Addresses(Failures),
 }
@@ -85,7 +85,7 @@ impl DialError {
     pub(super) fn link_state(&self, address: &str) -> LinkState {
         let fault = match self {
             Self::Addresses(Failures(failures)) => failures.iter().map(|(_, error)| error.fault()).max(),
-            Self::Name(_) | Self::NameDeadline => None,
+            Self::Name(_) | Self::NameTimeout => None,
         };
         let fault = fault.unwrap_or(LinkFault::NotReached);
         LinkState::Down { address: address.to_owned(), fault, why: self.to_string() }
@@ -176,7 +176,7 @@ impl PeerDialer {
             // Each other address gets little time. It may be out of date, and must not hold up the next
             // attempt.
             let late = async {
-                event_loop.reactor.sleep(ADDRESS_DEADLINE_MIN).await;
+                event_loop.reactor.sleep(ADDRESS_TIMEOUT_MIN).await;
                 None
             };
             let dialing = async { self.dial_at(&other, event_loop).await.ok() };
@@ -203,8 +203,8 @@ impl PeerDialer {
         if let Some(at) = addresses.iter().position(|address| Some(*address) == self.answered) {
             addresses[..=at].rotate_right(1);
         }
-        let deadline = (HELLO_DEADLINE / addresses.len() as u32).max(ADDRESS_DEADLINE_MIN);
-        let link = in_turn(&addresses, async |address| {
+        let deadline = (HELLO_TIMEOUT / addresses.len() as u32).max(ADDRESS_TIMEOUT_MIN);
+        let link = one_after_another(&addresses, async |address| {
             let late = async {
                 event_loop.reactor.sleep(deadline).await;
                 Err(AddressError::Deadline)
@@ -225,15 +225,15 @@ impl PeerDialer {
         let resolving =
             async { smol::unblock(move || resolver.resolve(&name)).await.map_err(DialError::Name) };
         let late = async {
-            event_loop.reactor.sleep(NAME_DEADLINE).await;
-            Err(DialError::NameDeadline)
+            event_loop.reactor.sleep(NAME_TIMEOUT).await;
+            Err(DialError::NameTimeout)
         };
         future::or(resolving, late).await
     }
 }
 
 /// Tries one address after the other until one succeeds.
-async fn in_turn<T>(
+async fn one_after_another<T>(
     addresses: &[SocketAddr],
     mut attempt: impl AsyncFnMut(SocketAddr) -> Result<T, AddressError>,
 ) -> Result<T, Failures> {
@@ -422,9 +422,10 @@ mod tests {
             _ if address == other => Err(AddressError::OtherNode(NodeId::try_from(3).unwrap())),
             _ => Ok(address),
         };
-        let found = smol::block_on(in_turn(&[refusing, other, right], attempt));
+        let found = smol::block_on(one_after_another(&[refusing, other, right], attempt));
         assert_eq!(found.unwrap(), right);
-        let failures = smol::block_on(in_turn(&[refusing, other], attempt)).unwrap_err().to_string();
+        let failures =
+            smol::block_on(one_after_another(&[refusing, other], attempt)).unwrap_err().to_string();
         assert_eq!(
             failures,
             "at [::1]:7502 the replica cannot be reached: connection refused; at 127.0.0.1:7502 node 3 \
@@ -488,9 +489,9 @@ mod tests {
         assert!(!complaints.is_due(seconds(6), "refused"));
         assert!(complaints.is_due(seconds(6), "late"), "it is another reason");
         assert!(complaints.is_due(seconds(700), "late"));
-        let mut in_turn = Complaints::default();
-        let reasons =
-            (0..3600).filter(|at| in_turn.is_due(seconds(*at), ["refused", "late"][*at as usize % 2]));
+        let mut one_after_another = Complaints::default();
+        let reasons = (0..3600)
+            .filter(|at| one_after_another.is_due(seconds(*at), ["refused", "late"][*at as usize % 2]));
         assert!(reasons.count() < 20, "reasons that alternate fill no log");
     }
 }

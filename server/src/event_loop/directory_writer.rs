@@ -36,7 +36,7 @@ pub(crate) struct DirectoryWriter {
     /// Longest time that one operation of a running node may take on the disk.
     pub(crate) disk_timeout: Duration,
     /// Longest time that the disk may take while the node stops.
-    pub(crate) stop_deadline: Duration,
+    pub(crate) stop_timeout: Duration,
     /// The request to stop this node. Once it has come, its deadline limits every wait for the disk.
     pub(crate) stop: Rc<StopRequest>,
     /// A sign of life for other threads. The event loop renews it even while it waits for the disk.

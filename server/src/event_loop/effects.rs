@@ -26,12 +26,12 @@ use crate::net::stream::Stream;
 use crate::net::tls::TlsSettings;
 use crate::net::{LINK_BYTES_MAX, WATCH_OUTPUT_BYTES_MAX};
 use crate::node::{Calls, ClientId, Effects, Event, TransferCommand, TransferWorker};
-use crate::replica::{LogRead, Membership, Promise, ReadFor, Time};
+use crate::replica::{HardState, LogRead, Membership, ReadFor, Time};
 use crate::store::{EndedSnapshot, Store};
 
 /// The connections, files and threads with which the event loop does what the node asks for.
 pub(super) struct IoEffects {
-    /// The time of the current turn of the event loop.
+    /// The time of the current iteration of the event loop.
     pub(super) now: Time,
     pub(super) writer: DirectoryWriter,
     pub(super) inbox: Arc<Inbox>,
@@ -83,7 +83,7 @@ impl IoEffects {
     pub(super) fn end_threads(&mut self) -> Stopped {
         self.gathering.interrupt();
         self.submit_to_log();
-        let deadline = Instant::now() + self.writer.stop_deadline;
+        let deadline = Instant::now() + self.writer.stop_timeout;
         let stopped = self.writer.log.stop(self.writer.left_until(deadline));
         let left = || self.writer.left_until(deadline);
         let is_given_up = self.checkpoint.take().is_none_or(|checkpoint| checkpoint.give_up(left()))
@@ -140,7 +140,7 @@ impl Effects for IoEffects {
             stream.close();
         }
         match message {
-            // A message with only a commit index is sent at the end of the turn.
+            // A message with only a commit index is sent at the end of the iteration.
             PeerMessage::Append(Append { entries: [], round: 0, .. }) => {}
             PeerMessage::Append(Append { round: 0, .. }) if self.gathering.is_holding() => {}
             // This includes heartbeats that ask for a reply (`round` is not 0), because reads wait for the replies.
@@ -238,12 +238,12 @@ impl Effects for IoEffects {
         in_background(move || drop(snapshot));
     }
 
-    fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.writer.store_vote("store the term and the vote in", move |vote| vote.store(promise))
+    fn store_hard_state(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        self.writer.store_vote("store the term and the vote in", move |vote| vote.store(hard_state))
     }
 
-    fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.writer.store_vote("record the leadership in", move |vote| vote.store_led(promise))
+    fn store_led(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        self.writer.store_vote("record the leadership in", move |vote| vote.store_led(hard_state))
     }
 
     fn store_diverged(&mut self) -> Result<(), DirectoryError> {
@@ -318,8 +318,8 @@ impl Effects for IoEffects {
         let (inbox, directory) = (self.inbox.clone(), self.writer.directory.join("checkpoint"));
         let rate = self.writer.checkpoint_bytes_per_second;
         let report = move |event| match event {
-            // The checkpoint's thread wants the next block of data. Each turn of the event loop checks that,
-            // so it is enough to begin a turn.
+            // The checkpoint's thread wants the next block of data. Each iteration of the event loop checks that,
+            // so it is enough to begin an iteration.
             CheckpointEvent::WantsBlock => inbox.wake(),
             last => inbox.push(Event::Checkpoint(last)),
         };
@@ -357,7 +357,7 @@ pub(crate) struct ClientLink {
     pub(super) certificate: Option<(String, u64)>,
     pub(super) in_flight: InFlight,
     /// Whether this link is already in the list of links whose answers are sent at the end of the loop's
-    /// turn.
+    /// iteration.
     pub(crate) is_touched: Cell<bool>,
     /// Whether the client carries the changes of another region, over a link that may be very slow.
     pub(super) is_replicator: Cell<bool>,

@@ -66,7 +66,7 @@ pub(super) struct Gathering {
     stored_at: Option<Time>,
     /// How long it took to store entries the last time.
     sync: Duration,
-    /// The last time at which the caller was told to begin a turn.
+    /// The last time at which the caller was told to begin an iteration.
     alarm: Option<Time>,
     /// The number of unanswered writes now, and its maximum since entries were last passed on.
     unanswered: usize,
@@ -86,7 +86,7 @@ impl Gathering {
         self.wait.is_some()
     }
 
-    /// Decides whether the turn that begins holds its entries back. `backlog` is `None` unless this node leads.
+    /// Decides whether the iteration that begins holds its entries back. `backlog` is `None` unless this node leads.
     pub(super) fn begin_turn(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
@@ -160,7 +160,7 @@ impl Gathering {
         Some(self.held.drain(..))
     }
 
-    /// The time at which the caller must begin a turn, to end the wait. Each time is returned once.
+    /// The time at which the caller must begin an iteration, to end the wait. Each time is returned once.
     pub(super) fn take_alarm(&mut self) -> Option<Time> {
         let deadline = self.deadline(self.wait?)?;
         (self.alarm.replace(deadline) != Some(deadline)).then_some(deadline)

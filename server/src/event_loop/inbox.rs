@@ -16,7 +16,7 @@ pub(crate) struct Inbox {
     is_awake: AtomicBool,
     /// Wakes the task that takes the reports. A waker with a lock would be slower: the woken task could start
     /// at once on the same core, and would have to sleep again until the lock is released.
-    turns: AtomicWaker,
+    iterations: AtomicWaker,
 }
 
 impl task::Wake for Inbox {
@@ -31,17 +31,17 @@ impl Inbox {
         self.wake();
     }
 
-    /// Schedules a turn of the event loop. It runs after the tasks that are ready now.
+    /// Schedules an iteration of the event loop. It runs after the tasks that are ready now.
     pub(super) fn wake(&self) {
         if !self.is_awake.swap(true, Ordering::AcqRel) {
-            self.turns.wake();
+            self.iterations.wake();
         }
     }
 
     /// Waits for a call of [`wake`](Self::wake). Returns at once if there was one since the last wait.
     pub(super) async fn woken(&self) {
         poll_fn(|context| {
-            self.turns.register(context.waker());
+            self.iterations.register(context.waker());
             if self.is_awake.swap(false, Ordering::AcqRel) { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;

@@ -2,7 +2,7 @@
 //! out what the node asks for through [`Effects`].
 //!
 //! One thread runs the whole loop. Each connection has a task, which passes every message to the node as soon
-//! as it has read it. Then the loop runs a turn: the node processes all new requests together, with one write
+//! as it has read it. Then the loop runs an iteration: the node processes all new requests together, with one write
 //! to the log and one message to each follower. Other threads write the log and checkpoints and read files.
 //! They report through the [`Inbox`], which wakes the loop once for any number of reports.
 //!
@@ -31,7 +31,7 @@
 //! # Invariants
 //!
 //! - No task awaits while it borrows the node or [`IoEffects`].
-//! - Answers to clients are sent at the end of a turn, in one send per connection.
+//! - Answers to clients are sent at the end of an iteration, in one send per connection.
 //! - Messages to replicas are sent at once, unless they only carry a commit index or the leader gathers entries.
 
 mod certificate_warnings;
@@ -39,15 +39,15 @@ pub(crate) mod clients;
 pub(crate) mod dial;
 mod directory_writer;
 mod effects;
-pub(crate) mod figures;
 mod gathering;
 mod in_flight;
 mod inbox;
 pub(crate) mod links;
+pub(crate) mod metrics;
 pub(crate) mod peers;
 mod pulse;
 mod stop_request;
-pub(crate) mod strangers;
+pub(crate) mod unauthenticated;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -71,12 +71,12 @@ use crate::replica::Time;
 
 use certificate_warnings::CertificateWarnings;
 use effects::{ClientLink, IoEffects, MemberAddresses};
-use stop_request::DRAIN_DEADLINE;
+use stop_request::DRAIN_TIMEOUT;
 
 pub(crate) use directory_writer::DirectoryWriter;
 pub(crate) use inbox::Inbox;
 pub(crate) use pulse::Pulse;
-pub(crate) use stop_request::{StopRequest, stop_deadline};
+pub(crate) use stop_request::{StopRequest, stop_timeout};
 
 /// The node is told the time at this interval, so its timeouts are no more precise than that. While it
 /// [rests](Node::rest), a tick waits until the loop wakes for another reason.
@@ -88,11 +88,11 @@ const SWEEP_EVERY: Duration = Duration::from_millis(250);
 /// At this interval, the loop looks for connected clients whose certificates expire soon.
 const CERTIFICATES_EVERY: Duration = Duration::from_secs(60);
 
-/// What the event loop does after it has finished a turn.
+/// What the event loop does after it has finished an iteration.
 #[derive(PartialEq, Eq, Debug)]
-enum AfterTurn {
-    /// The loop begins another turn as soon as the other tasks have run.
-    Turn,
+enum AfterIteration {
+    /// The loop begins another iteration as soon as the other tasks have run.
+    Iteration,
     /// The loop waits for the next event.
     Event,
 }
@@ -143,28 +143,28 @@ impl EventLoop {
     }
 
     /// Runs the event loop, turn by turn, until the node must stop. Returns the reason for that.
-    pub(crate) async fn run_turns(&self) -> NodeError {
+    pub(crate) async fn run_iterations(&self) -> NodeError {
         let mut reports = Vec::new();
-        // The first turn must not wait for an event: a node that leads from the start begins its term in this
-        // turn.
+        // The first iteration must not wait for an event: a node that leads from the start begins its term in this
+        // iteration.
         self.inbox.wake();
         loop {
             self.inbox.woken().await;
-            let next = match self.turn(&mut reports) {
+            let next = match self.iterate(&mut reports) {
                 Ok(next) => next,
                 Err(error) => return error,
             };
             self.reactor.look_if_due();
-            if next == AfterTurn::Turn {
-                future::yield_now().await; // The other tasks may have events for the next turn.
+            if next == AfterIteration::Iteration {
+                future::yield_now().await; // The other tasks may have events for the next iteration.
                 self.inbox.wake();
             }
         }
     }
 
-    /// Runs one turn of the event loop: handles the reports of other threads, and then does everything that
+    /// Runs one iteration of the event loop: handles the reports of other threads, and then does everything that
     /// is due.
-    fn turn(&self, reports: &mut Vec<Event<'static>>) -> Result<AfterTurn, NodeError> {
+    fn iterate(&self, reports: &mut Vec<Event<'static>>) -> Result<AfterIteration, NodeError> {
         self.handle_reports(reports);
         if self.wants_block() {
             self.handle(self.now(), Event::Checkpoint(CheckpointEvent::WantsBlock));
@@ -174,7 +174,7 @@ impl EventLoop {
         effects.now = now;
         let backlog = self.node.borrow().backlog(effects.gathering.released());
         effects.gathering.begin_turn(now, backlog);
-        let finished = self.node.borrow_mut().finish_turn(now, &mut *effects);
+        let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
         if let Some(at) = effects.gathering.take_alarm() {
             self.reactor.wake_after(at.saturating_sub(self.now()), self.inbox.clone().into());
@@ -187,10 +187,10 @@ impl EventLoop {
         self.pulse.beat();
         finished?;
         let is_due = self.node.borrow().has_more_to_do() || self.wants_block();
-        Ok(if is_due { AfterTurn::Turn } else { AfterTurn::Event })
+        Ok(if is_due { AfterIteration::Iteration } else { AfterIteration::Event })
     }
 
-    /// Whether the thread that writes a checkpoint is ready for another block of it. Each turn asks the
+    /// Whether the thread that writes a checkpoint is ready for another block of it. Each iteration asks the
     /// node only once, so that requests do not wait long.
     fn wants_block(&self) -> bool {
         self.effects.borrow().checkpoint.as_ref().is_some_and(CheckpointThread::wants_block)
@@ -229,9 +229,9 @@ impl EventLoop {
     }
 
     /// Refuses new requests, and waits until the writes in the log are answered, for at most
-    /// [`DRAIN_DEADLINE`].
+    /// [`DRAIN_TIMEOUT`].
     pub(crate) async fn drain(&self) {
-        let deadline = self.now() + DRAIN_DEADLINE;
+        let deadline = self.now() + DRAIN_TIMEOUT;
         self.node.borrow_mut().stop(self.now());
         self.inbox.wake();
         while self.node.borrow().is_busy() && self.now() < deadline {
@@ -245,7 +245,7 @@ impl EventLoop {
         self.leave_store();
     }
 
-    /// Ends the node's threads after the last turn. With durability `os`, this also records in the data
+    /// Ends the node's threads after the last iteration. With durability `os`, this also records in the data
     /// directory that the node has stopped and that everything it wrote is synced.
     pub(crate) fn stop(&self) -> Result<(), NodeError> {
         let stopped = self.end_run();
@@ -267,7 +267,7 @@ impl EventLoop {
         }
         if stopped == Stopped::Unfinished {
             self.handle_reports(&mut Vec::new());
-            return self.node.borrow_mut().finish_turn(self.now(), &mut *self.effects.borrow_mut());
+            return self.node.borrow_mut().finish_iteration(self.now(), &mut *self.effects.borrow_mut());
         }
         let writer = &mut self.effects.borrow_mut().writer;
         let (disk, directory) = (writer.disk.clone(), writer.directory.clone());
@@ -280,7 +280,7 @@ impl EventLoop {
         }
     }
 
-    /// Passes an event to the node. Some effects of the event follow only in the next turn, which the caller
+    /// Passes an event to the node. Some effects of the event follow only in the next iteration, which the caller
     /// may have to start with [`Inbox::wake`].
     fn handle(&self, now: Time, event: Event<'_>) {
         self.node.borrow_mut().handle(now, event, &mut *self.effects.borrow_mut());

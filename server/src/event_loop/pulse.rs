@@ -20,7 +20,7 @@ impl Default for Pulse {
 }
 
 impl Pulse {
-    /// The event loop calls this in each turn, and regularly while it waits for the disk.
+    /// The event loop calls this in each iteration, and regularly while it waits for the disk.
     pub(crate) fn beat(&self) {
         self.last_ms.store(self.elapsed_ms(), Ordering::Relaxed);
     }

@@ -13,20 +13,20 @@ use std::time::{Duration, Instant};
 use crate::node::NodeSettings;
 
 /// How long a stopping node waits until the writes in its log are committed and answered.
-pub(super) const DRAIN_DEADLINE: Duration = Duration::from_secs(1);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a stopping node waits for its disk, unless the node's own `disk_timeout` is shorter.
-const STOP_DEADLINE: Duration = Duration::from_secs(8);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Longest time from the request to stop until the node has stopped, whatever a disk or another replica does.
-const STOPPED_WITHIN: Duration = DRAIN_DEADLINE.saturating_add(STOP_DEADLINE);
+const STOPPED_WITHIN: Duration = DRAIN_TIMEOUT.saturating_add(STOP_TIMEOUT);
 
 /// A node must stop in less than 10 s, because `docker stop` kills its container after that time.
 const _: () = assert!(STOPPED_WITHIN.as_secs() < 10);
 
 /// How long a stopping node waits for its disk.
-pub(crate) fn stop_deadline(settings: &NodeSettings) -> Duration {
-    STOP_DEADLINE.min(settings.disk_timeout)
+pub(crate) fn stop_timeout(settings: &NodeSettings) -> Duration {
+    STOP_TIMEOUT.min(settings.disk_timeout)
 }
 
 /// The request to stop this node. It may come at any time, or never.

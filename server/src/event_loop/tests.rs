@@ -1,4 +1,4 @@
-//! Runs single turns of a node with real threads.
+//! Runs single iterations of a node with real threads.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, Read as _, Write as _};
@@ -24,10 +24,10 @@ use crate::log::{LogSettings, LogThread, LogThreadSettings};
 use crate::net::OUTPUT_BYTES_SOFT;
 use crate::net::address::Resolver;
 use crate::node::{self, Effects, NodeSettings, RecoveryError, TransferCommand};
-use crate::replica::Promise;
+use crate::replica::HardState;
 
 /// A test that takes longer fails instead of hanging.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that forms a cluster of one, and takes a checkpoint after 50,000 bytes of entries.
 fn alone(directory: &TempDir) -> Rc<EventLoop> {
@@ -69,7 +69,7 @@ fn alone_on(
         reader: opened.state.reader.clone(),
         checkpoint_bytes_per_second: 0,
         disk_timeout: settings.disk_timeout,
-        stop_deadline: stop_deadline(&settings),
+        stop_timeout: stop_timeout(&settings),
         stop: StopRequest::new(future::pending()),
         pulse: Arc::default(),
     };
@@ -77,12 +77,12 @@ fn alone_on(
     Ok(EventLoop::new(Node::new(settings, opened.state, counters), writer, inbox, reactor, 1, 1, None))
 }
 
-/// Runs turns until `is_done`.
-fn turn_until(event_loop: &EventLoop, is_done: impl Fn(&IoEffects) -> bool) {
+/// Runs iterations until `is_done`.
+fn iterate_until(event_loop: &EventLoop, is_done: impl Fn(&IoEffects) -> bool) {
     let began = Instant::now();
     while !is_done(&event_loop.effects.borrow()) {
-        assert!(began.elapsed() < DEADLINE, "it never comes to that");
-        event_loop.turn(&mut Vec::new()).unwrap();
+        assert!(began.elapsed() < TIMEOUT, "it never comes to that");
+        event_loop.iterate(&mut Vec::new()).unwrap();
         thread::yield_now();
     }
 }
@@ -94,10 +94,10 @@ fn write(event_loop: &EventLoop, write: Write<'_>) {
 }
 
 #[test]
-fn a_turn_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
+fn an_iteration_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
-    // One turn applies all these writes, but the checkpoint has only the state after the first write. So the
+    // One iteration applies all these writes, but the checkpoint has only the state after the first write. So the
     // node must skip the keys of all later writes while it writes the checkpoint.
     write(&event_loop, Write::One(Mutation::Set { key: b"z", value: &[7; 50_000] }));
     let keys: Vec<_> = (0..12_000).map(|key| format!("new {key}")).collect();
@@ -105,14 +105,18 @@ fn a_turn_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
         let new = keys.iter().map(|key| Mutation::Set { key: key.as_bytes(), value: b"" });
         write(&event_loop, Write::Batch(new.collect()));
     }
-    turn_until(&event_loop, |effects| effects.checkpoint.is_some());
+    iterate_until(&event_loop, |effects| effects.checkpoint.is_some());
 
-    event_loop.turn(&mut Vec::new()).unwrap();
+    event_loop.iterate(&mut Vec::new()).unwrap();
     let wants_more =
         event_loop.effects.borrow().checkpoint.as_ref().is_some_and(CheckpointThread::wants_block);
     assert!(wants_more, "all 12,000 keys were passed over in one turn");
-    assert_eq!(event_loop.turn(&mut Vec::new()).unwrap(), AfterTurn::Turn, "no other thread has to wake it");
-    turn_until(&event_loop, |effects| effects.checkpoint.is_none());
+    assert_eq!(
+        event_loop.iterate(&mut Vec::new()).unwrap(),
+        AfterIteration::Iteration,
+        "no other thread has to wake it"
+    );
+    iterate_until(&event_loop, |effects| effects.checkpoint.is_none());
     event_loop.stop().unwrap();
     assert_eq!(
         crate::checkpoint::list(&RealDisk, &directory.path().join("data/checkpoint")).unwrap().len(),
@@ -125,11 +129,11 @@ fn a_turn_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began() {
 fn a_write_that_comes_during_a_sync_is_held_back_until_another_must_not_wait() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
-    turn_until(&event_loop, |_| event_loop.node.borrow().backlog(0).is_some_and(|its| its.stored == 1));
-    event_loop.effects.borrow_mut().writer.log.stop(DEADLINE);
+    iterate_until(&event_loop, |_| event_loop.node.borrow().backlog(0).is_some_and(|its| its.stored == 1));
+    event_loop.effects.borrow_mut().writer.log.stop(TIMEOUT);
     let released_after = |value: &[u8]| {
         write(&event_loop, Write::One(Mutation::Set { key: b"key", value }));
-        event_loop.turn(&mut Vec::new()).unwrap();
+        event_loop.iterate(&mut Vec::new()).unwrap();
         event_loop.effects.borrow().gathering.released()
     };
     assert_eq!([&b"first"[..], b"held", b"held", &[7; 40_000]].map(released_after), [2, 2, 2, 5]);
@@ -139,30 +143,30 @@ fn a_write_that_comes_during_a_sync_is_held_back_until_another_must_not_wait() {
 fn a_node_that_stops_writes_the_entries_that_it_has_held_back() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
-    event_loop.turn(&mut Vec::new()).unwrap();
+    event_loop.iterate(&mut Vec::new()).unwrap();
     write(&event_loop, Write::One(Mutation::Set { key: b"key", value: b"held" }));
     let mut effects = event_loop.effects.borrow_mut();
     effects.gathering.begin_turn(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
-    event_loop.node.borrow_mut().finish_turn(Time::ZERO, &mut *effects).unwrap();
+    event_loop.node.borrow_mut().finish_iteration(Time::ZERO, &mut *effects).unwrap();
     assert_eq!(effects.gathering.released(), 1);
     assert_eq!(effects.end_threads(), Stopped::Finished);
     assert_eq!(effects.writer.reader.last(), 2);
 }
 
 #[test]
-fn a_turn_does_not_wait_until_the_files_of_a_damaged_log_are_removed() {
+fn an_iteration_does_not_wait_until_the_files_of_a_damaged_log_are_removed() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
     let damaged = directory.path().join("data/damaged");
     std::fs::create_dir_all(&damaged).unwrap();
     std::fs::write(damaged.join("1.log"), "log").unwrap();
-    // The damaged log has a directory in place of a file, so its removal fails. A turn that waited for the
+    // The damaged log has a directory in place of a file, so its removal fails. An iteration that waited for the
     // removal would fail, too.
     std::fs::create_dir(damaged.join("2.log")).unwrap();
     event_loop.effects.borrow_mut().store_held(Some((1, 9))).unwrap();
     event_loop.effects.borrow_mut().store_held(None).unwrap();
     assert!(!directory.path().join("data/held").exists());
-    turn_until(&event_loop, |_| !damaged.join("1.log").exists());
+    iterate_until(&event_loop, |_| !damaged.join("1.log").exists());
     event_loop.stop().unwrap();
 }
 
@@ -215,7 +219,7 @@ fn the_connection_that_a_former_member_has_opened_ends() {
         event_loop.members.set(&members);
         assert!(smol::block_on(future::poll_once(&mut keeping)).is_none());
     }
-    from.set_read_timeout(Some(DEADLINE)).unwrap();
+    from.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert_eq!(from.read(&mut [0]).unwrap(), 0);
 }
 
@@ -227,7 +231,7 @@ fn serve_until_it_ends(
     then: impl FnOnce(),
 ) {
     let executor = LocalExecutor::new();
-    let _turns = executor.spawn(event_loop.run_turns());
+    let _iterations = executor.spawn(event_loop.run_iterations());
     let serving = executor.spawn(clients::serve(event_loop, stream));
     let ended = event_loop.reactor.block_on(&executor, async {
         while !is_time() {
@@ -235,7 +239,7 @@ fn serve_until_it_ends(
         }
         then();
         let too_late = async {
-            event_loop.reactor.sleep(DEADLINE).await;
+            event_loop.reactor.sleep(TIMEOUT).await;
             None
         };
         future::or(async { Some(serving.await) }, too_late).await
@@ -248,12 +252,12 @@ fn a_client_that_takes_no_answers_gives_its_place_back_when_it_is_closed() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
     write(&event_loop, Write::One(Mutation::Set { key: b"large", value: &[7; limits::VALUE_BYTES_MAX] }));
-    turn_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 1);
+    iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 1);
     let get = Operation::Get { consistency: Consistency::Local, key: b"large" };
     let (_client, stream) = connected(&event_loop, vec![get; 100]);
     let is_full = || stream.waiting() > OUTPUT_BYTES_SOFT;
     serve_until_it_ends(&event_loop, stream.clone(), is_full, || {
-        event_loop.guard.sweep(event_loop.now() + DEADLINE)
+        event_loop.guard.sweep(event_loop.now() + TIMEOUT)
     });
 }
 
@@ -261,7 +265,7 @@ fn a_client_that_takes_no_answers_gives_its_place_back_when_it_is_closed() {
 fn a_client_that_has_gone_gives_its_place_back_although_it_has_asked_for_as_much_as_it_may() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
-    turn_until(&event_loop, |_| {
+    iterate_until(&event_loop, |_| {
         event_loop.node.borrow().replica().is_some_and(|replica| replica.applied() > 0)
     });
     let term = event_loop.node.borrow().replica().unwrap().term();
@@ -317,23 +321,23 @@ fn a_node_that_was_stopped_when_its_disk_was_full_starts_after_the_machine_has()
     let start = |disk: &SimDisk, boot| alone_on(Arc::new(disk.clone()), "/data".into(), BootId::new(boot));
     let event_loop = start(&disk, 1).unwrap();
     write(&event_loop, Write::One(Mutation::Set { key: b"acknowledged", value: b"" }));
-    turn_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 1);
+    iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 1);
     disk.fill(Room::None);
     disk.fail(None); // Counts calls from now on.
     // The value needs another segment. The disk is full, so the log tries to create the segment again and
     // again.
     write(&event_loop, Write::One(Mutation::Set { key: b"large", value: &[7; limits::VALUE_BYTES_MAX] }));
-    turn_until(&event_loop, |_| disk.calls(Call::Create) > 2);
+    iterate_until(&event_loop, |_| disk.calls(Call::Create) > 2);
     event_loop.stop().unwrap();
     drop(event_loop);
     // The operator shuts the machine down to make room.
     let disk = SimDisk::with(disk.images());
     let again = start(&disk, 2).unwrap_or_else(|error| panic!("{error}"));
-    turn_until(&again, |_| again.node.borrow().store().keys() == 1);
+    iterate_until(&again, |_| again.node.borrow().store().keys() == 1);
 }
 
 #[test]
-fn a_node_that_gets_no_thread_stores_its_promise_all_the_same() {
+fn a_node_that_gets_no_thread_stores_its_hard_state_all_the_same() {
     // The test runs in a process of its own, because the memory limit applies to the whole process.
     let (name, in_process) = (thread::current().name().unwrap().to_owned(), "QUORATE_TEST_ALONE");
     if std::env::var_os(in_process).is_none() {
@@ -352,11 +356,11 @@ fn a_node_that_gets_no_thread_stores_its_promise_all_the_same() {
     // The remaining memory is enough to store a term and a vote, but not for another thread's stack.
     setrlimit(Resource::As, Rlimit { current: Some(used + (1 << 20)), ..limit }).unwrap();
     assert!(thread::Builder::new().spawn(|| {}).is_err());
-    let promise = Promise { term: 9, voted_for: None };
-    let stored = event_loop.effects.borrow_mut().store_promise(promise);
+    let hard_state = HardState { term: 9, voted_for: None };
+    let stored = event_loop.effects.borrow_mut().store_hard_state(hard_state);
     setrlimit(Resource::As, limit).unwrap();
     stored.unwrap();
-    assert_eq!(event_loop.effects.borrow().writer.vote.as_ref().map(VoteFile::promise), Some(promise));
+    assert_eq!(event_loop.effects.borrow().writer.vote.as_ref().map(VoteFile::hard_state), Some(hard_state));
     event_loop.stop().unwrap();
 }
 
@@ -367,19 +371,19 @@ fn a_node_that_stops_waits_for_a_checkpoint_that_it_gave_up_for_another() {
     let disk = Arc::new(DelayedDisk::new(Arc::new(RealDisk), delay.clone()));
     let event_loop = alone_on(disk, directory.path().join("data"), BootId::new(1)).unwrap();
     write(&event_loop, Write::One(Mutation::Set { key: b"a", value: &[7; 50_000] }));
-    turn_until(&event_loop, |effects| effects.checkpoint.is_some());
+    iterate_until(&event_loop, |effects| effects.checkpoint.is_some());
     let mut effects = event_loop.effects.borrow_mut();
-    effects.writer.log.stop(DEADLINE); // Then the test waits for nothing else.
+    effects.writer.log.stop(TIMEOUT); // Then the test waits for nothing else.
     delay.set(Duration::from_millis(500));
     effects.checkpoint.as_ref().unwrap().complete();
     let unfinished = || {
         let files = std::fs::read_dir(directory.path().join("data/checkpoint")).unwrap();
         files.map(|file| file.unwrap().path()).find(|path| path.extension().is_some_and(|end| end == "tmp"))
     };
-    let is_whole = |path| std::fs::read(path).is_ok_and(|bytes| bytes.ends_with(b"QRMCKEND"));
+    let is_intact = |path| std::fs::read(path).is_ok_and(|bytes| bytes.ends_with(b"QRMCKEND"));
     let began = Instant::now();
-    while !unfinished().is_some_and(is_whole) {
-        assert!(began.elapsed() < DEADLINE, "it is not written");
+    while !unfinished().is_some_and(is_intact) {
+        assert!(began.elapsed() < TIMEOUT, "it is not written");
         thread::yield_now();
     }
     effects.transfer(TransferCommand::InstallPart { index: 9, owner: Owner::default(), has_room: true });

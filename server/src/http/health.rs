@@ -6,7 +6,7 @@ use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::response::{Role, Status};
 
 use super::response::Response;
-use crate::event_loop::figures::Figures;
+use crate::event_loop::metrics::NodeMetrics;
 
 /// The event loop counts as dead if it has not run for this long. Normally it runs every few milliseconds,
 /// even if the cluster or the disk fails.
@@ -15,26 +15,26 @@ const LIVE_WITHIN: Duration = Duration::from_secs(10);
 /// How far a node may be behind its leader and still be ready.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
 
-/// Whether the event loop counts as alive if its last turn was this long ago.
-pub(super) fn is_live(last_turn: Duration) -> bool {
-    last_turn <= LIVE_WITHIN
+/// Whether the event loop counts as alive if its last iteration was this long ago.
+pub(super) fn is_live(last_iteration: Duration) -> bool {
+    last_iteration <= LIVE_WITHIN
 }
 
 /// Says whether the event loop is alive.
-pub(super) fn live(last_turn: Duration) -> Response {
-    match is_live(last_turn) {
+pub(super) fn live(last_iteration: Duration) -> Response {
+    match is_live(last_iteration) {
         true => Response::ok("ok\n"),
         false => Response::unavailable(format!(
             "the event loop of this node has been stuck for {} s: restart the node\n",
-            last_turn.as_secs()
+            last_iteration.as_secs()
         )),
     }
 }
 
 /// Why this node is not ready; empty if it is.
-pub(super) fn ready(figures: &Figures) -> Vec<String> {
-    let status = figures.status();
-    out_of_service(figures).unwrap_or_else(|| {
+pub(super) fn ready(metrics: &NodeMetrics) -> Vec<String> {
+    let status = metrics.status();
+    out_of_service(metrics).unwrap_or_else(|| {
         let mut reasons = Vec::new();
         if status.formed && !status.voting {
             reasons.push("this node does not vote: it is a learner, or needs 'quorate admit'".into());
@@ -42,26 +42,26 @@ pub(super) fn ready(figures: &Figures) -> Vec<String> {
         if status.repairing {
             reasons.push("this node repairs its damaged log".into());
         }
-        reasons.extend(lag(figures, &status));
+        reasons.extend(lag(metrics, &status));
         // Links explain why a node gets no entries. Otherwise most of them do not matter here: one member that
         // is down must not make all others unready.
-        let lacks_entries = lag(figures, &status).is_some();
+        let lacks_entries = lag(metrics, &status).is_some();
         // The leader stays ready however slow it is, so that an overload leaves clients a node to connect to.
-        let is_slow = status.role != Role::Leader && is_slow(&figures.health);
+        let is_slow = status.role != Role::Leader && is_slow(&metrics.health);
         let matters = |problem: &&Problem| match lacks_entries {
             _ if is_slowness(problem) => lacks_entries || is_slow,
             true => problem.kind.is_of_link() || problem.kind == ProblemKind::Obstacle,
-            false => problem.kind.is_of_link() && !problem.nodes.common(figures.needed_links).is_empty(),
+            false => problem.kind.is_of_link() && !problem.nodes.common(metrics.needed_links).is_empty(),
         };
-        reasons.extend(figures.health.problems.iter().filter(matters).map(|problem| problem.text.clone()));
+        reasons.extend(metrics.health.problems.iter().filter(matters).map(|problem| problem.text.clone()));
         reasons
     })
 }
 
 /// Why this node does not lead; empty if it does.
-pub(super) fn leads(figures: &Figures) -> Vec<String> {
-    let status = figures.status();
-    out_of_service(figures).unwrap_or_else(|| match (status.role, &status.leader) {
+pub(super) fn leads(metrics: &NodeMetrics) -> Vec<String> {
+    let status = metrics.status();
+    out_of_service(metrics).unwrap_or_else(|| match (status.role, &status.leader) {
         (Role::Leader, _) => Vec::new(),
         (_, Some(leader)) => vec![format!("node {} leads", leader.node)],
         (_, None) => vec!["this node knows no leader".into()],
@@ -69,12 +69,12 @@ pub(super) fn leads(figures: &Figures) -> Vec<String> {
 }
 
 /// Why this node is not a follower with recent data; empty if it is one.
-pub(super) fn follows(figures: &Figures) -> Vec<String> {
-    let status = figures.status();
-    out_of_service(figures).unwrap_or_else(|| match status.role {
+pub(super) fn follows(metrics: &NodeMetrics) -> Vec<String> {
+    let status = metrics.status();
+    out_of_service(metrics).unwrap_or_else(|| match status.role {
         Role::Leader => vec!["this node leads".into()],
-        _ => lag(figures, &status).map_or_else(Vec::new, |lag| {
-            let causes = figures.health.problems.iter().filter(|problem| is_slowness(problem));
+        _ => lag(metrics, &status).map_or_else(Vec::new, |lag| {
+            let causes = metrics.health.problems.iter().filter(|problem| is_slowness(problem));
             [lag].into_iter().chain(causes.map(|problem| problem.text.clone())).collect()
         }),
     })
@@ -91,16 +91,16 @@ fn is_slow(health: &Health) -> bool {
 }
 
 /// Why this node serves no clients at all; `None` if it does. Other reasons would only hide this one.
-fn out_of_service(figures: &Figures) -> Option<Vec<String>> {
+fn out_of_service(metrics: &NodeMetrics) -> Option<Vec<String>> {
     let mut kinds = [ProblemKind::Outvoted, ProblemKind::NotMember, ProblemKind::Loading].into_iter();
-    let problem = kinds.find_map(|kind| figures.health.problem(kind)).map(|problem| problem.text.as_str());
-    figures.is_stopping.then_some("this node is stopping").or(problem).map(|reason| vec![reason.into()])
+    let problem = kinds.find_map(|kind| metrics.health.problem(kind)).map(|problem| problem.text.as_str());
+    metrics.is_stopping.then_some("this node is stopping").or(problem).map(|reason| vec![reason.into()])
 }
 
 /// Why this node may show old data; `None` if it does not.
-fn lag(figures: &Figures, status: &Status<'_>) -> Option<String> {
-    let is_refused = figures.health.problem(ProblemKind::Refused).is_some();
-    match figures.behind {
+fn lag(metrics: &NodeMetrics, status: &Status<'_>) -> Option<String> {
+    let is_refused = metrics.health.problem(ProblemKind::Refused).is_some();
+    match metrics.behind {
         _ if !status.formed && is_refused => Some("this node has joined no cluster".into()),
         _ if !status.formed => Some("the cluster has not formed yet: start all nodes".into()),
         _ if status.leader.is_none() => Some("this node knows no leader".into()),

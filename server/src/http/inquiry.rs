@@ -8,7 +8,7 @@ use futures_lite::future;
 use smol::Timer;
 use smol::channel::{self, Receiver, Sender};
 
-use crate::event_loop::figures::Figures;
+use crate::event_loop::metrics::NodeMetrics;
 use crate::event_loop::{EventLoop, Pulse};
 use crate::net::reactor::Reactor;
 
@@ -24,21 +24,21 @@ const STARTING_BEAT: Duration = Duration::from_secs(1);
 pub(super) struct Question {
     histograms: bool,
     /// The answer; `None` if the node has not started yet.
-    answer: Sender<Option<Figures>>,
+    answer: Sender<Option<NodeMetrics>>,
 }
 
 /// Why the event loop has sent no status. The HTTP client gets this text.
 type Silence = &'static str;
 
 /// Asks the event loop for the node's status and metrics.
-pub(super) async fn ask(questions: &Sender<Question>, histograms: bool) -> Result<Figures, Silence> {
+pub(super) async fn ask(questions: &Sender<Question>, histograms: bool) -> Result<NodeMetrics, Silence> {
     let (answer, answered) = channel::bounded(1);
     let asking = async {
         // If the event loop has ended, this fails and drops the question, together with its channel for the
         // answer. Then `recv` fails, too.
         drop(questions.send(Question { histograms, answer }).await);
         match answered.recv().await {
-            Ok(Some(figures)) => Ok(figures),
+            Ok(Some(metrics)) => Ok(metrics),
             Ok(None) => Err("this node is starting"),
             Err(_) => Err("this node is stopping"),
         }
@@ -84,7 +84,7 @@ impl Inquiries {
     /// Answers all questions with the node's status and metrics. Returns when no more questions can come.
     pub(crate) async fn answer(self, event_loop: Rc<EventLoop>) {
         while let Ok(question) = self.questions.recv().await {
-            let _ = question.answer.try_send(Some(event_loop.figures(question.histograms)));
+            let _ = question.answer.try_send(Some(event_loop.metrics(question.histograms)));
         }
     }
 }

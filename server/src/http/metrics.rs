@@ -15,18 +15,18 @@ use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, 
 use quorate_protocol::vitals::{DiskSpace, Rank, Timings};
 
 use super::exposition::{Exposition, seconds};
-use crate::event_loop::figures::{ClientFigures, Figures};
-use crate::net::tls::CertificateFigures;
-use crate::node::{CallFigures, CallGroup, ShardFigures, ShardWait};
+use crate::event_loop::metrics::{ClientMetrics, NodeMetrics};
+use crate::net::tls::CertificateMetrics;
+use crate::node::{CallGroup, CallMetrics, ShardMetrics, ShardWait};
 
 /// All metrics of a node, in Prometheus' text format. `tls` is `None` if the node does not use TLS.
-pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> String {
-    let (status, Figures { calls, clients, .. }) = (&figures.status(), figures);
+pub(super) fn render(metrics: &NodeMetrics, tls: Option<CertificateMetrics>) -> String {
+    let (status, NodeMetrics { calls, clients, .. }) = (&metrics.status(), metrics);
     let mut text = Exposition::default();
-    node(&mut text, status, &figures.health);
-    health(&mut text, &figures.health);
-    timings(&mut text, &figures.timings);
-    space(&mut text, figures.timings.space);
+    node(&mut text, status, &metrics.health);
+    health(&mut text, &metrics.health);
+    timings(&mut text, &metrics.timings);
+    space(&mut text, metrics.timings.space);
     certificates(&mut text, tls, clients.certificate_expiry);
     connections(&mut text, clients);
     quorums(&mut text, status);
@@ -34,13 +34,13 @@ pub(super) fn metrics(figures: &Figures, tls: Option<CertificateFigures>) -> Str
     messages(&mut text, status);
     requests(&mut text, calls);
     log(&mut text, status);
-    store(&mut text, status, figures.expiry);
-    if let Some(its) = &figures.shard {
+    store(&mut text, status, metrics.expiry);
+    if let Some(its) = &metrics.shard {
         shard(&mut text, its, calls);
     }
-    if let Some((state, now, ahead_ms)) = &figures.region {
+    if let Some((state, now, ahead_ms)) = &metrics.region {
         region(&mut text, state, *now, *ahead_ms);
-        region_problems(&mut text, &figures.health);
+        region_problems(&mut text, &metrics.health);
     }
     followers(&mut text, status);
     text.into_text()
@@ -133,7 +133,7 @@ fn timings(text: &mut Exposition, timings: &Timings) {
     }
 }
 
-fn certificates(text: &mut Exposition, of_node: Option<CertificateFigures>, of_clients: Option<u64>) {
+fn certificates(text: &mut Exposition, of_node: Option<CertificateMetrics>, of_clients: Option<u64>) {
     for (name, help, expiry) in [
         (
             "quorate_certificate_expiry_timestamp_seconds",
@@ -155,7 +155,7 @@ fn certificates(text: &mut Exposition, of_node: Option<CertificateFigures>, of_c
         .value(u8::from(of_node.is_some_and(|its| its.are_files_wrong)));
 }
 
-fn connections(text: &mut Exposition, clients: &ClientFigures) {
+fn connections(text: &mut Exposition, clients: &ClientMetrics) {
     text.gauge("quorate_client_connections", "Connections of clients.").value(clients.connections);
     text.gauge("quorate_client_connections_limit", "At this number, further clients are refused.")
         .value(clients.connections_max);
@@ -216,7 +216,7 @@ fn messages(text: &mut Exposition, status: &Status<'_>) {
     }
 }
 
-fn requests(text: &mut Exposition, calls: &CallFigures) {
+fn requests(text: &mut Exposition, calls: &CallMetrics) {
     for (group, name, help) in [
         (CallGroup::Writes, "quorate_writes_total", "Writes that this node has answered, by outcome."),
         (CallGroup::Reads, "quorate_reads_total", "Reads that this node has answered, by outcome."),
@@ -284,7 +284,7 @@ fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, 
         .value(expired);
 }
 
-fn shard(text: &mut Exposition, shard: &ShardFigures, calls: &CallFigures) {
+fn shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics) {
     text.gauge("quorate_shard", "The number of this node's shard.").value(shard.id);
     let mut slots = text.gauge("quorate_shard_slots", "Slots that the shard owns. One origin has 16384.");
     if let Some(origin) = shard.origin {

@@ -8,11 +8,11 @@ use smol::channel::Sender;
 
 use super::health;
 use super::inquiry::{Question, ask};
-use super::metrics::metrics;
+use super::metrics::render;
 use super::process;
 use super::response::Response;
 use crate::event_loop::Pulse;
-use crate::event_loop::figures::Figures;
+use crate::event_loop::metrics::NodeMetrics;
 use crate::net::tls::TlsSettings;
 
 const INDEX: &str = "\
@@ -51,9 +51,9 @@ impl Pages {
             "/" => Response::ok(INDEX),
             "/livez" => self.live().await,
             "/metrics" => match ask(&self.questions, true).await {
-                Ok(figures) => {
-                    let certificates = self.tls.as_ref().map(TlsSettings::figures);
-                    Response::metrics(metrics(&figures, certificates) + &process::metrics(self.started))
+                Ok(metrics) => {
+                    let certificates = self.tls.as_ref().map(TlsSettings::metrics);
+                    Response::metrics(render(&metrics, certificates) + &process::metrics(self.started))
                 }
                 Err(silence) => Response::unavailable(format!("{silence}\n")),
             },
@@ -72,9 +72,9 @@ impl Pages {
     }
 
     /// Answers with the reasons for which `check` fails, one on each line.
-    async fn check(&self, check: fn(&Figures) -> Vec<String>) -> Response {
+    async fn check(&self, check: fn(&NodeMetrics) -> Vec<String>) -> Response {
         let mut reasons = match ask(&self.questions, false).await {
-            Ok(figures) => check(&figures),
+            Ok(metrics) => check(&metrics),
             Err(silence) => vec![silence.to_owned()],
         };
         if self.tls.as_ref().is_some_and(TlsSettings::is_out_of_date) {

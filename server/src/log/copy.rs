@@ -209,7 +209,7 @@ fn read(
 /// Whether the copied log in the directory `copied` still has all its segment files. `segments` is their
 /// expected number. No file may be shorter than its header says. This reads only the headers.
 pub(crate) fn is_complete(disk: &dyn Disk, copied: &Path, segments: u64) -> bool {
-    let is_whole = |name: &String| {
+    let is_intact = |name: &String| {
         let path = copied.join(name);
         disk.open_read(&path).is_ok_and(|file| {
             let size = read_header(&*file, &path).map(|header| header.size);
@@ -218,7 +218,7 @@ pub(crate) fn is_complete(disk: &dyn Disk, copied: &Path, segments: u64) -> bool
     };
     let mut names = disk.list(copied).unwrap_or_default();
     names.retain(|name| segment_first(name).is_some());
-    names.len() as u64 == segments && names.iter().all(is_whole)
+    names.len() as u64 == segments && names.iter().all(is_intact)
 }
 
 /// Whether the node may have caused this error by changing its log during the copy. The log is then copied

@@ -1,8 +1,8 @@
 //! Limits the connections of a node in number, time and memory.
 //!
-//! A connection is a *stranger* until it has proved to be a replica, a user, or a client of a cluster without
-//! users. No newcomer is turned away because of strangers, as it may be the administrator. Strangers are
-//! closed instead: after [`HELLO_DEADLINE`], or earlier if there are too many, or if they take too much
+//! A connection is *unauthenticated* until it has proved to be a replica, a user, or a client of a cluster without
+//! users. No newcomer is turned away because of unauthenticated connections, as it may be the administrator. Unauthenticated connections are
+//! closed instead: after [`HELLO_TIMEOUT`], or earlier if there are too many, or if they take too much
 //! memory.
 
 use std::cell::{Cell, RefCell};
@@ -15,8 +15,8 @@ use quorate_protocol::NodeId;
 
 use super::stream::{Receiver, Stream};
 use super::{
-    ADMINISTRATOR_PLACES, FRAME_DEADLINE, HELLO_DEADLINE, OUTPUT_DEADLINE, REPLICA_STRANGERS_MAX,
-    STRANGER_BYTES_MAX, STRANGERS_MAX, STRANGERS_MIN, UNFINISHED_BYTES_MAX,
+    ADMINISTRATOR_CONNECTIONS, FRAME_TIMEOUT, HELLO_TIMEOUT, OUTPUT_TIMEOUT, REPLICA_UNAUTHENTICATED_MAX,
+    UNAUTHENTICATED_BYTES_MAX, UNAUTHENTICATED_MAX, UNAUTHENTICATED_MIN, UNFINISHED_BYTES_MAX,
 };
 use crate::replica::Time;
 
@@ -33,14 +33,14 @@ const COMPLAINTS_MAX: usize = 1024;
 pub(crate) enum Port {
     /// The port for clients.
     Clients,
-    /// The port for replicas. It has a limit only for strangers, because each replica keeps one connection at
+    /// The port for replicas. It has a limit only for unauthenticated connections, because each replica keeps one connection at
     /// most.
     Replicas,
 }
 
 /// All accepted connections of a node, from clients and replicas.
 pub(crate) struct Guard {
-    /// The number of places for clients that are no strangers.
+    /// The number of places for clients that are authenticated.
     connections_max: usize,
     /// Limit of the memory for the unfinished frames of these clients.
     pub(crate) unfinished_bytes_max: Cell<usize>,
@@ -54,8 +54,8 @@ struct Connection {
     id: u64,
     stream: Rc<Stream>,
     port: Port,
-    /// When the connection became a stranger; `None` if it is none.
-    stranger_since: Cell<Option<Time>>,
+    /// When the connection became an unauthenticated connection; `None` if it is none.
+    unauthenticated_since: Cell<Option<Time>>,
     /// The memory that counts against a limit.
     bytes: Cell<usize>,
     /// When the node last received from the connection.
@@ -63,8 +63,8 @@ struct Connection {
 }
 
 impl Connection {
-    fn is_stranger(&self) -> bool {
-        self.stranger_since.get().is_some()
+    fn is_unauthenticated(&self) -> bool {
+        self.unauthenticated_since.get().is_some()
     }
 }
 
@@ -85,20 +85,20 @@ impl Guard {
         }
     }
 
-    /// Returns the permit for a new connection, which is a stranger. Closes the oldest strangers if there are
+    /// Returns the permit for a new connection, which is unauthenticated. Closes the oldest unauthenticated connections if there are
     /// too many.
     pub(crate) fn enter(self: &Rc<Self>, port: Port, stream: &Rc<Stream>, now: Time) -> Permit {
-        let strangers_max = match port {
-            Port::Clients => self.places_left(0).clamp(STRANGERS_MIN, STRANGERS_MAX),
-            Port::Replicas => REPLICA_STRANGERS_MAX,
+        let unauthenticated_max = match port {
+            Port::Clients => self.places_left(0).clamp(UNAUTHENTICATED_MIN, UNAUTHENTICATED_MAX),
+            Port::Replicas => REPLICA_UNAUTHENTICATED_MAX,
         };
-        let strangers = self.select(|other| other.port == port && other.is_stranger());
-        strangers.iter().rev().skip(strangers_max - 1).for_each(|oldest| self.close(oldest));
+        let waiting = self.select(|other| other.port == port && other.is_unauthenticated());
+        waiting.iter().rev().skip(unauthenticated_max - 1).for_each(|oldest| self.close(oldest));
         let connection = Rc::new(Connection {
             id: self.next.replace(self.next.get() + 1),
             stream: stream.clone(),
             port,
-            stranger_since: Cell::new(Some(now)),
+            unauthenticated_since: Cell::new(Some(now)),
             bytes: Cell::new(0),
             heard: Cell::new(now),
         });
@@ -106,28 +106,28 @@ impl Guard {
         Permit { guard: self.clone(), connection }
     }
 
-    /// The number of clients that are no strangers, and its limit.
+    /// The number of clients that are authenticated, and its limit.
     pub(crate) fn clients(&self) -> (usize, usize) {
-        let has_place = |other: &&Rc<Connection>| other.port == Port::Clients && !other.is_stranger();
-        (self.connections.borrow().values().filter(has_place).count(), self.connections_max)
+        let has_room = |other: &&Rc<Connection>| other.port == Port::Clients && !other.is_unauthenticated();
+        (self.connections.borrow().values().filter(has_room).count(), self.connections_max)
     }
 
-    /// Whether there is a place for one more client that is no stranger.
-    pub(crate) fn has_place(&self, is_administrator: bool) -> bool {
-        self.places_left(if is_administrator { ADMINISTRATOR_PLACES } else { 0 }) > 0
+    /// Whether there is a place for one more client that is authenticated.
+    pub(crate) fn has_room(&self, is_administrator: bool) -> bool {
+        self.places_left(if is_administrator { ADMINISTRATOR_CONNECTIONS } else { 0 }) > 0
     }
 
     fn places_left(&self, extra: usize) -> usize {
         self.connections_max.saturating_add(extra).saturating_sub(self.clients().0)
     }
 
-    /// Records whether a client is a stranger now. A client that finds no place remains one.
-    pub(crate) fn judge(&self, id: u64, is_stranger: bool, now: Time) {
+    /// Records whether a client is unauthenticated now. A client that finds no place remains one.
+    pub(crate) fn judge(&self, id: u64, is_unauthenticated: bool, now: Time) {
         if let Some(connection) = self.connections.borrow().get(&id)
-            && connection.is_stranger() != is_stranger
-            && (is_stranger || self.has_place(false))
+            && connection.is_unauthenticated() != is_unauthenticated
+            && (is_unauthenticated || self.has_room(false))
         {
-            connection.stranger_since.set(is_stranger.then_some(now));
+            connection.unauthenticated_since.set(is_unauthenticated.then_some(now));
         }
     }
 
@@ -136,9 +136,9 @@ impl Guard {
         let late =
             |since: Option<Time>, deadline| since.is_some_and(|since| now.saturating_sub(since) > deadline);
         let overdue = self.select(|connection| {
-            late(connection.stranger_since.get(), HELLO_DEADLINE)
-                || late(connection.stream.frame_began(), FRAME_DEADLINE)
-                || late(connection.stream.output_moved(), OUTPUT_DEADLINE)
+            late(connection.unauthenticated_since.get(), HELLO_TIMEOUT)
+                || late(connection.stream.frame_began(), FRAME_TIMEOUT)
+                || late(connection.stream.output_moved(), OUTPUT_TIMEOUT)
         });
         overdue.iter().for_each(|connection| self.close(connection));
     }
@@ -146,10 +146,11 @@ impl Guard {
     /// Closes other connections until the memory of `grown` fits into its limit. Those that have been silent
     /// longest go first, so that frames which never end cannot keep out those that do.
     fn make_room(&self, grown: &Connection, now: Time) {
-        let is_stranger = grown.is_stranger();
-        let bytes_max = if is_stranger { STRANGER_BYTES_MAX } else { self.unfinished_bytes_max.get() };
+        let is_unauthenticated = grown.is_unauthenticated();
+        let bytes_max =
+            if is_unauthenticated { UNAUTHENTICATED_BYTES_MAX } else { self.unfinished_bytes_max.get() };
         let mut others = self.select(|other| {
-            other.bytes.get() > 0 && other.is_stranger() == is_stranger && other.id != grown.id
+            other.bytes.get() > 0 && other.is_unauthenticated() == is_unauthenticated && other.id != grown.id
         });
         others.sort_by_key(|other| other.heard.get());
         let mut bytes = grown.bytes.get();
@@ -158,7 +159,7 @@ impl Guard {
             if bytes > bytes_max {
                 self.close(other);
                 let remote = other.stream.remote;
-                if !is_stranger && self.may_complain(remote.ip(), None, now) {
+                if !is_unauthenticated && self.may_complain(remote.ip(), None, now) {
                     tracing::warn!(
                         %remote,
                         "closed a client's connection: too many large requests have arrived only in part; send \
@@ -199,20 +200,20 @@ impl Permit {
         self.connection.id
     }
 
-    pub(crate) fn is_stranger(&self) -> bool {
-        self.connection.is_stranger()
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        self.connection.is_unauthenticated()
     }
 
-    /// Records that the hello has shown the connection to be no stranger.
+    /// Records that the hello has shown the connection to be no unauthenticated connection.
     pub(crate) fn introduced(&self) {
-        self.connection.stranger_since.set(None);
+        self.connection.unauthenticated_since.set(None);
     }
 
-    /// Counts the memory of a client from which the node has just received: all buffers of a stranger, and the
+    /// Counts the memory of a client from which the node has just received: all buffers of an unauthenticated connection, and the
     /// unfinished frame of another client.
     pub(crate) fn count_memory(&self, receiver: &Receiver, now: Time) {
         let Connection { stream, bytes, heard, .. } = &*self.connection;
-        let held = match self.is_stranger() {
+        let held = match self.is_unauthenticated() {
             true => receiver.capacity() + stream.capacity(),
             false => stream.frame_began().map_or(0, |_| receiver.capacity()),
         };

@@ -10,12 +10,12 @@
 //! # Bounds
 //!
 //! A connection only takes buffer memory for bytes that have arrived. Its first message, the hello, may have
-//! [`limits::HELLO_BYTES_MAX`] bytes and must be complete within [`HELLO_DEADLINE`]. Every later frame must
-//! be complete within [`FRAME_DEADLINE`]. If a client leaves more than [`OUTPUT_BYTES_SOFT`] of answers
+//! [`limits::HELLO_BYTES_MAX`] bytes and must be complete within [`HELLO_TIMEOUT`]. Every later frame must
+//! be complete within [`FRAME_TIMEOUT`]. If a client leaves more than [`OUTPUT_BYTES_SOFT`] of answers
 //! unread, the node stops reading from it. If the other side takes none of the queued bytes for
-//! [`OUTPUT_DEADLINE`], the connection is closed.
+//! [`OUTPUT_TIMEOUT`], the connection is closed.
 //!
-//! With TLS, its handshake must be complete within [`HELLO_DEADLINE`], too. Until then, a connection may take
+//! With TLS, its handshake must be complete within [`HELLO_TIMEOUT`], too. Until then, a connection may take
 //! up to 64 KiB more memory.
 
 pub(crate) mod address;
@@ -34,15 +34,15 @@ use quorate_protocol::limits;
 use socket2::{SockRef, TcpKeepalive};
 
 /// Longest time from accepting a connection until its first message, the hello, is complete. A client that
-/// remains a [stranger](guard) has no more time for its requests, either.
-pub(crate) const HELLO_DEADLINE: Duration = Duration::from_secs(5);
+/// remains [unauthenticated](guard) has no more time for its requests, either.
+pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Longest time from the first byte of a frame to its last. The largest frame takes 18 s over a line of 1
 /// Mbit/s.
-pub(crate) const FRAME_DEADLINE: Duration = Duration::from_secs(20);
+pub(crate) const FRAME_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// If the other side takes none of the queued bytes for this long, the connection is closed.
-pub(crate) const OUTPUT_DEADLINE: Duration = Duration::from_secs(10);
+pub(crate) const OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Above this number of unsent bytes, the node stops reading from a client.
 pub(crate) const OUTPUT_BYTES_SOFT: usize = 1 << 20;
@@ -55,28 +55,28 @@ pub(crate) const WATCH_OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// acknowledgement long before that.
 pub(crate) const LINK_BYTES_MAX: usize = 64 << 20;
 
-/// Strangers at the clients' port may use the places that other clients leave free, up to this number.
-const STRANGERS_MAX: usize = 512;
+/// Unauthenticated connections at the clients' port may use the places that other clients leave free, up to this number.
+const UNAUTHENTICATED_MAX: usize = 512;
 
-/// The number of strangers that may connect although other clients have all places. Only its hello shows
+/// The number of unauthenticated connections that may connect although other clients have all places. Only its hello shows
 /// whether a newcomer is an administrator, and with TLS it cannot read a refusal any earlier.
-const STRANGERS_MIN: usize = 16;
+const UNAUTHENTICATED_MIN: usize = 16;
 
-/// Limit of strangers at the replicas' port.
-const REPLICA_STRANGERS_MAX: usize = 64;
+/// Limit of unauthenticated connections at the replicas' port.
+const REPLICA_UNAUTHENTICATED_MAX: usize = 64;
 
-/// Limit of the memory for the requests and answers of all strangers. There is room for the largest request,
+/// Limit of the memory for the requests and answers of all unauthenticated connections. There is room for the largest request,
 /// so that its client learns why it is refused.
-const STRANGER_BYTES_MAX: usize = 8 * limits::REQUEST_BYTES_MAX;
+const UNAUTHENTICATED_BYTES_MAX: usize = 8 * limits::REQUEST_BYTES_MAX;
 
-/// Limit of a stranger's unanswered requests. They share the node's queues with those of users.
-pub(crate) const STRANGER_IN_FLIGHT_MAX: u32 = 4;
+/// Limit of an unauthenticated connection's unanswered requests. They share the node's queues with those of users.
+pub(crate) const UNAUTHENTICATED_IN_FLIGHT_MAX: u32 = 4;
 
-/// The default limit of the memory for the unfinished frames of all clients that are no strangers.
+/// The default limit of the memory for the unfinished frames of all clients that are authenticated.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
 /// The places that only administrators get, beyond the limit of connections.
-const ADMINISTRATOR_PLACES: usize = 16;
+const ADMINISTRATOR_CONNECTIONS: usize = 16;
 
 /// Time after which Linux reports that the other side of a connection has vanished. Other systems may take
 /// longer: while data waits to be sent, they decide themselves how often to send it again.
@@ -121,6 +121,6 @@ mod tests {
         let bytes = (frame::HEADER_BYTES + limits::ENTRY_BYTES_MAX + 1024) as u64;
         // Ethernet, IP and TCP add 90 bytes to 1,448.
         let arrival = Duration::from_micros(8 * bytes * 1538 / 1448);
-        assert!(arrival < FRAME_DEADLINE, "{arrival:?}");
+        assert!(arrival < FRAME_TIMEOUT, "{arrival:?}");
     }
 }

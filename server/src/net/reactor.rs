@@ -2,7 +2,7 @@
 //!
 //! All threads of a process share smol's own reactor. Whenever the event loop has been busy for 50 µs, smol's
 //! helper thread takes that reactor over, and every event then passes between two threads. If the loop's
-//! turns take longer than 50 µs, this happens in every turn. smol also registers a socket for each wait, and
+//! iterations take longer than 50 µs, this happens in every iteration. smol also registers a socket for each wait, and
 //! a timer for each poll. Here, the loop's own thread polls. A socket is registered once, and edge-triggered
 //! events report when it becomes ready. On two cores this gave a tenth more writes, and reduced the median
 //! latency of one client by a tenth.
@@ -169,7 +169,7 @@ impl Reactor {
     }
 
     /// Polls for events without waiting, if the last poll was at least [`LOOK_AGAIN`] ago. The event loop
-    /// calls this after every turn, so that a long series of turns does not delay other sockets and timers.
+    /// calls this after every iteration, so that a long series of iterations does not delay other sockets and timers.
     pub(crate) fn look_if_due(&self) {
         if self.looked.get().elapsed() < LOOK_AGAIN {
             return;
@@ -485,7 +485,7 @@ mod tests {
         let _busy = executor.spawn(async {
             loop {
                 let begin = Instant::now();
-                while begin.elapsed() < LOOK_AGAIN {} // Simulates a long turn.
+                while begin.elapsed() < LOOK_AGAIN {} // Simulates a long iteration.
                 rounds.set(rounds.get() + 1);
                 reactor.look_if_due();
                 futures_lite::future::yield_now().await;

@@ -54,7 +54,7 @@ pub struct TlsSettings {
 
 /// The state of a node's certificates at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct CertificateFigures {
+pub(crate) struct CertificateMetrics {
     /// When the certificate in use expires, in seconds since 1970.
     pub(crate) expiry: Option<u64>,
     /// Whether the files cannot be loaded, for example because their certificate has expired.
@@ -89,9 +89,9 @@ impl TlsSettings {
         })
     }
 
-    pub(crate) fn figures(&self) -> CertificateFigures {
+    pub(crate) fn metrics(&self) -> CertificateMetrics {
         let are_files_wrong = self.are_files_wrong.load(Ordering::Relaxed);
-        CertificateFigures { expiry: self.files.expiry(), are_files_wrong }
+        CertificateMetrics { expiry: self.files.expiry(), are_files_wrong }
     }
 
     /// Whether the certificate in use has expired or is not valid yet. Connections that are open go on, but no

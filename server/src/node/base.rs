@@ -34,9 +34,9 @@ pub(super) struct Base {
     /// When the work of each heartbeat interval was last done.
     swept: Time,
     pub(super) is_stopping: bool,
-    /// The first error since the last turn of the event loop has ended.
+    /// The first error since the last iteration of the event loop has ended.
     pub(super) error: Option<NodeError>,
-    /// A turn of the event loop has failed. Requests are refused, because the state in memory may be wrong.
+    /// An iteration of the event loop has failed. Requests are refused, because the state in memory may be wrong.
     pub(super) has_failed: bool,
 }
 
@@ -179,7 +179,7 @@ impl Base {
         }
     }
 
-    /// Returns the value, or keeps the error, with which this turn of the event loop then ends.
+    /// Returns the value, or keeps the error, with which this iteration of the event loop then ends.
     pub(super) fn or_fail<T>(&mut self, result: Result<T, impl Into<NodeError>>) -> Option<T> {
         result.map_err(|error| _ = self.error.get_or_insert(error.into())).ok()
     }
@@ -190,14 +190,14 @@ impl Base {
     }
 }
 
-/// What writes, reads and administration borrow from a running node, for one step of a turn.
-pub(super) struct Turn<'a> {
+/// What writes, reads and administration borrow from a running node, for one step of an iteration.
+pub(super) struct Context<'a> {
     pub(super) now: Time,
     pub(super) replica: &'a mut Replica,
     pub(super) base: &'a mut Base,
 }
 
-impl Turn<'_> {
+impl Context<'_> {
     /// Appends an entry to the log of this leader.
     #[inline]
     pub(super) fn propose(&mut self, payload: &Payload<'_>) -> Result<Index, Refusal> {
@@ -220,11 +220,11 @@ impl Turn<'_> {
     }
 
     /// Refuses an operation for which the client's user lacks the right now.
-    pub(super) fn check_rights(
+    pub(super) fn check_permissions(
         &mut self,
         client: ClientId,
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
-        self.base.access.check_rights(client, operation, self.replica, &self.base.members)
+        self.base.access.check_permissions(client, operation, self.replica, &self.base.members)
     }
 }

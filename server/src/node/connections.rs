@@ -158,14 +158,17 @@ impl Node {
     }
 
     /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
-    pub(crate) fn is_stranger(&self, now: Time, credentials: &Credentials) -> bool {
-        self.awaits_users(now) || self.base.access.is_stranger(credentials)
+    pub(crate) fn is_unauthenticated(&self, now: Time, credentials: &Credentials) -> bool {
+        self.awaits_users(now) || self.base.access.is_unauthenticated(credentials)
     }
 
-    /// Each connected client, and whether it is a [stranger](Self::is_stranger).
+    /// Each connected client, and whether it is a [stranger](Self::is_unauthenticated).
     pub(crate) fn judge_clients(&self, now: Time) -> impl Iterator<Item = (ClientId, bool)> {
         let awaits_users = self.awaits_users(now);
-        self.base.access.judge_clients().map(move |(id, is_stranger)| (id, awaits_users || is_stranger))
+        self.base
+            .access
+            .judge_clients()
+            .map(move |(id, is_unauthenticated)| (id, awaits_users || is_unauthenticated))
     }
 
     /// Whether the cluster has users, and this node must catch up before it knows any.

@@ -11,7 +11,7 @@ use quorate_protocol::{Index, NodeId, Term};
 use crate::checkpoint::{Block, BlockPace, CheckpointHeader};
 use crate::directory::{DirectoryError, Identity};
 use crate::log::LogCommand;
-use crate::replica::{Membership, Promise, ReadFor};
+use crate::replica::{HardState, Membership, ReadFor};
 use crate::store::{EndedSnapshot, Store};
 
 use super::metrics::Calls;
@@ -83,11 +83,11 @@ pub trait Effects {
     fn discard_snapshot(&mut self, _: EndedSnapshot) {}
 
     /// Stores the term and the vote that this node has promised. Returns when they are durable (R5).
-    fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError>;
+    fn store_hard_state(&mut self, hard_state: HardState) -> Result<(), DirectoryError>;
 
     /// Stores that this node leads in the term of `promise`, and returns when this is durable. At n = 1, this
     /// record lets the node lead again after a restart without votes (docs/internals/replication.md#at-n--1).
-    fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError>;
+    fn store_led(&mut self, hard_state: HardState) -> Result<(), DirectoryError>;
 
     /// Stores the term and the index of the last entry that the log held before it was damaged; `None` once
     /// the log is repaired. Returns when this is durable (R8).

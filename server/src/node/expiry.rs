@@ -1,6 +1,6 @@
-//! The leader's part in expiry: it appends the entries that remove keys past their deadline (R32).
+//! The leader's part in expiry: it appends the entries that remove keys past their expiry (R32).
 //!
-//! Such an entry has the leader's time and some keys. Applying it removes those whose deadline is before that
+//! Such an entry has the leader's time and some keys. Applying it removes those whose expiry is before that
 //! time. So it does no harm if a key is renewed meanwhile or named twice, and a key that is written all the time
 //! still expires.
 //!
@@ -11,10 +11,10 @@ use quorate_protocol::extension::{Keys, Payload, Timestamp};
 use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, Term};
 
-use super::base::{Base, Turn};
+use super::base::{Base, Context};
 use super::effects::Effects;
 use crate::replica::{Replica, Time};
-use crate::store::DuePlace;
+use crate::store::ExpiryKey;
 
 /// The most keys in one entry.
 const KEYS_MAX: usize = 1024;
@@ -36,11 +36,11 @@ pub(super) struct Expiry {
     /// The ticks since then. The next entries make up for them.
     ticks: usize,
     /// Where a shard goes on among the due keys. Those of a move stay there for long, and must not hide the others.
-    from: Option<DuePlace>,
+    from: Option<ExpiryKey>,
 }
 
 impl Expiry {
-    pub(super) fn tick(&mut self, Turn { now, replica, base }: &mut Turn<'_>, effects: &impl Effects) {
+    pub(super) fn tick(&mut self, Context { now, replica, base }: &mut Context<'_>, effects: &impl Effects) {
         if !replica.is_leader() || base.storage.store.expiring_keys() == 0 {
             return;
         }

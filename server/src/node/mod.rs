@@ -1,8 +1,8 @@
 //! A node connects the replication core with the store, the log and the checkpoints. It works in turns of the
 //! event loop.
 //!
-//! In each turn, the event loop passes all events that have arrived to [`Node::handle`].
-//! [`Node::finish_turn`] then does everything that has become due: it writes one batch to the log, sends one
+//! In each iteration, the event loop passes all events that have arrived to [`Node::handle`].
+//! [`Node::finish_iteration`] then does everything that has become due: it writes one batch to the log, sends one
 //! append to each follower, and answers clients. A node acts on the outside only through [`Effects`], so the
 //! simulator runs the same code as production.
 //!
@@ -18,7 +18,7 @@
 //! - This node's identity, its term and its vote are on disk before it sends anything that depends on them.
 //! - Each write gets exactly one final answer. Clients that wait only for the commit get their results in log
 //!   order.
-//! - After [`Node::finish_turn`] has returned an error there are no more turns, and every request is refused.
+//! - After [`Node::finish_iteration`] has returned an error there are no more iterations, and every request is refused.
 
 mod access;
 mod administration;
@@ -70,8 +70,8 @@ pub use events::{Event, NodeError};
 pub(crate) use health::ShardWait;
 pub(crate) use members::{LinkFault, LinkState};
 pub use metrics::Calls;
-pub(crate) use metrics::{CallFigures, CallGroup};
-pub(crate) use moves::ShardFigures;
+pub(crate) use metrics::{CallGroup, CallMetrics};
+pub(crate) use moves::ShardMetrics;
 pub(crate) use operation::Operation;
 pub use operation::Request;
 pub(crate) use running::Backlog;
@@ -129,7 +129,7 @@ impl Node {
     }
 
     /// Handles an event. Refusals and answers to reads are sent at once. All other effects follow in
-    /// [`finish_turn`](Self::finish_turn).
+    /// [`finish_iteration`](Self::finish_iteration).
     pub fn handle(&mut self, now: Time, event: Event<'_>, effects: &mut impl Effects) {
         if let Some(calls) = effects.calls() {
             calls.begin_event(now);
@@ -143,12 +143,12 @@ impl Node {
         }
     }
 
-    /// Ends a turn of the event loop. After an error the node must stop, and it sends nothing more.
-    pub fn finish_turn(&mut self, now: Time, effects: &mut impl Effects) -> Result<(), NodeError> {
+    /// Ends an iteration of the event loop. After an error the node must stop, and it sends nothing more.
+    pub fn finish_iteration(&mut self, now: Time, effects: &mut impl Effects) -> Result<(), NodeError> {
         let done = match (self.base.error.take(), &mut self.phase) {
             (Some(error), _) => Err(error),
             (None, Phase::Forming(_)) => Ok(()),
-            (None, Phase::Running(running)) => running.finish_turn(&mut self.base, now, effects),
+            (None, Phase::Running(running)) => running.finish_iteration(&mut self.base, now, effects),
         };
         self.base.has_failed |= done.is_err();
         done
@@ -163,7 +163,7 @@ impl Node {
         }
     }
 
-    /// Called after the last turn of the event loop. Passes the store to [`Effects::discard`], which frees
+    /// Called after the last iteration of the event loop. Passes the store to [`Effects::discard`], which frees
     /// its memory. Later requests are refused.
     pub fn discard_store(&mut self, effects: &mut impl Effects) {
         self.base.is_stopping = true;
@@ -187,13 +187,13 @@ impl Node {
         self.phase.running()?.backlog(after)
     }
 
-    /// Whether another turn of the event loop should follow even if no event comes: committed entries are not
+    /// Whether another iteration of the event loop should follow even if no event comes: committed entries are not
     /// applied yet, or reads are not answered yet.
     pub fn has_more_to_do(&self) -> bool {
         self.phase.running().is_some_and(|running| running.has_more_to_do(&self.base))
     }
 
-    /// For how long after this turn the node needs no tick, unless an event comes. `None` if it is not idle.
+    /// For how long after this iteration the node needs no tick, unless an event comes. `None` if it is not idle.
     pub(crate) fn rest(&self, now: Time, effects: &impl Effects) -> Option<Time> {
         self.phase.running()?.rest(&self.base, now, effects)
     }
@@ -230,13 +230,13 @@ impl Node {
     }
 
     /// The number of keys that have a deadline, and of those that have expired since the store was loaded.
-    pub(crate) fn expiry_figures(&self) -> (u64, u64) {
+    pub(crate) fn expiry_metrics(&self) -> (u64, u64) {
         (self.base.storage.store.expiring_keys(), self.base.storage.store.expired_keys())
     }
 
-    /// The figures of this node's shard; none if its cluster is no shard, and is not to become one.
-    pub(crate) fn shard_figures(&self, now: Time) -> Option<ShardFigures> {
-        self.phase.running()?.moves.figures(&self.base, now)
+    /// The metrics of this node's shard; none if its cluster is no shard, and is not to become one.
+    pub(crate) fn shard_metrics(&self, now: Time) -> Option<ShardMetrics> {
+        self.phase.running()?.moves.metrics(&self.base, now)
     }
 
     /// What the log says about this node's region, and the node's time; none if its cluster is no region.

@@ -5,7 +5,7 @@
 
 use quorate_protocol::response::Refusal;
 
-use super::base::Turn;
+use super::base::Context;
 use super::effects::{ClientId, Effects};
 use super::requester::Requester;
 use crate::replica::Time;
@@ -27,11 +27,11 @@ impl Redirects {
 
     /// Sends the refusals that have waited long enough, or all once a leader has committed an entry of its term.
     /// Before that, it might refuse the clients as not ready. The leader that they name may be this node.
-    pub(super) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
+    pub(super) fn answer_due(&mut self, context: &Context<'_>, effects: &mut impl Effects) {
         if self.0.is_empty() {
             return;
         }
-        let Turn { now, replica, base } = turn;
+        let Context { now, replica, base } = context;
         let is_ready =
             replica.leader().is_some() && replica.terms().term(replica.commit()) == Some(replica.term());
         let is_due = |(_, until): &mut (Requester, Time)| is_ready || base.is_stopping || *now >= *until;

@@ -1,4 +1,4 @@
-//! The status of a node: the figures of all its parts.
+//! The status of a node: the metrics of all its parts.
 
 use quorate_protocol::Index;
 use quorate_protocol::response::{CheckpointTransfer, DiskStatus, FollowerStatus, Role, Status};
@@ -54,7 +54,7 @@ pub(super) fn of_running(
     report(Status {
         role: role(replica),
         term: replica.term(),
-        voted_for: replica.promised().voted_for,
+        voted_for: replica.hard_state().voted_for,
         leader: members.leader_hint(replica),
         elections: replica.elections(),
         quorums: replica.quorums(),

@@ -446,11 +446,11 @@ impl<'a> Check<'a> {
             return;
         };
         let Some(copies) = copies else { return };
-        let is_any_whole = copies.iter().any(Result::is_ok);
+        let is_any_intact = copies.iter().any(Result::is_ok);
         for (copy, name) in copies.iter().zip(VOTES) {
             let Err(why) = copy else { continue };
             let path = self.directory.join(name);
-            let act = match (is_any_whole, self.is_alone) {
+            let act = match (is_any_intact, self.is_alone) {
                 (true, _) => {
                     "the other copy counts, and the next start repairs this one: a crash or a failing \
                               disk can cause this"
@@ -462,7 +462,7 @@ impl<'a> Check<'a> {
             self.find(Severity::Wrong, &path, Some(0), *why, act);
         }
         let Some(newest) = copies.into_iter().flatten().max_by_key(|stored| stored.sequence) else { return };
-        let (term, voted_for) = (newest.promise.term, newest.promise.voted_for);
+        let (term, voted_for) = (newest.hard_state.term, newest.hard_state.voted_for);
         self.checked.vote = Some(VoteSummary { term, voted_for });
         if term < last_term {
             let what = format!(

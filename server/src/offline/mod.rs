@@ -233,7 +233,7 @@ fn newest_vote(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Option
 
 /// The highest term that a node has seen, according to its vote files; 0 if they cannot be read.
 fn promised(disk: &dyn Disk, directory: &Path, identity: &Identity) -> Term {
-    newest_vote(disk, directory, identity).map_or(0, |vote| vote.promise.term)
+    newest_vote(disk, directory, identity).map_or(0, |vote| vote.hard_state.term)
 }
 
 fn log_of(directory: &Path) -> PathBuf {

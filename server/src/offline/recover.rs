@@ -295,7 +295,7 @@ fn beside(path: &Path, ending: &str) -> Result<PathBuf, OfflineError> {
 /// Says what to do if the leader has sent a checkpoint with later entries than `committed`, and the node has
 /// not installed it yet. The next start of the node installs it, even without the other members.
 fn not_installed(disk: &dyn Disk, directory: &Path, committed: Index) -> Option<String> {
-    let received = part::find_whole(disk, &checkpoints_of(directory)).filter(|index| *index > committed)?;
+    let received = part::find_intact(disk, &checkpoints_of(directory)).filter(|index| *index > committed)?;
     Some(format!(
         "the leader had sent a checkpoint up to entry {received}, which this copy does not use yet: start the node \
          once with its old settings, stop it, and try again"

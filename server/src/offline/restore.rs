@@ -26,7 +26,7 @@ use crate::directory::{
 };
 use crate::disk::Disk;
 use crate::log::{Log, LogSettings};
-use crate::replica::Promise;
+use crate::replica::HardState;
 use crate::store::{Region, Shard, Store};
 
 /// A data directory created from a backup.
@@ -97,7 +97,7 @@ pub fn restore(
     Ok(restore_with(disk, (&**disk, from), to, settings, fresh, segment_bytes, Changes::default())?.0)
 }
 
-/// Like [`restore`], but leaves out the users, so that every client has all rights in the new cluster. This
+/// Like [`restore`], but leaves out the users, so that every client has all permissions in the new cluster. This
 /// helps if the tokens of all administrators are lost.
 pub fn restore_without_users(
     disk: &Arc<dyn Disk>,
@@ -154,7 +154,7 @@ pub(crate) fn restore_with(
     // report it as lost. So the file is created with the identity of a new, empty directory.
     let new = Identity::new(settings.clone(), fresh, None);
     let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
-    vote.store(Promise { term: checkpoint.term, voted_for: None })?;
+    vote.store(HardState { term: checkpoint.term, voted_for: None })?;
     if let Some(Takeover { predecessors, joined, .. }) = &changes.takeover {
         store_predecessors(&**disk, to, predecessors)?;
         joined.store(&**disk, to)?;

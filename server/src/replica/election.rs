@@ -33,7 +33,7 @@ use crate::mutant::{Mutant, is_on};
 
 use super::ballots::{Ballot, Ballots};
 use super::voting::Voters;
-use super::{Follower, Inquiry, Promise, Replica, Role, Standing, Time};
+use super::{Follower, HardState, Inquiry, Replica, Role, Standing, Time};
 
 /// A node that asks for votes.
 #[derive(Clone, Debug)]
@@ -145,7 +145,7 @@ impl Replica {
     /// election. Nor are log entries of that term: they may come from another node, which led without an
     /// election.
     pub(super) fn has_led_its_term(&self, led: &RangeInclusive<Term>) -> bool {
-        *led.end() > 0 && *led.end() == self.promise.term && self.held.is_none()
+        *led.end() > 0 && *led.end() == self.hard_state.term && self.held.is_none()
     }
 
     /// Whether these votes make this node the leader.
@@ -185,7 +185,7 @@ impl Replica {
             return self.restart_election_timer(now);
         }
         let may_ask = match self.held {
-            Some(_) => self.may_promise() && self.is_voting(),
+            Some(_) => self.may_change_hard_state() && self.is_voting(),
             None => self.may_campaign() && !self.lets_others_go_first(now),
         };
         if !may_ask {
@@ -220,7 +220,7 @@ impl Replica {
 
     /// Whether this node may vote, or begin a new term. It does neither while its disk does not answer,
     /// because it could not store its vote or the term.
-    pub(super) fn may_promise(&self) -> bool {
+    pub(super) fn may_change_hard_state(&self) -> bool {
         self.obstacle != Some(Obstacle::DiskStalled) && self.gives_votes()
     }
 
@@ -228,7 +228,7 @@ impl Replica {
     /// replacement: a replica with the same node number and a new disk. Other nodes may know already that
     /// this entry is committed. They and the replacement could elect another leader in the same term (R27).
     pub(super) fn may_campaign(&self) -> bool {
-        self.may_promise() && self.is_voting() && self.standing() != Standing::Outgoing
+        self.may_change_hard_state() && self.is_voting() && self.standing() != Standing::Outgoing
     }
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
@@ -274,7 +274,7 @@ impl Replica {
 
     fn request_votes(&mut self, pre_vote: bool, reason: CampaignReason) {
         let request = RequestVote {
-            term: if pre_vote { self.promise.term + 1 } else { self.promise.term },
+            term: if pre_vote { self.hard_state.term + 1 } else { self.hard_state.term },
             pre_vote,
             hand_over: reason == CampaignReason::LeadershipTransfer,
             last_index: self.last,
@@ -285,8 +285,8 @@ impl Replica {
 
     fn campaign(&mut self, now: Time, reason: CampaignReason) {
         self.elections.stood += 1;
-        let term = self.promise.term + 1;
-        self.promise(Promise { term, voted_for: Some(self.settings.node) });
+        let term = self.hard_state.term + 1;
+        self.store_hard_state(HardState { term, voted_for: Some(self.settings.node) });
         self.note(match reason {
             CampaignReason::NoLeader => format!("starting an election for term {term}"),
             CampaignReason::LeadershipTransfer => {
@@ -313,7 +313,7 @@ impl Replica {
             return;
         }
         match pre_vote {
-            true if !self.may_promise() => {} // The disk has stalled meanwhile, and cannot store a new term.
+            true if !self.may_change_hard_state() => {} // The disk has stalled meanwhile, and cannot store a new term.
             true => self.campaign(now, CampaignReason::NoLeader),
             false => {
                 self.elections.won += 1;
@@ -331,14 +331,14 @@ impl Replica {
     /// than n replicas. The n replicas need not vote for this node. For instance, a replica that repairs its
     /// log cannot vote, but needs a leader.
     fn lead_on(&mut self, answers: &Ballots) {
-        let is_current = |silenced: &Silenced| silenced.term == self.promise.term;
+        let is_current = |silenced: &Silenced| silenced.term == self.hard_state.term;
         let Some(Silenced { round, lease_has_ended, .. }) = self.silenced.take_if(|its| is_current(its))
         else {
             return;
         };
         self.note(format!(
             "enough replicas answer again, and no other leader was elected: this node leads term {} again",
-            self.promise.term
+            self.hard_state.term
         ));
         self.lead();
         self.learn_admissions(answers);
@@ -353,10 +353,10 @@ impl Replica {
             return; // A replica with the same number and another data directory may vote instead (R26).
         }
         let granted = self.is_elected()
-            && self.may_promise()
+            && self.may_change_hard_state()
             && match request.pre_vote {
                 true => {
-                    request.term > self.promise.term
+                    request.term > self.hard_state.term
                         && self.would_vote(now, request)
                         && !self.goes_before(now, from, request)
                 }
@@ -374,8 +374,8 @@ impl Replica {
                 self.note(format!("not voting for node {from}: {reason}"));
             }
         }
-        self.move_turn(now, from, request, granted);
-        let vote = Vote { term: self.promise.term, pre_vote: request.pre_vote, granted };
+        self.move_stagger(now, from, request, granted);
+        let vote = Vote { term: self.hard_state.term, pre_vote: request.pre_vote, granted };
         self.send_ballot(from, PeerMessage::Vote(vote));
     }
 
@@ -384,10 +384,10 @@ impl Replica {
         let (last_term, last) = self.position();
         if !self.is_elected() {
             "the leader is fixed by --leader, not elected".into()
-        } else if !self.may_promise() {
+        } else if !self.may_change_hard_state() {
             "this node's disk does not answer".into()
-        } else if request.term < self.promise.term {
-            format!("it asks for term {}, but term {} has begun", request.term, self.promise.term)
+        } else if request.term < self.hard_state.term {
+            format!("it asks for term {}, but term {} has begun", request.term, self.hard_state.term)
         } else if !request.hand_over && self.hears_leader(now) {
             match self.leader {
                 Some(leader) => format!("node {leader} is still the leader"),
@@ -405,8 +405,8 @@ impl Replica {
         } else if self.goes_before(now, from, request) {
             "it is this node's turn to campaign first".into()
         } else {
-            match self.promise.voted_for {
-                Some(other) => format!("this node voted for node {other} in term {}", self.promise.term),
+            match self.hard_state.voted_for {
+                Some(other) => format!("this node voted for node {other} in term {}", self.hard_state.term),
                 None => format!("it asks for term {}, which has begun already", request.term),
             }
         }
@@ -433,7 +433,7 @@ impl Replica {
     }
 
     fn vote(&mut self, now: Time, from: NodeId, request: &RequestVote) -> bool {
-        if request.term < self.promise.term {
+        if request.term < self.hard_state.term {
             return false; // The candidate's term is over (R7).
         }
         if !request.hand_over && self.hears_leader(now) {
@@ -442,15 +442,15 @@ impl Replica {
             return false;
         }
         let grants = self.would_vote(now, request);
-        if request.term > self.promise.term {
+        if request.term > self.hard_state.term {
             self.enter_term(now, request.term, grants.then_some(from));
             return grants;
         }
-        // A vote is not repeated: the promise names only a node, and another of its data directories may ask
+        // A vote is not repeated: the hard state names only a node, and another of its data directories may ask
         // now (R6). A candidate asks only once in a term.
-        let grants = grants && self.promise.voted_for.is_none();
+        let grants = grants && self.hard_state.voted_for.is_none();
         if grants {
-            self.promise(Promise { term: self.promise.term, voted_for: Some(from) });
+            self.store_hard_state(HardState { term: self.hard_state.term, voted_for: Some(from) });
             self.restart_election_timer(now);
         }
         grants
@@ -470,10 +470,10 @@ impl Replica {
         if !self.is_elected() {
             return;
         }
-        if vote.term > self.promise.term {
+        if vote.term > self.hard_state.term {
             return self.enter_term(now, vote.term, None);
         }
-        if vote.pre_vote && vote.granted && vote.term == self.promise.term {
+        if vote.pre_vote && vote.granted && vote.term == self.hard_state.term {
             self.note_offer(from.member.node);
         }
         if vote.pre_vote && vote.granted && self.count_requested_pre_vote(now, from) {
@@ -482,7 +482,7 @@ impl Replica {
         let Role::Candidate(candidate) = &self.role else { return };
         // A vote counts only if the voter is in this node's term. A pre-vote also counts if the voter is in a
         // lower term.
-        let is_for_this = vote.pre_vote || vote.term == self.promise.term;
+        let is_for_this = vote.pre_vote || vote.term == self.hard_state.term;
         if vote.pre_vote == candidate.pre_vote && is_for_this {
             self.count_vote(now, from, vote.granted);
         }
@@ -517,7 +517,7 @@ impl Replica {
             return self.campaign(now, CampaignReason::LeadershipTransfer);
         }
         if let Some(leader) = self.leader {
-            let offer = Vote { term: self.promise.term, pre_vote: true, granted: true };
+            let offer = Vote { term: self.hard_state.term, pre_vote: true, granted: true };
             self.send_ballot(leader, PeerMessage::Vote(offer));
         }
     }
@@ -528,7 +528,7 @@ impl Replica {
     /// the leader sent its request. Without pre-votes, the new term would then depose the leader, although no
     /// other node can be elected.
     pub(super) fn receive_timeout_now(&mut self, now: Time, from: NodeId, message: &TimeoutNow) {
-        let is_from_leader = message.term == self.promise.term && self.leader == Some(from);
+        let is_from_leader = message.term == self.hard_state.term && self.leader == Some(from);
         let may_campaign = self.may_campaign() && self.held.is_none();
         let campaigns = message.needs == 0;
         let needed = if campaigns { votes_needed(self.quorums()) } else { message.needs };
@@ -555,7 +555,7 @@ impl Replica {
 
     /// Enters a higher term as a follower. `voted_for` is this node's vote in that term, if it gives one now.
     pub(super) fn enter_term(&mut self, now: Time, term: Term, voted_for: Option<NodeId>) {
-        self.promise(Promise { term, voted_for });
+        self.store_hard_state(HardState { term, voted_for });
         if self.is_leader() {
             self.elections.stepped_down += 1;
             self.note(format!("stepping down as leader, because the later term {term} has begun"));
@@ -567,8 +567,8 @@ impl Replica {
     /// Becomes a follower in its current term. `leader` is `None` if the leader is not known yet.
     pub(super) fn follow(&mut self, leader: Option<NodeId>) {
         if is_on(Mutant::VoteClearedOnLeaderChange) && self.leader != leader {
-            self.promise.voted_for = None;
-            self.outputs.push(super::Output::Promise(self.promise));
+            self.hard_state.voted_for = None;
+            self.outputs.push(super::Output::HardState(self.hard_state));
         }
         self.role = Role::Follower(Follower::default());
         self.leader = leader;
@@ -585,13 +585,13 @@ impl Replica {
             && self.may_be_irreplaceable()
             && !is_on(Mutant::SilenceIsForGood)
         {
-            let (term, round) = (self.promise.term, leader.round);
+            let (term, round) = (self.hard_state.term, leader.round);
             let lease_has_ended = leader.confirmations.lease_has_ended;
             self.silenced = Some(Silenced { term, round, lease_has_ended });
         }
         debug_assert!(self.is_leader() && self.is_elected());
         self.elections.stepped_down += 1;
-        self.note(format!("stepping down as leader of term {}: {reason}", self.promise.term));
+        self.note(format!("stepping down as leader of term {}: {reason}", self.hard_state.term));
         self.follow(None);
         self.restart_election_timer(now);
     }

@@ -1,10 +1,10 @@
 //! Replaces a leader whose process has ended, without waiting for the election timeout.
 //!
 //! The caller finds out that the leader is *gone*: its connections have closed, and its address refuses a new
-//! one. The follower then no longer keeps its vote for that leader (R9), and asks for pre-votes in its turn.
-//! The voting members take their turns in the order of their numbers, so that they do not split the votes.
+//! one. The follower then no longer keeps its vote for that leader (R9), and asks for pre-votes early.
+//! The voting members are staggered in the order of their numbers, so that they do not split the votes.
 //!
-//! A follower that is the better candidate refuses an early pre-vote, and takes a turn itself. So the best
+//! A follower that is the better candidate refuses an early pre-vote, and campaigns early itself. So the best
 //! one is not held up by a shorter log, and asks again if it was quicker than its voters.
 //!
 //! # Invariants
@@ -19,9 +19,9 @@ use quorate_protocol::peer::RequestVote;
 use super::{Replica, Time};
 use crate::mutant::{Mutant, is_on};
 
-/// The number of turns in an election timeout. With the default timeout a turn takes 10 ms, which is enough
+/// The number of stagger steps in an election timeout. With the default timeout a step takes 10 ms, which is enough
 /// for a round of pre-votes within a region.
-const TURNS_PER_TIMEOUT: u32 = 30;
+const STAGGER_STEPS_PER_TIMEOUT: u32 = 30;
 
 impl Replica {
     /// Notes that the process of this node's leader has ended.
@@ -32,7 +32,7 @@ impl Replica {
         let Some(leader) = self.leader.take() else { return };
         self.gone_leader = Some(leader);
         self.note(format!("the leader, node {leader}, is gone: its address refuses connections"));
-        self.take_turn(now);
+        self.stagger(now);
     }
 
     /// Notes that a node answers at its address again. If that is the leader, it may never have been gone.
@@ -61,45 +61,51 @@ impl Replica {
     }
 
     /// Whether this node refuses an early pre-vote because it is the better candidate: its log goes further,
-    /// or as far and its turn comes first.
+    /// or as far and it comes first in the stagger.
     pub(super) fn goes_before(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
         let is_better =
             (self.position(), candidate) > ((request.last_term, request.last_index), self.settings.node);
-        is_better && self.is_early_pre_vote(now, request) && self.takes_turns(now)
+        is_better && self.is_early_pre_vote(now, request) && self.is_staggered(now)
     }
 
-    /// Moves this node's own turn after it has answered a request: it makes way for a candidate that it has
+    /// Moves this node's own stagger after it has answered a request: it makes way for a candidate that it has
     /// granted an early pre-vote, and asks soon in the place of one that it goes before.
-    pub(super) fn move_turn(&mut self, now: Time, candidate: NodeId, request: &RequestVote, granted: bool) {
+    pub(super) fn move_stagger(
+        &mut self,
+        now: Time,
+        candidate: NodeId,
+        request: &RequestVote,
+        granted: bool,
+    ) {
         if self.goes_before(now, candidate, request) {
-            self.take_turn(now);
+            self.stagger(now);
         } else if granted && self.is_early_pre_vote(now, request) {
             self.restart_election_timer(now);
         }
     }
 
-    /// Brings this node's next pre-vote forward to its turn. Even the first node waits for one turn, in which
+    /// Brings this node's next pre-vote forward to its step of the stagger. Even the first node waits one step, in which
     /// the others find the leader gone, too.
-    fn take_turn(&mut self, now: Time) {
-        if !self.takes_turns(now) {
+    fn stagger(&mut self, now: Time) {
+        if !self.is_staggered(now) {
             return;
         }
         let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
-        let turns = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
+        let steps = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
         let free = self.heard_leader.map_or(now, |heard| now.max(heard + self.loyalty()));
-        let turn = free + self.settings.election_timeout / TURNS_PER_TIMEOUT * turns;
-        self.election_due = Some(self.election_due.map_or(turn, |due| due.min(turn)));
+        let staggered = free + self.settings.election_timeout / STAGGER_STEPS_PER_TIMEOUT * steps;
+        self.election_due = Some(self.election_due.map_or(staggered, |due| due.min(staggered)));
     }
 
-    fn takes_turns(&self, now: Time) -> bool {
+    fn is_staggered(&self, now: Time) -> bool {
         self.may_campaign() && self.held.is_none() && !self.is_leader() && !self.lets_others_go_first(now)
     }
 
     fn is_early_pre_vote(&self, now: Time, request: &RequestVote) -> bool {
-        request.pre_vote && !request.hand_over && request.term > self.promise.term && self.is_early(now)
+        request.pre_vote && !request.hand_over && request.term > self.hard_state.term && self.is_early(now)
     }
 
-    /// Whether this node would still keep its vote for its leader, if that were not gone. Turns count only
+    /// Whether this node would still keep its vote for its leader, if that were not gone. The stagger counts only
     /// during this time, so they never hold up an election that the timeout begins.
     fn is_early(&self, now: Time) -> bool {
         self.has_lost_leader_within(now, self.settings.election_timeout)

@@ -108,10 +108,10 @@ impl Replica {
         if !self.is_elected() && (is_other || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
-        if term < self.promise.term {
+        if term < self.hard_state.term {
             return Err(RejectReason::StaleTerm);
         }
-        if term == self.promise.term && (is_other || self.is_leader()) {
+        if term == self.hard_state.term && (is_other || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
         Ok(())
@@ -119,7 +119,7 @@ impl Replica {
 
     /// Follows the leader of `term`, from which a message has arrived, and restarts the election timer.
     fn hear_leader(&mut self, now: Time, from: NodeId, term: Term) {
-        if term > self.promise.term {
+        if term > self.hard_state.term {
             self.enter_term(now, term, None);
         }
         if self.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
@@ -139,7 +139,7 @@ impl Replica {
     pub(super) fn hear_part(&mut self, now: Time, from: NodeId, began: Time) {
         let is_heard = |heard| now.saturating_sub(heard) < self.settings.heartbeat;
         let is_too_slow =
-            now.saturating_sub(began) >= PARTS_COUNT || self.has_deserted(from, self.promise.term);
+            now.saturating_sub(began) >= PARTS_COUNT || self.has_deserted(from, self.hard_state.term);
         if self.leader != Some(from) || self.heard_leader.is_some_and(is_heard) || is_too_slow {
             return;
         }
@@ -147,7 +147,7 @@ impl Replica {
             && !is_on(Mutant::PartsUnheard)
         {
             follower.ack_round = follower.ack_round.max(Some(0));
-            self.hear_leader(now, from, self.promise.term);
+            self.hear_leader(now, from, self.hard_state.term);
         }
     }
 
@@ -287,12 +287,12 @@ impl Replica {
         }
     }
 
-    /// Tells the leader which entries are durable on this node, at most once per turn of the event loop. If
+    /// Tells the leader which entries are durable on this node, at most once per iteration of the event loop. If
     /// this node could not take the leader's entries, it also sends a rejection with the reason. The
     /// acknowledgement then names no heartbeat round, because the leader would take the answer to a round as
     /// a sign to send more entries.
     pub(super) fn acknowledge(&mut self, now: Time) {
-        let (term, durable, applied) = (self.promise.term, self.durable, self.applied);
+        let (term, durable, applied) = (self.hard_state.term, self.durable, self.applied);
         let applied_ago = now.saturating_sub(self.applied_at);
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };

@@ -152,7 +152,7 @@ impl Replica {
                 transfer.asked = Some(now);
             }
         }
-        let term = self.promise.term;
+        let term = self.hard_state.term;
         self.note(match needs {
             0 => format!("asked node {to} to start an election"),
             _ => format!("asked node {to} whether {needs} replicas would vote for it"),

@@ -68,7 +68,7 @@ impl Leader {
     }
 }
 
-/// The values that are the same in all appends that the leader sends in one turn of the event loop.
+/// The values that are the same in all appends that the leader sends in one iteration of the event loop.
 struct Head {
     term: Term,
     leadership: u64,
@@ -93,14 +93,14 @@ impl Replica {
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
         let followers = others.map(|node| (node, self.new_progress(node))).collect();
         let goes_on_alone = self.may_go_on_alone();
-        let is_whole = self.durable == self.last;
-        if goes_on_alone && is_whole {
+        let is_intact = self.durable == self.last;
+        if goes_on_alone && is_intact {
             // Every election needs this node's vote. So after a restart it may lead without an election, if
             // its disk says that it led in its last term (docs/internals/replication.md#at-n--1). One write
             // must store the term, the vote and the fact that it leads. After a crash between separate writes,
             // the next election would need all replicas.
-            self.outputs.pop_if(|output| *output == Output::Promise(self.promise));
-            self.outputs.push(Output::Lead(self.promise));
+            self.outputs.pop_if(|output| *output == Output::HardState(self.hard_state));
+            self.outputs.push(Output::Lead(self.hard_state));
         }
         self.leaderships += 1;
         // A new leader first appends an empty entry. With it, the leader commits all earlier entries (R15).
@@ -108,7 +108,7 @@ impl Replica {
         self.leader = Some(self.settings.node);
         self.role = Role::Leader(Leader {
             first_of_term,
-            is_unnoted: goes_on_alone && !is_whole,
+            is_unnoted: goes_on_alone && !is_intact,
             may_go_on_alone: goes_on_alone,
             followers,
             standing: self.standing(),
@@ -120,7 +120,7 @@ impl Replica {
             leadership_transfer: None,
         });
         self.count_members();
-        let term = self.promise.term;
+        let term = self.hard_state.term;
         let how = match voters.is_empty() {
             false => format!("elected leader of term {term} with the votes of nodes {}", list(&voters)),
             true if self.is_elected() => {
@@ -155,7 +155,7 @@ impl Replica {
             && self.durable + 1 >= leader.first_of_term
         {
             leader.is_unnoted = false;
-            self.outputs.push(Output::Lead(self.promise));
+            self.outputs.push(Output::Lead(self.hard_state));
         }
     }
 
@@ -164,7 +164,7 @@ impl Replica {
     pub(super) fn connected(&mut self, member: Member) {
         let Member { node, incarnation } = member;
         self.connected.insert(node, incarnation);
-        // An answer of this turn was meant for the earlier connection, which may have led to another directory.
+        // An answer of this iteration was meant for the earlier connection, which may have led to another directory.
         self.outputs.retain(
             |its| !matches!(its, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
         );
@@ -431,12 +431,12 @@ impl Replica {
     /// a later term, this node stops leading. A leader that is fixed by the settings goes on, and warns that
     /// its data directory may be an old copy, because no other node can have begun a later term.
     pub(super) fn current_follower(&mut self, now: Time, from: Member, term: Term) -> Option<&mut Progress> {
-        if term > self.promise.term {
+        if term > self.hard_state.term {
             if self.is_elected() {
                 self.enter_term(now, term, None);
                 return None;
             }
-            let own = self.promise.term;
+            let own = self.hard_state.term;
             self.report(format!(
                 "node {} has seen term {term}, but this node, which --leader names, is only in term {own}. \
                  This node's data directory may be an old copy: start the node with the current one",
@@ -445,7 +445,7 @@ impl Replica {
             return None;
         }
         match &mut self.role {
-            Role::Leader(leader) if term == self.promise.term || is_on(Mutant::AckWithoutTerm) => {
+            Role::Leader(leader) if term == self.hard_state.term || is_on(Mutant::AckWithoutTerm) => {
                 // After a disk was replaced, late messages from the replica with the old disk say nothing
                 // about the new replica.
                 let is_linked = |progress: &&mut Progress| progress.incarnation == Some(from.incarnation);
@@ -515,7 +515,7 @@ impl Replica {
 
     fn head(&self) -> Head {
         Head {
-            term: self.promise.term,
+            term: self.hard_state.term,
             leadership: self.leaderships,
             last: self.last_to_send(),
             commit: self.commit,

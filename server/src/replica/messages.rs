@@ -6,7 +6,7 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, Member, NodeId, Term};
 use thiserror::Error;
 
-use super::{Checkpoint, Membership, Promise, Terms, Time};
+use super::{Checkpoint, HardState, Membership, Terms, Time};
 use crate::disk_work::{Durable, LogCommand, PieceCommand, PieceEvent, ReadFor};
 
 /// An event that the replica handles.
@@ -111,10 +111,10 @@ pub enum LogRead {
 #[derive(Clone, PartialEq, Debug)]
 pub enum Output {
     /// Store this term and vote durably before carrying out any later output.
-    Promise(Promise),
+    HardState(HardState),
     /// Store this term and vote durably before carrying out any later output. The same write must also record
     /// that this node leads in that term.
-    Lead(Promise),
+    Lead(HardState),
     /// This node's damaged log must be repaired up to this entry. Store the entry's term and index durably
     /// before carrying out any later output. `None` means that the log is repaired: remove the stored values.
     Held(Option<(Term, Index)>),

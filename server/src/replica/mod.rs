@@ -1,7 +1,7 @@
 //! The replication core: every decision about terms, votes, appends, acknowledgements, commit and reads.
 //!
 //! [`Replica`] is a state machine. Inputs come in through [`Replica::step`] and [`Replica::propose`].
-//! [`Replica::finish_turn`] returns the actions to take as [`Output`]s, which the caller carries out in
+//! [`Replica::finish_iteration`] returns the actions to take as [`Output`]s, which the caller carries out in
 //! order. Time is an argument. The core uses no socket, file, clock, randomness or thread. So tests, models
 //! and simulators run exactly the code that production runs.
 //!
@@ -82,7 +82,7 @@ pub use progress::{Flow, Progress};
 pub use reads::{ReadError, ReadState, ReadTicket};
 pub use roster::Roster;
 pub use sending::{CHECKPOINT_WINDOW_BYTES, Checkpoint, Transfer};
-pub use settings::{Promise, Recovered, Settings, led_since};
+pub use settings::{HardState, Recovered, Settings, led_since};
 pub(crate) use succession::{Survey, settling_time, time_limit};
 pub use tail::Tail;
 pub use terms::Terms;
@@ -99,7 +99,7 @@ use voting::{KnownMembers, Voting};
 /// Monotonic time since an origin that the caller chooses.
 pub type Time = Duration;
 
-/// Once a turn of the event loop has applied this number of bytes, it applies no more entries. While a node
+/// Once an iteration of the event loop has applied this number of bytes, it applies no more entries. While a node
 /// applies entries it does nothing else, and its heartbeats must still go out in time. Small writes of this
 /// total size take about 10 ms to apply.
 pub(crate) const APPLIED_BYTES_MAX: usize = 256 << 10;
@@ -108,7 +108,7 @@ pub(crate) const APPLIED_BYTES_MAX: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub struct Replica {
     settings: Settings,
-    promise: Promise,
+    hard_state: HardState,
     role: Role,
     /// The leader of this node's term, if known.
     leader: Option<NodeId>,
@@ -161,9 +161,9 @@ pub struct Replica {
     /// The reason why this node takes no entries; `None` if it takes them.
     obstacle: Option<Obstacle>,
     /// The size in bytes of the entries that were not applied, or not durable on this node, when the last
-    /// turn of the event loop ended.
+    /// iteration of the event loop ended.
     pending_bytes: usize,
-    /// The entries that were added to the log in this turn of the event loop, encoded.
+    /// The entries that were added to the log in this iteration of the event loop, encoded.
     batch: Vec<u8>,
     batch_first: Index,
     outputs: Vec<Output>,
@@ -180,15 +180,15 @@ enum Role {
 impl Replica {
     /// Starts a replica with the state that was found on its disk. Some nodes lead at once, in a new term
     /// (R11): a leader that is fixed by the settings, and a node that needs no election, for instance because
-    /// it is the only one. The first call of [`finish_turn`](Self::finish_turn) returns what they have to
+    /// it is the only one. The first call of [`finish_iteration`](Self::finish_iteration) returns what they have to
     /// store and send.
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
         let last = recovered.tail.last().unwrap_or(recovered.applied);
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
-        let known_members = KnownMembers::of(&recovered.members, recovered.promise.term);
+        let known_members = KnownMembers::of(&recovered.members, recovered.hard_state.term);
         let led = recovered.terms_led();
         let mut replica = Self {
-            promise: recovered.promise,
+            hard_state: recovered.hard_state,
             role: Role::Follower(Follower::default()),
             leader: None,
             heard_leader: None,
@@ -234,8 +234,8 @@ impl Replica {
             Leadership::Elected => replica.goes_on_alone(&led),
         };
         if leads {
-            let term = replica.promise.term + 1;
-            replica.promise(Promise { term, voted_for: Some(replica.settings.node) });
+            let term = replica.hard_state.term + 1;
+            replica.store_hard_state(HardState { term, voted_for: Some(replica.settings.node) });
             replica.lead();
         } else {
             replica.led_last = replica.has_led_its_term(&led) && replica.may_need_every_vote();
@@ -304,7 +304,7 @@ impl Replica {
         self.is_leader() && self.reachable(now) >= self.quorums().quorum()
     }
 
-    /// Appends a write to the leader's log. When this turn of the event loop ends, the write is sent to the
+    /// Appends a write to the leader's log. When this iteration of the event loop ends, the write is sent to the
     /// followers and written to the disk.
     pub fn propose(&mut self, now: Time, payload: &Payload<'_>) -> Result<Index, ProposeError> {
         self.check_proposal(now)?;
@@ -319,8 +319,8 @@ impl Replica {
     ) -> Result<Index, ProposeError> {
         self.check_proposal(now)?;
         self.last += 1;
-        entry::encode_extension(self.promise.term, self.last, payload, &mut self.batch);
-        self.terms.push(self.last, self.promise.term);
+        entry::encode_extension(self.hard_state.term, self.last, payload, &mut self.batch);
+        self.terms.push(self.last, self.hard_state.term);
         Ok(self.last)
     }
 
@@ -345,14 +345,14 @@ impl Replica {
         Ok(())
     }
 
-    /// Ends a turn of the event loop, and moves all actions that the caller must take into `outputs`, in the
+    /// Ends an iteration of the event loop, and moves all actions that the caller must take into `outputs`, in the
     /// order in which they must be taken. `outputs` must be empty before.
-    pub fn finish_turn(&mut self, now: Time, outputs: &mut Vec<Output>) {
+    pub fn finish_iteration(&mut self, now: Time, outputs: &mut Vec<Output>) {
         self.take_outputs(now, true, outputs);
         self.applied_through(self.applied);
     }
 
-    /// Like [`finish_turn`](Self::finish_turn), for a caller that may apply fewer entries than it gets, as only it knows
+    /// Like [`finish_iteration`](Self::finish_iteration), for a caller that may apply fewer entries than it gets, as only it knows
     /// what they cost. It gets none unless it `can_apply`, and must call [`applied_through`](Self::applied_through)
     /// afterwards.
     pub(crate) fn take_outputs(&mut self, now: Time, can_apply: bool, outputs: &mut Vec<Output>) {
@@ -393,7 +393,7 @@ impl Replica {
         std::mem::swap(&mut self.outputs, outputs);
     }
 
-    /// Ends a turn in which the caller has applied the entries up to `index`. It gets the later ones again. The leader may
+    /// Ends an iteration in which the caller has applied the entries up to `index`. It gets the later ones again. The leader may
     /// have been told that they are applied, but it concludes only that they are committed.
     pub(crate) fn applied_through(&mut self, index: Index) {
         self.applied = self.applied.min(index);
@@ -401,7 +401,7 @@ impl Replica {
         self.pending_bytes = match is_on(Mutant::OwnDiskWithoutBound) {
             true => self.tail.bytes_above(self.commit),
             // Committed entries count towards the limit for pending writes until they are applied. Otherwise
-            // they could pile up, because one turn may append more than it applies.
+            // they could pile up, because one iteration may append more than it applies.
             false => self.tail.bytes_above(self.applied.min(self.durable)),
         };
         assert!(self.applied <= self.commit && self.commit <= self.last && self.durable <= self.last);
@@ -422,7 +422,7 @@ impl Replica {
     }
 
     fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, committed: Index) {
-        if self.obstacle == Some(Obstacle::DiskStalled) && term_of(message) > self.promise.term {
+        if self.obstacle == Some(Obstacle::DiskStalled) && term_of(message) > self.hard_state.term {
             return; // The disk does not answer, so it could not store the new term (R5).
         }
         let ballot = Ballot { member: from, committed };
@@ -452,7 +452,7 @@ impl Replica {
         }
     }
 
-    /// Appends an entry to the log. When a turn of the event loop ends, all its entries are written together.
+    /// Appends an entry to the log. When an iteration of the event loop ends, all its entries are written together.
     fn append(&mut self, payload: &Payload<'_>) -> Index {
         self.last += 1;
         let change = match payload {
@@ -464,8 +464,8 @@ impl Replica {
         if change.is_some() {
             self.note_change(self.last, change);
         }
-        entry::encode(self.promise.term, self.last, payload, &mut self.batch);
-        self.terms.push(self.last, self.promise.term);
+        entry::encode(self.hard_state.term, self.last, payload, &mut self.batch);
+        self.terms.push(self.last, self.hard_state.term);
         self.last
     }
 
@@ -477,7 +477,7 @@ impl Replica {
         }
     }
 
-    /// Makes one batch of the entries that were added in this turn of the event loop, or several if they are
+    /// Makes one batch of the entries that were added in this iteration of the event loop, or several if they are
     /// too long for one message. The list of recent entries in memory, the writes to the log and the messages
     /// to followers share the batch's bytes. Returns the outputs that write the batches to the log.
     fn cut_batches(&mut self) -> SmallVec<[Output; 1]> {
@@ -504,7 +504,7 @@ impl Replica {
         outputs
     }
 
-    /// Raises the commit index. Returns committed entries that the caller must apply in this turn.
+    /// Raises the commit index. Returns committed entries that the caller must apply in this iteration.
     fn advance(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
         let committed = match &self.role {
             Role::Leader(leader) => {
@@ -540,13 +540,13 @@ impl Replica {
         self.tail.forget(self.applied.min(self.durable), keep_bytes);
     }
 
-    /// Promises a higher term, or gives this node's vote in the current term. A promise counts only once it
-    /// is durable. So [`Output::Promise`] comes before all outputs that depend on the promise.
-    fn promise(&mut self, promise: Promise) {
-        assert!(promise.may_follow(&self.promise) || is_on(Mutant::VoteClearedOnLeaderChange));
-        self.promise = promise;
-        self.led_last &= promise.voted_for.is_none_or(|node| node == self.settings.node);
-        self.outputs.push(Output::Promise(promise));
+    /// Promises a higher term, or gives this node's vote in the current term. A hard state counts only once it
+    /// is durable. So [`Output::HardState`] comes before all outputs that depend on the hard state.
+    fn store_hard_state(&mut self, hard_state: HardState) {
+        assert!(hard_state.may_follow(&self.hard_state) || is_on(Mutant::VoteClearedOnLeaderChange));
+        self.hard_state = hard_state;
+        self.led_last &= hard_state.voted_for.is_none_or(|node| node == self.settings.node);
+        self.outputs.push(Output::HardState(hard_state));
     }
 
     /// Labels a read of the log or of a checkpoint that this leader begins for a follower. If this node stops
@@ -567,7 +567,7 @@ impl Replica {
     }
 
     fn reject(&mut self, to: NodeId, previous_index: Index, round: u64, reason: RejectReason) {
-        let reject = Reject { term: self.promise.term, previous_index, round, reason };
+        let reject = Reject { term: self.hard_state.term, previous_index, round, reason };
         self.send_small(to, PeerMessage::Reject(reject));
     }
 

@@ -32,7 +32,7 @@ pub struct Progress {
     pub durable: Index,
     /// The entry up to which the follower must repair its damaged log before it votes (R8); 0 if its log is
     /// not damaged.
-    pub(super) whole_from: Index,
+    pub(super) intact_from: Index,
     /// The last entry that the follower has applied.
     pub applied: Index,
     /// The time of the follower's last answer in this term.
@@ -96,7 +96,7 @@ impl Progress {
             connected: false,
             flow: Flow::Probing { round: 0 },
             durable: 0,
-            whole_from: 0,
+            intact_from: 0,
             applied: 0,
             heard: None,
             answered: 0,
@@ -124,7 +124,7 @@ impl Progress {
     /// Whether the follower could vote for another leader: its disk can store the vote, and its log is not
     /// damaged.
     pub(super) fn may_vote(&self) -> bool {
-        self.obstacle != Some(Obstacle::DiskStalled) && self.durable >= self.whole_from
+        self.obstacle != Some(Obstacle::DiskStalled) && self.durable >= self.intact_from
     }
 
     /// Whether the follower's answers can confirm that the leader still leads. While the members change, this

@@ -126,13 +126,13 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             leader.confirmations.wanted |= needs_round;
         }
-        ReadTicket { term: self.promise.term, round, index: 0 }
+        ReadTicket { term: self.hard_state.term, round, index: 0 }
     }
 
     /// The state of a read that [`request_read`](Self::request_read) has accepted.
     pub fn read_state(&self, ticket: &ReadTicket) -> ReadState {
         match &self.role {
-            Role::Leader(leader) if self.promise.term == ticket.term => {
+            Role::Leader(leader) if self.hard_state.term == ticket.term => {
                 let is_confirmed = ticket.round == 0 || self.confirmed_round(leader) >= ticket.round;
                 match is_confirmed && self.applied >= ticket.index {
                     true => ReadState::Ready,

@@ -28,7 +28,7 @@ pub(super) struct Receiver {
     /// Whether a disk operation for a checkpoint is running.
     is_busy: bool,
     /// The terms and members of a checkpoint that is durable and loaded. They take effect at the end of the
-    /// turn, together with the data of the checkpoint. So no read sees the new data with the old log, or the
+    /// iteration, together with the data of the checkpoint. So no read sees the new data with the old log, or the
     /// reverse.
     loaded: Option<(Terms, Membership)>,
 }
@@ -176,7 +176,7 @@ impl Replica {
 
     /// Gives up receiving a checkpoint, because this node has no room for it, and tells the leader.
     pub(super) fn part_blocked(&mut self, index: Index, obstacle: Obstacle) {
-        let promised = self.promise.term;
+        let promised = self.hard_state.term;
         if let Some(incoming) = self.receiver.answered(index) {
             let (from, round) = (incoming.from, incoming.take_round(promised));
             self.receiver.incoming = None;
@@ -193,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// Keeps a checkpoint that is durable and loaded. It takes effect at the end of this turn.
+    /// Keeps a checkpoint that is durable and loaded. It takes effect at the end of this iteration.
     pub(super) fn installed(&mut self, terms: Terms, members: Membership) {
         self.receiver.loaded = Some((terms, members));
     }
@@ -232,7 +232,7 @@ impl Replica {
             if self.held.is_some() {
                 self.members.add_lost(&noted, index);
             }
-            self.known_members = KnownMembers::of(&self.members, self.promise.term);
+            self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
             self.note_members();
             self.last = index;
             self.durable = index;
@@ -251,7 +251,7 @@ impl Replica {
     /// Starts the next disk operation for the checkpoint, if none is running. Also tells the leader how much
     /// is written.
     pub(super) fn go_on_receiving(&mut self) {
-        let (is_busy, promised) = (self.receiver.is_busy, self.promise.term);
+        let (is_busy, promised) = (self.receiver.is_busy, self.hard_state.term);
         let is_needless = |incoming: &Incoming| incoming.index <= self.commit && !incoming.is_installing;
         if self.is_leader() || self.receiver.incoming.as_ref().is_some_and(is_needless) {
             self.receiver.incoming = None;
@@ -281,7 +281,7 @@ impl Replica {
     }
 
     fn acknowledge_checkpoint(&mut self, to: NodeId, index: Index, round: u64, state: CheckpointState) {
-        let ack = CheckpointAck { term: self.promise.term, index, round, state };
+        let ack = CheckpointAck { term: self.hard_state.term, index, round, state };
         self.send_small(to, PeerMessage::CheckpointAck(ack));
     }
 }

@@ -67,7 +67,7 @@ impl Replica {
     /// Asks the leader where its log ends, unless the leader has answered already or was asked a short time
     /// ago.
     pub(super) fn ask_leader_where_its_log_ends(&mut self, now: Time) {
-        let (term, timeout) = (self.promise.term, self.settings.election_timeout);
+        let (term, timeout) = (self.hard_state.term, self.settings.election_timeout);
         let (Some(leader), Role::Follower(follower)) = (self.leader, &mut self.role) else { return };
         let is_asked = |asked: &LogEndQuestion| asked.end.is_some() || now.saturating_sub(asked.at) < timeout;
         if self.held.is_none() || follower.asked.as_ref().is_some_and(is_asked) {
@@ -80,7 +80,7 @@ impl Replica {
 
     /// Records where the leader's log ends, if the leader has answered the latest question.
     fn hear_where_it_ends(&mut self, from: NodeId, position: &Position) {
-        let is_of_leader = self.leader == Some(from) && position.term == self.promise.term;
+        let is_of_leader = self.leader == Some(from) && position.term == self.hard_state.term;
         if let Role::Follower(Follower { asked: Some(asked), .. }) = &mut self.role
             && is_of_leader
             && asked.question == position.question
@@ -155,20 +155,20 @@ impl Replica {
         self.leader = None;
         self.role = Role::Inquirer(Inquiry { pre_vote, answers: Ballots::default(), highest: (0, 0) });
         self.restart_election_timer(now);
-        let term = if pre_vote { self.promise.term + 1 } else { self.promise.term };
+        let term = if pre_vote { self.hard_state.term + 1 } else { self.hard_state.term };
         let question = self.timeouts.number();
         self.send_to_others(&PeerMessage::Inquire(Inquire { term, pre_vote, question }));
     }
 
     pub(super) fn receive_inquire(&mut self, now: Time, from: NodeId, inquire: &Inquire) {
-        if self.is_leader() && inquire.term == self.promise.term {
+        if self.is_leader() && inquire.term == self.hard_state.term {
             return self.send_position(from, inquire);
         }
-        let is_whole = self.held.is_none() || is_on(Mutant::CorruptCountedAsAbsent);
-        if !self.is_elected() || !self.may_promise() || !is_whole || self.hears_leader(now) {
+        let is_intact = self.held.is_none() || is_on(Mutant::CorruptCountedAsAbsent);
+        if !self.is_elected() || !self.may_change_hard_state() || !is_intact || self.hears_leader(now) {
             return;
         }
-        if inquire.term <= self.promise.term {
+        if inquire.term <= self.hard_state.term {
             // The question names an old term. The answer tells the sender the current one. It must not repeat
             // the number of the question, or the sender could take it for its leader's. This node may have led
             // the term, and have lost committed entries in a restart because its own disk lacked them.
@@ -183,18 +183,18 @@ impl Replica {
 
     fn send_position(&mut self, to: NodeId, inquire: &Inquire) {
         let Inquire { pre_vote, question, .. } = *inquire;
-        let (term, last_index, last_term) = (self.promise.term, self.last, self.terms.last_term());
+        let (term, last_index, last_term) = (self.hard_state.term, self.last, self.terms.last_term());
         let position = Position { term, pre_vote, question, last_index, last_term };
-        self.with_progress(to, |progress| progress.whole_from = last_index);
+        self.with_progress(to, |progress| progress.intact_from = last_index);
         self.send_ballot(to, PeerMessage::Position(position));
     }
 
     pub(super) fn receive_position(&mut self, now: Time, from: Ballot, position: &Position) {
-        if position.term > self.promise.term {
+        if position.term > self.hard_state.term {
             return self.enter_term(now, position.term, None);
         }
         self.hear_where_it_ends(from.member.node, position);
-        let term = self.promise.term;
+        let term = self.hard_state.term;
         let Role::Inquirer(inquiry) = &mut self.role else { return };
         if position.pre_vote != inquiry.pre_vote || !position.pre_vote && position.term != term {
             return;
@@ -207,7 +207,7 @@ impl Replica {
         }
         if pre_vote {
             // While its disk is stalled, this node cannot store a new term. It asks again later.
-            if self.may_promise() {
+            if self.may_change_hard_state() {
                 self.enter_term(now, term + 1, None);
                 self.inquire(now, false);
             }

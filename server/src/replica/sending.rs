@@ -115,7 +115,7 @@ impl Transfer {
     }
 }
 
-/// The values that are the same for all transfers in one turn of the event loop.
+/// The values that are the same for all transfers in one iteration of the event loop.
 pub(super) struct Sender {
     pub(super) now: Time,
     pub(super) term: Term,
@@ -194,7 +194,7 @@ impl Replica {
     }
 
     pub(super) fn checkpoint_read(&mut self, to: NodeId, index: Index, offset: u64, bytes: Option<Bytes>) {
-        let term = self.promise.term;
+        let term = self.hard_state.term;
         let Some(progress) = self.progress(to) else { return };
         let flow = progress.flow;
         let Some(transfer) = &mut progress.transfer else { return };

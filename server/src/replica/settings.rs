@@ -45,15 +45,15 @@ pub struct Settings {
 
 /// What a node has durably promised: the highest term that it has seen, and its vote in that term (R5).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Promise {
+pub struct HardState {
     /// The highest term that the node has seen. The node refuses messages of lower terms.
     pub term: Term,
     /// The node's vote in this term. It is cleared only when the term rises (R6).
     pub voted_for: Option<NodeId>,
 }
 
-impl Promise {
-    /// Whether a node that has promised `earlier` may make this promise. The term must not fall, and a vote
+impl HardState {
+    /// Whether a node that has promised `earlier` may make this hard state. The term must not fall, and a vote
     /// must not change within its term (R6).
     pub fn may_follow(&self, earlier: &Self) -> bool {
         self.term > earlier.term
@@ -65,8 +65,8 @@ impl Promise {
 /// The state that a node found in its data directory at the start.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The stored promise.
-    pub promise: Promise,
+    /// The stored hard state.
+    pub hard_state: HardState,
     /// The last term that this node has led, according to its disk; 0 for none.
     pub led: Term,
     /// The first of the consecutive terms up to `led` that this node has led; 0 if only `led` is known.

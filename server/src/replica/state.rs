@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_protocol::response::ElectionStatus;
 use quorate_protocol::{Index, Member, NodeId, NodeSet, Term};
 
-use super::{Membership, Progress, Promise, Replica, Role, Standing, Terms, Time};
+use super::{HardState, Membership, Progress, Replica, Role, Standing, Terms, Time};
 use crate::mutant::{Mutant, is_on};
 
 impl Replica {
@@ -74,12 +74,12 @@ impl Replica {
 
     /// This node's current term.
     pub fn term(&self) -> Term {
-        self.promise.term
+        self.hard_state.term
     }
 
     /// The node's term, and its vote in that term.
-    pub fn promised(&self) -> Promise {
-        self.promise
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
     }
 
     /// Counts of the election events that this node has seen since it started.
@@ -156,7 +156,7 @@ impl Replica {
         self.tail.bytes_above(index)
     }
 
-    /// The size in bytes of the entries that were added in this turn of the event loop.
+    /// The size in bytes of the entries that were added in this iteration of the event loop.
     pub(crate) fn batch_bytes(&self) -> usize {
         self.batch.len()
     }
@@ -171,7 +171,7 @@ impl Replica {
         self.pending_bytes + self.batch.len()
     }
 
-    /// The entries that are not applied yet, batch by batch. Entries of the current turn of the event loop
+    /// The entries that are not applied yet, batch by batch. Entries of the current iteration of the event loop
     /// are left out.
     pub fn unapplied(&self) -> impl Iterator<Item = Bytes> {
         self.tail.range(self.applied, self.last).map(|(_, entries)| entries)

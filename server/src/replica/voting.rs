@@ -179,7 +179,7 @@ impl Replica {
     pub(super) fn note_members(&mut self) {
         self.voting = Voting::of(&self.members, self.commit, &self.settings);
         if self.members.last_committed(0) != self.known_members.index {
-            self.known_members = KnownMembers::of(&self.members, self.promise.term);
+            self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
         }
         self.count_members();
         self.outputs.push(Output::Members(self.members.clone()));

@@ -22,8 +22,8 @@ use super::{ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
-use crate::event_loop::dial::{Complaints, NAME_DEADLINE};
-use crate::net::HELLO_DEADLINE;
+use crate::event_loop::dial::{Complaints, NAME_TIMEOUT};
+use crate::net::HELLO_TIMEOUT;
 use crate::net::tls::TlsSettings;
 use crate::node::RecoveryError;
 
@@ -200,7 +200,7 @@ async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer 
 async fn ask(settings: &ServerSettings, address: &str) -> Result<Answer, String> {
     let (resolver, name) = (settings.resolver.clone(), address.to_owned());
     let looking_up = smol::unblock(move || resolver.resolve(&name));
-    let found = within(NAME_DEADLINE, looking_up).await;
+    let found = within(NAME_TIMEOUT, looking_up).await;
     let found = found.ok_or("looking up the host name took too long")?;
     let found = found.map_err(|error| format!("the host name cannot be looked up: {error}"))?;
     let mut failures = Vec::new();
@@ -214,7 +214,7 @@ async fn ask(settings: &ServerSettings, address: &str) -> Result<Answer, String>
 }
 
 async fn ask_at(remote: SocketAddr, tls: Option<&TlsSettings>) -> Result<Answer, AskError> {
-    let mut probe = Probe::connect(remote, tls, HELLO_DEADLINE).await?;
+    let mut probe = Probe::connect(remote, tls, HELLO_TIMEOUT).await?;
     let members = probe.ask(Operation::Members, members_of).await??;
     Ok(Answer { cluster: probe.welcome.cluster, members })
 }

@@ -31,11 +31,11 @@ use smol::{LocalExecutor, Task};
 use thiserror::Error;
 
 use crate::checkpoint;
-use crate::directory::{self, BootId, DirectorySettings, LockPlace};
+use crate::directory::{self, BootId, DirectorySettings, LockLocation};
 use crate::disk::{self, Disk, RealDisk};
 use crate::event_loop::dial::{OwnAddresses, PeerDialer};
 use crate::event_loop::{
-    self, DirectoryWriter, EventLoop, Inbox, Pulse, StopRequest, clients, links, peers, strangers,
+    self, DirectoryWriter, EventLoop, Inbox, Pulse, StopRequest, clients, links, peers, unauthenticated,
 };
 use crate::http::{HttpThread, Inquiries};
 use crate::log::{LogSettings, LogThread, LogThreadSettings, SEGMENT_BYTES};
@@ -65,7 +65,7 @@ const BUSY_POLL: Duration = Duration::from_micros(150);
 
 /// How long a replica that is told to stop continues its recovery before it gives up. The next start repeats
 /// the recovery. With durability `os`, giving up would do harm, so the replica then waits longer: see
-/// [`recovery_deadline`].
+/// [`recovery_timeout`].
 const RECOVERY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// While the cluster forms, a replica checks at this interval which replicas are missing.
@@ -281,7 +281,7 @@ async fn serve(
     // repeats it.
     let stopped = async {
         stop_request.wait().await;
-        reactor.sleep(recovery_deadline(&settings)).await;
+        reactor.sleep(recovery_timeout(&settings)).await;
     };
     let Some(opened) = unless(killed.as_mut(), stopped, recover(&settings)).await else { return Ok(()) };
     let (opened, election_seed, warnings) = opened?;
@@ -291,19 +291,19 @@ async fn serve(
         settings.checkpoint_bytes_per_second == checkpoint::DEFAULT_BYTES_PER_SECOND;
     members::take_stored(&mut settings, &opened.state);
     listeners.need_peers(settings.node.nodes.len() > 1)?;
-    let lock = opened.lock.place();
+    let lock = opened.lock.location();
     let pulse = inquiries.pulse.clone();
     let event_loop =
         open(&settings, (shard, is_stand_in), opened, reactor.clone(), stop_request.clone(), pulse)?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
-    let turning = event_loop.clone();
-    let turns = executor.spawn(async move { turning.run_turns().await });
+    let iterating = event_loop.clone();
+    let iterations = executor.spawn(async move { iterating.run_iterations().await });
     (settings.started)();
 
     let gone = directory_gone(&reactor, &settings, lock);
-    let reason = wait_for_end(&event_loop, &stop_request, killed, turns, gone).await;
+    let reason = wait_for_end(&event_loop, &stop_request, killed, iterations, gone).await;
     end(&event_loop, tasks, reason).await
 }
 
@@ -331,7 +331,7 @@ fn start_tasks(
     tasks.push(spawn(Box::pin(links::keep_links(event_loop.clone(), dialer))));
     tasks.push(spawn(Box::pin(inquiries.answer(event_loop.clone()))));
     let demands_tls = settings.tls.as_ref().is_some_and(|tls| !tls.is_optional);
-    tasks.push(spawn(Box::pin(strangers::keep_judging(event_loop.clone(), demands_tls))));
+    tasks.push(spawn(Box::pin(unauthenticated::keep_judging(event_loop.clone(), demands_tls))));
     let (ticking, forming) = (event_loop.clone(), event_loop.clone());
     tasks.push(spawn(Box::pin(async move { ticking.tick().await })));
     tasks.push(spawn(Box::pin(async move { tell_awaited(&forming).await })));
@@ -344,7 +344,7 @@ async fn wait_for_end(
     event_loop: &Rc<EventLoop>,
     stop_request: &StopRequest,
     killed: impl Future<Output = ()>,
-    turns: Task<NodeError>,
+    iterations: Task<NodeError>,
     gone: impl Future<Output = NodeError>,
 ) -> EndReason {
     let stop = async {
@@ -353,7 +353,7 @@ async fn wait_for_end(
         event_loop.drain().await;
         EndReason::Stopped
     };
-    let failed = async { EndReason::Failed(turns.await) };
+    let failed = async { EndReason::Failed(iterations.await) };
     let gone = async { EndReason::Failed(gone.await) };
     let killed = async {
         killed.await;
@@ -440,7 +440,7 @@ async fn tell_awaited(event_loop: &EventLoop) {
 }
 
 /// Waits until the data directory is gone. Another thread checks this, because the disk may hang.
-async fn directory_gone(reactor: &Reactor, settings: &ServerSettings, lock: LockPlace) -> NodeError {
+async fn directory_gone(reactor: &Reactor, settings: &ServerSettings, lock: LockLocation) -> NodeError {
     let mut misses = 0;
     while misses < DIRECTORY_MISSES {
         reactor.sleep(DIRECTORY_CHECK).await;
@@ -454,8 +454,8 @@ async fn directory_gone(reactor: &Reactor, settings: &ServerSettings, lock: Lock
 /// How long a replica that is told to stop waits for the end of its recovery. With durability `os`, it waits
 /// longer: the recovery marks the data directory as in use, and only a clean stop removes that mark. If the
 /// mark remained, the directory would be refused after the machine's next boot.
-fn recovery_deadline(settings: &ServerSettings) -> Duration {
-    let deadline = event_loop::stop_deadline(&settings.node);
+fn recovery_timeout(settings: &ServerSettings) -> Duration {
+    let deadline = event_loop::stop_timeout(&settings.node);
     match settings.identity.durability {
         Durability::Os => deadline,
         Durability::Fsync => deadline.min(RECOVERY_PATIENCE),
@@ -514,7 +514,7 @@ fn open(
         reader: opened.state.reader.clone(),
         checkpoint_bytes_per_second: settings.checkpoint_bytes_per_second,
         disk_timeout: settings.node.disk_timeout,
-        stop_deadline: event_loop::stop_deadline(&settings.node),
+        stop_timeout: event_loop::stop_timeout(&settings.node),
         stop,
         pulse,
     };

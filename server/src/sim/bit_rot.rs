@@ -99,10 +99,10 @@ impl OneSegment {
                 assert!(self.entries.starts_with(&found), "{}: wrong entries", what());
                 let last = log.last();
                 assert!(last >= self.mark, "{}: ends at {last}, below the mark", what());
-                let is_whole = found.len() == self.entries.len();
+                let is_intact = found.len() == self.entries.len();
                 // A last batch of one block leaves no trace if this block is lost.
                 assert!(
-                    is_whole || recovery.torn.is_some() || is_traceless,
+                    is_intact || recovery.torn.is_some() || is_traceless,
                     "{}: shorter without a word",
                     what()
                 );
@@ -288,8 +288,8 @@ fn a_checkpoint_with_any_flipped_bit_or_cut_at_any_byte_is_gone_back_behind() {
 }
 
 #[test]
-fn a_vote_with_any_flipped_bit_or_cut_at_any_byte_is_the_same_promise_and_without_both_copies_there_is_none()
-{
+fn a_vote_with_any_flipped_bit_or_cut_at_any_byte_is_the_same_hard_state_and_without_both_copies_there_is_none()
+ {
     let directory = Directory::new();
     let votes = ["vote-a", "vote-b"].map(|name| Path::new(DATA).join(name));
     let mut count = 0;

@@ -413,7 +413,7 @@ fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
             changes.len(),
             history.checkpoints.len(),
             history.truncations,
-            history.promises,
+            history.hard_states,
             recording.script.acknowledged(),
         );
         let is_spare = |path: &Path| {
@@ -424,7 +424,7 @@ fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
             .filter(|change| matches!(change, Change::Name { from: Some(from), .. } if is_spare(from)));
         assert!(reuses.count() >= 3, "old files are used again");
         assert!(*rolls >= 3 && history.checkpoints.len() >= 3);
-        assert!(recording.shape.id == 1 || history.truncations >= 3 && history.promises >= 3);
+        assert!(recording.shape.id == 1 || history.truncations >= 3 && history.hard_states >= 3);
         println!("{}", try_crashes_in_parallel(&recording, effort));
     }
 }

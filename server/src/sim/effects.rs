@@ -1,5 +1,5 @@
 //! The effects of a simulated node. What the node stores is written to its disk at once. All effects are
-//! recorded in order, and the test carries them out after the turn.
+//! recorded in order, and the test carries them out after the iteration.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,13 +17,13 @@ use crate::directory::{self, DirectoryError, Identity, VoteFile};
 use crate::disk::simulated::SimDisk;
 use crate::log::LogCommand;
 use crate::node::{Calls, ClientId, Effects, TransferCommand};
-use crate::replica::{Membership, Promise, ReadFor};
+use crate::replica::{HardState, Membership, ReadFor};
 use crate::store::{EndedSnapshot, Store};
 
 use super::checkpoint::CheckpointJob;
 use super::process::DATA;
 
-/// An effect of a turn outside the node.
+/// An effect of an iteration outside the node.
 pub(crate) enum Effect {
     Send {
         to: NodeId,
@@ -62,7 +62,7 @@ pub(crate) enum Effect {
 
 /// The content of one of the small files of a data directory.
 pub(crate) enum Stored {
-    Promise(Promise),
+    HardState(HardState),
     Identity(Identity),
     Held(Option<(Term, Index)>),
     Members,
@@ -200,12 +200,12 @@ impl Effects for Recorder {
         self.snapshots_discarded += 1;
     }
 
-    fn store_promise(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.store(Stored::Promise(promise), |own| own.vote.store(promise))
+    fn store_hard_state(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        self.store(Stored::HardState(hard_state), |own| own.vote.store(hard_state))
     }
 
-    fn store_led(&mut self, promise: Promise) -> Result<(), DirectoryError> {
-        self.store(Stored::Promise(promise), |own| own.vote.store_led(promise))
+    fn store_led(&mut self, hard_state: HardState) -> Result<(), DirectoryError> {
+        self.store(Stored::HardState(hard_state), |own| own.vote.store_led(hard_state))
     }
 
     fn store_held(&mut self, held: Option<(Term, Index)>) -> Result<(), DirectoryError> {

@@ -16,7 +16,7 @@ use quorate_protocol::{Incarnation, Index};
 
 use crate::directory::Identity;
 use crate::log::{Durable, LogCommand, LogEvent};
-use crate::replica::Promise;
+use crate::replica::HardState;
 use crate::store::Store;
 
 use super::node::Found;
@@ -32,7 +32,7 @@ pub(super) struct Expectation {
     /// The last entry that remains, if the log is just being truncated.
     cutting: Option<Index>,
     /// The stored term and vote, and those that are being stored.
-    promises: (Promise, Promise),
+    hard_states: (HardState, HardState),
     /// The stored incarnation, and whether the cluster had formed when it was stored.
     identity: Option<(Incarnation, bool)>,
     /// Whether the stored identity may say that the cluster has formed.
@@ -57,7 +57,7 @@ pub(super) struct History {
     /// Digests of the store after each committed entry, beginning with the empty store.
     digests: Vec<u32>,
     pub(super) truncations: u64,
-    pub(super) promises: u64,
+    pub(super) hard_states: u64,
     pub(super) checkpoints: BTreeMap<Index, [u8; 32]>,
     /// Whether the log is ignored, because the test checks it by itself.
     is_off: bool,
@@ -86,7 +86,7 @@ impl History {
         let mut new = Self {
             now: Expectation {
                 log: Arc::new(log),
-                promises: (found.promise, found.promise),
+                hard_states: (found.hard_state, found.hard_state),
                 identity: Some((found.incarnation, found.formed)),
                 may_have_formed: found.formed,
                 ..Expectation::default()
@@ -179,14 +179,14 @@ impl History {
         self.mark(changes);
     }
 
-    pub(super) fn promise_begins(&mut self, changes: usize, promise: Promise) {
-        self.now.promises.1 = promise;
+    pub(super) fn hard_state_begins(&mut self, changes: usize, hard_state: HardState) {
+        self.now.hard_states.1 = hard_state;
         self.mark(changes);
     }
 
-    pub(super) fn promise_ends(&mut self, changes: usize) {
-        self.now.promises.0 = self.now.promises.1;
-        self.promises += 1;
+    pub(super) fn hard_state_ends(&mut self, changes: usize) {
+        self.now.hard_states.0 = self.now.hard_states.1;
+        self.hard_states += 1;
         self.mark(changes);
     }
 
@@ -221,7 +221,8 @@ impl History {
 
     /// Compares the content found in a directory with an expectation. The error says what is wrong.
     pub(super) fn judge(&self, wanted: &Expectation, found: &Found) -> Result<(), String> {
-        let Expectation { log, appending, cutting, promises, identity, may_have_formed, committed } = wanted;
+        let Expectation { log, appending, cutting, hard_states, identity, may_have_formed, committed } =
+            wanted;
         if let Some((incarnation, formed)) = identity {
             if found.incarnation != *incarnation {
                 return Err(format!("another incarnation: {found:?}"));
@@ -230,8 +231,8 @@ impl History {
                 return Err(format!("formed: {}", found.formed));
             }
         }
-        if found.promise != promises.0 && found.promise != promises.1 {
-            return Err(format!("the promise is {:?}, not {promises:?}", found.promise));
+        if found.hard_state != hard_states.0 && found.hard_state != hard_states.1 {
+            return Err(format!("the promise is {:?}, not {hard_states:?}", found.hard_state));
         }
         let shortest = cutting.map_or(log.len(), |after| log.len().min(after as usize));
         let longest = log.len() + appending.len();

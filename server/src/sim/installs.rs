@@ -183,8 +183,8 @@ fn go_on(node: &mut SimNode, checkpoint: &Checkpoint, term: Term) {
 /// Sends entries that the follower stores, but does not know to be committed. Returns these entries.
 fn append_uncommitted(disk: &SimDisk, held: &[Bytes]) -> Vec<Bytes> {
     let (mut node, found) = SimNode::open(disk, FOLLOWER, History::off()).unwrap();
-    node.finish_turn().unwrap();
-    let term = found.promise.term + 1;
+    node.finish_iteration().unwrap();
+    let term = found.hard_state.term + 1;
     let last = held.len() as Index;
     let entries: Vec<_> = (last + 1..=last + 6).map(|index| write_of(term, index)).collect();
     let append = Append {
@@ -212,7 +212,7 @@ fn record(log: Log, seed: u64) -> Recording {
     held.extend(append_uncommitted(&disk, &held));
 
     let (mut node, found) = SimNode::open(&disk, FOLLOWER, History::off()).unwrap();
-    let term = found.promise.term + 1;
+    let term = found.hard_state.term + 1;
     assert_eq!(found.first as usize - 1 + found.log.len(), held.len());
     assert!(found.applied + 2 < held.len() as Index, "some of the log is not committed");
     let leaders = leaders_log(log, &held, found.applied, term);
@@ -221,7 +221,7 @@ fn record(log: Log, seed: u64) -> Recording {
 
     let before = disk.images();
     disk.record();
-    node.finish_turn().unwrap();
+    node.finish_iteration().unwrap();
     transfer(&mut node, &checkpoint, term);
     let acknowledged = disk.recorded();
     while node.work_log() || node.deliver().unwrap() {}
@@ -234,7 +234,7 @@ fn record(log: Log, seed: u64) -> Recording {
 impl Recording {
     /// Checks the content found after a number of disk changes.
     fn judge(&self, found: &Found, changes: usize) -> Result<(), String> {
-        let before = Found { promise: found.promise, ..self.found_before.clone() };
+        let before = Found { hard_state: found.hard_state, ..self.found_before.clone() };
         if found.is_same(&before) && changes < self.acknowledged {
             return Ok(());
         }
@@ -304,7 +304,7 @@ impl Recording {
             return;
         }
         let (mut node, _) = SimNode::open(&disk, FOLLOWER, History::off()).unwrap();
-        node.finish_turn().unwrap();
+        node.finish_iteration().unwrap();
         transfer(&mut node, &self.checkpoint, self.term);
         go_on(&mut node, &self.checkpoint, self.term);
         let found = recover(&SimDisk::with(disk.images().crashed(Kept::Nothing)), FOLLOWER)

@@ -1,7 +1,7 @@
 //! Runs whole nodes in one thread over a simulated disk. The code is that of production, without its threads
 //! and sockets.
 //!
-//! - `process`: a node with its log and its checkpoints. `effects`: what it does in a turn. `checkpoint`: the
+//! - `process`: a node with its log and its checkpoints. `effects`: what it does in an iteration. `checkpoint`: the
 //!   checkpoint that it writes. The tests in `node/tests` use these three, too.
 //! - `node`: one such process, moved step by step for the tests of storage.
 //! - `history`: records what the node has stored and promised, and derives what its directory must hold.

@@ -78,7 +78,7 @@ fn crash_points_find_sessions_that_are_not_in_the_checkpoint() {
 }
 
 #[test]
-fn crash_points_find_a_promise_that_is_not_synced() {
+fn crash_points_find_a_hard_state_that_is_not_synced() {
     finds(Mutant::VoteNotSynced, crash_points);
 }
 

@@ -11,7 +11,7 @@ use crate::directory::DirectorySettings;
 use crate::disk::simulated::SimDisk;
 use crate::log::{LogEvent, LogSettings, ReadError};
 use crate::node::{Event, NodeError, NodeSettings, Opened, RecoveryError, State};
-use crate::replica::{Promise, Time};
+use crate::replica::{HardState, Time};
 
 use super::effects::{Effect, Stored};
 use super::history::{History, digest_of};
@@ -67,7 +67,7 @@ impl Shape {
 pub(super) struct Found {
     pub(super) incarnation: Incarnation,
     pub(super) formed: bool,
-    pub(super) promise: Promise,
+    pub(super) hard_state: HardState,
     /// The first entry in the log.
     pub(super) first: Index,
     /// The checksums of the entries.
@@ -83,7 +83,7 @@ impl Found {
         Ok(Self {
             incarnation: identity.incarnation,
             formed: identity.formed,
-            promise: recovered.promise,
+            hard_state: recovered.hard_state,
             first: reader.first(),
             log: marks_of(reader)?.into_iter().map(|(_, checksum)| checksum).collect(),
             applied: recovered.applied,
@@ -126,20 +126,20 @@ impl SimNode {
         Ok((Self { process, history, said: Vec::new(), events: VecDeque::new(), now }, found))
     }
 
-    /// Runs a turn with one event.
+    /// Runs an iteration with one event.
     pub(super) fn handle(&mut self, event: Event<'_>) -> Result<(), NodeError> {
         self.process.handle(self.now, event);
-        self.finish_turn()
+        self.finish_iteration()
     }
 
-    /// Runs a turn with a message of another replica.
+    /// Runs an iteration with a message of another replica.
     pub(super) fn hear(&mut self, from: u8, message: PeerMessage<'_>) -> Result<(), NodeError> {
         self.handle(Event::Message { from: peer(from), message, postscript: None })
     }
 
-    /// Runs a turn without an event, such as the first one.
-    pub(super) fn finish_turn(&mut self) -> Result<(), NodeError> {
-        let done = self.process.finish_turn(self.now);
+    /// Runs an iteration without an event, such as the first one.
+    pub(super) fn finish_iteration(&mut self) -> Result<(), NodeError> {
+        let done = self.process.finish_iteration(self.now);
         for effect in self.process.effects.take() {
             match effect {
                 Effect::Send { .. } | Effect::Respond { .. } => self.said.push(effect),
@@ -147,10 +147,10 @@ impl SimNode {
                     self.history.asked(&command);
                     self.process.log.push(Instant::now(), command);
                 }
-                Effect::Store { what: Stored::Promise(promise), changes, is_durable } => {
-                    self.history.promise_begins(changes.start, promise);
+                Effect::Store { what: Stored::HardState(hard_state), changes, is_durable } => {
+                    self.history.hard_state_begins(changes.start, hard_state);
                     if is_durable {
-                        self.history.promise_ends(changes.end);
+                        self.history.hard_state_ends(changes.end);
                     }
                 }
                 Effect::Store { what: Stored::Identity(identity), changes, is_durable } => {

@@ -71,8 +71,8 @@ impl Process {
         self.node.handle(now, event, &mut self.effects);
     }
 
-    pub(crate) fn finish_turn(&mut self, now: Time) -> Result<(), NodeError> {
-        self.node.finish_turn(now, &mut self.effects)
+    pub(crate) fn finish_iteration(&mut self, now: Time) -> Result<(), NodeError> {
+        self.node.finish_iteration(now, &mut self.effects)
     }
 
     /// Introduces a replica that this node has called.

@@ -110,7 +110,7 @@ impl Script {
     /// Introduces the other nodes to a node that was just opened. If the script acts as the leader of this
     /// node, it begins a new term.
     pub(super) fn begin(&mut self, node: &mut SimNode) -> Result<(), NodeError> {
-        node.finish_turn()?;
+        node.finish_iteration()?;
         let others: Vec<u8> = (1..=self.shape.m).filter(|id| *id != self.shape.id).collect();
         for id in &others {
             node.meet(*id)?;

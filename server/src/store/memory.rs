@@ -20,7 +20,7 @@ use quorate_protocol::extension::Record;
 use quorate_protocol::region::Size;
 
 use super::Store;
-use super::map::{DEADLINE_BYTES, KEYS_MAX, ORDER_KEY_BYTES, SLOT_BYTES, record_bytes, table_bytes};
+use super::map::{EXPIRY_BYTES, KEYS_MAX, ORDER_KEY_BYTES, SLOT_BYTES, record_bytes, table_bytes};
 use super::sessions::{Done, RESULT_BYTES_MAX, SESSION_BYTES};
 
 use super::stored::{ATTRIBUTES_BYTES, stored_bytes};
@@ -48,7 +48,7 @@ impl Growth {
     }
 
     pub(super) fn of_record(key: &[u8], record: &Record<'_>) -> Self {
-        let bytes = record_bytes(key, stored_bytes(record)) + record.deadline.map_or(0, |_| DEADLINE_BYTES);
+        let bytes = record_bytes(key, stored_bytes(record)) + record.deadline.map_or(0, |_| EXPIRY_BYTES);
         Self { keys: 1, bytes, ..Self::default() }
     }
 
@@ -66,9 +66,9 @@ impl Growth {
         Self { keys: 0, bytes: self.bytes + self.keys * (ORDER_KEY_BYTES + SLOT_BYTES), ..self }
     }
 
-    /// The growth that a new key causes if it has a deadline, and a value of this size.
+    /// The growth that a new key causes if it has an expiry, and a value of this size.
     pub fn of_expiring(key: &[u8], value_bytes: usize) -> Self {
-        let bytes = record_bytes(key, value_bytes + ATTRIBUTES_BYTES) + DEADLINE_BYTES;
+        let bytes = record_bytes(key, value_bytes + ATTRIBUTES_BYTES) + EXPIRY_BYTES;
         Self { keys: 1, bytes, ..Self::default() }
     }
 

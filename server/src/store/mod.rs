@@ -1,10 +1,10 @@
-//! The store in memory: every key with its value, revision and deadline, in order.
+//! The store in memory: every key with its value, revision and expiry, in order.
 //!
 //! Entries take effect only in [`Store::apply_entry`], in a running node as well as in recovery and in a
 //! restore. Applying is deterministic: the same entries give the same store and the same results on every
 //! replica. The module `mutation` says what each kind of write does.
 //!
-//! The module `map` holds each key once, in a compact record, and finds it by its hash, its order or its deadline.
+//! The module `map` holds each key once, in a compact record, and finds it by its hash, its order or its expiry.
 //!
 //! A checkpoint is written while more entries are applied ([`Store::begin_snapshot`]). A cursor walks through
 //! the keys in order, block by block. Before a write changes a key that the cursor has not reached, the store
@@ -23,7 +23,7 @@
 //!   contains both or neither (R24).
 
 mod allocation;
-mod deadlines;
+mod expiries;
 mod history;
 mod map;
 mod memory;
@@ -54,7 +54,7 @@ use shard::SlotCopy;
 use snapshot::{Saved, Snapshot};
 
 pub use history::{Cursor, History};
-pub use map::{AHEAD, DuePlace};
+pub use map::{AHEAD, ExpiryKey};
 pub use memory::Growth;
 pub use region::Region;
 pub use sessions::{Done, Session};
@@ -149,7 +149,7 @@ pub struct Store {
     /// The last applied entry.
     applied: Index,
     /// The last entry that wrote a reserved key, in which Quorate stores its own data, such as users and
-    /// their rights. 0 if there was no such entry since the store was created or loaded.
+    /// their permissions. 0 if there was no such entry since the store was created or loaded.
     reserved: Index,
     is_extended: bool,
     snapshot: Option<Box<Snapshot>>,
@@ -440,7 +440,7 @@ impl Store {
     }
 
     /// The last entry with a write to a [reserved](user::RESERVED) key; 0 if there was none since the store
-    /// was created or loaded. These keys hold the users and their rights, so the entry may have changed them.
+    /// was created or loaded. These keys hold the users and their permissions, so the entry may have changed them.
     pub fn reserved_written_at(&self) -> Index {
         self.reserved
     }

@@ -26,7 +26,7 @@ use crate::mutant::{Mutant, is_on};
 /// The longest number that [`Action::Add`] writes.
 const LONGEST_NUMBER: &[u8] = b"-9223372036854775808";
 
-/// A first deadline may move a record into a larger class. That costs less than a new record with a value of
+/// A first expiry may move a record into a larger class. That costs less than a new record with a value of
 /// this size, and a part of the present value.
 const RETIMED_VALUE_BYTES: usize = 128;
 const RETIMED_VALUE_PART: usize = 32;
@@ -61,7 +61,7 @@ fn put_bytes(value: &[u8], kind: ValueKind, expiry: Expiry) -> usize {
     value.len() + if kind == ValueKind::STRING && expiry == Expiry::Never { 0 } else { ATTRIBUTES_BYTES }
 }
 
-/// The key about which the result tells more than whether it existed. It needs the right to read.
+/// The key about which the result tells more than whether it existed. It needs the permission to read.
 pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     let reads = match step.action {
         Action::Check | Action::Add { .. } => true,
@@ -72,7 +72,7 @@ pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     reads.then_some(step.key)
 }
 
-/// The key that the step may change. It needs the right to write.
+/// The key that the step may change. It needs the permission to write.
 #[inline]
 pub(crate) fn written_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     (!matches!(step.action, Action::Check)).then_some(step.key)
@@ -95,7 +95,7 @@ pub(crate) fn growth(step: &Step<'_>, store: &Store) -> Growth {
         Action::Put { value, .. } => Growth::of_expiring(step.key, value.len()),
         Action::Add { .. } => Growth::of_expiring(step.key, LONGEST_NUMBER.len()),
         Action::Check | Action::Delete | Action::Retime(Expiry::Never | Expiry::Keep) => Growth::default(),
-        // Renewing a deadline takes no memory, so a lock is not lost at the limit.
+        // Renewing an expiry takes no memory, so a lock is not lost at the limit.
         Action::Retime(_) => match store.get(step.key) {
             Some(Record { deadline: Some(_), .. }) => Growth::default(),
             old => {
@@ -113,7 +113,7 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
     let replacing = || {
         let old = store.get(step.key)?;
         let new = match step.action {
-            // The memory of a deadline stays taken, as a renewal that counts as free may bring it back.
+            // The memory of an expiry stays taken, as a renewal that counts as free may bring it back.
             Action::Put { value, kind, expiry } => {
                 Record { kind, deadline: old.deadline.or(expiry.deadline(0, None)), value, ..old }
             }
@@ -149,7 +149,7 @@ pub(crate) fn user_after(step: &Step<'_>) -> Result<Option<User>, String> {
     }
 }
 
-/// The step in words. `quoted` formats a key or value, and `time` a deadline.
+/// The step in words. `quoted` formats a key or value, and `time` an expiry.
 #[cfg(any(test, feature = "tools", not(feature = "replica-only")))]
 pub(crate) fn describe(
     step: &Step<'_>,

@@ -1,11 +1,11 @@
 //! What the store holds for a key.
 //!
-//! Most values are strings that never expire, and they pay nothing for kinds and deadlines. Any other value is
+//! Most values are strings that never expire, and they pay nothing for kinds and expiries. Any other value is
 //! followed by its *attributes*, in the store, in the history and in checkpoints. One bit elsewhere says so.
 //!
 //! ```text
 //! 0   1   kind
-//! 1   8   deadline   u64 LE; 0 if there is none
+//! 1   8   expiry   u64 LE; 0 if there is none
 //! ```
 
 use quorate_protocol::Index;

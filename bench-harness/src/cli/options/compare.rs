@@ -11,7 +11,7 @@ use super::versus::ClusterOptions;
 use super::{Format, OutputOptions, words};
 use crate::model::failure::Failure;
 use crate::model::figures::{self, COMPARED, Figure};
-use crate::model::plan::{Plan, System, Turns, Volume};
+use crate::model::plan::{Plan, Slicing, System, Volume};
 use crate::model::units::listed;
 
 /// Lowest allowed significance level. At this level, only reports with 12 or more runs of a case can show a
@@ -57,7 +57,7 @@ pub struct Compare {
 }
 
 const COMPARE_HELP: &str = "\
-With --against, this build and the other one get unbroken runs in alternating order, each on a new cluster. \
+With --against, this build and the other one get continuous runs in alternating order, each on a new cluster. \
 This takes about three minutes; more --repeats show smaller changes. Build both in the same way.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
@@ -172,7 +172,7 @@ impl Builds {
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
         let mut plan = Plan::new(self.load.seed, self.cluster.cases(&systems, &loads));
         plan.cases.iter_mut().for_each(|case| case.volume = self.volume);
-        let plan = Plan { repeats: self.repeats, shuffle: true, turns: Some(Turns::USUAL), ..plan };
+        let plan = Plan { repeats: self.repeats, shuffle: true, slicing: Some(Slicing::USUAL), ..plan };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -70,7 +70,7 @@ pub struct LoadOptions {
     #[arg( value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub deadline: Duration,
 
-    /// How long the unbroken run of each case lasts: 10s, 500ms, 2m
+    /// How long the continuous run of each case lasts: 10s, 500ms, 2m
     #[arg(long, value_name = "T", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 

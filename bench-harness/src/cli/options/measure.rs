@@ -12,8 +12,8 @@ use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
-    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, System,
-    Turns, Volume, durability_text,
+    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, Slicing,
+    System, Volume, durability_text,
 };
 use crate::model::units::{parse_bytes, parse_duration};
 use crate::systems::access::Access;
@@ -265,11 +265,11 @@ impl Measure {
             repeats = REPEATS;
             cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, SHORT_DURATION));
         }
-        let turns = (cases.len() > 1 && !self.in_order).then_some(Turns::USUAL);
+        let slicing = (cases.len() > 1 && !self.in_order).then_some(Slicing::USUAL);
         Ok(Plan {
             repeats,
             shuffle: repeats > 1 && !self.in_order,
-            turns,
+            slicing,
             ..Plan::new(self.load.seed, cases)
         })
     }

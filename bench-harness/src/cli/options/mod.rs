@@ -7,12 +7,12 @@ mod compare;
 mod given;
 mod load;
 mod measure;
+mod models;
 mod overload;
 mod plan_file;
 pub(crate) mod predict;
 mod quorums;
 mod scale;
-mod styles;
 mod versus;
 mod words;
 
@@ -32,10 +32,10 @@ use crate::model::failure::Failure;
 
 pub use compare::{Compare, CompareFormat};
 pub use measure::{Measure, OutputOptions};
+pub use models::Models;
 pub use predict::{Predict, PredictFormat};
 pub use quorums::QuorumSweep;
 pub use scale::Scale;
-pub use styles::Styles;
 pub use versus::Versus;
 pub use words::{List, Quorum};
 
@@ -154,7 +154,7 @@ pub enum Command {
     ///
     /// `styles` is another name of this command.
     #[command(name = "models", alias = "styles")]
-    Styles(Styles),
+    Models(Models),
     /// Predict what a cluster survives, and how long its writes take
     Predict(Predict),
     /// Show what changed between two builds or two reports

@@ -14,8 +14,8 @@ use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
 use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
-    Arrivals, Case, Distribution, Load, NodeLink, Place, Plan, ReadFrom, Scenario, Spacing, System, Turns,
-    ValueBytes, Volume, durability_text,
+    Arrivals, Case, Distribution, Load, NodeLink, Plan, ReadFrom, Scenario, Slicing, Spacing, System,
+    Topology, ValueBytes, Volume, durability_text,
 };
 use crate::model::units::{parse_bytes, parse_duration};
 use crate::run::slo::RunLength;
@@ -80,7 +80,7 @@ pub struct QuorumSweep {
     /// way, such as atlantic=1ms/40ms [default: the first four; only machine with --fail-if; none with --link]
     #[arg(long = "topology", visible_alias = "place")]
     #[arg(value_name = "NAME,…", value_delimiter = ',', help_heading = "Cluster")]
-    pub place: Vec<Place>,
+    pub place: Vec<Topology>,
 
     /// A topology of your own: delay and rate of the links to and from a node, each way, such as 3=5ms±1ms; give it
     /// once for each node. Node 1 leads
@@ -125,7 +125,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "B", default_value = "100B", help_heading = "Load")]
     pub value_size: ValueBytes,
 
-    /// How long each unbroken run lasts [default: 3s; with --connect 12s, or less for each shard]
+    /// How long each continuous run lasts [default: 3s; with --connect 12s, or less for each shard]
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
@@ -157,7 +157,7 @@ Without it, topologies are emulated on this machine:
   regions    the followers are 5 and 35 ms away, each way
   slow-disk  each sync of one follower takes 10 ms longer
 
-In each topology, each quorum gets an unbroken run at --rate for latency and lag, and one with 4,096 calls in flight for \
+In each topology, each quorum gets a continuous run at --rate for latency and lag, and one with 4,096 calls in flight for \
 the maximum throughput. Interleaved slices show what each n adds. In the first topology, a leader is also killed at each \
 quorum. With 3 replicas all this takes under three minutes.";
 
@@ -169,11 +169,11 @@ impl QuorumSweep {
                 "quorums differ in their writes: choose --reads below 100%".to_owned(),
             ));
         }
-        let (cases, turns) = match self.connect.is_empty() {
-            true => (self.emulated().map_err(Failure::WrongUse)?, Some(Turns::USUAL)),
+        let (cases, slicing) = match self.connect.is_empty() {
+            true => (self.emulated().map_err(Failure::WrongUse)?, Some(Slicing::USUAL)),
             false => (self.connected(shards), None),
         };
-        let mut plan = Plan { repeats: self.repeats, turns, slo: self.slo, ..Plan::new(1, cases) };
+        let mut plan = Plan { repeats: self.repeats, slicing, slo: self.slo, ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         for Case { load, .. } in plan.cases.iter_mut().filter(|case| case.faults.is_empty()) {
             if let (Some(goal), None, Arrivals::Open { per_second, .. }) =
@@ -261,7 +261,8 @@ impl QuorumSweep {
             volume: self.volume,
             ..Case::new(self.replicas, 1, self.durability, self.load(RATE, KEYS, DURATION))
         };
-        let mut known: Vec<Place> = Place::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
+        let mut known: Vec<Topology> =
+            Topology::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
         known.retain(|place| place.of(&case).is_ok());
         // A limit that suits one place fails in another.
         if !self.output_options.fail_if.is_empty() {
@@ -303,7 +304,7 @@ mod tests {
         sweep.plan(&[]).unwrap()
     }
 
-    /// The place of each group of cases that take turns, with its links, slow disks and faults.
+    /// The place of each group of cases that run in slices, with its links, slow disks and faults.
     fn groups(line: &str) -> Vec<String> {
         let plan = plan_of(line);
         let words = |steps: &Vec<Step>| {

@@ -9,7 +9,7 @@ use super::measure::parse_replicas;
 use super::{List, OutputOptions};
 use crate::model::failure::Failure;
 use crate::model::plan::{
-    Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Turns, ValueBytes,
+    Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Slicing, ValueBytes,
 };
 use crate::model::units::parse_duration;
 
@@ -91,8 +91,8 @@ impl Scale {
         };
         let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
         let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
-        let turns = Some(Turns::USUAL);
-        let plan = Plan { turns, ..Plan::new(1, cases.collect()) };
+        let slicing = Some(Slicing::USUAL);
+        let plan = Plan { slicing, ..Plan::new(1, cases.collect()) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -9,7 +9,7 @@ use super::OutputOptions;
 use super::load::{CLIENTS, LoadOptions};
 use crate::cli::pages::Pages;
 use crate::model::failure::Failure;
-use crate::model::plan::{Case, Load, PeerKind, Plan, System, Turns, durability_text};
+use crate::model::plan::{Case, Load, PeerKind, Plan, Slicing, System, durability_text};
 use crate::model::units::listed;
 
 /// How long each system is measured under each load in one repeat, unless --duration is given.
@@ -131,8 +131,8 @@ impl Versus {
         let mut loads = self.load.loads(&[1, CLIENTS], false);
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
         let cases = self.cluster.cases(&systems, &loads);
-        let turns = Some(Turns::USUAL);
-        let plan = Plan { repeats: self.repeats, shuffle: true, turns, ..Plan::new(self.load.seed, cases) };
+        let slicing = Some(Slicing::USUAL);
+        let plan = Plan { repeats: self.repeats, shuffle: true, slicing, ..Plan::new(self.load.seed, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok((plan, left_out))
     }
@@ -153,9 +153,9 @@ impl Versus {
     /// why some are left out.
     fn peers(&self) -> Result<(Vec<PeerKind>, Vec<String>), Failure> {
         if !self.target.is_empty() {
-            // The face is compared with Redis, and a baseline comes first.
+            // The proxy is compared with Redis, and a baseline comes first.
             let mut peers = self.target.clone();
-            peers.sort_by_key(|peer| *peer == PeerKind::Face);
+            peers.sort_by_key(|peer| *peer == PeerKind::Proxy);
             return Ok((peers, Vec::new()));
         }
         let ClusterOptions { replicas, quorum, durability } = self.cluster;

@@ -8,8 +8,8 @@ use quorate_protocol::{Quorums, limits};
 use quorate_server::server::BUSY_POLL_MAX;
 
 use super::{
-    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, ReadFrom, System, Trigger,
-    Turns, VERSION,
+    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, ReadFrom, Slicing, System,
+    Trigger, VERSION,
 };
 use crate::model::units::{counted, format_duration};
 
@@ -44,7 +44,7 @@ const RUNS_MAX: u64 = 10_000;
 const PROBES_MAX: u64 = 1_000;
 
 /// Highest number of characters in the name of a place.
-const PLACE_LETTERS_MAX: usize = 30;
+const TOPOLOGY_LETTERS_MAX: usize = 30;
 
 /// Number of files that the harness or a node may open besides the connections of the clients.
 const OPEN_FILES_SPARE: u64 = 100;
@@ -71,11 +71,11 @@ impl Plan {
                 self.repeats
             ));
         }
-        let is_possible = |turns: Turns| {
-            (Duration::from_millis(1)..=Turns::LENGTH_MAX).contains(&turns.length)
-                && turns.precision.is_none_or(|precision| (0.0..=1.0).contains(&precision))
+        let is_possible = |slicing: Slicing| {
+            (Duration::from_millis(1)..=Slicing::LENGTH_MAX).contains(&slicing.length)
+                && slicing.precision.is_none_or(|precision| (0.0..=1.0).contains(&precision))
         };
-        if !self.turns.is_none_or(is_possible) {
+        if !self.slicing.is_none_or(is_possible) {
             return Err("the field \"turns\" of the plan is wrong: write a length from 1ms to 1s, and a \
                         precision from 0 to 1"
                 .to_owned());
@@ -115,9 +115,9 @@ impl Case {
         // The name stands in tables and spreadsheets.
         let is_name = self.place.starts_with(char::is_alphanumeric)
             && self.place.chars().all(|letter| letter.is_alphanumeric() || " -".contains(letter));
-        if !self.place.is_empty() && (!is_name || self.place.chars().count() > PLACE_LETTERS_MAX) {
+        if !self.place.is_empty() && (!is_name || self.place.chars().count() > TOPOLOGY_LETTERS_MAX) {
             return Err(format!(
-                "{:?} is no name for a topology: choose up to {PLACE_LETTERS_MAX} letters, digits, spaces and hyphens",
+                "{:?} is no name for a topology: choose up to {TOPOLOGY_LETTERS_MAX} letters, digits, spaces and hyphens",
                 self.place
             ));
         }
@@ -126,10 +126,11 @@ impl Case {
         }
         if matches!(
             (self.preparation, &self.system),
-            (Some(_), System::Style(_))
+            (Some(_), System::ReplicationModel(_))
                 | (
                     Some(Preparation::Restart),
-                    System::Connected(_) | System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Face)
+                    System::Connected(_)
+                        | System::Peer(PeerKind::Postgres | PeerKind::Etcd | PeerKind::Proxy)
                 )
         ) {
             return Err(format!("{} cannot have this \"preparation\": leave the field out", self.system));
@@ -156,7 +157,7 @@ impl Case {
             .map_err(|error| format!("{error}; change --quorum or --replicas"))?;
         match &self.system {
             System::Peer(peer) => self.check_peer(*peer),
-            System::Style(replication) => self.check_style(*replication),
+            System::ReplicationModel(replication) => self.check_model(*replication),
             _ => self.leadership.check(replicas).and_then(|()| self.check_faults()),
         }
     }

@@ -1,7 +1,7 @@
 //! The plan: everything that the harness will measure, fixed before anything starts.
 //!
-//! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, in unbroken runs. Cases that
-//! are compared may then take [`Turns`]. The seed determines the order. A plan can be saved, edited and run again. Every report
+//! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, in continuous runs. Cases that
+//! are compared may then take [`Slicing`]. The seed determines the order. A plan can be saved, edited and run again. Every report
 //! contains its plan, so that the measurement can be repeated.
 //!
 //! Invariants: a plan that [`Plan::check`] accepts can be run, and the order of its runs depends on the plan
@@ -13,11 +13,11 @@ mod leadership;
 mod link;
 mod load;
 mod peer;
-mod place;
+mod replication_model;
 mod scenario;
 mod shards;
-mod style;
-mod turns;
+mod slicing;
+mod topology;
 mod versus;
 mod volume;
 
@@ -34,10 +34,10 @@ pub use leadership::LeaderSettings;
 pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
 pub use peer::PeerKind;
-pub use place::{Place, SlowDisk};
+pub use replication_model::{PLACES, Replication, ReplicationModel};
 pub use scenario::Scenario;
-pub use style::{PLACES, Replication, Style};
-pub use turns::Turns;
+pub use slicing::Slicing;
+pub use topology::{SlowDisk, Topology};
 pub use volume::Volume;
 
 use crate::model::goal::LatencyGoal;
@@ -68,8 +68,8 @@ pub struct Plan {
     /// example because its disk fills up, then slows all cases alike, on average.
     pub shuffle: bool,
     /// The slices of cases that are compared. None if each case is measured by itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub turns: Option<Turns>,
+    #[serde(default, skip_serializing_if = "Option::is_none", rename = "turns")]
+    pub slicing: Option<Slicing>,
     /// The goal by which the report judges each quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slo: Option<LatencyGoal>,
@@ -111,7 +111,7 @@ pub struct Case {
     /// Disks whose syncs are slowed, from the start on.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slow_disks: Vec<SlowDisk>,
-    /// The name of the [`Place`] that `links` and `slow_disks` emulate. If there is one, node 1 is made the
+    /// The name of the [`Topology`] that `links` and `slow_disks` emulate. If there is one, node 1 is made the
     /// leader.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub place: String,
@@ -163,8 +163,9 @@ pub enum System {
     /// A cluster of another build of Quorate, that the harness starts. The text is only its name: no plan can
     /// make the harness run a program.
     Build(String),
-    /// Nodes and clients in three places, with one style of replication.
-    Style(Replication),
+    /// Nodes and clients in three places, with one replication model.
+    #[serde(rename = "style")]
+    ReplicationModel(Replication),
 }
 
 /// Delay and rate of the links between one node and all others, in both directions.
@@ -195,7 +196,7 @@ impl Plan {
             repeats: 1,
             case_repeats: Vec::new(),
             shuffle: false,
-            turns: None,
+            slicing: None,
             slo: None,
             cases,
         }
@@ -295,7 +296,8 @@ impl Case {
 
     /// Whether this case only shows how long writes stop after a fault. Other cases have the figures of its place or style.
     pub fn is_only_for_its_fault(&self) -> bool {
-        !self.faults.is_empty() && (!self.place.is_empty() || matches!(self.system, System::Style(_)))
+        !self.faults.is_empty()
+            && (!self.place.is_empty() || matches!(self.system, System::ReplicationModel(_)))
     }
 
     /// Whether a fault slows a link or a disk, or raises the load.
@@ -310,9 +312,10 @@ impl Case {
             || self.links.iter().any(|its| its.link.bytes_per_second.is_some())
     }
 
-    /// Whether every key is written before the load. The history of a style has to begin with an empty store.
+    /// Whether every key is written before the load. The history of a replication model has to begin with an empty store.
     pub fn is_filled(&self) -> bool {
-        self.preparation.is_some() || (self.load.reads > 0.0 && !matches!(self.system, System::Style(_)))
+        self.preparation.is_some()
+            || (self.load.reads > 0.0 && !matches!(self.system, System::ReplicationModel(_)))
     }
 
     /// How many writes are unanswered while every key is written. In a running cluster they are few, as the writes
@@ -349,7 +352,7 @@ impl fmt::Display for System {
             Self::Connected(servers) => f.write_str(&servers.join(",")),
             Self::Peer(peer) => write!(f, "{peer}"),
             Self::Build(name) => write!(f, "the build {name}"),
-            Self::Style(replication) => replication.name.fmt(f),
+            Self::ReplicationModel(replication) => replication.name.fmt(f),
         }
     }
 }

@@ -16,12 +16,13 @@ pub enum PeerKind {
     /// etcd: a Raft cluster, whose quorum is always a majority.
     Etcd,
     /// Quorate through `quorate redis`, with the client that loads Redis.
-    Face,
+    #[serde(rename = "face")]
+    Proxy,
 }
 
 impl PeerKind {
     /// All peers.
-    pub const ALL: [Self; 4] = [Self::Redis, Self::Postgres, Self::Etcd, Self::Face];
+    pub const ALL: [Self; 4] = [Self::Redis, Self::Postgres, Self::Etcd, Self::Proxy];
 
     /// The name of the proxy in JSON and CSV. The command line takes it, too.
     pub(crate) const STORED_PROXY: &str = "face";
@@ -32,7 +33,7 @@ impl PeerKind {
             Self::Redis => "redis",
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
-            Self::Face => "proxy",
+            Self::Proxy => "proxy",
         }
     }
 
@@ -42,14 +43,14 @@ impl PeerKind {
             Self::Redis => "Redis",
             Self::Postgres => "PostgreSQL",
             Self::Etcd => "etcd",
-            Self::Face => "Quorate's Redis proxy",
+            Self::Proxy => "Quorate's Redis proxy",
         }
     }
 
     /// Highest number of concurrent clients that the store accepts with the harness's settings.
     pub fn clients_max(self) -> u32 {
         match self {
-            Self::Redis | Self::Etcd | Self::Face => 4_000,
+            Self::Redis | Self::Etcd | Self::Proxy => 4_000,
             Self::Postgres => 500,
         }
     }
@@ -68,7 +69,7 @@ impl FromStr for PeerKind {
     fn from_str(text: &str) -> Result<Self, String> {
         let names = Self::ALL.map(Self::name);
         let kind = Self::ALL.into_iter().find(|kind| kind.name() == text);
-        kind.or((text == Self::STORED_PROXY).then_some(Self::Face)).ok_or_else(|| {
+        kind.or((text == Self::STORED_PROXY).then_some(Self::Proxy)).ok_or_else(|| {
             format!("{text:?} is not a system that can be measured: write one of {}", names.join(", "))
         })
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::Durability;
 
-use super::{Case, Load, PeerKind, Plan, Preparation, System, Turns, ValueBytes};
+use super::{Case, Load, PeerKind, Plan, Preparation, Slicing, System, ValueBytes};
 
 /// Highest number of keys for the rates and latencies.
 const LOAD_KEYS_MAX: u64 = 100_000;
@@ -40,7 +40,7 @@ impl Plan {
             [case, if redis.load.reads > 0.0 { alone(redis) } else { redis }]
         };
         let cases = writes.into_iter().chain([cluster(64, 1, 1.0), cluster(16, 64, 1.0), restarted]);
-        let turns = Some(Turns::USUAL);
-        Self { repeats, shuffle: true, turns, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
+        let slicing = Some(Slicing::USUAL);
+        Self { repeats, shuffle: true, slicing, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
     }
 }

@@ -8,10 +8,10 @@ mod backlog;
 mod distribution;
 mod effect;
 mod environment;
+mod replication_model;
 #[cfg(test)]
 pub(crate) mod sample;
 mod shards;
-mod style;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ pub use backlog::Growth;
 pub use distribution::{Distribution, Percentile, tenths};
 pub use effect::{FaultEffect, Stop};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+pub use replication_model::{ModelMetrics, SiteCalls};
 pub use shards::{Rebalance, Shard};
-pub use style::{PlaceCalls, StyleFigures};
 pub use usage::{MachineUsage, Pressure, Usage};
 
 use super::failure::Failure;
@@ -133,8 +133,8 @@ pub struct Run {
     #[serde(default)]
     pub effects: Vec<FaultEffect>,
     /// The slices that followed the run, one for each round. Before release 0.1.3 the run consisted of them.
-    #[serde(default)]
-    pub turns: Vec<Turn>,
+    #[serde(default, rename = "turns")]
+    pub slices: Vec<Slice>,
     /// What the keys took in memory, and in a restart. None unless the case's preparation is a restart.
     #[serde(default)]
     pub restart: Option<Restart>,
@@ -144,9 +144,9 @@ pub struct Run {
     /// What the fault `add-shard` did to the load. None without it.
     #[serde(default)]
     pub rebalance: Option<Rebalance>,
-    /// What the history of a style of replication shows. None for other systems.
+    /// What the history of a replication model shows. None for other systems.
     #[serde(default)]
-    pub style: Option<StyleFigures>,
+    pub style: Option<ModelMetrics>,
     /// A random id of the run. A merged run has those of all its parts.
     #[serde(default)]
     pub ids: Vec<String>,
@@ -174,7 +174,7 @@ pub struct Restart {
 
 /// A short slice of load. The slices that cases had in one round are compared with each other.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Turn {
+pub struct Slice {
     /// Acknowledged writes per second. If the load has only reads, these count instead.
     pub per_second: f64,
     /// Their median latency in microseconds. None if there were none.

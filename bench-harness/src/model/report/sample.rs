@@ -9,7 +9,7 @@ use hdrhistogram::Histogram;
 use super::*;
 use crate::model::floor::{Floor, FloorPart};
 use crate::model::plan::tests::case;
-use crate::model::plan::{Arrivals, PeerKind, Place, Plan, Spacing, System};
+use crate::model::plan::{Arrivals, PeerKind, Plan, Spacing, System, Topology};
 
 /// How much a test tries: a sample, or all with `QUORATE_EXHAUSTIVE=1`.
 pub(crate) fn sample_or_all<T>(sample: T, all: T) -> T {
@@ -127,7 +127,7 @@ fn new_run(quorum: u8) -> Run {
         leaders: Vec::new(),
         receipts: None,
         effects: Vec::new(),
-        turns: Vec::new(),
+        slices: Vec::new(),
         restart: None,
         shards: Vec::new(),
         rebalance: None,
@@ -348,9 +348,9 @@ pub(crate) fn environment() -> Environment {
     }
 }
 
-/// A report in which the quorums from 1 on took 60 turns in `place`, with about these median latencies. The
+/// A report in which the quorums from 1 on took 60 slices in `place`, with about these median latencies. The
 /// machine's speed drifts by ±25 % from round to round.
-pub(crate) fn in_turns<const N: usize>(place: &str, medians_us: [f64; N]) -> Report {
+pub(crate) fn in_slices<const N: usize>(place: &str, medians_us: [f64; N]) -> Report {
     let mut random = fastrand::Rng::with_seed(1);
     let speeds: Vec<_> = (0..60).map(|_| 0.75 + 0.5 * random.f64()).collect();
     let mut report = report();
@@ -358,11 +358,11 @@ pub(crate) fn in_turns<const N: usize>(place: &str, medians_us: [f64; N]) -> Rep
         let mut run = Run { writes: calls(median_us as u64 * 1_000), ..run(quorum) };
         run.case.replicas = run.case.replicas.max(N as u8);
         if !place.is_empty() {
-            run.case = place.parse::<Place>().unwrap().of(&run.case).unwrap();
+            run.case = place.parse::<Topology>().unwrap().of(&run.case).unwrap();
         }
         for speed in &speeds {
             let p50_us = median_us * speed + 16.0 * (random.f64() - 0.5);
-            run.turns.push(Turn { per_second: 64e6 / p50_us, p50_us: Some(p50_us), p99_us: None });
+            run.slices.push(Slice { per_second: 64e6 / p50_us, p50_us: Some(p50_us), p99_us: None });
         }
         report.runs.push(run);
     }

@@ -74,13 +74,13 @@ fn student_t(alpha: f64, freedom: usize) -> f64 {
 mod tests {
     use super::*;
 
-    /// Differences between two turns on a machine whose speed drifts, and which stalls in every tenth turn.
+    /// Differences between two slices on a machine whose speed drifts, and which stalls in every tenth turn.
     fn differences(random: &mut fastrand::Rng, pairs: usize, added: f64) -> Vec<f64> {
         let mut pair = || {
             let speed = 300.0 + 200.0 * random.f64();
-            let mut turn =
+            let mut slice =
                 || speed * (1.0 + 0.1 * random.f64()) * if random.u8(..10) == 0 { 8.0 } else { 1.0 };
-            turn() + added - turn()
+            slice() + added - slice()
         };
         (0..pairs).map(|_| pair()).collect()
     }

@@ -1,5 +1,5 @@
 //! Probes: a few extra writes and reads that measure a cluster while it is under load. Each kind has a thread,
-//! which lives as long as the cluster, and works only during the unbroken runs of its cases.
+//! which lives as long as the cluster, and works only during the continuous runs of its cases.
 
 pub(super) mod copies;
 pub(super) mod pulse;

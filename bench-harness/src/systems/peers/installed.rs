@@ -25,7 +25,7 @@ impl InstalledPeer {
         let candidates = match kind {
             PeerKind::Redis | PeerKind::Etcd => on_path(kind.program()),
             PeerKind::Postgres => postgres_programs(),
-            PeerKind::Face => face_programs(),
+            PeerKind::Proxy => proxy_programs(),
         };
         candidates.into_iter().find_map(|program| {
             let said = said_of_version(&program)?;
@@ -63,13 +63,13 @@ fn on_path(name: &str) -> Vec<PathBuf> {
 
 /// The executables `quorate` that list the command `redis`. The one beside the harness comes first, as it is
 /// likely of the same build.
-fn face_programs() -> Vec<PathBuf> {
+fn proxy_programs() -> Vec<PathBuf> {
     let beside = std::env::current_exe().map(|harness| harness.with_file_name("quorate"));
-    let has_face = |program: &PathBuf| {
+    let has_proxy = |program: &PathBuf| {
         let help = Command::new(program).arg("--help").output();
         help.is_ok_and(|help| String::from_utf8_lossy(&help.stdout).contains("\n  redis "))
     };
-    beside.into_iter().chain(on_path("quorate")).filter(has_face).collect()
+    beside.into_iter().chain(on_path("quorate")).filter(has_proxy).collect()
 }
 
 /// The `postgres` executables that have `initdb` and `pg_basebackup` in the same directory. Those on PATH

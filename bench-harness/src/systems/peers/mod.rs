@@ -6,7 +6,7 @@
 //! store, so a [`PeerDescription`] explains it. As everywhere in this project, a quorum includes the node
 //! that takes the writes.
 //!
-//! Quorate's Redis face is a peer, too, so that it gets its load from the same code as Redis.
+//! Quorate's Redis proxy is a peer, too, so that it gets its load from the same code as Redis.
 //!
 //! This module does not test failover, inject faults, or verify what a peer has stored.
 
@@ -75,7 +75,7 @@ impl PeerKind {
 
     fn is_built_in(self) -> bool {
         match self {
-            Self::Redis | Self::Face => cfg!(feature = "redis"),
+            Self::Redis | Self::Proxy => cfg!(feature = "redis"),
             Self::Postgres => cfg!(feature = "postgres"),
             Self::Etcd => cfg!(feature = "etcd"),
         }
@@ -102,7 +102,7 @@ impl PeerKind {
             Self::Redis => "redis-server",
             Self::Postgres => "postgres",
             Self::Etcd => "etcd",
-            Self::Face => "quorate",
+            Self::Proxy => "quorate",
         }
     }
 
@@ -112,7 +112,7 @@ impl PeerKind {
             Self::Redis => "apt-get install redis-server",
             Self::Postgres => "apt-get install postgresql",
             Self::Etcd => "apt-get install etcd-server",
-            Self::Face => {
+            Self::Proxy => {
                 "the harness needs it with the command `redis`, beside itself or on PATH. Run `cargo build -p \
                  quorate-client --features redis` with the profile of the harness"
             }
@@ -134,7 +134,7 @@ pub enum Unavailable {
 impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotBuiltIn(PeerKind::Face) => {
+            Self::NotBuiltIn(PeerKind::Proxy) => {
                 f.write_str("proxy is not built in: build with --features redis")
             }
             Self::NotBuiltIn(kind) => write!(f, "{kind} is not built in: build with --features {kind}"),
@@ -181,7 +181,7 @@ pub(crate) fn survives(quorums: Quorums, durability: Durability) -> String {
 #[derive(Debug)]
 pub struct PeerCluster {
     servers: Servers,
-    /// The nodes behind Quorate's face.
+    /// The nodes behind Quorate's proxy.
     nodes: Option<Cluster>,
     store: Store,
     description: PeerDescription,
@@ -294,8 +294,8 @@ async fn start(
 ) -> anyhow::Result<(StartedPeer, Option<Cluster>)> {
     let started: anyhow::Result<StartedPeer> = match settings.kind {
         #[cfg(feature = "redis")]
-        PeerKind::Face => {
-            return redis::face::start(settings, installed).await.map(|(face, nodes)| (face, Some(nodes)));
+        PeerKind::Proxy => {
+            return redis::proxy::start(settings, installed).await.map(|(proxy, nodes)| (proxy, Some(nodes)));
         }
         #[cfg(feature = "redis")]
         PeerKind::Redis => redis::start(settings, installed).await,

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use super::super::html::Escaped;
 use super::axis::Axis;
 use super::chart::{
-    BOTTOM, MARK_ROW, RIGHT, STYLES, WIDTH, begin, draw_letter, draw_x_axis, fault_list, left,
+    BOTTOM, MARK_ROW, MODELS, RIGHT, WIDTH, begin, draw_letter, draw_x_axis, fault_list, left,
 };
 use super::faults::Mark;
 
@@ -109,7 +109,7 @@ impl BandChart {
             let _ = write!(band, "M{from:.1} {low:.1}H{to:.1}V{:.1}H{from:.1}z", high.min(low - BAND_MIN));
         }
         if !band.is_empty() {
-            let _ = write!(svg, "<path class=\"d{}\" d=\"{band}\"/>", lane.case % STYLES);
+            let _ = write!(svg, "<path class=\"d{}\" d=\"{band}\"/>", lane.case % MODELS);
         }
         let faults = self.marks.iter().flat_map(|mark| &mark.lines).filter(|(case, _)| *case == lane.case);
         for (_, t_s) in faults {

@@ -37,7 +37,7 @@ const LETTER: f64 = 7.4;
 const MARKERS: usize = 6;
 
 /// Number of different line styles.
-pub(super) const STYLES: usize = 7;
+pub(super) const MODELS: usize = 7;
 
 /// A chart of numbers over two axes.
 pub(super) struct Chart {
@@ -112,7 +112,7 @@ impl Chart {
         let mut legend = String::new();
         for series in &self.series {
             let Some(name) = &series.name else { continue };
-            let style = series.style % STYLES;
+            let style = series.style % MODELS;
             let line = match series.kind {
                 Kind::Dashed => format!("<path class=\"s{style} thin\" d=\"M0 6H26\"/>"),
                 Kind::Dots => String::new(),
@@ -188,7 +188,7 @@ impl Chart {
             y += STOP_ROW;
             let _ = write!(svg, "<text x=\"{left}\" y=\"{:.1}\">{}</text>", y - 3.0, Escaped(&stops.text));
             for time in &stops.times_s {
-                let (style, from) = (stops.style % STYLES, self.place_x(time.start));
+                let (style, from) = (stops.style % MODELS, self.place_x(time.start));
                 // The bar is at least one unit wide. In a long run, a short stop of the writes would
                 // otherwise be invisible.
                 let width = (self.place_x(time.end) - from).max(1.0);
@@ -201,7 +201,7 @@ impl Chart {
     }
 
     fn draw_series(&self, svg: &mut String, series: &Series) {
-        let style = series.style % STYLES;
+        let style = series.style % MODELS;
         let lines: Vec<Vec<_>> = series
             .lines
             .iter()
@@ -294,7 +294,7 @@ pub(super) fn fault_list(marks: &[Mark]) -> String {
 fn marker(x: f64, y: f64, style: usize, kind: Kind) -> String {
     let r = if kind == Kind::Dots { 1.8 } else { 3.4 };
     let class = if matches!(kind, Kind::HollowPoints) { "o" } else { "d" };
-    let style = style % STYLES;
+    let style = style % MODELS;
     let class = format!("class=\"{class}{style}\"");
     match style {
         0 => format!("<circle {class} cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"{r}\"/>"),

@@ -17,9 +17,9 @@ mod bars;
 mod chart;
 pub(super) mod costs;
 mod faults;
+pub(super) mod models;
 mod over_time;
 pub(super) mod scale;
-pub(super) mod styles;
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ use crate::model::report::{Distribution, Follower, Percentile};
 use crate::model::units::{show_count, show_us, us};
 use axis::{Axis, Scale};
 use bars::{Bar, BarChart, Group};
-use chart::{Chart, Kind, STYLES, Series};
+use chart::{Chart, Kind, MODELS, Series};
 
 pub(super) use faults::fault_in_words;
 
@@ -102,9 +102,9 @@ pub(super) fn timeline(rows: &[Row<'_>]) -> Vec<Figure> {
 /// there is one chart for each section, which is a group of rows that differ only in their quorum. If a
 /// section has more rows than there are line styles, its last rows are not drawn.
 fn groups<'r, 'a>(rows: &'r [Row<'a>]) -> Vec<&'r [Row<'a>]> {
-    match rows.len() <= STYLES {
+    match rows.len() <= MODELS {
         true => vec![rows],
-        false => sections(rows).map(|section| &section[..section.len().min(STYLES)]).collect(),
+        false => sections(rows).map(|section| &section[..section.len().min(MODELS)]).collect(),
     }
 }
 
@@ -219,7 +219,7 @@ impl Figures {
             curves.entry(&row.curve).or_default().push(row);
         }
         let mut series = Vec::new();
-        for (style, (name, mut rows)) in curves.into_iter().take(STYLES).enumerate() {
+        for (style, (name, mut rows)) in curves.into_iter().take(MODELS).enumerate() {
             rows.sort_by_key(|row| row.figure(&WRITES_PER_S).map(|rate| rate as u64));
             let medians = |latency| {
                 rows.iter().filter_map(|row| row.figure(&WRITES_PER_S).zip(row.figure(latency))).collect()

@@ -20,7 +20,7 @@ use super::journal::Journal;
 use super::plan::Plan;
 use super::programs::{Process, Programs};
 use super::volumes::Volumes;
-use crate::support::{DEADLINE, wait_for};
+use crate::support::{WAIT_MAX, wait_for};
 
 pub(crate) const NODES: [u8; 3] = [1, 2, 3];
 
@@ -67,8 +67,8 @@ impl<'a> Deployment<'a> {
             directory: directory.to_owned(),
             links: Links::Direct,
         })?;
-        cluster.wait_ready(DEADLINE).wait()?;
-        let mut proxy = quorate(programs, &cluster, "redis --listen 127.0.0.1:0", DEADLINE);
+        cluster.wait_ready(WAIT_MAX).wait()?;
+        let mut proxy = quorate(programs, &cluster, "redis --listen 127.0.0.1:0", WAIT_MAX);
         Ok(Self {
             plan,
             programs,
@@ -193,7 +193,7 @@ impl<'a> Deployment<'a> {
 
     /// Runs `quorate` with these arguments. It has to succeed.
     pub(crate) fn administer(&mut self, arguments: &str) -> Result<()> {
-        self.run(&mut quorate(self.programs, &self.cluster, arguments, DEADLINE))
+        self.run(&mut quorate(self.programs, &self.cluster, arguments, WAIT_MAX))
     }
 
     /// Runs a command that has to succeed.
@@ -216,7 +216,7 @@ impl<'a> Deployment<'a> {
 
 /// A new client, whose calls outlast every event.
 pub(crate) fn connect(cluster: &Cluster) -> Result<Client> {
-    Ok(Client::builder().servers(servers(cluster)).deadline(DEADLINE).connect()?)
+    Ok(Client::builder().servers(servers(cluster)).deadline(WAIT_MAX).connect()?)
 }
 
 /// The command `quorate` for this cluster.

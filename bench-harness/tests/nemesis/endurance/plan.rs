@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::MIB;
 use super::programs::Programs;
 use super::volumes::Volumes;
-use crate::support::{DEADLINE, sample_or_all, setting};
+use crate::support::{WAIT_MAX, sample_or_all, setting};
 
 /// Ten times the default, so that a busy machine causes no election. A killed leader is replaced without it.
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,7 +94,7 @@ impl Plan {
 
     /// How long the test waits for something that may have to move the whole store.
     pub(crate) fn patience(self) -> Duration {
-        3 * DEADLINE + Duration::from_secs(self.memory_mib / 2)
+        3 * WAIT_MAX + Duration::from_secs(self.memory_mib / 2)
     }
 
     /// The options of the nodes. Checkpoints keep their default pace, and little log is kept for followers. On small

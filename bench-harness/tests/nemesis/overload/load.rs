@@ -11,7 +11,7 @@ use smol::{LocalExecutor, Task, Timer};
 
 use super::scene::{Limit, Setup};
 use super::writes;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 /// The key that all reads get.
 const READ_KEY: &str = "read";
@@ -65,7 +65,7 @@ impl Load {
         // This also opens the connections and the sessions.
         smol::block_on(executor.run(async {
             for client in &clients {
-                client.set(READ_KEY, &*value).deadline(DEADLINE).await.unwrap();
+                client.set(READ_KEY, &*value).deadline(WAIT_MAX).await.unwrap();
             }
         }));
         Self { setup, executor, clients, value, calls: RefCell::default() }
@@ -84,7 +84,7 @@ impl Load {
         let began = Instant::now();
         let caller = |client: &Client| {
             let (client, value, limit) =
-                (client.with_deadline(DEADLINE), self.value.clone(), self.setup.limit);
+                (client.with_deadline(WAIT_MAX), self.value.clone(), self.setup.limit);
             self.executor.spawn(async move {
                 let mut succeeded = 0;
                 while began.elapsed() < CLOSED_LOOP_TIME {

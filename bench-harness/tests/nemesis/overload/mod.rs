@@ -32,7 +32,7 @@ mod writes;
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::support::{DEADLINE, failing, sample_or_all, setting};
+use crate::support::{WAIT_MAX, failing, sample_or_all, setting};
 use scene::{Limit, Scene, Setup};
 
 /// Makes the runs that the variables ask for. Each word of `QUORATE_OVERLOAD_ONLY` must be in the name of a run,
@@ -64,5 +64,5 @@ fn writes_happen_once_and_refused_ones_never_while_the_links_are_full() {
     });
     let load = scene.load();
     load.offer(3.0 * scene.setup.calls_per_second(), Duration::from_secs(1));
-    writes::check(&scene, &load.finish(), DEADLINE).unwrap();
+    writes::check(&scene, &load.finish(), WAIT_MAX).unwrap();
 }

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::load::{Call, Load};
 use super::writes;
-use crate::support::{DEADLINE, PROGRAM};
+use crate::support::{PROGRAM, WAIT_MAX};
 
 /// The client's default.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
@@ -111,7 +111,7 @@ impl Scene {
             links: Links::Proxied { seed: 0 },
         })
         .unwrap();
-        smol::block_on(cluster.wait_ready(DEADLINE)).unwrap();
+        smol::block_on(cluster.wait_ready(WAIT_MAX)).unwrap();
         let scene = Self { setup, cluster, directory };
         scene.heal();
         scene

@@ -10,8 +10,8 @@ use quorate_client::leaderless::{Found, Leaderless, Mode, Stored};
 use quorate_client::{Error, ErrorKind, Refusal};
 use smol::{LocalExecutor, Timer};
 
-use super::order::{NO_STAMP, place};
-use super::scene::{Links, PLACES, Scene, key_name};
+use super::order::{NO_STAMP, position};
+use super::scene::{Links, SITES, Scene, key_name};
 use crate::clients::{CALL, is_of_the_moment};
 use crate::history::{Action, Key, Outcome, Recorder, Value, value_bytes, value_of};
 use crate::support::wait_for;
@@ -120,7 +120,7 @@ impl Shared {
         let mut random = fastrand::Rng::with_seed(seed.wrapping_add(number as u64));
         while !self.stop.load(Ordering::SeqCst) {
             let generation = self.generation.load(Ordering::SeqCst);
-            let client = Leaderless::new(links.clients(PLACES[number % PLACES.len()]), 2, 2, mode).unwrap();
+            let client = Leaderless::new(links.clients(SITES[number % SITES.len()]), 2, 2, mode).unwrap();
             let client = client.with_deadline(CALL).clock_offset(CLOCKS[number % CLOCKS.len()]);
             while !self.stop.load(Ordering::SeqCst) && self.generation.load(Ordering::SeqCst) == generation {
                 let keys = if random.u8(..4) == 0 { KEYS } else { HOT_KEYS };
@@ -165,9 +165,9 @@ pub(super) async fn call(
     key: Key,
     action: Action,
 ) -> Result<Outcome, Error> {
-    let applied = |stored: Stored| Outcome::Applied(place(&stored.stamp));
+    let applied = |stored: Stored| Outcome::Applied(position(&stored.stamp));
     let read = |Found { value, stamp, .. }| {
-        let at = stamp.as_ref().map_or(NO_STAMP, place);
+        let at = stamp.as_ref().map_or(NO_STAMP, position);
         // Bytes that are no valid value count as a value that was never written.
         Outcome::Read { at, found: value.map(|bytes| (at.index, value_of(&bytes).unwrap_or(Value::MAX))) }
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bench_harness::model::plan::LinkSettings;
 
 use super::callers::Callers;
-use super::scene::{PLACES, REGIONS, Scene};
+use super::scene::{REGIONS, SITES, Scene};
 use crate::clients::CALL;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -19,7 +19,7 @@ pub(super) enum Fault {
     HalfWrites,
     /// Each direction has a delay of its own.
     SlowLinks,
-    /// No client and no exchange reaches one member.
+    /// No client and no replicator reaches one member.
     Isolation,
     Pause,
     Kill,
@@ -28,8 +28,8 @@ pub(super) enum Fault {
     LostDisk,
     /// A member is removed in order, and an empty one is added.
     Replacement,
-    /// No exchange runs during one of the others, so that it cannot hide what clients leave undone.
-    StoppedExchanges,
+    /// No replicator runs during one of the others, so that it cannot hide what clients leave undone.
+    StoppedReplicators,
 }
 
 const ROUND: [Fault; 9] = {
@@ -53,12 +53,12 @@ impl Nemesis {
         self.random.shuffle(&mut faults);
         for (at, fault) in faults.into_iter().enumerate() {
             if at % 2 == 1 || fault == Fault::HalfWrites {
-                REGIONS.into_iter().for_each(|region| assert_eq!(scene.stop_exchange(region), None));
-                *self.tally.entry(Fault::StoppedExchanges).or_default() += 1;
+                REGIONS.into_iter().for_each(|region| assert_eq!(scene.stop_replicator(region), None));
+                *self.tally.entry(Fault::StoppedReplicators).or_default() += 1;
             }
             self.inject(scene, callers, fault);
             *self.tally.entry(fault).or_default() += 1;
-            scene.start_exchanges();
+            scene.start_replicators();
             callers.wait_for_answers(&format!("after {fault:?}"));
             self.rest(CALL / 2);
             scene.check_up();
@@ -79,12 +79,12 @@ impl Nemesis {
             }
             Fault::HalfWrites => {
                 let (others, proxy) = ([member % 3 + 1, (member + 1) % 3 + 1], scene.proxy());
-                proxy.cut(PLACES[1], others[0]).unwrap();
-                proxy.cut(PLACES[2], member).unwrap();
+                proxy.cut(SITES[1], others[0]).unwrap();
+                proxy.cut(SITES[2], member).unwrap();
                 for _ in 0..20 {
-                    others.into_iter().for_each(|other| proxy.cut(PLACES[0], other).unwrap());
+                    others.into_iter().for_each(|other| proxy.cut(SITES[0], other).unwrap());
                     callers.wait_for_calls(20);
-                    others.into_iter().for_each(|other| proxy.heal(PLACES[0], other).unwrap());
+                    others.into_iter().for_each(|other| proxy.heal(SITES[0], other).unwrap());
                     callers.wait_for_calls(20);
                 }
                 proxy.heal_all();
@@ -136,7 +136,7 @@ impl Nemesis {
                 }
                 scene.add(member);
             }
-            Fault::StoppedExchanges => unreachable!("it only goes with other faults"),
+            Fault::StoppedReplicators => unreachable!("it only goes with other faults"),
         }
     }
 
@@ -147,7 +147,7 @@ impl Nemesis {
 
 /// Both directions of all links.
 fn directions() -> impl Iterator<Item = (u8, u8)> {
-    let ends = || REGIONS.into_iter().chain(PLACES);
+    let ends = || REGIONS.into_iter().chain(SITES);
     let all = ends().flat_map(move |from| ends().map(move |to| (from, to)));
     all.filter(|(from, to)| from != to && (REGIONS.contains(from) || REGIONS.contains(to)))
 }

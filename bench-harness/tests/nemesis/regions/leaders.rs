@@ -59,8 +59,8 @@ fn regions_whose_leaders_are_killed_end_equal_and_lose_no_write_against_an_earli
             });
         }
     };
-    go_on(); // Without exchanges, these writes conflict.
-    scene.start_exchanges();
+    go_on(); // Without replicators, these writes conflict.
+    scene.start_replicators();
     let rounds = sample_or_all(1, 10);
     for victims in [&[1][..], &[2], &REGIONS].into_iter().cycle().take(3 * rounds) {
         go_on();

@@ -1,4 +1,4 @@
-//! Tests three regions of real processes, whose exchanges run in this process.
+//! Tests three regions of real processes, whose replicators run in this process.
 //!
 //! Here each region is one node, and leaderless clients with wrong clocks call them (`callers.rs`) under faults
 //! (`faults.rs`). `leaders.rs` has regions of three nodes.
@@ -29,10 +29,10 @@ use smol::block_on;
 
 use super::history::{Action, Outcome, Recorder, value_bytes};
 use super::seed;
-use super::support::{DEADLINE, sample_or_all, setting, wait_for};
+use super::support::{WAIT_MAX, sample_or_all, setting, wait_for};
 use callers::{Callers, KEYS, call};
 use faults::Nemesis;
-use scene::{PLACES, REGIONS, Scene, key_name};
+use scene::{REGIONS, SITES, Scene, key_name};
 
 #[test]
 fn calls_with_two_rounds_are_linearizable_under_cuts_kills_and_lost_disks() {
@@ -40,7 +40,7 @@ fn calls_with_two_rounds_are_linearizable_under_cuts_kills_and_lost_disks() {
     let time = Duration::from_secs(setting("QUORATE_NEMESIS_SECONDS").unwrap_or(sample_or_all(0, 120)));
     let clients = setting("QUORATE_NEMESIS_CLIENTS").unwrap_or(sample_or_all(12, 48)) as usize;
     let mut scene = Scene::start(1);
-    scene.start_exchanges();
+    scene.start_replicators();
     let callers = Callers::start(&scene, clients, Mode::TwoRounds, seed());
     let (began, mut nemesis) = (Instant::now(), Nemesis::new(seed()));
     while nemesis.tally.is_empty() || began.elapsed() < time || callers.recorder().acknowledged() < calls {
@@ -50,7 +50,7 @@ fn calls_with_two_rounds_are_linearizable_under_cuts_kills_and_lost_disks() {
     let (counts, recorder) = callers.stop();
 
     // A write with an unknown outcome may still arrive, so the last reads are repeated until they agree.
-    let reader = Leaderless::new(scene.links().clients(PLACES[0]), 2, 2, Mode::TwoRounds).unwrap();
+    let reader = Leaderless::new(scene.links().clients(SITES[0]), 2, 2, Mode::TwoRounds).unwrap();
     wait_for("all members hold what is read", || {
         let held = scene.settled()?;
         let agrees = |key| match block_on(call(&reader, &recorder, key, Action::Get)) {
@@ -76,8 +76,8 @@ fn a_late_clock_loses_a_write_in_one_round_and_none_in_two_and_the_check_tells_t
     let history = |key, mode| {
         let recorder = Recorder::default();
         let client = |offset| {
-            let client = Leaderless::new(scene.links().clients(PLACES[0]), 2, 2, mode).unwrap();
-            client.with_deadline(DEADLINE).clock_offset(offset)
+            let client = Leaderless::new(scene.links().clients(SITES[0]), 2, 2, mode).unwrap();
+            client.with_deadline(WAIT_MAX).clock_offset(offset)
         };
         let (exact, late) = (client(0), client(-3_600_000_000));
         block_on(call(&exact, &recorder, key, Action::Set(1))).unwrap();
@@ -95,26 +95,26 @@ fn a_late_clock_loses_a_write_in_one_round_and_none_in_two_and_the_check_tells_t
 #[test]
 fn the_clients_of_the_nemesis_are_not_linearizable_with_one_round() {
     let mut scene = Scene::start(1);
-    scene.start_exchanges();
+    scene.start_replicators();
     let callers = Callers::start(&scene, 12, Mode::OneRound, seed());
     callers.wait_for_calls(500);
     let violation = order::check(callers.stop().1.take()).expect_err("late clocks have done no harm");
     assert!(violation.contains("which had returned"), "{violation}");
 }
 
-/// No exchange runs here, so only the client can bring a value to a member.
+/// No replicator runs here, so only the client can bring a value to a member.
 #[test]
 fn a_write_reaches_the_members_beyond_w_and_a_read_repairs_although_no_call_waits_for_that() {
     let scene = Scene::start(1);
-    let client = Leaderless::new(scene.links().clients(PLACES[0]), 2, 3, Mode::OneRound).unwrap();
-    let client = client.with_deadline(DEADLINE);
+    let client = Leaderless::new(scene.links().clients(SITES[0]), 2, 3, Mode::OneRound).unwrap();
+    let client = client.with_deadline(WAIT_MAX);
     let holds = |region, key| {
         block_on(async { scene.client(region).get(key_name(key)).await }).unwrap().value.is_some()
     };
     // This read waits for all members, so the client is connected to each.
     assert_eq!(block_on(client.get(key_name(0))).unwrap().value, None);
 
-    scene.proxy().cut(PLACES[0], 3).unwrap();
+    scene.proxy().cut(SITES[0], 3).unwrap();
     assert_eq!(block_on(client.set(key_name(0), "written")).unwrap().copies, 2);
     assert_eq!(REGIONS.map(|region| holds(region, 0)), [true, true, false]);
     scene.proxy().heal_all();

@@ -14,14 +14,14 @@ use quorate_client::region::Stamp;
 use quorate_protocol::Index;
 
 use crate::checker::{self, Summary};
-use crate::history::{Action, Call, Outcome, Place, Tick};
+use crate::history::{Action, Call, LogPosition, Outcome, Tick};
 
 /// What is recorded for a read that has found no stamp.
-pub(super) const NO_STAMP: Place = Place { index: 0, term: 0 };
+pub(super) const NO_STAMP: LogPosition = LogPosition { index: 0, term: 0 };
 
 /// How a stamp is recorded. Places sort as their stamps do.
-pub(super) fn place(stamp: &Stamp) -> Place {
-    Place { index: stamp.time, term: stamp.writer }
+pub(super) fn position(stamp: &Stamp) -> LogPosition {
+    LogPosition { index: stamp.time, term: stamp.writer }
 }
 
 /// Checks a history whose places are stamps.
@@ -36,12 +36,12 @@ pub(super) fn check(mut calls: Vec<Call>) -> Result<Summary, String> {
     Ok(summary)
 }
 
-fn at(index: Index) -> Place {
-    Place { index, term: 1 }
+fn at(index: Index) -> LogPosition {
+    LogPosition { index, term: 1 }
 }
 
 /// The place of an acknowledged write, or of a read of a value.
-fn known_place(call: &Call) -> Option<Place> {
+fn known_position(call: &Call) -> Option<LogPosition> {
     match call.outcome {
         Outcome::Applied(at) | Outcome::Read { at, found: Some(_) } => Some(at),
         _ => None,
@@ -49,14 +49,14 @@ fn known_place(call: &Call) -> Option<Place> {
 }
 
 fn number_stamps(calls: &mut [Call]) {
-    let stamps: BTreeSet<_> = calls.iter().filter_map(known_place).collect();
+    let stamps: BTreeSet<_> = calls.iter().filter_map(known_position).collect();
     let indexes: BTreeMap<_, Index> = stamps.into_iter().zip((2..).step_by(2)).collect();
     for call in calls {
         match &mut call.outcome {
-            Outcome::Applied(place) => *place = at(indexes[place]),
-            Outcome::Read { at: place, found: Some((revision, _)) } => {
-                *revision = indexes[place];
-                *place = at(*revision);
+            Outcome::Applied(position) => *position = at(indexes[position]),
+            Outcome::Read { at: position, found: Some((revision, _)) } => {
+                *revision = indexes[position];
+                *position = at(*revision);
             }
             _ => {}
         }
@@ -65,7 +65,7 @@ fn number_stamps(calls: &mut [Call]) {
 
 /// The calls must be in the order in which they have returned.
 fn place_absent_reads(calls: &mut [Call]) {
-    let index = |call: &Call| known_place(call).map(|place| place.index);
+    let index = |call: &Call| known_position(call).map(|position| position.index);
     let read = |call: &Call| if let Outcome::Read { found, .. } = call.outcome { found } else { None };
     let read: BTreeMap<_, _> = calls.iter().filter_map(read).map(|(index, value)| (value, index)).collect();
     // A write with an unknown outcome has a place, too, if its value was read.
@@ -80,11 +80,11 @@ fn place_absent_reads(calls: &mut [Call]) {
     let deletes = calls.iter().filter(|call| call.action == Action::Delete);
     let mut absent: BTreeSet<_> = deletes.filter_map(index).chain([0]).collect();
     for call in calls {
-        let Outcome::Read { at: place, found: None } = &mut call.outcome else { continue };
+        let Outcome::Read { at: position, found: None } = &mut call.outcome else { continue };
         let first = highest_until.range(..call.called).next_back().map_or(0, |(_, index)| *index);
         let last = lowest_from.range(call.returned..).next().map_or(end, |(_, index)| *index) - 1;
-        *place = at(absent.range(first..).next().map_or(last, |delete| last.min(*delete)));
-        absent.insert(place.index);
+        *position = at(absent.range(first..).next().map_or(last, |delete| last.min(*delete)));
+        absent.insert(position.index);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The regions as real processes, the links to them, and their exchanges.
+//! The regions as real processes, the links to them, and their replicators.
 
 use std::collections::BTreeMap;
 use std::thread::{self, JoinHandle};
@@ -14,13 +14,13 @@ use smol::{Timer, block_on};
 use tempfile::TempDir;
 
 use crate::history::Key;
-use crate::support::{DEADLINE, PROGRAM};
+use crate::support::{PROGRAM, WAIT_MAX};
 
 /// The numbers of the regions. They are also their names, and their ends of the proxy's links.
 pub(super) const REGIONS: [u8; 3] = [1, 2, 3];
 
 /// The ends of the proxy's links at which clients are.
-pub(super) const PLACES: [u8; 3] = [11, 12, 13];
+pub(super) const SITES: [u8; 3] = [11, 12, 13];
 
 const PREFIX: &str = "shared/";
 
@@ -42,8 +42,8 @@ pub(super) struct Links(BTreeMap<(u8, u8), Vec<String>>);
 
 impl Links {
     /// A new client of each region.
-    pub(super) fn clients(&self, place: u8) -> Vec<Client> {
-        REGIONS.map(|region| self.client(place, region)).into()
+    pub(super) fn clients(&self, site: u8) -> Vec<Client> {
+        REGIONS.map(|region| self.client(site, region)).into()
     }
 
     fn client(&self, from: u8, to: u8) -> Client {
@@ -52,10 +52,10 @@ impl Links {
 }
 
 /// A running exchange. It stops when the sender is dropped, and its thread returns why it has ended before.
-type Exchange = (Sender<()>, JoinHandle<Option<Error>>);
+type Replicator = (Sender<()>, JoinHandle<Option<Error>>);
 
 pub(super) struct Scene {
-    exchanges: BTreeMap<u8, Exchange>,
+    replicators: BTreeMap<u8, Replicator>,
     clusters: BTreeMap<u8, Cluster>,
     proxy: Proxy,
     links: Links,
@@ -72,7 +72,7 @@ impl Drop for Scene {
 }
 
 impl Scene {
-    /// Starts regions of this many nodes, without exchanges. Only those of one node are behind the proxy, as a
+    /// Starts regions of this many nodes, without replicators. Only those of one node are behind the proxy, as a
     /// client would follow a node to its leader's own address.
     pub(super) fn start(nodes: u8) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -92,10 +92,10 @@ impl Scene {
         };
         let (clusters, proxy) = (REGIONS.map(start).into(), Proxy::start(crate::seed()).unwrap());
         let mut scene =
-            Self { exchanges: BTreeMap::new(), clusters, proxy, links: Links::default(), directory };
+            Self { replicators: BTreeMap::new(), clusters, proxy, links: Links::default(), directory };
         for to in REGIONS {
             scene.leader(to);
-            for from in REGIONS.into_iter().chain(PLACES).filter(|from| *from != to) {
+            for from in REGIONS.into_iter().chain(SITES).filter(|from| *from != to) {
                 let addresses = if nodes == 1 {
                     let (listen, target) = (([127, 0, 0, 1], 0).into(), scene.cluster(to).address(1));
                     vec![scene.proxy.add_links(&[from], to, listen, target).unwrap().address().to_string()]
@@ -125,7 +125,7 @@ impl Scene {
 
     /// A new client that reaches a region without the proxy.
     pub(super) fn client(&self, region: u8) -> Client {
-        Client::connect(self.addresses(region)).unwrap().with_deadline(DEADLINE)
+        Client::connect(self.addresses(region)).unwrap().with_deadline(WAIT_MAX)
     }
 
     fn addresses(&self, region: u8) -> Vec<String> {
@@ -134,13 +134,13 @@ impl Scene {
 
     /// Waits until a region takes writes, and returns its leader.
     pub(super) fn leader(&mut self, region: u8) -> u8 {
-        block_on(self.cluster(region).wait_ready(DEADLINE)).unwrap()
+        block_on(self.cluster(region).wait_ready(WAIT_MAX)).unwrap()
     }
 
-    /// Starts those exchanges that do not run.
-    pub(super) fn start_exchanges(&mut self) {
+    /// Starts those replicators that do not run.
+    pub(super) fn start_replicators(&mut self) {
         for from in REGIONS {
-            if self.exchanges.contains_key(&from) {
+            if self.replicators.contains_key(&from) {
                 continue;
             }
             let (links, (stop, stopped)) = (self.links.clone(), smol::channel::bounded(1));
@@ -150,20 +150,20 @@ impl Scene {
                 let stopped = async { stopped.recv().await.ok().and(None) };
                 block_on(or(stopped, async { regions.exchange().await.err() }))
             });
-            self.exchanges.insert(from, (stop, thread));
+            self.replicators.insert(from, (stop, thread));
         }
     }
 
-    /// Drops the exchange of a region in the middle of its work. Returns why it has ended before, if it has.
-    pub(super) fn stop_exchange(&mut self, region: u8) -> Option<Error> {
-        let (stop, thread) = self.exchanges.remove(&region)?;
+    /// Drops the replicator of a region in the middle of its work. Returns why it has ended before, if it has.
+    pub(super) fn stop_replicator(&mut self, region: u8) -> Option<Error> {
+        let (stop, thread) = self.replicators.remove(&region)?;
         drop(stop);
         thread.join().unwrap()
     }
 
     /// Kills a region of one node, and starts it with an empty directory.
     pub(super) fn lose_disk(&mut self, region: u8) {
-        self.stop_exchange(region);
+        self.stop_replicator(region);
         let cluster = self.cluster(region);
         cluster.kill(1).unwrap();
         std::fs::remove_dir_all(cluster.data_directory(1)).unwrap();
@@ -175,7 +175,7 @@ impl Scene {
     pub(super) fn remove(&mut self, region: u8, force: bool) {
         let regions = self.client(region % 3 + 1).regions();
         carry_out("removing a region", regions.remove(&region.to_string(), force));
-        self.stop_exchange(region);
+        self.stop_replicator(region);
     }
 
     pub(super) fn add(&self, region: u8) {
@@ -184,12 +184,12 @@ impl Scene {
         carry_out("adding a region", regions.add(vec![new], None));
     }
 
-    /// Checks that no node and no exchange has ended by itself.
+    /// Checks that no node and no replicator has ended by itself.
     pub(super) fn check_up(&mut self) {
         for region in REGIONS {
             self.cluster(region).check_running().unwrap_or_else(|error| panic!("region {region}: {error:#}"));
-            if self.exchanges.get(&region).is_some_and(|(_, thread)| thread.is_finished()) {
-                panic!("the exchange of region {region} has ended: {:?}", self.stop_exchange(region));
+            if self.replicators.get(&region).is_some_and(|(_, thread)| thread.is_finished()) {
+                panic!("the exchange of region {region} has ended: {:?}", self.stop_replicator(region));
             }
         }
     }
@@ -215,7 +215,7 @@ impl Scene {
 
 fn carry_out(what: &str, change: impl Future<Output = Result<(), Error>>) {
     let too_late = async {
-        Timer::after(DEADLINE).await;
+        Timer::after(WAIT_MAX).await;
         Err(Error::Deadline)
     };
     block_on(or(change, too_late)).unwrap_or_else(|error| panic!("{what}: {error}"));

@@ -16,7 +16,7 @@ use crate::checker::check_sharded;
 use crate::clients::{self, Clients, Counts, Load, is_of_the_moment, key_name};
 use crate::history::{Action, Key, Outcome, Recorder};
 use crate::increments::{self, counter_name};
-use crate::support::{DEADLINE, PROGRAM, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, wait_for};
 
 /// The keys that the clients write. Their hashes spread them over the slots.
 const KEYS: Key = 96;
@@ -121,7 +121,7 @@ impl Scene {
         let first = Shard::start(&directory, 1);
         first.leader();
         let (probe, recorder) = (connect(&first), Arc::new(Recorder::default()));
-        let untouched = fill(&probe.with_deadline(DEADLINE), untouched);
+        let untouched = fill(&probe.with_deadline(WAIT_MAX), untouched);
         let mut untouched_slots: Vec<_> = untouched.iter().filter_map(|its| slot_of(&its.key)).collect();
         untouched_slots.sort_unstable();
         let watcher = Watcher::start(connect(&first), Arc::clone(&recorder));
@@ -243,7 +243,7 @@ impl Scene {
                 if answered == Ok(true) {
                     return Ok(());
                 }
-                if began.elapsed() > DEADLINE || answered.as_ref().is_err_and(|its| !is_of_the_moment(its)) {
+                if began.elapsed() > WAIT_MAX || answered.as_ref().is_err_and(|its| !is_of_the_moment(its)) {
                     return Err(format!("key {key} takes no write: {answered:?}"));
                 }
                 Timer::after(Duration::from_millis(5)).await;
@@ -290,7 +290,7 @@ impl Scene {
         let summary =
             check_sharded(&calls).unwrap_or_else(|violation| panic!("not linearizable: {violation}"));
 
-        let stored = scan(&self.probe.with_deadline(DEADLINE), "");
+        let stored = scan(&self.probe.with_deadline(WAIT_MAX), "");
         let (written, untouched) =
             stored.split_at(stored.partition_point(|its| *its.key < *UNTOUCHED.as_bytes()));
         let differs = untouched.iter().zip(&self.untouched).find(|(now, before)| now != before);

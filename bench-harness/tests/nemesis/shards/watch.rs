@@ -166,13 +166,13 @@ fn check_key(changes: &[Change], calls: &[&Call], began: Tick) -> Result<(), Str
 
 #[test]
 fn a_gap_a_repetition_and_a_change_from_nowhere_are_found() {
-    use crate::history::{Action, Place};
+    use crate::history::{Action, LogPosition};
     let write = |index, action| Call {
         key: 0,
         action,
         called: index,
         returned: index,
-        outcome: Outcome::Applied(Place { index, term: 1 }),
+        outcome: Outcome::Applied(LogPosition { index, term: 1 }),
     };
     let calls = [
         write(1, Action::Set(7)),

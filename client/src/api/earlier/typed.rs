@@ -211,7 +211,7 @@ impl<V> TypedGet<'_, V> {
         self
     }
 
-    /// How long the read may take, retries included. Default: the client's deadline.
+    /// How long the read may take, retries included. Default: the client's timeout.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.get = self.get.map(|get| get.deadline(deadline));
         self
@@ -254,7 +254,7 @@ impl<K, V> TypedScan<'_, K, V> {
         self
     }
 
-    /// How long each page may take, retries included. Default: the client's deadline.
+    /// How long each page may take, retries included. Default: the client's timeout.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.scan = self.scan.deadline(deadline);
         self

@@ -37,7 +37,7 @@ const TTL: Duration = Duration::from_secs(10);
 const TTL_MIN: Duration = Duration::from_millis(100);
 
 /// How long a waiter gives way to another one of its client. The application may have stopped polling that one.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(500);
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Returns the lock that is kept in the key `name`. Await it to wait until you hold it.
@@ -124,7 +124,7 @@ impl Lock {
     }
 
     /// Waits for the lock, for at most `timeout`. It then reads the key, so that an outage is an error, and not
-    /// [`Held`]. That read and the first try may each take the client's deadline.
+    /// [`Held`]. That read and the first try may each take the client's timeout.
     pub async fn try_for(self, timeout: Duration) -> Result<Result<LockGuard, Held>, Error> {
         let timer = Timer::after(timeout);
         let guard = match self.terms.take().await? {
@@ -209,7 +209,7 @@ impl Terms {
         while holders.next().await.ok_or(Error::Closed)??.is_some() {}
         // All waiters of this client wake together. One tries, and the others look at the lock again.
         let ticket = self.client.handle.lock_waiters.join(&self.key);
-        ticket.wait(TURN_WAIT_MAX).await;
+        ticket.wait(QUEUE_WAIT_MAX).await;
         if ticket.known_since(began).is_some() {
             return Ok(None);
         }

@@ -25,8 +25,8 @@ use network::Clients;
 pub use change::{Change, clusters_at};
 pub use leaderless::Leaderless;
 
-/// How often an exchange looks for new regions, and how soon it tries again after a failure.
-const EXCHANGE_PAUSE: Duration = Duration::from_millis(500);
+/// How often a replicator looks for new regions, and how soon it tries again after a failure.
+const REPLICATOR_PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Returns the regions with which this cluster shares keys, to look at them or to change them. Applications need
@@ -39,7 +39,7 @@ impl Client {
 
 type Connect = dyn Fn(&str, &[String]) -> Result<Option<Client>, Error> + Send + Sync;
 
-/// The clusters that share keys. All calls but [`reports`](Self::reports) need the right to administer, in each of
+/// The clusters that share keys. All calls but [`reports`](Self::reports) need the permission to administer, in each of
 /// them. Each call can be dropped at any time, and be made again after any error. A change that is
 /// [refused](crate::ErrorKind::Refused) has left the regions as they were.
 ///
@@ -69,7 +69,7 @@ pub struct Exchanged<'a> {
     pub from: &'a str,
     /// The name of the receiver.
     pub to: &'a str,
-    /// The number of the sender's changes that the receiver has merged, or why the exchange has to try again.
+    /// The number of the sender's changes that the receiver has merged, or why the replicator has to try again.
     pub merged: Result<Position, &'a Error>,
 }
 
@@ -99,7 +99,7 @@ impl Regions {
         Self { connect: Arc::new(connect), ..self }
     }
 
-    /// Calls a function after each page that a region has merged, and after each failure of an exchange.
+    /// Calls a function after each page that a region has merged, and after each failure of a replicator.
     pub fn on_progress(self, observe: impl Fn(&Exchanged<'_>) + Send + Sync + 'static) -> Self {
         Self { observe: Arc::new(observe), ..self }
     }
@@ -122,7 +122,7 @@ impl Regions {
         Ok(state(&self.own().await?).map(|own| own.roster.clone()))
     }
 
-    /// Asks each region for its state, and waits at most the client's deadline. There are none if this cluster is
+    /// Asks each region for its state, and waits at most the client's timeout. There are none if this cluster is
     /// no region.
     pub async fn reports(&self) -> Result<Vec<RegionReport>, Error> {
         self.operation(self.ask_all()).await
@@ -216,7 +216,7 @@ impl Regions {
                 Err(error) if known.is_none() => self.tell("", "", Err(&error)),
                 Err(_) => {}
             }
-            Timer::after(EXCHANGE_PAUSE).await;
+            Timer::after(REPLICATOR_PAUSE).await;
         }
     }
 
@@ -225,12 +225,12 @@ impl Regions {
             let merged = |position| self.tell(from, &to.name, Ok(position));
             let sent = async {
                 let network = Clients::new(vec![self.home.clone(), self.client(&to.name, &to.addresses)?]);
-                regions::exchange(&network, (0, 1), Until::Dropped, &merged).await
+                regions::replicate(&network, (0, 1), Until::Dropped, &merged).await
             };
             if let Err(error) = sent.await {
                 self.tell(from, &to.name, Err(&error));
             }
-            Timer::after(EXCHANGE_PAUSE).await;
+            Timer::after(REPLICATOR_PAUSE).await;
         }
     }
 

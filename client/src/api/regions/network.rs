@@ -1,4 +1,4 @@
-//! [`Clients`]: the real [`Network`], with a client for each place.
+//! [`Clients`]: the real [`Network`], with a client for each index.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::shared::Shared;
 use crate::model::reply::Reply;
-use crate::regions::{Network, Place};
+use crate::regions::{ClusterIndex, Network};
 use crate::shards::Boxed;
 use crate::{Client, Error};
 
@@ -34,7 +34,7 @@ impl Clients {
 }
 
 impl Network for Clients {
-    fn ask(&self, to: Place, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, to: ClusterIndex, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
         Box::pin(async move {
             let shared = &self.all[to].handle.shared;
             let open_call = shared.calls.enter(within)?;

@@ -7,8 +7,8 @@ use quorate_protocol::shard::{Location, Map, Report, Request, ShardId, Slots, St
 
 use super::look::{Look, advised, ask, refused_at};
 use super::{Shards, overtaken, safety, secret, users};
+use crate::shards::overview::{FlawKind, Plan, Seen, Survey, drain, taken};
 use crate::shards::plan::{PlannedMove, balance};
-use crate::shards::whole::{FlawKind, Plan, Seen, Survey, drain, taken};
 use crate::shards::{Boxed, Copies, Mover, Router, join_all, unknown};
 use crate::{Client, Error};
 
@@ -33,7 +33,7 @@ impl<'a> Change<'a> {
     }
 
     /// Fails unless the client administers each cluster of the plan.
-    pub(super) fn check_rights(&self) -> Result<(), Error> {
+    pub(super) fn check_permissions(&self) -> Result<(), Error> {
         let mut needed = self.clusters().chain(self.users_source()).filter(|_| self.plan.hindrance.is_none());
         needed.try_for_each(|its| match its.users.clone() {
             Ok(_) => Ok(()),

@@ -24,7 +24,7 @@ use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::shards::join_all;
-use crate::shards::whole::{FlawKind, Seen, Silent, Survey};
+use crate::shards::overview::{FlawKind, Seen, Silent, Survey};
 use crate::{Client, Consistency, Error, Refusal, internal};
 
 /// The longest wait for an address that a command can do without.
@@ -47,7 +47,7 @@ pub enum Depth {
     Full,
 }
 
-/// Asks all of the client's addresses, and the shards to which they lead. Each has the client's deadline.
+/// Asks all of the client's addresses, and the shards to which they lead. Each has the client's timeout.
 pub async fn survey(client: &Client, depth: Depth) -> Result<Survey, Error> {
     Ok(Look::begin(client, depth, client.deadline).await?.complete().await)
 }
@@ -211,7 +211,7 @@ impl Look {
             }
             let is_needed = survey.shards().any(|(_, its)| its == location)
                 && self.seen.iter().all(|its| its.shard() != shard);
-            // A short deadline of the operator must not let a repair take a slow shard for lost.
+            // A short timeout of the operator must not let a repair take a slow shard for lost.
             let patience = self.client.deadline;
             let client =
                 self.client.with_deadline(if is_needed { patience } else { patience.min(GRACE_MAX) });

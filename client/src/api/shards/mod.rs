@@ -20,8 +20,8 @@ use self::change::{Change, tell};
 use self::look::{Look, refused_at};
 use super::address::all_checked;
 use super::client::of_older_server;
+use crate::shards::overview::{FlawKind, Plan, Seen, Survey, Task, decide};
 use crate::shards::plan::{self, PlannedMove};
-use crate::shards::whole::{FlawKind, Plan, Seen, Survey, Task, decide};
 use crate::shards::{HOME, MoveProgress, Router, join_all, unknown};
 use crate::{Client, Error, Reason};
 
@@ -29,7 +29,7 @@ pub use look::{Depth, survey};
 pub use repair::Repaired;
 pub use users::spread_users;
 
-/// How long a shard may take for one step, unless the client's deadline is longer. This outlasts a failover.
+/// How long a shard may take for one step, unless the client's timeout is longer. This outlasts a failover.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 impl Client {
@@ -40,7 +40,7 @@ impl Client {
     }
 }
 
-/// The shards of a cluster. Changing them needs the right to administer.
+/// The shards of a cluster. Changing them needs the permission to administer.
 ///
 /// A change first asks all of the client's addresses and all shards. If it refuses then, nothing has changed.
 /// Each call can be dropped at any time, and be made again after any error. It then goes on where the shards are.
@@ -85,7 +85,7 @@ impl Shards {
         }
     }
 
-    /// Asks each shard for its state, and waits at most the client's deadline. A cluster without shards counts as
+    /// Asks each shard for its state, and waits at most the client's timeout. A cluster without shards counts as
     /// shard 1.
     pub async fn reports(&self) -> Result<Vec<(ShardId, Result<Report, Error>)>, Error> {
         self.operation(async {
@@ -199,7 +199,7 @@ impl Shards {
     async fn begin(&self, task: &Task, arguments: &[String]) -> Result<Change<'_>, Error> {
         let arguments = if arguments.is_empty() { Vec::new() } else { all_checked(arguments)? };
         let mut look = self.look().await?;
-        // A user who lacks the right is told so at once.
+        // A user who lacks the permission is told so at once.
         let is_denied =
             |its: &Seen| its.users.as_ref().is_err_and(|error| error.reason() == Reason::NotAllowed);
         if look.seen.iter().all(|its| is_denied(its) && (its.state().is_none() || its.serves())) {
@@ -220,7 +220,7 @@ impl Shards {
         }
         let plan = decide(&survey, task, self.is_forced)?;
         let change = Change::new(self, look, survey, plan)?;
-        change.check_rights()?;
+        change.check_permissions()?;
         self.check_targets(&change.survey, &change.plan.moves).await?;
         Ok(change)
     }

@@ -5,7 +5,7 @@ use quorate_protocol::shard::{Location, Request, ShardId, Slots, Step};
 use super::change::{Change, tell};
 use super::{Shards, overtaken, users};
 use crate::Error;
-use crate::shards::whole::{Seen, Task, decide};
+use crate::shards::overview::{Seen, Task, decide};
 
 /// How far the revisions of restored shards jump. Clients may know of moves that no backup has, and their maps take
 /// only a higher number. After 1,000 such jumps a revision still fits into the 48 bits of a small record.
@@ -92,7 +92,7 @@ impl Change<'_> {
             return Err(overtaken());
         }
         self.plan = plan;
-        self.check_rights()
+        self.check_permissions()
     }
 
     /// Gives the restored and empty clusters their places. The running shards learn of them before they serve, so

@@ -13,9 +13,9 @@ use quorate_protocol::vitals::Usage;
 use super::look::{GRACE_MAX, unless_closed};
 use crate::model::settings::Settings;
 use crate::shards::join_all;
+use crate::shards::overview::fitness::{self, Inspected};
+use crate::shards::overview::{Seen, Survey};
 use crate::shards::plan::PlannedMove;
-use crate::shards::whole::fitness::{self, Inspected};
-use crate::shards::whole::{Seen, Survey};
 use crate::{Client, Error, ErrorKind, NodeStatus};
 
 const POLL: Duration = Duration::from_millis(100);
@@ -64,7 +64,7 @@ async fn inspect(node: Client) -> Result<Inspected, Error> {
 }
 
 /// Waits until all that a target has committed is as safe as it was at the source. Fails if the nodes that lack it get no
-/// further within the client's deadline, unless `is_forced`.
+/// further within the client's timeout, unless `is_forced`.
 pub(super) async fn await_copies(
     client: &Client,
     from: ShardId,

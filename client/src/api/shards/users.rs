@@ -12,7 +12,7 @@ use quorate_protocol::user::{USERS_RANGE, User};
 use super::look::{Depth, Look};
 use super::overtaken;
 use crate::shards::join_all;
-use crate::shards::whole::{FlawKind, Seen, Users};
+use crate::shards::overview::{FlawKind, Seen, Users};
 use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
 
 /// How often the users are copied to a shard while other commands change them.

@@ -47,7 +47,7 @@ impl Client {
 /// A named part of the store, with [keys](Key) of the type `K` and values of the type `V`, sorted by key.
 ///
 /// The handle is cheap to clone, and has the deadline and the consistency of the client that made it. The stored
-/// keys of the table `jobs` begin with `jobs@`, which is the prefix for its rights.
+/// keys of the table `jobs` begin with `jobs@`, which is the prefix for its permissions.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {

@@ -23,7 +23,7 @@ use super::feed::Subject;
 use super::feeds::Feeds;
 use crate::cluster::call::Detail;
 use crate::model::event::Report;
-use crate::shards::{Merged, Place, Seen};
+use crate::shards::{Merged, ResumePoint, Seen};
 use crate::{Consistency, Entries, Error, Event, Refusal};
 
 pub(super) struct Current {
@@ -76,18 +76,18 @@ impl Current {
 
     /// Where another watch can continue, if this one is at `place`. There is no such place while some pages have
     /// seen changes that others have not.
-    pub(super) fn place(&self, place: Place) -> Option<Place> {
-        let place = match (place, self.pages.first()?.seen.single()) {
+    pub(super) fn resume_point(&self, resume_point: ResumePoint) -> Option<ResumePoint> {
+        let resume_point = match (resume_point, self.pages.first()?.seen.single()) {
             // Until a target has taken the slots, its revisions may be below those that they have had.
-            (Place::Token(token), Some(first))
+            (ResumePoint::Token(token), Some(first))
                 if shard_of(token) == shard_of(first) && token.index <= first.index =>
             {
-                Place::Token(first)
+                ResumePoint::Token(first)
             }
-            (place, _) => place,
+            (resume_point, _) => resume_point,
         };
-        let has_passed = self.pages.iter().all(|page| place.has_passed(&page.seen));
-        (self.has_read_all() && self.ready.is_empty() && has_passed).then_some(place)
+        let has_passed = self.pages.iter().all(|page| resume_point.has_passed(&page.seen));
+        (self.has_read_all() && self.ready.is_empty() && has_passed).then_some(resume_point)
     }
 
     fn has_read_all(&self) -> bool {

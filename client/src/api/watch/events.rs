@@ -10,7 +10,7 @@ use super::current::Current;
 use super::feed::Subject;
 use super::feeds::Feeds;
 use crate::cluster::call::Detail;
-use crate::shards::Place;
+use crate::shards::ResumePoint;
 use crate::{Error, Event, SessionToken, WatchPosition};
 
 /// What becomes of the keys of a range: an endless [`Stream`] of [`Event`]s.
@@ -46,7 +46,7 @@ pub struct Events {
 }
 
 impl Events {
-    pub(super) fn of_changes(subject: Arc<Subject>, after: Option<Place>) -> Self {
+    pub(super) fn of_changes(subject: Arc<Subject>, after: Option<ResumePoint>) -> Self {
         Self { feed: Feeds::new(subject, Detail::Entries, after), current: None }
     }
 
@@ -68,15 +68,15 @@ impl Events {
     /// With [`with_current`](crate::Watch::with_current) there is none before [`Event::Current`], and none until
     /// the changes that were made while the keys were read have been reported.
     pub fn token(&self) -> Option<SessionToken> {
-        if let Place::Token(token) = self.position()?.0 { Some(SessionToken(token)) } else { None }
+        if let ResumePoint::Token(token) = self.position()?.0 { Some(SessionToken(token)) } else { None }
     }
 
     /// Like [`token`](Self::token), and also for a range whose keys are in several shards.
     pub fn position(&self) -> Option<WatchPosition> {
-        let place = self.feed.place()?;
+        let resume_point = self.feed.resume_point()?;
         match &self.current {
-            Some(current) => current.place(place).map(WatchPosition),
-            None => Some(WatchPosition(place)),
+            Some(current) => current.resume_point(resume_point).map(WatchPosition),
+            None => Some(WatchPosition(resume_point)),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::api::shards::routing::Routing;
 use crate::cluster::call::{Detail, Target};
 use crate::cluster::shared::Shared;
 use crate::model::event::Report;
-use crate::shards::{Legs, Place, join_all, no_owner, unknown};
+use crate::shards::{Legs, ResumePoint, join_all, no_owner, unknown};
 use crate::{Consistency, Error, ErrorKind, Refusal};
 
 pub(super) struct Feeds {
@@ -30,7 +30,7 @@ pub(super) struct Feeds {
 
 enum Stage {
     Plain(Feed),
-    Finding(Option<Place>, Option<CallFuture<'static, Sharded>>),
+    Finding(Option<ResumePoint>, Option<CallFuture<'static, Sharded>>),
     Sharded(Sharded),
 }
 
@@ -47,10 +47,10 @@ struct Sharded {
 }
 
 impl Feeds {
-    pub(super) fn new(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Self {
+    pub(super) fn new(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) -> Self {
         let is_plain = subject.client.handle.routing.router.map().is_none() || subject.slots().is_empty();
         let stage = match from {
-            Some(Place::Token(after)) if is_plain && !names_no_entry(after) => {
+            Some(ResumePoint::Token(after)) if is_plain && !names_no_entry(after) => {
                 Stage::Plain(Feed::new(subject.clone(), detail, Some(after), None))
             }
             None if is_plain => Stage::Plain(Feed::new(subject.clone(), detail, None, None)),
@@ -60,12 +60,12 @@ impl Feeds {
     }
 
     /// Up to where all changes were returned; none before the watch has begun.
-    pub(super) fn place(&self) -> Option<Place> {
+    pub(super) fn resume_point(&self) -> Option<ResumePoint> {
         match &self.stage {
-            Stage::Plain(feed) => feed.position.get().map(Place::Token),
+            Stage::Plain(feed) => feed.position.get().map(ResumePoint::Token),
             Stage::Finding(from, _) => from.clone(),
             Stage::Sharded(Sharded { legs, .. }) => {
-                Some(legs.single().map_or_else(|| Place::Legs(legs.clone()), Place::Token))
+                Some(legs.single().map_or_else(|| ResumePoint::Legs(legs.clone()), ResumePoint::Token))
             }
         }
     }
@@ -93,7 +93,7 @@ impl Feeds {
                 Stage::Sharded(_) => Ok(()),
             };
             match begun {
-                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.place(), None),
+                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.resume_point(), None),
                 begun => return Poll::Ready(begun.map_err(|error| self.fail(error))),
             }
         }
@@ -110,7 +110,7 @@ impl Feeds {
                 }
             };
             match next {
-                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.place(), None),
+                Err(error) if error.is_moved() => self.stage = Stage::Finding(self.resume_point(), None),
                 next => return Poll::Ready(Some(next.map_err(|error| self.fail(error)))),
             }
         }
@@ -120,7 +120,7 @@ impl Feeds {
     /// Ends the watch, unless it can be polled again after this error.
     pub(super) fn fail(&mut self, error: Error) -> Error {
         if error.kind() != ErrorKind::Retryable {
-            (self.stage, self.end) = (Stage::Finding(self.place(), None), Some(error.clone()));
+            (self.stage, self.end) = (Stage::Finding(self.resume_point(), None), Some(error.clone()));
         }
         error
     }
@@ -212,7 +212,7 @@ impl Sharded {
 }
 
 /// Finds the legs with which a watch begins.
-async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Result<Sharded, Error> {
+async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) -> Result<Sharded, Error> {
     subject.is_right.clone()?;
     let (client, slots) = (&subject.client, subject.slots());
     let (routing, deadline) =
@@ -220,15 +220,15 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<Place>) -> Res
     let begin = |shared, owned, after, target| {
         begin(subject.clone(), detail, after, AtShard { shared, owned, target })
     };
-    let what = if matches!(from, Some(Place::Legs(_))) { "position" } else { "token" };
+    let what = if matches!(from, Some(ResumePoint::Legs(_))) { "position" } else { "token" };
     let mut legs = Legs::default();
     match &from {
         None => {}
         // Reserved keys have no slot, so they get no leg.
         Some(_) if slots.is_empty() => return Err(other_slots(what)),
-        Some(Place::Token(after)) if names_no_entry(*after) => return Err(other_slots(what)),
-        Some(Place::Token(after)) => legs.add(slots.clone(), *after),
-        Some(Place::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
+        Some(ResumePoint::Token(after)) if names_no_entry(*after) => return Err(other_slots(what)),
+        Some(ResumePoint::Token(after)) => legs.add(slots.clone(), *after),
+        Some(ResumePoint::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
     }
     let is_unknown = |shard: &ShardId| routing.router.map().is_none_or(|map| map.location(*shard).is_none());
     if routing.router.map().is_none() {

@@ -12,7 +12,7 @@ use futures_lite::{Stream, StreamExt};
 use quorate_protocol::request::{Range, RangeEnd, check_key};
 
 use crate::cluster::call::Detail;
-use crate::shards::Place;
+use crate::shards::ResumePoint;
 use crate::{Change, Client, Error, SessionToken, WatchPosition};
 pub use events::Events;
 use feed::Subject;
@@ -47,9 +47,9 @@ use feeds::Feeds;
 /// - [`Error::Invalid`]: no key can be in the range.
 /// - [`Refusal::HistoryLost`](crate::Refusal::HistoryLost): replicas keep only the latest changes, and no
 ///   reachable replica still has those that come next. A replica that cannot be reached is first tried until the
-///   client's deadline. If one is behind or not ready, the error is a retryable one instead.
+///   client's timeout. If one is behind or not ready, the error is a retryable one instead.
 /// - [`Refusal::Behind`](crate::Refusal::Behind): the watch starts after a token, and no replica has applied
-///   the log up to there within the client's deadline. The deadline applies whenever the watch starts or
+///   the log up to there within the client's timeout. The deadline applies whenever the watch starts or
 ///   moves to another replica.
 /// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included (64
 ///   before release 0.1.2), and none accepts one more. Drop another watch, then poll this one again.
@@ -107,7 +107,7 @@ impl Watch {
     /// Turns the watch into one that says more: the deadline and the kind of each value, and whether a key was
     /// deleted or has expired. It continues after this watch's [`token`](Self::token).
     pub fn events(self) -> Events {
-        Events::of_changes(self.0.subject.clone(), self.0.place())
+        Events::of_changes(self.0.subject.clone(), self.0.resume_point())
     }
 
     /// Turns the watch into one that first reports each key of the range as [`Set`](crate::Event::Set), then
@@ -157,12 +157,12 @@ impl Watch {
     /// awaited. None before the watch has begun, and while its keys are in several shards: use
     /// [`position`](Self::position) then.
     pub fn token(&self) -> Option<SessionToken> {
-        if let Place::Token(token) = self.0.place()? { Some(SessionToken(token)) } else { None }
+        if let ResumePoint::Token(token) = self.0.resume_point()? { Some(SessionToken(token)) } else { None }
     }
 
     /// Like [`token`](Self::token), and also for a range whose keys are in several shards.
     pub fn position(&self) -> Option<WatchPosition> {
-        self.0.place().map(WatchPosition)
+        self.0.resume_point().map(WatchPosition)
     }
 }
 

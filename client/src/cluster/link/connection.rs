@@ -1,12 +1,12 @@
 //! The task that owns the connection to one server. It connects only when a call needs the connection.
 //!
-//! The task serves an open connection in turns, one each time that the task is polled. A turn usually makes
+//! The task serves an open connection in iterations, one each time that the task is polled. An iteration usually makes
 //! one send and one receive, however many calls there are.
 //!
-//! - A turn takes all frames that calls have queued and tries to send them at once. It waits only when the
+//! - An iteration takes all frames that calls have queued and tries to send them at once. It waits only when the
 //!   socket's buffer is full.
-//! - A turn receives everything that has arrived, but only when the socket is known to be readable. This
-//!   avoids receives that find nothing. When a deadline has passed or the connection ends, the turn receives
+//! - An iteration receives everything that has arrived, but only when the socket is known to be readable. This
+//!   avoids receives that find nothing. When a deadline has passed or the connection ends, the iteration receives
 //!   in any case, because an answer may have arrived.
 //! - After a receive, the lock is taken once to give all responses to their calls. The calls are woken after
 //!   the lock is released.
@@ -90,11 +90,11 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 backoff.reset();
                 let mut connection = Connection::new(&link, connected);
                 let (ended, reason) = poll_fn(|cx| {
-                    let turned = connection.turn(cx, &mut deadlines);
+                    let iterated = connection.iterate(cx, &mut deadlines);
                     if let Some(heard) = deadlines.suspected.take() {
                         listener.suspected(&link, heard);
                     }
-                    turned
+                    iterated
                 })
                 .await;
                 // Report the loss of the connection before its calls end, so that their retries go to other
@@ -197,7 +197,7 @@ impl<'a> Connection<'a> {
 
     /// Receives and sends as much as possible without waiting. Must be called each time that the task of the
     /// connection is polled. Ready with the reason once the connection has ended.
-    fn turn(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
+    fn iterate(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
         // Read the server's answers before checking deadlines. An answer that has already arrived then counts
         // as in time, however late this task was polled.
         let now = Instant::now();
@@ -533,7 +533,7 @@ mod tests {
                 _ => link.leave(),
             }
             let mut deadlines = Deadlines::new(link.clone());
-            let (ended, reason) = block_on(poll_fn(|cx| connection.turn(cx, &mut deadlines)));
+            let (ended, reason) = block_on(poll_fn(|cx| connection.iterate(cx, &mut deadlines)));
             assert_eq!(ended, expected, "{reason}");
             connection.end(&reason);
             assert!(matches!(block_on(answered), Ok(Answer::Reply(Reply::Pong))));

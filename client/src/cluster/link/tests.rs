@@ -6,7 +6,7 @@ use quorate_protocol::{VERSION, frame};
 
 use super::liveness::{LOOK, Ping, ServerState};
 use super::*;
-use crate::cluster::deadline::DEADLINE_MAX;
+use crate::cluster::deadline::TIMEOUT_MAX;
 
 /// Returns a link that accepts calls, but has no driver.
 fn open_link() -> Arc<Link> {
@@ -51,7 +51,7 @@ fn an_operation_is_sent_as_a_request() {
 fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
     let link = open_link();
     let watch = watch(&link);
-    lock(&link.state).expire(Instant::now() + 2 * DEADLINE_MAX, &mut Vec::new());
+    lock(&link.state).expire(Instant::now() + 2 * TIMEOUT_MAX, &mut Vec::new());
     assert!(lock(&link.state).slots.is_queued(watch.id));
 }
 
@@ -152,7 +152,7 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 #[test]
 fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
     let link = open_link();
-    let call = link.clone().exchange_now(&Operation::Ping, Deadline::after(DEADLINE_MAX), Waker::noop());
+    let call = link.clone().exchange_now(&Operation::Ping, Deadline::after(TIMEOUT_MAX), Waker::noop());
     link.connect_again();
     assert!(lock(&link.state).is_open);
     drop(call);

@@ -40,7 +40,7 @@ impl Link {
             }
             drop(waited.take());
             waited = Some(self.wait_for_slot(deadline.at).await?);
-            // Some time has passed, and the server must be told the shorter deadline.
+            // Some time has passed, and the server must be told the shorter timeout.
             deadline.refresh();
             let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
             match self.take_slot(operation, deadline, answers, was_told, None) {

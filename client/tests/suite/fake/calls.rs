@@ -52,7 +52,7 @@ pub(crate) fn brief(client: &Client) -> Client {
 }
 
 /// Tries a call with different deadlines until it has the expected result. A busy machine may be too slow for
-/// the short deadlines. With the long ones, the client may give up a hanging server before the expected
+/// the short timeouts. With the long ones, the client may give up a hanging server before the expected
 /// result comes. So each deadline is tried several times.
 pub(crate) fn given_time<T>(attempt: impl FnMut(Duration) -> Option<T>) -> T {
     let mut deadlines = (0..32).map(|attempt| Duration::from_millis(150 << (attempt % 8)));

@@ -1,11 +1,11 @@
-//! Transactions and scripts are atomic, and commands keep their order, also with several faces and hot keys.
+//! Transactions and scripts are atomic, and commands keep their order, also with several proxies and hot keys.
 
 use std::thread;
 
 use quorate_client::blocking::Wait;
 use quorate_client::limits::VALUE_BYTES_MAX;
 
-use super::{Face, kinds, small};
+use super::{Proxy, kinds, small};
 use crate::shards::{builder, connect};
 
 /// Adds one to a key without `INCR`, and returns the sum.
@@ -13,14 +13,14 @@ pub(super) const STEP: &str =
     "local n = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], n) return n";
 
 #[test]
-fn each_way_to_count_gives_every_number_once_through_two_faces() {
+fn each_way_to_count_gives_every_number_once_through_two_proxies() {
     let (cluster, first) = small(&[]);
-    let faces = [first, Face::start(&cluster, &[])];
+    let proxies = [first, Proxy::start(&cluster, &[])];
     let script = format!(r#"EVAL "{STEP}" 1 n"#);
     let ways = ["INCR n", "INCR n ; INCR n", "MULTI ; INCR n ; EXEC", &script];
     let mut numbers: Vec<u32> = thread::scope(|scope| {
         let count = |client: usize| {
-            let (mut raw, way) = (faces[client % 2].connect(), ways[client / 2 % 4]);
+            let (mut raw, way) = (proxies[client % 2].connect(), ways[client / 2 % 4]);
             scope.spawn(move || (0..25).map(|_| raw.ask(way)).collect::<Vec<_>>().join(" "))
         };
         let replies: Vec<_> = (0..16).map(count).collect();
@@ -36,12 +36,12 @@ fn each_way_to_count_gives_every_number_once_through_two_faces() {
 
 #[test]
 fn transfers_between_hot_keys_keep_the_sum_that_any_reader_sees() {
-    let (_cluster, face) = small(&[]);
+    let (_cluster, proxy) = small(&[]);
     let keys = ["a", "b", "c", "d"];
-    assert_eq!(face.connect().ask("MSET a 1000 b 1000 c 1000 d 1000"), "+OK");
+    assert_eq!(proxy.connect().ask("MSET a 1000 b 1000 c 1000 d 1000"), "+OK");
     thread::scope(|scope| {
         for client in 0..12 {
-            let (mut raw, mut random) = (face.connect(), fastrand::Rng::with_seed(client));
+            let (mut raw, mut random) = (proxy.connect(), fastrand::Rng::with_seed(client));
             scope.spawn(move || {
                 for _ in 0..40 {
                     let (from, to) = (keys[random.usize(..4)], keys[random.usize(..4)]);
@@ -57,8 +57,8 @@ fn transfers_between_hot_keys_keep_the_sum_that_any_reader_sees() {
 
 #[test]
 fn exec_is_aborted_by_each_change_of_a_watched_key_and_by_nothing_else() {
-    let (cluster, face) = small(&[]);
-    let (mut own, mut other) = (face.connect(), face.connect());
+    let (cluster, proxy) = small(&[]);
+    let (mut own, mut other) = (proxy.connect(), proxy.connect());
     for (change, aborts) in [
         ("SET a 1", true),
         ("DEL a", true),
@@ -81,11 +81,11 @@ fn exec_is_aborted_by_each_change_of_a_watched_key_and_by_nothing_else() {
 /// A library sends the transaction without waiting for the answer to `WATCH`.
 #[test]
 fn exec_is_aborted_after_a_watch_that_has_failed() {
-    let (_cluster, face) = small(&[]);
-    let replies = face.connect().ask("WATCH a '' ; MULTI ; SET a 1 ; EXEC ; MULTI ; EXISTS a ; EXEC");
+    let (_cluster, proxy) = small(&[]);
+    let replies = proxy.connect().ask("WATCH a '' ; MULTI ; SET a 1 ; EXEC ; MULTI ; EXISTS a ; EXEC");
     assert_eq!(kinds(&replies), ["-ERR", "+OK", "+QUEUED", "-EXECABORT", "+OK", "+QUEUED", "*[:0]"]);
     // The second has too many words, which is known before its name.
-    let (mut raw, long) = (face.connect(), "k".repeat(VALUE_BYTES_MAX + 1));
+    let (mut raw, long) = (proxy.connect(), "k".repeat(VALUE_BYTES_MAX + 1));
     for (name, keys, outcome) in [
         ("WATCH", vec![&*long], "-EXECABORT"),
         ("WATCH", vec![""; 1 << 19], "-EXECABORT"),
@@ -99,8 +99,8 @@ fn exec_is_aborted_after_a_watch_that_has_failed() {
 
 #[test]
 fn a_failed_watch_is_forgotten_when_its_connection_has_been_idle() {
-    let (_cluster, face) = small(&[]);
-    let (mut pooled, mut slow) = (face.connect(), face.connect());
+    let (_cluster, proxy) = small(&[]);
+    let (mut pooled, mut slow) = (proxy.connect(), proxy.connect());
     assert_eq!(kinds(&pooled.ask("WATCH ''")), ["-ERR"]);
     assert_eq!(kinds(&slow.ask("WATCH '' ; MULTI")), ["-ERR", "+OK"]);
     thread::sleep(std::time::Duration::from_secs(2)); // The silence is what is tested.
@@ -110,8 +110,8 @@ fn a_failed_watch_is_forgotten_when_its_connection_has_been_idle() {
 
 #[test]
 fn a_script_may_follow_keys_that_it_has_not_declared() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask("MSET a b b c c d"), "+OK");
     let follow = "local key = 'a' while redis.call('EXISTS', key) == 1 do key = redis.call('GETDEL', key) end return key";
     assert_eq!(
@@ -122,8 +122,8 @@ fn a_script_may_follow_keys_that_it_has_not_declared() {
 
 #[test]
 fn a_unit_over_a_limit_writes_nothing_and_those_around_it_are_done() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     for over in [
         "while true do end",
         "for i = 1, 5000 do redis.pcall('SETRANGE', 'k' .. i, 1000000, 'x') end",
@@ -138,8 +138,8 @@ fn a_unit_over_a_limit_writes_nothing_and_those_around_it_are_done() {
 #[test]
 fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
     let cluster = builder(1).settings(|node| node.memory_bytes_max = 2 << 20).start().unwrap();
-    let face = Face::start(&cluster, &[]);
-    let mut raw = face.connect();
+    let proxy = Proxy::start(&cluster, &[]);
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask("SET lock me"), "+OK");
     for bytes in [500_000, 20_000, 1000, 0] {
         let full = (0..1000)
@@ -156,8 +156,8 @@ fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
 /// One read cannot hold these values, and a transaction cannot be split. So it would fail if it fetched them.
 #[test]
 fn commands_that_need_no_value_fetch_none_and_leave_it_whole() {
-    let (_cluster, face) = small(&[]);
-    let (mut raw, keys, value) = (face.connect(), ["a", "b", "c", "d"], "v".repeat(900_000));
+    let (_cluster, proxy) = small(&[]);
+    let (mut raw, keys, value) = (proxy.connect(), ["a", "b", "c", "d"], "v".repeat(900_000));
     keys.iter().for_each(|key| assert_eq!(raw.call(&["HSET", key, "f", &value]), ":1"));
     assert_eq!(raw.ask("SET small 1 ; WATCH a b c d"), "+OK ; +OK");
     let mut transaction = |commands: &str, replies: &str| {
@@ -187,8 +187,8 @@ fn commands_that_need_no_value_fetch_none_and_leave_it_whole() {
 
 #[test]
 fn keys_with_and_without_their_values_are_read_at_one_moment() {
-    let (_cluster, face) = small(&[]);
-    let (mut writer, mut reader) = (face.connect(), face.connect());
+    let (_cluster, proxy) = small(&[]);
+    let (mut writer, mut reader) = (proxy.connect(), proxy.connect());
     let writing = thread::spawn(move || {
         for (command, reply) in [("MSET a 1 b 1", "+OK"), ("DEL a b", ":2")].repeat(200) {
             assert_eq!(writer.ask(command), reply);

@@ -4,7 +4,7 @@ use std::thread;
 
 use smol::block_on;
 
-use super::{Face, Raw, kinds, small};
+use super::{Proxy, Raw, kinds, small};
 use crate::shards::{builder, connect};
 
 /// Sends a command for each number, which takes the place of `#`. Returns the reply to `EXEC`.
@@ -20,8 +20,8 @@ fn list(item: &str, count: usize) -> String {
 #[test]
 fn scripts_come_and_go_in_the_order_of_the_connection_at_all_shards() {
     let shards = builder(1).start_shards(2).unwrap();
-    let face = Face::start(&shards[0], &["--order", "slot", "--split-across-slots"]);
-    let (mut raw, digest) = (face.connect(), sha1_smol::Sha1::from("return 1").digest());
+    let proxy = Proxy::start(&shards[0], &["--order", "slot", "--split-across-slots"]);
+    let (mut raw, digest) = (proxy.connect(), sha1_smol::Sha1::from("return 1").digest());
     let (known, unknown) =
         (format!("EVALSHA {digest} 1 b"), "-NOSCRIPT No matching script. Please use EVAL.");
     let replies =
@@ -33,17 +33,17 @@ fn scripts_come_and_go_in_the_order_of_the_connection_at_all_shards() {
 fn a_running_proxy_takes_batches_again_as_soon_as_one_shard_is_left() {
     for leaving in [1, 2] {
         let shards = builder(1).start_shards(2).unwrap();
-        let face = Face::start(&shards[0], &[]);
-        assert_eq!(kinds(&face.connect().ask("MSET a 1 b 2")), ["-CROSSSLOT"]);
+        let proxy = Proxy::start(&shards[0], &[]);
+        assert_eq!(kinds(&proxy.connect().ask("MSET a 1 b 2")), ["-CROSSSLOT"]);
         block_on(connect(&shards[0]).shards().remove(leaving)).unwrap();
-        assert_eq!(face.connect().ask("MSET a 1 b 2 ; RENAME a c ; DEL b c"), "+OK ; +OK ; :2");
+        assert_eq!(proxy.connect().ask("MSET a 1 b 2 ; RENAME a c ; DEL b c"), "+OK ; +OK ; :2");
     }
 }
 
 #[test]
 fn a_batch_that_may_be_split_is_split_by_size_but_never_within_a_slot() {
-    let ((cluster, face), value) = (small(&["--split-across-slots"]), "x".repeat(30_000));
-    let (mut raw, strict) = (face.connect(), Face::start(&cluster, &[]));
+    let ((cluster, proxy), value) = (small(&["--split-across-slots"]), "x".repeat(30_000));
+    let (mut raw, strict) = (proxy.connect(), Proxy::start(&cluster, &[]));
     let keys = Vec::from_iter((0..100).map(|at| format!("k{at}")));
     let mset = Vec::from_iter(["MSET"].into_iter().chain(keys.iter().flat_map(|key| [&key[..], &value])));
     assert!(strict.connect().call(&mset).contains("2 MiB"));
@@ -55,8 +55,8 @@ fn a_batch_that_may_be_split_is_split_by_size_but_never_within_a_slot() {
 
 #[test]
 fn a_transaction_on_many_keys_gets_past_other_proxies_that_write_them_all_the_time() {
-    let (cluster, face) = small(&[]);
-    let (rival, mut raw) = (Face::start(&cluster, &[]), face.connect());
+    let (cluster, proxy) = small(&[]);
+    let (rival, mut raw) = (Proxy::start(&cluster, &[]), proxy.connect());
     let transactions = thread::spawn(move || {
         for command in ["INCRBY k# 2", "DEL k#"].repeat(4) {
             let reply = transaction(&mut raw, command, 500);
@@ -75,8 +75,8 @@ fn a_transaction_on_many_keys_gets_past_other_proxies_that_write_them_all_the_ti
 
 #[test]
 fn a_flush_also_removes_the_keys_that_are_being_renewed() {
-    let (_cluster, face) = small(&[]);
-    let [mut flusher, mut renewer] = [(); 2].map(|()| face.connect());
+    let (_cluster, proxy) = small(&[]);
+    let [mut flusher, mut renewer] = [(); 2].map(|()| proxy.connect());
     assert_eq!([flusher.ask("SELECT 2"), renewer.ask("SELECT 2")], ["+OK"; 2]);
     transaction(&mut flusher, "SET k# 1", 4000);
     let flush = thread::spawn(move || flusher.ask("FLUSHDB ; DBSIZE"));

@@ -7,15 +7,15 @@ use quorate_client::ValueKind;
 use quorate_client::blocking::Wait;
 use redis::Commands;
 
-use super::{Face, kinds, small};
+use super::{Proxy, kinds, small};
 use crate::programs::{cluster, text_of, wait_for};
 use crate::shards::connect;
 
 /// A command that comes alone may take another way to the store than one in a group.
 #[test]
 fn commands_answer_as_redis_does_whether_they_come_alone_or_in_a_pipeline() {
-    let (_cluster, face) = small(&["--allow-flush"]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&["--allow-flush"]);
+    let mut raw = proxy.connect();
     for block in include_str!("../../transcripts/redis").split("\n\n").skip(1) {
         let (commands, expected): (Vec<_>, Vec<_>) =
             block.lines().filter_map(|line| line.split_once(" → ")).unzip();
@@ -31,8 +31,8 @@ fn commands_answer_as_redis_does_whether_they_come_alone_or_in_a_pipeline() {
 
 #[test]
 fn hello_changes_the_form_of_the_replies_after_it_and_of_no_earlier_one() {
-    let (_cluster, face) = small(&[]);
-    let replies = face.connect().ask("HSET h f 1 ; HGETALL h ; GET a ; HELLO 3 SETNAME shop ; HGETALL h ; GET a ; INFO persistence ; CLIENT GETNAME");
+    let (_cluster, proxy) = small(&[]);
+    let replies = proxy.connect().ask("HSET h f 1 ; HGETALL h ; GET a ; HELLO 3 SETNAME shop ; HGETALL h ; GET a ; INFO persistence ; CLIENT GETNAME");
     let hello =
         "%[$server $redis $version $7.2.0 $proto :3 $id :1 $mode $standalone $role $master $modules *[]]";
     assert_eq!(
@@ -44,9 +44,9 @@ fn hello_changes_the_form_of_the_replies_after_it_and_of_no_earlier_one() {
 }
 
 #[test]
-fn each_command_that_the_face_lists_is_answered_and_is_in_the_manual() {
-    let (_cluster, face) = small(&[]);
-    let all: Vec<Vec<redis::Value>> = redis::cmd("COMMAND").query(&mut face.library()).unwrap();
+fn each_command_that_the_proxy_lists_is_answered_and_is_in_the_manual() {
+    let (_cluster, proxy) = small(&[]);
+    let all: Vec<Vec<redis::Value>> = redis::cmd("COMMAND").query(&mut proxy.library()).unwrap();
     let manual = include_str!("../../../../docs/redis.md");
     let words: BTreeSet<_> =
         manual.split(|letter: char| !letter.is_ascii_uppercase() && letter != '_').collect();
@@ -54,7 +54,7 @@ fn each_command_that_the_face_lists_is_answered_and_is_in_the_manual() {
     for command in all {
         let name: String = redis::from_redis_value_ref(&command[0]).unwrap();
         let arity: i64 = redis::from_redis_value_ref(&command[1]).unwrap();
-        let reply = face.connect().ask(&(name.clone() + &" 1".repeat(arity.unsigned_abs() as usize - 1)));
+        let reply = proxy.connect().ask(&(name.clone() + &" 1".repeat(arity.unsigned_abs() as usize - 1)));
         assert!(
             !reply.is_empty() && !reply.contains("unknown command") && !reply.contains("wrong number"),
             "{name}: {reply}"
@@ -65,9 +65,9 @@ fn each_command_that_the_face_lists_is_answered_and_is_in_the_manual() {
 
 #[test]
 fn a_real_library_keeps_a_session_a_counter_and_a_lock_in_both_versions_of_the_protocol() {
-    let (_cluster, face) = small(&[]);
+    let (_cluster, proxy) = small(&[]);
     for version in ["resp2", "resp3"] {
-        let client = redis::Client::open(format!("redis://{}/?protocol={version}", face.address)).unwrap();
+        let client = redis::Client::open(format!("redis://{}/?protocol={version}", proxy.address)).unwrap();
         let (mut library, key) = (client.get_connection().unwrap(), |name| format!("{version}:{name}"));
         let (): () = library.hset_multiple(key("session"), &[("user", "ann"), ("theme", "dark")]).unwrap();
         let session: HashMap<String, String> = library.hgetall(key("session")).unwrap();
@@ -94,9 +94,9 @@ fn a_real_library_keeps_a_session_a_counter_and_a_lock_in_both_versions_of_the_p
 }
 
 #[test]
-fn native_clients_share_strings_and_deadlines_with_the_face_and_keep_their_own_kinds() {
-    let (cluster, face) = small(&[]);
-    let (client, mut raw) = (connect(&cluster), face.connect());
+fn native_clients_share_strings_and_deadlines_with_the_proxy_and_keep_their_own_kinds() {
+    let (cluster, proxy) = small(&[]);
+    let (client, mut raw) = (connect(&cluster), proxy.connect());
     client
         .set("native", "1")
         .expires_at(SystemTime::UNIX_EPOCH + Duration::from_secs(4_102_444_800))
@@ -120,8 +120,8 @@ fn native_clients_share_strings_and_deadlines_with_the_face_and_keep_their_own_k
 
 #[test]
 fn a_counter_that_is_written_all_the_time_expires() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     for (count, again) in [("INCR a", ":1"), ("INCR a ; EXISTS b", ":1 ; :0")] {
         assert_eq!(raw.ask("SET a 5 PX 30"), "+OK");
         wait_for("it begins again", || (raw.ask(count) == again).then_some(()));
@@ -130,9 +130,9 @@ fn a_counter_that_is_written_all_the_time_expires() {
 
 #[test]
 fn a_scan_finds_each_key_once_and_a_page_can_be_asked_for_again() {
-    let (_cluster, face) = small(&[]);
+    let (_cluster, proxy) = small(&[]);
     let (mut library, keys): (_, Vec<_>) =
-        (face.library(), (0..250).map(|at| format!("item:{at:03}")).collect());
+        (proxy.library(), (0..250).map(|at| format!("item:{at:03}")).collect());
     let (): () = library
         .mset(&keys.iter().map(String::as_str).chain(["a", "z"]).map(|key| (key, 1)).collect::<Vec<_>>())
         .unwrap();
@@ -146,8 +146,8 @@ fn a_scan_finds_each_key_once_and_a_page_can_be_asked_for_again() {
 
 #[test]
 fn what_differs_from_redis_on_purpose_is_refused_with_the_reason() {
-    let (_cluster, face) = small(&["--no-scripts"]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&["--no-scripts"]);
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask("SET a 1"), "+OK");
     for (command, reason) in [
         ("FLUSHDB", "--allow-flush"),
@@ -173,8 +173,8 @@ fn what_differs_from_redis_on_purpose_is_refused_with_the_reason() {
 #[test]
 fn wait_counts_the_followers_that_hold_the_writes_of_the_connection() {
     let mut cluster = cluster();
-    let face = Face::start(&cluster, &[]);
-    let mut raw = face.connect();
+    let proxy = Proxy::start(&cluster, &[]);
+    let mut raw = proxy.connect();
     assert_eq!(
         raw.ask("WAIT 1 0 ; SET a 1 ; WAIT 2 0 ; INCR b ; WAITAOF 1 2 0 ; DEL a ; WAIT 7 0"),
         ":2 ; +OK ; :2 ; :1 ; *[:1 :2] ; :1 ; :2"
@@ -191,8 +191,8 @@ fn wait_counts_the_followers_that_hold_the_writes_of_the_connection() {
 /// The first fields of a group are searched, and later ones are looked up in the decoded hash.
 #[test]
 fn the_fields_of_a_hash_in_the_released_format_are_found_with_and_without_decoding_it() {
-    let (cluster, face) = small(&[]);
-    let (client, mut raw, stored) = (connect(&cluster), face.connect(), b"\x01\x01a\x01b\x01b\x00");
+    let (cluster, proxy) = small(&[]);
+    let (client, mut raw, stored) = (connect(&cluster), proxy.connect(), b"\x01\x01a\x01b\x01b\x00");
     client.set("h", &stored[..]).kind(ValueKind::HASH).wait().unwrap();
     client.set("cut", &stored[..7]).kind(ValueKind::HASH).wait().unwrap();
     assert_eq!(

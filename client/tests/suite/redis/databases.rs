@@ -2,7 +2,7 @@
 
 use redis::Commands;
 
-use super::{Face, kinds, small};
+use super::{Proxy, kinds, small};
 use crate::commands::quorate_fed;
 use crate::programs::users::add;
 use crate::programs::{Program, quorate, servers};
@@ -11,8 +11,8 @@ use crate::shards::builder;
 #[test]
 fn each_database_sees_and_clears_only_its_own_keys() {
     let shards = builder(1).start_shards(2).unwrap();
-    let face = Face::start(&shards[0], &[]);
-    let mut raw = face.connect();
+    let proxy = Proxy::start(&shards[0], &[]);
+    let mut raw = proxy.connect();
     // Database 0 has keys on both sides of the others.
     raw.ask(r#"SET a 0 ; SET "\xff" 0 ; SET "\xffz" 0 ; SET "\xff\xff" 0 ; SELECT 11 ; SET a 11 EX 9000"#);
     assert_eq!(
@@ -21,7 +21,7 @@ fn each_database_sees_and_clears_only_its_own_keys() {
     );
     let counts = r"# Keyspace\r\ndb0:keys=4,expires=0,avg_ttl=0\r\ndb1:keys=2,expires=0,avg_ttl=0\r\ndb11:keys=1,expires=1,";
     assert!(raw.ask("INFO keyspace").contains(counts) && raw.ask("INFO").contains(counts));
-    let (mut library, options) = (face.library(), redis::ScanOptions::default().with_count(1));
+    let (mut library, options) = (proxy.library(), redis::ScanOptions::default().with_count(1));
     let scanned: Result<Vec<Vec<u8>>, _> = library.scan_options(options).unwrap().collect();
     assert_eq!(scanned.unwrap(), [&b"a"[..], b"\xff", b"\xffz", b"\xff\xff"]);
     assert_eq!(
@@ -31,7 +31,7 @@ fn each_database_sees_and_clears_only_its_own_keys() {
         ["-ERR", "+OK", ":0", "+RESET", "-ERR", ":4", "*[]", "-ERR"]
     );
     assert_eq!(
-        Face::start(&shards[0], &["--allow-flush"])
+        Proxy::start(&shards[0], &["--allow-flush"])
             .connect()
             .ask("FLUSHDB ; DBSIZE ; SELECT 11 ; GET a ; SELECT 2 ; FLUSHALL ; SELECT 11 ; DBSIZE"),
         "+OK ; :0 ; +OK ; $11 ; +OK ; +OK ; +OK ; :0"
@@ -40,8 +40,8 @@ fn each_database_sees_and_clears_only_its_own_keys() {
 
 #[test]
 fn scripts_and_transactions_work_in_the_database_of_their_connection_and_leave_it_there() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     raw.ask("SET a 0 ; SELECT 2 ; SET a 2 ; WATCH a");
     let script =
         "return {KEYS[1], redis.call('GET', KEYS[1]), redis.call('SELECT', 0), redis.call('INCR', 'a')}";
@@ -55,8 +55,8 @@ fn scripts_and_transactions_work_in_the_database_of_their_connection_and_leave_i
 
 #[test]
 fn an_export_of_all_databases_or_of_one_goes_back_into_them() {
-    let (cluster, face) = small(&["--allow-flush"]);
-    let mut raw = face.connect();
+    let (cluster, proxy) = small(&["--allow-flush"]);
+    let mut raw = proxy.connect();
     raw.ask("SET a 0 ; SELECT 3 ; HSET a f 3");
     for (export, first) in [(&["export"][..], "$0"), (&["export", "--database", "3", "a"], "$-1")] {
         let lines = quorate(&servers(&cluster), export).printed();
@@ -68,7 +68,7 @@ fn an_export_of_all_databases_or_of_one_goes_back_into_them() {
 
 #[test]
 fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
-    let (cluster, face) = small(&[]);
+    let (cluster, proxy) = small(&[]);
     let command =
         |line: &str| quorate(&servers(&cluster), &Vec::from_iter(line.split(' ').chain(["--database", "1"])));
     for line in ["set a 1", "increment a", "cas b 1 --revision absent", "ttl b 1h", "delete b"] {
@@ -78,7 +78,7 @@ fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
     assert!(command("watch --with-current --count 1").printed().contains("\ta\t2"));
     let lines = command("export").printed() + "\nplain\t3\n";
     quorate_fed(&servers(&cluster), &["import", "--database", "2"], lines).code(2);
-    assert_eq!(face.connect().ask("DBSIZE ; SELECT 2 ; MGET a plain"), ":0 ; +OK ; *[$2 $-1]");
+    assert_eq!(proxy.connect().ask("DBSIZE ; SELECT 2 ; MGET a plain"), ":0 ; +OK ; *[$2 $-1]");
     for wrong in ["status", "delete --prefix=", "users add root --admin --read="] {
         assert_eq!(command(wrong).ended().status.code(), Some(2), "{wrong}");
     }
@@ -86,7 +86,7 @@ fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
     let root = add("", &servers(&cluster), &["root", "--admin"]);
     let shop = add(&root, &servers(&cluster), &["shop", "--database", "2", "--read", ""]);
     assert!(quorate(&servers(&cluster), &["users"]).printed().contains("read all keys in database 2"));
-    let said = face.connect().ask(&format!("AUTH {shop} ; SELECT 1 ; GET cart/7"));
+    let said = proxy.connect().ask(&format!("AUTH {shop} ; SELECT 1 ; GET cart/7"));
     assert!(
         said.contains("\"cart/\" in database 1") && said.contains("shop --database 1 --read cart/'"),
         "{said}"

@@ -7,32 +7,32 @@ use std::{env, thread};
 use quorate_server::testing::TestCluster;
 
 use super::atomic::STEP;
-use super::{Face, kinds};
+use super::{Proxy, kinds};
 use crate::programs::{cluster, servers, wait_for};
 
-/// A face that waits for the cluster no longer than this.
-fn impatient(cluster: &TestCluster, timeout: &str) -> Face {
+/// A proxy that waits for the cluster no longer than this.
+fn impatient(cluster: &TestCluster, timeout: &str) -> Proxy {
     impatient_with(cluster, timeout, &[])
 }
 
-fn impatient_with(cluster: &TestCluster, timeout: &str, options: &[&str]) -> Face {
+fn impatient_with(cluster: &TestCluster, timeout: &str, options: &[&str]) -> Proxy {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["--servers", &servers(cluster), "--timeout", timeout, "redis", "--listen", "127.0.0.1:0"]);
     command.args(options);
-    Face::of(command)
+    Proxy::of(command)
 }
 
 #[test]
 fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
     let kills = if env::var_os("QUORATE_EXHAUSTIVE").is_some() { 60 } else { 3 };
     let mut cluster = cluster();
-    let face = impatient(&cluster, "2s");
+    let proxy = impatient(&cluster, "2s");
     let (ends, steps) = (AtomicBool::new(false), AtomicU64::new(0));
     let script = format!(r#"EVAL "{STEP}" 1 script"#);
     let ways = [("counter", "INCR counter"), ("script", &script)];
     let replies: Vec<Vec<String>> = thread::scope(|scope| {
         let client = |number: usize| {
-            let (mut raw, ends, steps) = (face.connect(), &ends, &steps);
+            let (mut raw, ends, steps) = (proxy.connect(), &ends, &steps);
             let step = move |_| raw.ask(ways[number % 2].1);
             let done =
                 move |reply: &String| _ = steps.fetch_add(reply.starts_with(':').into(), Ordering::Relaxed);
@@ -58,7 +58,7 @@ fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
         let cluster = killing.join();
         ends.store(true, Ordering::Relaxed);
         let mut replies: Vec<_> = clients.into_iter().map(|client| client.join().unwrap()).collect();
-        let mut raw = face.connect();
+        let mut raw = proxy.connect();
         replies.extend(ways.map(|(_, step)| {
             vec![wait_for("a last step", || {
                 Some(raw.ask(step)).filter(|reply| !reply.starts_with("-UNAVAILABLE"))
@@ -89,8 +89,8 @@ fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
 #[test]
 fn without_a_quorum_a_whole_pipeline_fails_in_words_that_no_library_repeats_and_the_connection_stays() {
     let mut cluster = cluster();
-    let face = impatient(&cluster, "300ms");
-    let (mut raw, nodes): (_, Vec<_>) = (face.connect(), cluster.nodes().collect());
+    let proxy = impatient(&cluster, "300ms");
+    let (mut raw, nodes): (_, Vec<_>) = (proxy.connect(), cluster.nodes().collect());
     wait_for("it serves", || (raw.ask("SET n 0") == "+OK").then_some(()));
     nodes.iter().for_each(|node| cluster.kill(*node).unwrap());
     // If each of these waited in turn, the test would lose its patience.
@@ -109,9 +109,9 @@ fn without_a_quorum_a_whole_pipeline_fails_in_words_that_no_library_repeats_and_
 #[test]
 fn a_write_that_may_have_happened_is_unknown_and_nothing_after_it_overtakes_it() {
     let mut cluster = crate::shards::builder(1).start().unwrap();
-    let (face, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
-    let mut raw = face.connect();
-    // The face may not have a connection to a node that has just gone on.
+    let (proxy, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
+    let mut raw = proxy.connect();
+    // The proxy may not have a connection to a node that has just gone on.
     let replies = wait_for("a write is sent", || {
         wait_for("it serves", || (raw.ask("SET first 0") == "+OK").then_some(()));
         cluster.pause(node).unwrap();
@@ -129,11 +129,11 @@ fn a_write_that_may_have_happened_is_unknown_and_nothing_after_it_overtakes_it()
 #[test]
 fn a_command_that_comes_while_an_earlier_one_waits_in_vain_is_answered() {
     let mut cluster = crate::shards::builder(1).start().unwrap();
-    let (face, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
-    let (mut raw, mut other) = (face.connect(), face.connect());
+    let (proxy, node) = (impatient(&cluster, "500ms"), cluster.leader().unwrap());
+    let (mut raw, mut other) = (proxy.connect(), proxy.connect());
     cluster.pause(node).unwrap();
     raw.send("SET first 1\r\n");
-    // Each `INFO` counts itself, so one more shows that the face has taken the write.
+    // Each `INFO` counts itself, so one more shows that the proxy has taken the write.
     let mut asked = 0;
     wait_for("the face has taken the write", || {
         asked += 1;
@@ -150,8 +150,8 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
     let mut shards = crate::shards::builder(1).start_shards(3).unwrap();
     let node = shards[0].leader().unwrap();
     for (order, after_unknown) in [("connection", "-UNAVAILABLE"), ("slot", "+OK")] {
-        let face = impatient_with(&shards[0], "500ms", &["--order", order, "--split-across-slots"]);
-        let mut raw = face.connect();
+        let proxy = impatient_with(&shards[0], "500ms", &["--order", order, "--split-across-slots"]);
+        let mut raw = proxy.connect();
         let mut expect = |commands: &str, expected: &[&str]| {
             // On a busy machine, a healthy shard can be late, too.
             wait_for(commands, || {
@@ -176,8 +176,8 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
 #[test]
 fn a_script_that_never_has_all_its_keys_fails_alone() {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let face = impatient(&cluster, "1s");
-    let mut raw = face.connect();
+    let proxy = impatient(&cluster, "1s");
+    let mut raw = proxy.connect();
     let fill = format!("MSET {}", (0..4000).map(|at| format!("{at} 1")).collect::<Vec<_>>().join(" "));
     wait_for("it has the keys", || (raw.ask(&fill) == "+OK").then_some(()));
     let pipeline = r#"SET a 1 ; EVAL "local n = 0 while true do n = n + redis.call('GET', n) end" 0 ; GET a"#;
@@ -189,8 +189,8 @@ fn a_script_that_never_has_all_its_keys_fails_alone() {
 #[test]
 fn a_script_is_known_although_its_first_run_has_failed() {
     let mut cluster = crate::shards::builder(1).start().unwrap();
-    let face = impatient(&cluster, "200ms");
-    let (mut raw, digest) = (face.connect(), sha1_smol::Sha1::from("return 1").digest());
+    let proxy = impatient(&cluster, "200ms");
+    let (mut raw, digest) = (proxy.connect(), sha1_smol::Sha1::from("return 1").digest());
     wait_for("the proxy works", || (raw.ask("GET a") == "$-1").then_some(()));
     cluster.kill_leader().unwrap();
     assert_eq!(kinds(&raw.ask("MULTI ; EVAL 'return 1' 1 a ; EXEC")), ["+OK", "+QUEUED", "-UNAVAILABLE"]);

@@ -12,12 +12,12 @@ use crate::shards::{builder, connect};
 #[test]
 fn proxies_that_lose_draw_tickets_and_count_each_step_once() {
     let cluster = builder(1).start().unwrap();
-    let faces = [(); 4].map(|()| observed(&cluster, &[]));
-    let (mut connections, mut numbers) = (faces.each_ref().map(|(face, _)| face.connect()), Vec::new());
+    let proxies = [(); 4].map(|()| observed(&cluster, &[]));
+    let (mut connections, mut numbers) = (proxies.each_ref().map(|(proxy, _)| proxy.connect()), Vec::new());
     wait_for("each proxy has taken turns", || {
         connections.iter_mut().for_each(|raw| raw.send("HINCRBY hot f 1\r\n"));
         numbers.extend(connections.iter_mut().map(|raw| raw.reply()[1..].parse::<usize>().unwrap()));
-        faces.iter().all(|(_, http)| metric(http, "tickets_total") >= 5).then_some(())
+        proxies.iter().all(|(_, http)| metric(http, "tickets_total") >= 5).then_some(())
     });
     numbers.sort_unstable();
     assert!(numbers.iter().copied().eq(1..=numbers.len()));
@@ -26,8 +26,8 @@ fn proxies_that_lose_draw_tickets_and_count_each_step_once() {
 #[test]
 fn a_proxy_that_never_loses_queues_behind_one_that_does_and_outlasts_its_death() {
     let cluster = builder(1).start().unwrap();
-    let ((face, http), client) = (observed(&cluster, &[]), connect(&cluster));
-    let (mut raw, digest) = (face.connect(), sha1_smol::Sha1::from("hot").digest().to_string());
+    let ((proxy, http), client) = (observed(&cluster, &[]), connect(&cluster));
+    let (mut raw, digest) = (proxy.connect(), sha1_smol::Sha1::from("hot").digest().to_string());
     let ticket = [&b"\xffredis/ticket/{0}"[..], &digest.as_bytes()[..16], &[b'0'; 16]].concat();
     wait_for("the proxy sees the ticket", || {
         client.set(&ticket, "lost").ttl(Duration::from_secs(900)).wait().unwrap();
@@ -40,8 +40,8 @@ fn a_proxy_that_never_loses_queues_behind_one_that_does_and_outlasts_its_death()
 
 #[test]
 fn a_pipeline_gets_past_a_key_that_a_native_client_writes_all_the_time() {
-    let (cluster, face) = super::small(&[]);
-    let (client, mut raw) = (connect(&cluster), face.connect());
+    let (cluster, proxy) = super::small(&[]);
+    let (client, mut raw) = (connect(&cluster), proxy.connect());
     let pipelines = thread::spawn(move || {
         for count in 1..=5 {
             let replies = raw.ask("SET hot 1 ; GET hot ; INCR cold ; EXPIRE hot 900 ; GET hot ; GET cold");

@@ -1,4 +1,4 @@
-//! The Redis face, as a process in front of a cluster.
+//! The Redis proxy, as a process in front of a cluster.
 
 mod atomic;
 mod bad_input;
@@ -23,17 +23,17 @@ use quorate_server::testing::TestCluster;
 use crate::programs::{PATIENCE, quorate, servers};
 
 /// A running `quorate redis`, which is killed when this is dropped.
-pub(crate) struct Face {
+pub(crate) struct Proxy {
     pub(crate) process: Child,
     pub(crate) address: String,
 }
 
-impl Face {
+impl Proxy {
     pub(crate) fn start(cluster: &TestCluster, arguments: &[&str]) -> Self {
         Self::of(quorate(&servers(cluster), &[&["redis", "--listen", "127.0.0.1:0"], arguments].concat()))
     }
 
-    /// Runs a command that starts a face, and waits until it listens.
+    /// Runs a command that starts a proxy, and waits until it listens.
     pub(crate) fn of(mut command: Command) -> Self {
         let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
@@ -55,18 +55,18 @@ impl Face {
     }
 }
 
-impl Drop for Face {
+impl Drop for Proxy {
     fn drop(&mut self) {
         _ = self.process.kill();
         _ = self.process.wait();
     }
 }
 
-/// Starts one node that does not wait for its disk, and a face in front of it.
-pub(crate) fn small(arguments: &[&str]) -> (TestCluster, Face) {
+/// Starts one node that does not wait for its disk, and a proxy in front of it.
+pub(crate) fn small(arguments: &[&str]) -> (TestCluster, Proxy) {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let face = Face::start(&cluster, arguments);
-    (cluster, face)
+    let proxy = Proxy::start(&cluster, arguments);
+    (cluster, proxy)
 }
 
 /// A connection that shows the bytes of replies, with a space in the place of each line end.

@@ -1,4 +1,4 @@
-//! The face as a process: how it starts and stops, how many clients it takes, and what it tells Prometheus.
+//! The proxy as a process: how it starts and stops, how many clients it takes, and what it tells Prometheus.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,10 +11,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
 
 use super::tls::Host;
-use super::{Face, Raw, small};
+use super::{Proxy, Raw, small};
 use crate::programs::{Program, quorate, servers, wait_for};
 
-/// A face for a node that never answers, which does not wait long for it.
+/// A proxy for a node that never answers, which does not wait long for it.
 fn without_node(node: &TcpListener, options: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
     command.args(["--timeout", "50ms", "--servers", &address(node), "redis"]).args(options);
@@ -30,26 +30,26 @@ fn address(socket: &TcpListener) -> String {
     socket.local_addr().unwrap().to_string()
 }
 
-/// Starts a face that serves HTTP, and returns it with that address.
-fn with_http(mut command: Command) -> (Face, String) {
+/// Starts a proxy that serves HTTP, and returns it with that address.
+fn with_http(mut command: Command) -> (Proxy, String) {
     let mut process = command.args(["--http", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
     let mut next = || lines.next().unwrap().unwrap().rsplit(' ').next().unwrap().to_owned();
-    (Face { process, address: next() }, next())
+    (Proxy { process, address: next() }, next())
 }
 
-/// Starts a face with metrics, whose log is kept.
-pub(super) fn observed(cluster: &TestCluster, options: &[&str]) -> (Face, String) {
+/// Starts a proxy with metrics, whose log is kept.
+pub(super) fn observed(cluster: &TestCluster, options: &[&str]) -> (Proxy, String) {
     let mut command = quorate(&servers(cluster), &["redis", "--listen", "127.0.0.1:0"]);
     command.args(options).stderr(Stdio::piped());
     with_http(command)
 }
 
-/// Runs `send` while the face stands still, so that it finds everything at once.
-fn at_once(face: &Face, send: impl FnOnce()) {
-    kill_process(Pid::from_child(&face.process), Signal::STOP).unwrap();
+/// Runs `send` while the proxy stands still, so that it finds everything at once.
+fn at_once(proxy: &Proxy, send: impl FnOnce()) {
+    kill_process(Pid::from_child(&proxy.process), Signal::STOP).unwrap();
     send();
-    kill_process(Pid::from_child(&face.process), Signal::CONT).unwrap();
+    kill_process(Pid::from_child(&proxy.process), Signal::CONT).unwrap();
 }
 
 /// Returns the status of the answer, and its body.
@@ -65,35 +65,35 @@ pub(super) fn metric(http: &str, name: &str) -> u64 {
     page.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
 }
 
-/// Sends a signal, and returns the exit code and what the face has said.
-fn stop(face: &mut Face, signal: Signal) -> (Option<i32>, String) {
-    kill_process(Pid::from_child(&face.process), signal).unwrap();
-    let said = face.process.stderr.take().map(|errors| io::read_to_string(errors).unwrap());
-    (face.process.wait().unwrap().code(), said.unwrap_or_default())
+/// Sends a signal, and returns the exit code and what the proxy has said.
+fn stop(proxy: &mut Proxy, signal: Signal) -> (Option<i32>, String) {
+    kill_process(Pid::from_child(&proxy.process), signal).unwrap();
+    let said = proxy.process.stderr.take().map(|errors| io::read_to_string(errors).unwrap());
+    (proxy.process.wait().unwrap().code(), said.unwrap_or_default())
 }
 
 #[test]
-fn a_signal_closes_the_connections_and_ends_the_face_with_code_0() {
+fn a_signal_closes_the_connections_and_ends_the_proxy_with_code_0() {
     for signal in [Signal::TERM, Signal::INT] {
-        let (_cluster, mut face) = small(&[]);
-        let mut client = face.connect();
+        let (_cluster, mut proxy) = small(&[]);
+        let mut client = proxy.connect();
         assert_eq!(client.ask("INCR a"), ":1");
-        assert_eq!(stop(&mut face, signal).0, Some(0));
+        assert_eq!(stop(&mut proxy, signal).0, Some(0));
         assert_eq!(client.reply(), "");
     }
 }
 
 #[test]
 fn commands_that_wait_in_the_socket_at_a_signal_are_answered() {
-    let (mut cluster, face) = small(&[]);
-    let (mut busy, mut idle, node) = (face.connect(), face.connect(), cluster.leader().unwrap());
+    let (mut cluster, proxy) = small(&[]);
+    let (mut busy, mut idle, node) = (proxy.connect(), proxy.connect(), cluster.leader().unwrap());
     assert_eq!([idle.ask("INCR a"), busy.ask("INCR a")], [":1", ":2"]);
     cluster.pause(node).unwrap();
-    // The first reply leaves when the face begins to wait for the second, and reads no further.
+    // The first reply leaves when the proxy begins to wait for the second, and reads no further.
     busy.send("CLIENT GETNAME\r\nINCR a\r\n");
     assert_eq!(busy.reply(), "$-1");
     busy.send("INCR a\r\n");
-    kill_process(Pid::from_child(&face.process), Signal::TERM).unwrap();
+    kill_process(Pid::from_child(&proxy.process), Signal::TERM).unwrap();
     assert_eq!(idle.reply(), "");
     cluster.resume(node).unwrap();
     assert_eq!([(); 3].map(|()| busy.reply()), [":3", ":4", ""]);
@@ -114,21 +114,21 @@ fn a_port_that_is_in_use_is_named_with_its_option() {
 }
 
 #[test]
-fn a_face_without_a_node_warns_and_is_alive_but_not_ready() {
+fn a_proxy_without_a_node_warns_and_is_alive_but_not_ready() {
     let node = socket();
-    let (mut face, http) = with_http(without_node(&node, &[]));
-    assert!(face.connect().ask("GET a").starts_with("-UNAVAILABLE"));
+    let (mut proxy, http) = with_http(without_node(&node, &[]));
+    assert!(proxy.connect().ask("GET a").starts_with("-UNAVAILABLE"));
     assert_eq!(metric(&http, "unavailable_total"), 1);
     assert_eq!([request(&http, "GET /livez").0, request(&http, "GET /readyz").0], [200, 503]);
-    let (code, said) = stop(&mut face, Signal::TERM);
+    let (code, said) = stop(&mut proxy, Signal::TERM);
     assert!(code == Some(0) && said.contains("commands fail until a node answers"), "{said}");
 }
 
 #[test]
 fn a_transaction_counts_as_held_memory_until_it_is_answered() {
     let mut cluster = crate::shards::builder(1).start().unwrap();
-    let (face, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
-    let (mut raw, node) = (face.connect(), cluster.leader().unwrap());
+    let (proxy, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
+    let (mut raw, node) = (proxy.connect(), cluster.leader().unwrap());
     assert_eq!([raw.ask("MULTI"), raw.call(&["SET", "a", &"v".repeat(500_000)])], ["+OK", "+QUEUED"]);
     cluster.pause(node).unwrap();
     raw.send("EXEC\r\n");
@@ -140,21 +140,21 @@ fn a_transaction_counts_as_held_memory_until_it_is_answered() {
 }
 
 #[test]
-fn a_face_says_so_if_the_cluster_refuses_its_token() {
+fn a_proxy_says_so_if_the_cluster_refuses_its_token() {
     let cluster = crate::shards::builder(1).start().unwrap();
     let run = |arguments: &[&str]| quorate(&servers(&cluster), arguments);
     let root = run(&["users", "add", "root", "--admin"]).printed();
     for (token, is_refused) in [(root.trim(), false), (&format!("root.{}", "A".repeat(43)), true)] {
         let mut command = run(&["redis", "--listen", "127.0.0.1:0"]);
         command.env("QUORATE_TOKEN", token).stderr(Stdio::piped());
-        let said = stop(&mut Face::of(command), Signal::TERM).1;
+        let said = stop(&mut Proxy::of(command), Signal::TERM).1;
         assert_eq!(said.contains("the cluster refuses the token"), is_refused, "{said}");
     }
 }
 
 #[test]
 fn output_that_cannot_be_written_does_no_harm() {
-    // This keeps the port from other tests, but not from a face that names it.
+    // This keeps the port from other tests, but not from a proxy that names it.
     let reserved = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     reserved.set_reuse_address(true).unwrap();
     reserved.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
@@ -163,10 +163,10 @@ fn output_that_cannot_be_written_does_no_harm() {
     for output in [Stdio::from(full), io::pipe().unwrap().1.into()] {
         let mut command = without_node(&node, &["--listen", &place]);
         let process = command.stdout(output).stderr(io::pipe().unwrap().1).spawn().unwrap();
-        let mut face = Face { process, address: place.clone() };
-        wait_for("the face listens", || TcpStream::connect(&face.address).ok());
-        assert_eq!(face.connect().ask("PING"), "+PONG");
-        assert_eq!(stop(&mut face, Signal::TERM).0, Some(0));
+        let mut proxy = Proxy { process, address: place.clone() };
+        wait_for("the face listens", || TcpStream::connect(&proxy.address).ok());
+        assert_eq!(proxy.connect().ask("PING"), "+PONG");
+        assert_eq!(stop(&mut proxy, Signal::TERM).0, Some(0));
     }
 }
 
@@ -177,26 +177,26 @@ fn a_client_beyond_the_limit_gets_the_error_of_redis_until_another_has_left() {
     command.args(["-c", r#"ulimit -Sn 64 && ulimit -Hn 128 && exec "$@""#, "sh"]);
     let plain = without_node(&node, &["--listen", "127.0.0.1:0"]);
     command.arg(plain.get_program()).args(plain.get_args()).stderr(Stdio::piped());
-    let (mut face, http) = with_http(command);
-    let mut clients: Vec<_> = (0..96).map(|_| face.connect()).collect();
+    let (mut proxy, http) = with_http(command);
+    let mut clients: Vec<_> = (0..96).map(|_| proxy.connect()).collect();
     clients.iter_mut().for_each(|client| assert_eq!(client.ask("PING"), "+PONG"));
-    assert_eq!(face.connect().reply(), "-ERR max number of clients reached");
+    assert_eq!(proxy.connect().reply(), "-ERR max number of clients reached");
     assert_eq!(
         ["connections", "connections_limit", "refused_total"].map(|name| metric(&http, name)),
         [96, 96, 1]
     );
     clients.pop();
     wait_for("the face notices it", || (metric(&http, "connections") == 95).then_some(()));
-    assert_eq!(face.connect().ask("PING"), "+PONG");
-    assert!(stop(&mut face, Signal::TERM).1.contains("only 96 clients can connect"));
+    assert_eq!(proxy.connect().ask("PING"), "+PONG");
+    assert!(stop(&mut proxy, Signal::TERM).1.contains("only 96 clients can connect"));
 }
 
 #[test]
 fn http_counts_commands_and_outlasts_idle_and_wrong_requests() {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let (face, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
+    let (proxy, http) = with_http(quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]));
     let _idle: Vec<_> = (0..40).map(|_| Raw::connect(&http)).collect();
-    assert_eq!(face.connect().ask("SET a 1 ; PING"), "+OK ; +PONG");
+    assert_eq!(proxy.connect().ask("SET a 1 ; PING"), "+OK ; +PONG");
     assert_eq!(["accepted_total", "commands_total"].map(|name| metric(&http, name)), [1, 2]);
     wait_for("the face is ready", || (request(&http, "GET /readyz?a") == (200, "ok\n".into())).then_some(()));
     assert_eq!(request(&http, "HEAD /livez"), (200, String::new()));
@@ -213,7 +213,7 @@ fn http_counts_commands_and_outlasts_idle_and_wrong_requests() {
 #[test]
 fn the_metrics_are_those_that_are_checked_explained_and_used_by_alerts() {
     let (node, host) = (socket(), Host::new());
-    let (_face, http) = with_http(without_node(&node, &host.options()));
+    let (_proxy, http) = with_http(without_node(&node, &host.options()));
     let page = request(&http, "GET /metrics").1;
     let without_value = |line: &str| match line.rsplit_once(' ').unwrap() {
         (name, value) if value.parse::<u64>().is_ok() => format!("{name} 0\n"),
@@ -232,21 +232,21 @@ fn the_metrics_are_those_that_are_checked_explained_and_used_by_alerts() {
 
 #[test]
 fn commands_are_carried_out_although_their_client_has_closed_without_reading() {
-    let (_cluster, face) = small(&[]);
-    at_once(&face, || {
-        face.connect().send("HELLO 3\r\nCLIENT SETINFO lib-name x\r\nINCR n\r\nWAIT 9 0\r\n".repeat(20))
+    let (_cluster, proxy) = small(&[]);
+    at_once(&proxy, || {
+        proxy.connect().send("HELLO 3\r\nCLIENT SETINFO lib-name x\r\nINCR n\r\nWAIT 9 0\r\n".repeat(20))
     });
-    wait_for("all are done", || (face.connect().ask("GET n") == "$20").then_some(()));
+    wait_for("all are done", || (proxy.connect().ask("GET n") == "$20").then_some(()));
 }
 
 #[test]
 fn the_commands_of_many_connections_share_a_request_and_get_their_own_answers() {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let (face, http) = observed(&cluster, &[]);
-    let mut clients: Vec<_> = (0..32).map(|_| face.connect()).collect();
+    let (proxy, http) = observed(&cluster, &[]);
+    let mut clients: Vec<_> = (0..32).map(|_| proxy.connect()).collect();
     let mut all = |command: &str, reply: &str| {
         let own = |text: &str, at: usize| text.replace('#', &at.to_string());
-        at_once(&face, || {
+        at_once(&proxy, || {
             clients.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(own(command, at) + "\r\n"))
         });
         clients.iter_mut().zip(0..).for_each(|(raw, at)| assert_eq!(raw.reply(), own(reply, at)));
@@ -265,8 +265,8 @@ fn the_commands_of_many_connections_share_a_request_and_get_their_own_answers() 
 #[test]
 fn refusals_are_counted_by_their_reason_and_logged_once_with_the_remedy() {
     let shards = crate::shards::builder(1).start_shards(2).unwrap();
-    let (mut face, http) = observed(&shards[0], &["--no-scripts"]);
-    let mut log = BufReader::new(face.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let (mut proxy, http) = observed(&shards[0], &["--no-scripts"]);
+    let mut log = BufReader::new(proxy.process.stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(log.next().unwrap().contains("add --order slot"));
     for (command, reason, remedy) in [
         ("LPUSH secret 1", "unknown_command", "LPUSH was refused"),
@@ -279,7 +279,7 @@ fn refusals_are_counted_by_their_reason_and_logged_once_with_the_remedy() {
         ("SETRANGE secret 2000000 x", "limit", "1 MiB"),
         ("AUTH secret", "login", "token"),
     ] {
-        face.connect().ask(&[command; 2].join(" ; "));
+        proxy.connect().ask(&[command; 2].join(" ; "));
         assert_eq!(metric(&http, &format!("refusals_total{{reason=\"{reason}\"}}")), 2, "{reason}");
         let line = log.next().unwrap();
         assert!(line.contains(remedy) && !line.contains("secret"), "{line}");
@@ -289,13 +289,13 @@ fn refusals_are_counted_by_their_reason_and_logged_once_with_the_remedy() {
 #[test]
 fn the_log_names_each_refused_command_once_also_if_a_script_swallows_the_error() {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let (mut face, _) = observed(&cluster, &[]);
-    let log = BufReader::new(face.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let (mut proxy, _) = observed(&cluster, &[]);
+    let log = BufReader::new(proxy.process.stderr.take().unwrap()).lines().map(Result::unwrap);
     let scripts = r#"EVAL "redis.pcall('zadd')" 0, EVAL "return cmsgpack" 0"#;
     for command in
         format!("PUBLISH a b, publish a c, LPUSH a b, CLIENT LIST, CLIENT KILL, {scripts}").split(", ")
     {
-        face.connect().ask(command);
+        proxy.connect().ask(command);
     }
     for (name, line) in
         ["PUBLISH", "LPUSH", "CLIENT LIST", "CLIENT KILL", "ZADD", "EVAL"].into_iter().zip(log)
@@ -308,6 +308,6 @@ fn the_log_names_each_refused_command_once_also_if_a_script_swallows_the_error()
 fn info_has_the_memory_of_all_shards() {
     let shards =
         crate::shards::builder(1).settings(|node| node.memory_bytes_max = 4_000_000).start_shards(2).unwrap();
-    let info = Face::start(&shards[0], &[]).connect().ask("INFO memory");
+    let info = Proxy::start(&shards[0], &[]).connect().ask("INFO memory");
     assert!(info.contains("used_memory:") && info.contains("maxmemory:8000000"), "{info}");
 }

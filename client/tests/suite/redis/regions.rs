@@ -4,12 +4,11 @@ use quorate_client::Client;
 use quorate_client::blocking::Wait;
 use quorate_server::testing::TestCluster;
 
-use super::{Face, kinds};
+use super::{Proxy, kinds};
 use crate::programs::{quorate, text_of, wait_for};
-use crate::proxy::Proxy;
 use crate::shards::{builder, connect};
 
-/// Two regions that share `s/`, and whose exchanges do not run yet.
+/// Two regions that share `s/`, and whose replicators do not run yet.
 fn regions() -> ([TestCluster; 2], [Client; 2]) {
     let clusters = [(); 2].map(|()| builder(1).start().unwrap());
     let clients = clusters.each_ref().map(connect);
@@ -23,8 +22,8 @@ fn the_delete_of_a_key_that_has_not_arrived_is_written_whatever_is_sent_with_it(
     let (clusters, [eu, us]) = regions();
     let keys = ["s/a", "s/b", "s/c", "s/d"];
     keys.iter().for_each(|key| _ = eu.set(*key, "in").wait().unwrap());
-    let face = Face::start(&clusters[1], &[]);
-    let mut raw = face.connect();
+    let proxy = Proxy::start(&clusters[1], &[]);
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask("DEL s/a"), ":0");
     assert_eq!(raw.ask("DEL s/b ; GET s/a ; UNLINK s/c ; SET s/e 1"), ":0 ; $-1 ; :0 ; +OK");
     assert!(raw.ask("MULTI ; DEL s/d s/e ; SET s/f 1 ; EXEC").ends_with("*[:1 +OK]"));
@@ -32,31 +31,31 @@ fn the_delete_of_a_key_that_has_not_arrived_is_written_whatever_is_sent_with_it(
     assert_eq!(kinds(&raw.ask("WATCH s/f ; MULTI ; DEL s/f ; EXEC"))[3], "-ERR");
     assert_eq!(kinds(&raw.ask("GETDEL s/f ; GET s/f")), ["-ERR", "$1"]);
 
-    let _exchange = smol::spawn(async move { us.regions().exchange().await });
+    let _replicator = smol::spawn(async move { us.regions().exchange().await });
     wait_for("all are gone", || keys.iter().all(|key| text_of(&eu, key).is_none()).then_some(()));
 }
 
 #[test]
 fn the_delete_of_an_absent_key_is_no_change_for_a_watch() {
-    let (_cluster, face) = super::small(&[]);
-    assert!(face.connect().ask("WATCH a ; DEL a ; MULTI ; INCR a ; EXEC").ends_with("*[:1]"));
+    let (_cluster, proxy) = super::small(&[]);
+    assert!(proxy.connect().ask("WATCH a ; DEL a ; MULTI ; INCR a ; EXEC").ends_with("*[:1]"));
 }
 
 #[test]
 fn a_shared_key_takes_a_new_value_under_its_old_deadline() {
     let (clusters, _) = regions();
-    let face = Face::start(&clusters[0], &[]);
-    assert_eq!(face.connect().ask("SET s/a 1 EXAT 4000000000"), "+OK");
-    assert_eq!(face.connect().ask("SET s/a 2 KEEPTTL ; GET s/a ; EXPIRETIME s/a"), "+OK ; $2 ; :4000000000");
+    let proxy = Proxy::start(&clusters[0], &[]);
+    assert_eq!(proxy.connect().ask("SET s/a 1 EXAT 4000000000"), "+OK");
+    assert_eq!(proxy.connect().ask("SET s/a 2 KEEPTTL ; GET s/a ; EXPIRETIME s/a"), "+OK ; $2 ; :4000000000");
 }
 
 /// A value that was written again would win against a logout in another region.
 #[test]
 fn a_renewal_does_not_send_the_value_again() {
     let cluster = builder(1).start().unwrap();
-    let network = Proxy::to(&cluster);
-    let face = Face::of(quorate(&network.addresses().join(","), &["redis", "--listen", "127.0.0.1:0"]));
-    let mut raw = face.connect();
+    let network = crate::proxy::Proxy::to(&cluster);
+    let proxy = Proxy::of(quorate(&network.addresses().join(","), &["redis", "--listen", "127.0.0.1:0"]));
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask("SET a logged-in"), "+OK");
     let sent = network.requests_with("logged-in");
     for (commands, replies) in [

@@ -4,8 +4,8 @@ use super::{kinds, small};
 
 #[test]
 fn writes_stay_after_an_error_and_are_discarded_at_a_limit() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     let endings = [
         ("error('mine')", "mine", "$1"),
         ("pcall(function() while true do end end)", "nothing was written", "$-1"),
@@ -20,8 +20,8 @@ fn writes_stay_after_an_error_and_are_discarded_at_a_limit() {
 
 #[test]
 fn a_script_that_finds_its_keys_on_the_way_writes_once() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     raw.ask("MSET first second second third third end");
     let script = "redis.call('INCR', KEYS[1]) local key = 'first' \
                   for _ = 1, 3 do key = select(2, pcall(redis.call, 'GET', key)) end return key";
@@ -31,15 +31,15 @@ fn a_script_that_finds_its_keys_on_the_way_writes_once() {
 
 #[test]
 fn a_script_cannot_wait_for_copies_of_writes_that_are_not_yet_committed() {
-    let (_cluster, face) = small(&[]);
-    let reply = face.connect().call(&["EVAL", "return redis.call('WAIT', 1, 0)", "0"]);
+    let (_cluster, proxy) = small(&[]);
+    let reply = proxy.connect().call(&["EVAL", "return redis.call('WAIT', 1, 0)", "0"]);
     assert!(reply.starts_with("-ERR This Redis command is not allowed from script"), "{reply}");
 }
 
 #[test]
 fn a_loaded_script_runs_by_its_digest_until_it_is_flushed() {
-    let (_cluster, face) = small(&[]);
-    let mut raw = face.connect();
+    let (_cluster, proxy) = small(&[]);
+    let mut raw = proxy.connect();
     let digest = raw.call(&["SCRIPT", "LOAD", "return redis.call('INCRBY', KEYS[1], ARGV[1] * 1000)"]);
     let run = format!("{} 1 count 60", &digest[1..]);
     assert_eq!(raw.ask(&format!("EVALSHA {run} ; EVALSHA {run}")), ":60000 ; :120000");

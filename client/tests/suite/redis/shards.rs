@@ -7,7 +7,7 @@ use quorate_client::blocking::Wait;
 use quorate_client::shard::{Slots, slot_of};
 
 use super::atomic::STEP;
-use super::{Face, kinds};
+use super::{Proxy, kinds};
 use crate::shards::{builder, connect};
 
 #[test]
@@ -23,15 +23,15 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         "MULTI ; GET a ; GET b ; EXEC",
         "MULTI ; SET a 1 ; INCR b ; EXEC",
     ] {
-        let replies = Face::start(&shards[0], &[]).connect().ask(commands);
+        let replies = Proxy::start(&shards[0], &[]).connect().ask(commands);
         assert_eq!(kinds(&replies).last(), Some(&"-CROSSSLOT"), "{commands}: {replies}");
     }
-    let face = Face::start(&shards[0], &[]);
-    let mut several: Vec<_> = (0..8).map(|_| face.connect()).collect();
+    let proxy = Proxy::start(&shards[0], &[]);
+    let mut several: Vec<_> = (0..8).map(|_| proxy.connect()).collect();
     several.iter_mut().zip(0..).for_each(|(raw, at)| raw.send(format!("DEL a{at} b{at} c{at}\r\n")));
     several.iter_mut().for_each(|raw| assert_eq!(raw.reply(), ":0"));
-    let face = Face::start(&shards[1], &["--allow-flush"]);
-    let mut raw = face.connect();
+    let proxy = Proxy::start(&shards[1], &["--allow-flush"]);
+    let mut raw = proxy.connect();
     assert_eq!(raw.ask(&each("SET # # ; APPEND # x").join(" ; ")), each("+OK ; :4").join(" ; "));
     assert_eq!(raw.ask(&all("MGET")), format!("*[{}]", each("$#x").join(" ")));
     assert_eq!(raw.ask("KEYS *"), format!("*[{}]", each("$#").join(" ")));
@@ -44,7 +44,7 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
         "+OK ; +OK ; +OK ; +OK ; :0"
     );
     assert_eq!(kinds(&raw.ask(r#"EVAL "return redis.call('GET', 'b')" 1 a"#)), ["-CROSSSLOT"]);
-    let port = face.address.rsplit(':').next().unwrap();
+    let port = proxy.address.rsplit(':').next().unwrap();
     assert_eq!(
         raw.ask("CLUSTER KEYSLOT a ; CLUSTER SLOTS"),
         format!(":15495 ; *[*[:0 :16383 *[$127.0.0.1 :{port} ${}]]]", "0".repeat(40))
@@ -59,8 +59,8 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
 #[test]
 fn a_script_counts_every_step_once_while_its_slot_moves() {
     let shards = builder(1).start_shards(2).unwrap();
-    let (face, mover, ends) = (Face::start(&shards[0], &[]), connect(&shards[0]), AtomicBool::new(false));
-    let (mut raw, script) = (face.connect(), format!(r#"EVAL "{STEP}" 1 n"#));
+    let (proxy, mover, ends) = (Proxy::start(&shards[0], &[]), connect(&shards[0]), AtomicBool::new(false));
+    let (mut raw, script) = (proxy.connect(), format!(r#"EVAL "{STEP}" 1 n"#));
     thread::scope(|scope| {
         scope.spawn(|| {
             let slot = slot_of(b"n").into_iter().collect();
@@ -78,8 +78,8 @@ fn a_script_counts_every_step_once_while_its_slot_moves() {
 #[test]
 fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move() {
     let mut shards = builder(3).start_shards(3).unwrap();
-    let (face, mover) = (Face::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
-    let mut raw = face.connect();
+    let (proxy, mover) = (Proxy::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
+    let mut raw = proxy.connect();
     // The steps of `order` show that a slot keeps its order.
     let step =
         |at| if at % 100 == 0 { format!("INCR c:{at} ; INCR {{b}}order") } else { format!("INCR c:{at}") };
@@ -108,11 +108,11 @@ fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move(
 #[test]
 fn a_pipeline_in_the_order_of_slots_takes_one_write_for_each_shard() {
     let shards = builder(1).start_shards(3).unwrap();
-    let (face, client) = (Face::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
+    let (proxy, client) = (Proxy::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
     let pipeline = (0..60).map(|at| format!("INCR {at}")).collect::<Vec<_>>().join(" ; ");
     // A busy machine may cut a group short.
     crate::programs::wait_for("three writes are enough", || {
-        face.connect().ask(&pipeline);
+        proxy.connect().ask(&pipeline);
         let entries = client.get_many((0..60).map(|at| at.to_string())).wait().unwrap().entries;
         let revisions: std::collections::BTreeSet<_> =
             entries.into_iter().map(|entry| entry.unwrap().revision).collect();
@@ -120,15 +120,15 @@ fn a_pipeline_in_the_order_of_slots_takes_one_write_for_each_shard() {
     });
     let barrier =
         r#"SET b 1 ; SET a 1 ; EVAL "return redis.call('INCR', 'a')" 0 ; INCR a ; DEL a b ; INCR a"#;
-    assert_eq!(face.connect().ask(barrier), "+OK ; +OK ; :2 ; :3 ; :2 ; :1");
+    assert_eq!(proxy.connect().ask(barrier), "+OK ; +OK ; :2 ; :3 ; :2 ; :1");
 }
 
 #[test]
 fn batches_may_be_split_across_slots_unless_their_keys_depend_on_each_other() {
     let shards = builder(1).start_shards(3).unwrap();
     for order in ["connection", "slot"] {
-        let face = Face::start(&shards[0], &["--split-across-slots", "--order", order]);
-        let mut raw = face.connect();
+        let proxy = Proxy::start(&shards[0], &["--split-across-slots", "--order", order]);
+        let mut raw = proxy.connect();
         assert_eq!(raw.ask("MSET a 0 b 2 c x a 1 ; MGET c a d b a"), "+OK ; *[$x $1 $-1 $2 $1]");
         let replies = raw.ask(&format!(r#"MULTI ; PING ; INCR a ; MSET b 5 d 6 ; EVAL "{STEP}" 1 b ; MGET d b a ; DEL a b d ; INCR c ; EXEC"#));
         assert!(replies.contains("*[+PONG :2 +OK :6 *[$6 $6 $2] :3 -ERR value is not"), "{replies}");
@@ -148,21 +148,21 @@ fn batches_may_be_split_across_slots_unless_their_keys_depend_on_each_other() {
 #[test]
 fn joined_writes_do_not_hold_up_the_first_move_and_a_proxy_learns_of_it() {
     let (first, second) = (builder(1).start().unwrap(), builder(1).shard(2).start().unwrap());
-    let (faces, admin) = ([(); 3].map(|()| Face::start(&first, &[])), connect(&first));
+    let (proxies, admin) = ([(); 3].map(|()| Proxy::start(&first, &[])), connect(&first));
     admin.shards().add(second.addresses()).wait().unwrap();
-    assert_eq!(faces[0].connect().ask("SET a 1 ; SET b 1"), "+OK ; +OK");
+    assert_eq!(proxies[0].connect().ask("SET a 1 ; SET b 1"), "+OK ; +OK");
     admin.shards().rebalance().wait().unwrap();
-    assert_eq!(faces[0].connect().ask("SET a 2 ; SET b 2"), "+OK ; +OK");
-    assert_eq!(kinds(&faces[1].connect().ask("MSET a 3 b 3 ; GET a ; GET b")), ["-CROSSSLOT", "$2", "$2"]);
-    assert_eq!(kinds(&faces[2].connect().ask("MULTI ; GET a ; GET b ; EXEC"))[3], "-CROSSSLOT");
+    assert_eq!(proxies[0].connect().ask("SET a 2 ; SET b 2"), "+OK ; +OK");
+    assert_eq!(kinds(&proxies[1].connect().ask("MSET a 3 b 3 ; GET a ; GET b")), ["-CROSSSLOT", "$2", "$2"]);
+    assert_eq!(kinds(&proxies[2].connect().ask("MULTI ; GET a ; GET b ; EXEC"))[3], "-CROSSSLOT");
 }
 
 #[test]
 fn a_script_may_name_its_key_after_the_time_or_a_random_number() {
     let shards = builder(1).start_shards(3).unwrap();
-    let face = Face::start(&shards[0], &[]);
+    let proxy = Proxy::start(&shards[0], &[]);
     for name in ["math.random(1e9)", "redis.call('TIME')[1]", "table.concat(redis.call('TIME'))"] {
         let script = format!("return redis.call('INCR', 'rate:' .. {name})");
-        assert_eq!(face.connect().call(&["EVAL", &script, "0"]), ":1", "{name}");
+        assert_eq!(proxy.connect().call(&["EVAL", &script, "0"]), ":1", "{name}");
     }
 }

@@ -1,4 +1,4 @@
-//! TLS between Redis clients and the face.
+//! TLS between Redis clients and the proxy.
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use futures_rustls::rustls::pki_types::CertificateDer;
 use futures_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
 
-use super::{Face, small};
+use super::{Proxy, small};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 
 const NAME: &str = "redis.example";
@@ -46,21 +46,21 @@ impl Host {
 
     /// Connects as a client that trusts only this certificate.
     #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
-    fn connect(&self, face: &Face) -> io::Result<Encrypted> {
+    fn connect(&self, proxy: &Proxy) -> io::Result<Encrypted> {
         let mut roots = RootCertStore::empty();
         roots.add(self.der.clone()).unwrap();
         let config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let config = Arc::new(config.with_no_client_auth());
         let mut session = ClientConnection::new(config, NAME.try_into().unwrap()).unwrap();
-        let mut socket = TcpStream::connect(&face.address)?;
+        let mut socket = TcpStream::connect(&proxy.address)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         session.complete_io(&mut socket)?;
         Ok(StreamOwned::new(session, socket))
     }
 }
 
-/// Sends commands and QUIT, and returns all answers. That fails unless the face ends TLS in order.
+/// Sends commands and QUIT, and returns all answers. That fails unless the proxy ends TLS in order.
 fn converse(mut client: Encrypted, commands: &[u8]) -> String {
     client.write_all(&[commands, b"QUIT\r\n"].concat()).unwrap();
     let mut answers = String::new();
@@ -71,14 +71,14 @@ fn converse(mut client: Encrypted, commands: &[u8]) -> String {
 #[test]
 fn a_client_with_tls_is_served_and_one_without_is_told_why_not() {
     let host = Host::new();
-    let (_cluster, face) = small(&host.options());
-    let _silent = face.connect();
-    let mut plain = face.connect();
+    let (_cluster, proxy) = small(&host.options());
+    let _silent = proxy.connect();
+    let mut plain = proxy.connect();
     assert!(plain.ask("SET plain 1").starts_with("-ERR this port is for connections with TLS"));
     assert_eq!(plain.reply(), "");
     let value = "v".repeat(500_000);
     let commands = redis::pipe().set("a", &value).get("a").exists("plain").get_packed_pipeline();
-    let answers = converse(host.connect(&face).unwrap(), &commands);
+    let answers = converse(host.connect(&proxy).unwrap(), &commands);
     assert!(answers == format!("+OK\r\n$500000\r\n{value}\r\n:0\r\n+OK\r\n"), "{answers:.80}");
 }
 
@@ -87,19 +87,19 @@ fn new_files_are_used_once_they_belong_together_and_open_connections_stay() {
     let (old, new, cluster) = (Host::new(), Host::new(), crate::shards::builder(1).start().unwrap());
     let mut command = quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]);
     command.args(old.options()).stderr(Stdio::piped());
-    let mut face = Face::of(command);
-    let mut said = BufReader::new(face.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let mut proxy = Proxy::of(command);
+    let mut said = BufReader::new(proxy.process.stderr.take().unwrap()).lines().map(Result::unwrap);
     fs::rename(&new.certificate, &old.certificate).unwrap();
     assert!(said.any(|line| line.contains("stays in use") && line.contains("does not belong")));
-    let open = old.connect(&face).unwrap();
+    let open = old.connect(&proxy).unwrap();
     fs::rename(&new.key, &old.key).unwrap();
-    let renewed = wait_for("the new certificate", || new.connect(&face).ok());
-    assert!(old.connect(&face).is_err());
+    let renewed = wait_for("the new certificate", || new.connect(&proxy).ok());
+    assert!(old.connect(&proxy).is_err());
     assert_eq!([open, renewed].map(|client| converse(client, b"PING\r\n")), ["+PONG\r\n+OK\r\n"; 2]);
 }
 
 #[test]
-fn wrong_files_are_named_and_the_face_does_not_start() {
+fn wrong_files_are_named_and_the_proxy_does_not_start() {
     let (host, other, node) = (Host::new(), Host::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let missing = format!("{}-missing", host.key);
     for (options, expected) in [

@@ -17,12 +17,12 @@ use crate::programs::{Program, quorate, servers, wait_for};
 use crate::shards::{builder, connect};
 
 /// A running `quorate regions exchange`. Dropping it kills it.
-pub(super) struct Exchange {
+pub(super) struct Replicator {
     child: Child,
     log: NamedTempFile,
 }
 
-impl Exchange {
+impl Replicator {
     pub(super) fn start(mut command: Command) -> Self {
         let log = NamedTempFile::new().unwrap();
         Self { child: command.stdin(Stdio::null()).stderr(log.reopen().unwrap()).spawn().unwrap(), log }
@@ -43,7 +43,7 @@ impl Exchange {
     }
 }
 
-impl Drop for Exchange {
+impl Drop for Replicator {
     fn drop(&mut self) {
         _ = self.child.kill().and_then(|()| self.child.wait());
     }
@@ -61,7 +61,7 @@ fn json(servers: &str, line: &str) -> Json {
     serde_json::from_str(&run(servers, &format!("{line} --format json"))).unwrap()
 }
 
-/// Regions of one node each, without exchanges, and their addresses.
+/// Regions of one node each, without replicators, and their addresses.
 fn regions<const COUNT: usize>(names: [&str; COUNT]) -> ([TestCluster; COUNT], [String; COUNT]) {
     let clusters = names.map(|_| builder(1).start().unwrap());
     let addresses = clusters.each_ref().map(servers);
@@ -75,9 +75,9 @@ fn wait_for_keys(servers: &str, keys: &str) {
 }
 
 #[test]
-fn an_exchange_goes_on_where_a_killed_one_has_stopped_and_ends_at_a_signal_or_with_its_region() {
+fn a_replicator_goes_on_where_a_killed_one_has_stopped_and_ends_at_a_signal_or_with_its_region() {
     let (_clusters, [eu, us]) = &regions(["eu", "us"]);
-    let (mut from_eu, mut from_us) = (Exchange::of(eu), Exchange::of(us));
+    let (mut from_eu, mut from_us) = (Replicator::of(eu), Replicator::of(us));
     _ = ["set s/gone 1", "set s/kept 1"].map(|line| run(eu, line));
     wait_for_keys(us, "s/gone\t1\ns/kept\t1\n");
     assert_eq!(from_eu.stop(Signal::KILL), None);
@@ -85,7 +85,7 @@ fn an_exchange_goes_on_where_a_killed_one_has_stopped_and_ends_at_a_signal_or_wi
     assert_eq!(json(us, "regions")["regions"][0]["tombstones"], 1);
 
     for signal in [Signal::TERM, Signal::INT] {
-        from_eu = Exchange::of(eu);
+        from_eu = Replicator::of(eu);
         wait_for_keys(us, "s/kept\t1\ns/new\t2\n");
         wait_for("all is well, and the tombstones are gone", || {
             let shown = json(us, "regions");
@@ -109,7 +109,7 @@ fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
         quorate_fed(eu, &["set", key, "-"], value).success();
     }
     _ = ["set s/short later", "delete s/long"].map(|line| run(us, line));
-    let exchanges = [Exchange::of(eu), Exchange::of(us)];
+    let replicators = [Replicator::of(eu), Replicator::of(us)];
     _ = [eu, us].map(|servers| wait_for_keys(servers, "s/short\tlater\n"));
 
     let table = wait_for("both are found", || {
@@ -125,7 +125,7 @@ fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
     let (code, kept, said) = ended(command(eu, "regions conflicts s/long --raw").ended());
     assert_eq!((code, kept.as_bytes()), (Some(0), &long[..4096]));
     assert_eq!(said, "quorate: only the first 4096 of its 5000 bytes are kept\n");
-    drop(exchanges);
+    drop(replicators);
     wait_for("each region lists as many as it counts", || {
         let here = [eu, us].map(|its| run(its, "regions conflicts --here --format json").lines().count());
         let shown = json(eu, "regions");

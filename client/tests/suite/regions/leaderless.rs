@@ -7,7 +7,7 @@ use quorate_client::{Client, Error};
 use smol::block_on;
 use smol::future::zip;
 
-use super::{add, arrives, clusters, exchange, is_refused, node, regions, tombstones_go};
+use super::{add, arrives, clusters, is_refused, node, regions, replicate, tombstones_go};
 
 const HOUR_MICROS: i64 = 3_600_000_000;
 
@@ -30,7 +30,7 @@ fn no_member_is_needed_and_one_that_was_away_is_repaired() {
             assert_eq!(text(&store, "shared/a").as_deref(), Some(value));
             clusters[away].restart(node()).unwrap();
         }
-        let _exchanges = members.each_ref().map(exchange);
+        let _replicators = members.each_ref().map(replicate);
         arrives(&members[2], "shared/a", Some("2"));
         block_on(store.delete("shared/a")).unwrap();
         assert_eq!(text(&store, "shared/a"), None);
@@ -53,7 +53,7 @@ fn with_a_late_clock_a_later_write_loses_in_one_round_and_wins_in_two() {
 #[test]
 fn a_value_from_before_a_forgotten_delete_is_refused() {
     let (_clusters, members) = regions::<3>();
-    let _exchanges = members.each_ref().map(exchange);
+    let _replicators = members.each_ref().map(replicate);
     let all = Leaderless::new(members.to_vec(), 3, 1, Mode::OneRound).unwrap();
     block_on(all.delete("shared/a")).unwrap();
     tombstones_go(&members[0]);

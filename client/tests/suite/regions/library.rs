@@ -8,7 +8,7 @@ use quorate_server::disk::RealDisk;
 use quorate_server::offline;
 use smol::block_on;
 
-use super::{add, arrives, clusters, exchange, is_refused, node, regions, set, states, tombstones_go};
+use super::{add, arrives, clusters, is_refused, node, regions, replicate, set, states, tombstones_go};
 use crate::programs::{text_of, wait_for};
 use crate::shards::{builder, connect};
 
@@ -19,7 +19,7 @@ fn keys(client: &Client) -> Vec<String> {
 #[test]
 fn shared_keys_reach_all_regions_and_other_keys_stay() {
     let (_clusters, [eu, us]) = regions();
-    let _exchanges = [&eu, &us].map(exchange);
+    let _replicators = [&eu, &us].map(replicate);
     let (late, large) =
         (UNIX_EPOCH + Duration::from_secs(4_000_000_000), "x".repeat(limits::VALUE_BYTES_MAX));
     set(&eu, "local", "eu");
@@ -46,7 +46,7 @@ fn of_two_writes_during_a_cut_one_wins_everywhere_and_the_other_can_be_looked_at
     let (_clusters, [eu, us]) = regions();
     set(&eu, "shared/a", "eu");
     set(&us, "shared/a", "us");
-    let _exchanges = [&eu, &us].map(exchange);
+    let _replicators = [&eu, &us].map(replicate);
     let winner = wait_for("they agree", || {
         text_of(&eu, "shared/a").filter(|its| text_of(&us, "shared/a").as_ref() == Some(its))
     });
@@ -63,7 +63,7 @@ fn of_two_writes_during_a_cut_one_wins_everywhere_and_the_other_can_be_looked_at
 #[test]
 fn a_tombstone_stays_while_a_region_is_away_and_goes_once_all_have_it() {
     let (mut clusters, [eu, us, asia]) = regions();
-    let _exchanges = [&eu, &us, &asia].map(exchange);
+    let _replicators = [&eu, &us, &asia].map(replicate);
     set(&eu, "shared/a", "1");
     arrives(&asia, "shared/a", Some("1"));
     clusters[2].stop(node()).unwrap();
@@ -87,7 +87,7 @@ fn the_writes_of_a_dead_region_are_passed_on() {
     let only_us = eu
         .regions()
         .connect_with(|name, _| if name == "us" { Ok(None) } else { Err(quorate_client::Error::Deadline) });
-    let _exchanges = (smol::spawn(async move { only_us.exchange().await }), exchange(&us));
+    let _replicators = (smol::spawn(async move { only_us.exchange().await }), replicate(&us));
     arrives(&asia, "shared/a", Some("1"));
 }
 
@@ -96,7 +96,7 @@ fn a_watch_tells_the_changes_from_other_regions() {
     let (_clusters, [eu, us]) = regions();
     let mut watch = us.watch(..);
     block_on(watch.begin()).unwrap();
-    let _exchange = exchange(&eu);
+    let _replicator = replicate(&eu);
     set(&eu, "shared/a", "1");
     let change = block_on(watch.next()).unwrap().unwrap();
     assert_eq!((&change.key[..], change.value.as_deref()), (&b"shared/a"[..], Some(&b"1"[..])));
@@ -187,11 +187,11 @@ fn a_cluster_has_shards_or_is_a_region_but_not_both() {
 }
 
 #[test]
-fn an_exchange_goes_on_when_the_leaders_of_both_regions_die() {
+fn a_replicator_goes_on_when_the_leaders_of_both_regions_die() {
     let mut clusters = [(); 2].map(|()| builder(3).start().unwrap());
     let [eu, us] = clusters.each_ref().map(connect);
     add(&clusters.each_ref()).unwrap();
-    let _exchanges = [&eu, &us].map(exchange);
+    let _replicators = [&eu, &us].map(replicate);
     for (at, cluster) in clusters.iter_mut().enumerate() {
         set(&eu, &format!("shared/eu{at}"), "1");
         cluster.kill_leader().unwrap();

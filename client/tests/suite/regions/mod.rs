@@ -40,7 +40,7 @@ fn add(clusters: &[&TestCluster]) -> Result<(), Error> {
     block_on(regions.add(named.collect(), Some(b"shared/")))
 }
 
-/// Regions whose exchanges do not run yet.
+/// Regions whose replicators do not run yet.
 fn regions<const N: usize>() -> ([TestCluster; N], [Client; N]) {
     let (clusters, clients) = clusters();
     add(&clusters.each_ref()).unwrap();
@@ -48,7 +48,7 @@ fn regions<const N: usize>() -> ([TestCluster; N], [Client; N]) {
 }
 
 /// Sends the changes of a region to all others, until it is dropped.
-fn exchange(client: &Client) -> Task<Error> {
+fn replicate(client: &Client) -> Task<Error> {
     let regions = client.regions();
     smol::spawn(async move { regions.exchange().await.unwrap_err() })
 }

@@ -77,7 +77,7 @@ fn three_regions_that_have_each_filled_with_tombstones_recover_without_waiting_f
     }
     assert!(problem(&clusters[0], "region-fills").contains("raise --memory-mib"));
     assert!(shown(&clusters[0], "regions")["problems"].to_string().contains("us refuses writes"));
-    let _exchanges = clients.each_ref().map(exchange);
+    let _replicators = clients.each_ref().map(replicate);
     for client in &clients {
         NAMES.iter().for_each(|name| arrives(client, &format!("shared/{name}"), Some(&value)));
         wait_for("there is room", || client.set("local", &value).wait().ok());
@@ -96,7 +96,7 @@ fn tombstones_that_all_regions_have_go_before_a_write_is_refused() {
         let keys = (0..100).map(|number| format!("shared/{batch}/{number:0>400}"));
         client.batch_of(keys.map(|key| client.delete(key))).wait().unwrap();
     }
-    let _exchanges = [&client, &connect(&other)].map(exchange);
+    let _replicators = [&client, &connect(&other)].map(replicate);
     wait_for("tombstones go", || (states(&client)[0].tombstones < 2000).then_some(()));
 }
 
@@ -106,20 +106,20 @@ fn an_earlier_copy_takes_no_writes_until_it_is_mended_as_it_says() {
     let [eu, us] = &clients;
     set(us, "shared/gone", "1");
     undo(&mut clusters[1], || {
-        let _exchanges = clients.each_ref().map(exchange);
+        let _replicators = clients.each_ref().map(replicate);
         set(us, "shared/kept", "1");
         arrives(eu, "shared/kept", Some("1"));
         eu.delete("shared/gone").wait().unwrap();
         tombstones_go(eu);
     });
     (0..10).for_each(|number| set(us, &format!("shared/{number}"), "1"));
-    let _from_eu = exchange(eu);
+    let _from_eu = replicate(eu);
     problem(&clusters[1], "region-earlier-copy");
     is_refused(us.set("shared/new", "1").wait(), "earlier copy");
     is_refused(us.get("shared/gone").wait(), "earlier copy");
     assert!(quorate(&servers(&clusters[1]), &["export"]).printed().contains("shared/9"));
     mend(&clusters[1], "region-earlier-copy");
-    let _from_us = exchange(us);
+    let _from_us = replicate(us);
     become_well(&clusters[0]);
     assert_eq!(["shared/kept", "shared/gone"].map(|key| text_of(us, key)), [Some("1".into()), None]);
 }
@@ -128,25 +128,25 @@ fn an_earlier_copy_takes_no_writes_until_it_is_mended_as_it_says() {
 fn a_difference_that_no_position_shows_is_named_with_the_commands_that_mend_it() {
     let (mut clusters, [eu, us]) = regions();
     undo(&mut clusters[1], || {
-        let _from_us = exchange(&us);
+        let _from_us = replicate(&us);
         set(&us, "shared/kept", "1");
         arrives(&eu, "shared/kept", Some("1"));
     });
     set(&us, "shared/unsent", "1");
-    let _exchanges = [&eu, &us].map(exchange);
+    let _replicators = [&eu, &us].map(replicate);
     mend(&clusters[0], "region-differs");
-    let _from_us = exchange(&us);
+    let _from_us = replicate(&us);
     become_well(&clusters[0]);
     assert_eq!(["shared/kept", "shared/unsent"].map(|key| text_of(&us, key)), [Some("1".into()), None]);
 }
 
 #[test]
-fn a_region_that_was_removed_by_force_serves_only_exports_once_its_exchange_knows() {
+fn a_region_that_was_removed_by_force_serves_only_exports_once_its_replicator_knows() {
     let (mut clusters, [eu, us]) = regions();
     clusters[1].stop(node()).unwrap();
     block_on(eu.regions().remove("us", true)).unwrap();
     clusters[1].restart(node()).unwrap();
-    let _from_us = exchange(&us);
+    let _from_us = replicate(&us);
     assert!(problem(&clusters[1], "region-waits").contains("regions remove us"));
     is_refused(us.set("shared/key", "1").wait(), "being removed");
     is_refused(us.get("shared/key").wait(), "being removed");

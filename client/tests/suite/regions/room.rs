@@ -82,7 +82,7 @@ fn a_new_region_needs_no_room_for_all_tombstones() {
         eu.batch_of((0..1000).map(|at| eu.delete(format!("shared/{batch}/{at}")))).wait().unwrap();
     }
     set(&eu, "shared/last", "1");
-    let _exchanges = [&eu, &us].map(super::exchange);
+    let _replicators = [&eu, &us].map(super::replicate);
     super::arrives(&us, "shared/last", Some("1"));
     block_on(eu.regions().add(vec![("asia".into(), third.addresses())], None)).unwrap();
     super::arrives(&asia, "shared/last", Some("1"));

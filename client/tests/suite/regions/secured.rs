@@ -10,7 +10,7 @@ use quorate_server::testing::TestCluster;
 use quorate_tls::{AUTHORITY, Identity};
 use tempfile::TempDir;
 
-use super::command_line::Exchange;
+use super::command_line::Replicator;
 use crate::command_line_shards::waits;
 use crate::commands::ended;
 use crate::programs::users::quorate_as;
@@ -41,7 +41,7 @@ impl Region {
         region
     }
 
-    /// Replaces a file at once, as an exchange may read it.
+    /// Replaces a file at once, as a replicator may read it.
     fn give(&self, name: &str, text: &str) {
         let new = self.directory.join("new");
         fs::write(&new, text).unwrap();
@@ -70,18 +70,18 @@ fn regions() -> (TempDir, [Region; 2]) {
 }
 
 #[test]
-fn an_exchange_says_once_that_its_token_is_refused_and_takes_a_new_one_without_a_restart() {
+fn a_replicator_says_once_that_its_token_is_refused_and_takes_a_new_one_without_a_restart() {
     let (_credentials, [eu, us]) = &regions();
     us.give("token", &us.run("users add reader --read s/"));
-    let exchange = Exchange::start(eu.command(&eu.admin, "regions exchange"));
-    exchange.says("'quorate users allow reader --admin'");
+    let replicator = Replicator::start(eu.command(&eu.admin, "regions exchange"));
+    replicator.says("'quorate users allow reader --admin'");
     us.give("token", &eu.admin);
     let shown = eu.run("regions");
     assert!(shown.contains("┆ refuses") && shown.contains("--credentials"), "{shown}");
 
     eu.run("set s/key value");
     us.give("token", &us.admin);
-    let said = exchange.says("sending from eu to us again");
+    let said = replicator.says("sending from eu to us again");
     assert!(said.lines().count() == 2 && !said.contains(eu.admin.trim()), "{said}");
     wait_for("the key arrives", || (us.run("scan s/") == "s/key\tvalue\n").then_some(()));
     assert!(!eu.run("users").contains("reader"), "users stay local");

@@ -12,21 +12,21 @@ use rustls::crypto::cipher::{
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::{CipherSuiteCommon, ConnectionTrafficSecrets, SupportedCipherSuite, Tls13CipherSuite};
 
-use super::prefetch::Place;
+use super::prefetch::MemoryRange;
 
 thread_local! {
-    static NEW_ENCRYPTER: Cell<Option<Place>> = const { Cell::new(None) };
-    static NEW_DECRYPTER: Cell<Option<Place>> = const { Cell::new(None) };
+    static NEW_ENCRYPTER: Cell<Option<MemoryRange>> = const { Cell::new(None) };
+    static NEW_DECRYPTER: Cell<Option<MemoryRange>> = const { Cell::new(None) };
 }
 
 /// The places of a session's keys. They are empty before the handshake, and with other cipher suites.
 #[derive(Default)]
-pub(super) struct KeyPlaces {
-    pub(super) encrypter: Place,
-    pub(super) decrypter: Place,
+pub(super) struct KeyRanges {
+    pub(super) encrypter: MemoryRange,
+    pub(super) decrypter: MemoryRange,
 }
 
-impl KeyPlaces {
+impl KeyRanges {
     /// Takes the places of the keys that rustls has made in this thread since the last call.
     pub(super) fn update(&mut self) {
         self.encrypter = NEW_ENCRYPTER.take().unwrap_or(self.encrypter);
@@ -38,7 +38,7 @@ impl KeyPlaces {
 pub(crate) fn aes_128() -> SupportedCipherSuite {
     static SUITE: LazyLock<Tls13CipherSuite> = LazyLock::new(|| {
         let suite = original();
-        Tls13CipherSuite { aead_alg: &NotingPlaces, common: CipherSuiteCommon { ..suite.common }, ..*suite }
+        Tls13CipherSuite { aead_alg: &NotingRanges, common: CipherSuiteCommon { ..suite.common }, ..*suite }
     });
     SupportedCipherSuite::Tls13(&SUITE)
 }
@@ -47,18 +47,18 @@ fn original() -> &'static Tls13CipherSuite {
     TLS13_AES_128_GCM_SHA256.tls13().expect("it is a suite of TLS 1.3")
 }
 
-struct NotingPlaces;
+struct NotingRanges;
 
-impl Tls13AeadAlgorithm for NotingPlaces {
+impl Tls13AeadAlgorithm for NotingRanges {
     fn encrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageEncrypter> {
         let encrypter = original().aead_alg.encrypter(key, iv);
-        NEW_ENCRYPTER.set(Some(Place::of(&*encrypter)));
+        NEW_ENCRYPTER.set(Some(MemoryRange::of(&*encrypter)));
         encrypter
     }
 
     fn decrypter(&self, key: AeadKey, iv: Iv) -> Box<dyn MessageDecrypter> {
         let decrypter = original().aead_alg.decrypter(key, iv);
-        NEW_DECRYPTER.set(Some(Place::of(&*decrypter)));
+        NEW_DECRYPTER.set(Some(MemoryRange::of(&*decrypter)));
         decrypter
     }
 

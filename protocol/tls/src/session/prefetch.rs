@@ -12,12 +12,12 @@ const LINE_BYTES: usize = 64;
 
 /// Where a value lay in memory. This is only a hint: if the value is gone, a prefetch is merely useless.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct MemoryRange {
     address: usize,
     bytes: usize,
 }
 
-impl Place {
+impl MemoryRange {
     pub(super) fn of<T: ?Sized>(value: &T) -> Self {
         Self { address: ptr::from_ref(value).addr(), bytes: size_of_val(value) }
     }

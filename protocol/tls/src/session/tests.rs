@@ -182,7 +182,7 @@ fn a_session_prefetches_its_new_keys_after_a_change() {
     for mut pair in pairs(100, None) {
         pair.shake();
         let before = [pair.session.keys.encrypter, pair.session.keys.decrypter];
-        assert!(before[0] != before[1] && !before.contains(&Place::default()), "{before:?}");
+        assert!(before[0] != before[1] && !before.contains(&MemoryRange::default()), "{before:?}");
         // The session changes its key, and asks the other program to do so, too.
         for _ in 0..=RECORDS_FOR_A_KEY {
             pair.session.prefetch_to_send();

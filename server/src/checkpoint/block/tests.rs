@@ -38,9 +38,9 @@ fn new_keys_are_passed_over_in_many_steps_and_blocks_end_where_they_would_withou
 }
 
 #[test]
-fn a_snapshot_comes_to_its_end_although_each_turn_brings_more_new_keys_than_few() {
+fn a_snapshot_comes_to_its_end_although_each_iteration_brings_more_new_keys_than_few() {
     let (mut store, mut index) = (Store::default(), 1);
-    let mut turn = |store: &mut Store, keys: u32| {
+    let mut iterate = |store: &mut Store, keys: u32| {
         let first = index * 10_000;
         index += 1;
         let keys: Vec<_> = (first..first + u64::from(keys)).map(u64::to_be_bytes).collect();
@@ -49,9 +49,9 @@ fn a_snapshot_comes_to_its_end_although_each_turn_brings_more_new_keys_than_few(
     };
     store.apply(1, &Write::One(Mutation::Set { key: b"after all new keys", value: &[] }));
     store.begin_snapshot();
-    (0..5).for_each(|_| turn(&mut store, 4000));
+    (0..5).for_each(|_| iterate(&mut store, 4000));
     let ends = (0..100).any(|_| {
-        turn(&mut store, 4000);
+        iterate(&mut store, 4000);
         next_block(&mut store).1
     });
     assert!(ends, "keys that come in order are never all passed over");

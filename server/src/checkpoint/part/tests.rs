@@ -124,7 +124,7 @@ fn a_part_that_cannot_be_opened_does_not_keep_a_node_from_starting() {
     disk.create_directory(directory).unwrap();
     open(&disk, directory, 5, 100).unwrap();
     disk.fail(Some(Fault { call: Call::Open, number: 1, failure: Failure::Broken, for_ever: false }));
-    assert_eq!(install_if_whole(&disk, directory, Owner::default()).unwrap(), None);
+    assert_eq!(install_if_intact(&disk, directory, Owner::default()).unwrap(), None);
     assert_eq!(disk.faults_met(), 1);
     assert_eq!(open(&disk, directory, 5, 100).unwrap(), 0, "the leader sends it again");
 }

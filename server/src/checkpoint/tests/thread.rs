@@ -7,7 +7,7 @@ use super::*;
 use crate::disk::bounded::BoundedDisk;
 
 /// Ends a test that would otherwise hang. The limit is generous, because correct code never reaches it.
-const DEADLINE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn start(
     disk: impl Disk,
@@ -37,7 +37,7 @@ fn feed(thread: &CheckpointThread, events: &Receiver<CheckpointEvent>, state: &S
                 }
             }
         }
-        match events.recv_timeout(DEADLINE).unwrap() {
+        match events.recv_timeout(TIMEOUT).unwrap() {
             CheckpointEvent::WantsBlock => {}
             last => return last,
         }
@@ -88,13 +88,13 @@ fn a_dropped_thread_neither_waits_for_its_rate_nor_leaves_a_file() {
     let (thread, events) = start(RealDisk, directory.path(), 1);
     let mut blocks = blocks(&large_state(5000)).into_iter();
     thread.block(blocks.next().unwrap(), BlockPace::Limited);
-    assert!(matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock));
+    assert!(matches!(events.recv_timeout(TIMEOUT).unwrap(), CheckpointEvent::WantsBlock));
     thread.block(blocks.next().unwrap(), BlockPace::Limited);
     thread.block(blocks.next().unwrap(), BlockPace::Limited);
     assert!(!thread.wants_block());
 
     drop(thread);
-    assert!(events.recv_timeout(DEADLINE).is_err(), "a checkpoint that was given up reports nothing");
+    assert!(events.recv_timeout(TIMEOUT).is_err(), "a checkpoint that was given up reports nothing");
     assert_eq!(names(directory.path()), [""; 0]);
 }
 
@@ -105,7 +105,7 @@ fn extra_blocks_wait_neither_for_room_nor_for_the_rate() {
     let (thread, events) = start(RealDisk, directory.path(), 1);
     blocks(&state).into_iter().for_each(|block| thread.block(block, BlockPace::Extra));
     thread.complete();
-    while matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock) {}
+    while matches!(events.recv_timeout(TIMEOUT).unwrap(), CheckpointEvent::WantsBlock) {}
     assert_eq!(load(directory.path()).unwrap().unwrap().1, state);
 }
 
@@ -117,10 +117,10 @@ fn a_full_disk_ends_the_thread_and_gives_the_space_back() {
     // The thread creates the checkpoint's file before it takes the first block. So when it wants the next
     // block, only a write to this file can still find the disk full.
     thread.block(blocks(&large_state(5000))[0].clone(), BlockPace::Limited);
-    assert!(matches!(events.recv_timeout(DEADLINE).unwrap(), CheckpointEvent::WantsBlock));
+    assert!(matches!(events.recv_timeout(TIMEOUT).unwrap(), CheckpointEvent::WantsBlock));
     disk.fail("write 00000000000000000010.tmp", io::ErrorKind::StorageFull);
     thread.complete();
-    let event = events.recv_timeout(DEADLINE).unwrap();
+    let event = events.recv_timeout(TIMEOUT).unwrap();
     let CheckpointEvent::Failed(CheckpointError::Io { source, .. }) = event else { panic!("{event:?}") };
     assert_eq!(source.kind(), io::ErrorKind::StorageFull);
     assert!(!thread.wants_block());

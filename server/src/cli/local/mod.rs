@@ -4,7 +4,7 @@
 //!
 //! - `supervisor`: starts the nodes, and tells what happens to them.
 //! - `process`: one process, with its files.
-//! - `regions`: makes the clusters regions, and runs their exchanges.
+//! - `regions`: makes the clusters regions, and runs their replicators.
 //! - `shards`: brings the shards together, if there are several.
 //!
 //! # Invariants

@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-/// A node or an exchange. Dropping it kills its child.
+/// A node or a replicator. Dropping it kills its child.
 pub(super) struct Process {
     /// How messages call it.
     pub(super) name: String,

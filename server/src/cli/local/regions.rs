@@ -1,4 +1,4 @@
-//! Makes the groups of a local cluster regions. The program `quorate` does that and runs their exchanges, so that
+//! Makes the groups of a local cluster regions. The program `quorate` does that and runs their replicators, so that
 //! the server does not depend on the client.
 
 use std::env;
@@ -15,7 +15,7 @@ const PREFIX: &str = "shared/";
 /// The commands that connect the regions. They do not run yet.
 pub(super) struct Regions {
     add: Option<Command>,
-    pub(super) exchanges: Vec<Process>,
+    pub(super) replicators: Vec<Process>,
     /// What to try with them.
     advice: String,
 }
@@ -34,7 +34,7 @@ impl Regions {
         let mut add = command(&clusters[0], "add");
         add.args(["--prefix", PREFIX])
             .args((1..).zip(clusters).map(|(at, its)| format!("r{at}={}", its.servers())));
-        let exchange = |its: &Cluster| {
+        let replicator = |its: &Cluster| {
             let log = its.group.path(data, "exchange.log");
             Process::new(format!("the replicator of {}", its.group), command(its, "exchange"), log)
         };
@@ -43,10 +43,10 @@ impl Regions {
              quorate --servers {} get {PREFIX}greeting\n  quorate regions\n\n",
             second.servers()
         );
-        Ok(Some(Self { add: Some(add), exchanges: clusters.iter().map(exchange).collect(), advice }))
+        Ok(Some(Self { add: Some(add), replicators: clusters.iter().map(replicator).collect(), advice }))
     }
 
-    /// Adds the regions, or tells them their present addresses, and starts the exchanges. Returns what to try.
+    /// Adds the regions, or tells them their present addresses, and starts the replicators. Returns what to try.
     ///
     /// Adding may fail if the user has removed a region or added users. The nodes run on, so that it can be mended.
     pub(super) async fn start(&mut self, log: &LogOutput) -> Result<String, Failure> {
@@ -61,7 +61,7 @@ impl Regions {
             ));
             self.advice = format!("Fix what has failed, and run:\n  quorate {}\n\n", words.join(" "));
         }
-        self.exchanges.iter_mut().try_for_each(|exchange| exchange.start().map(drop))?;
+        self.replicators.iter_mut().try_for_each(|replicator| replicator.start().map(drop))?;
         Ok(self.advice.clone())
     }
 }

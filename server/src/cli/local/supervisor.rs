@@ -25,13 +25,13 @@ use crate::server::probe::{self, LOCAL_PATIENCE, Probe};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the nodes may take to recover their data and elect a leader.
-const START_DEADLINE: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After this time of a start, the user is told what it waits for.
 const START_PATIENCE: Duration = Duration::from_secs(5);
 
 /// A node that has not stopped after this time is killed.
-const STOP_DEADLINE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long SIGUSR1 waits for a node to end. A script sends it directly after `kill`, when the node still runs.
 const RESTART_PATIENCE: Duration = Duration::from_secs(5);
@@ -101,8 +101,8 @@ impl Supervisor<'_> {
                     format!("({why}): see {}", self.clusters[at].nodes[0].process.log.display())
                 }
             };
-            if began.elapsed() >= START_DEADLINE {
-                let seconds = START_DEADLINE.as_secs();
+            if began.elapsed() >= START_TIMEOUT {
+                let seconds = START_TIMEOUT.as_secs();
                 return Err((format!("the cluster takes no writes after {seconds} s {why}"), EXIT_FAILURE));
             }
             if began.elapsed() >= START_PATIENCE && !std::mem::replace(&mut has_told, true) {
@@ -163,7 +163,7 @@ impl Supervisor<'_> {
     /// Gives the nodes time to stop cleanly. Those that still run afterwards are killed when they are dropped.
     async fn stop(&mut self) {
         self.processes().for_each(|node| node.ask_to_stop());
-        let deadline = Instant::now() + STOP_DEADLINE;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         while self.processes().any(|node| node.ended().is_none() && node.pid().is_some())
             && Instant::now() < deadline
         {
@@ -173,7 +173,7 @@ impl Supervisor<'_> {
 
     fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
         let nodes = self.clusters.iter_mut().flat_map(|its| &mut its.nodes).map(|node| &mut node.process);
-        nodes.chain(self.regions.iter_mut().flat_map(|regions| &mut regions.exchanges))
+        nodes.chain(self.regions.iter_mut().flat_map(|regions| &mut regions.replicators))
     }
 
     /// How to reach the cluster, and what to try with it.

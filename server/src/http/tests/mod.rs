@@ -1,4 +1,4 @@
-//! Tests of the pages as functions of a node's figures, and of the files that use the metrics.
+//! Tests of the pages as functions of a node's metrics, and of the files that use the metrics.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,10 +17,10 @@ use quorate_protocol::vitals::LinkTimings;
 use quorate_protocol::{Durability, Incarnation, Leadership, Member, NodeId, Quorums};
 
 use super::health::{follows, leads, live, ready};
-use super::metrics::metrics;
-use crate::event_loop::figures::{ClientFigures, Figures};
-use crate::net::tls::CertificateFigures;
-use crate::node::{ShardFigures, ShardWait};
+use super::metrics::render;
+use crate::event_loop::metrics::{ClientMetrics, NodeMetrics};
+use crate::net::tls::CertificateMetrics;
+use crate::node::{ShardMetrics, ShardWait};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -103,7 +103,7 @@ fn problem(kind: ProblemKind, other: u8) -> Problem {
     Problem::new(kind, [node(other)], format!("{kind:?} {other}"))
 }
 
-/// All metrics of a leader. Figures that could be mixed up have different values.
+/// All metrics of a leader. Metrics that could be mixed up have different values.
 fn metrics_of_leader() -> String {
     let (syncs, lags) = (histogram(&[60, 200, 1000, 9_000_000]), histogram(&[80]));
     let elections = ElectionStatus {
@@ -136,19 +136,19 @@ fn metrics_of_leader() -> String {
         followers: vec![progress(1, true, &lags), progress(3, false, &lags)],
         ..follower()
     };
-    let mut figures = Figures::of(&status, None);
-    figures.health.reached.push(Member { node: node(1), incarnation: Incarnation(1) });
-    figures.health.problems = vec![problem(ProblemKind::Diverged, 1), problem(ProblemKind::NotReached, 3)];
-    figures.health.problems.extend([problem(ProblemKind::SlowLink, 1), problem(ProblemKind::SlowWrites, 2)]);
+    let mut metrics = NodeMetrics::of(&status, None);
+    metrics.health.reached.push(Member { node: node(1), incarnation: Incarnation(1) });
+    metrics.health.problems = vec![problem(ProblemKind::Diverged, 1), problem(ProblemKind::NotReached, 3)];
+    metrics.health.problems.extend([problem(ProblemKind::SlowLink, 1), problem(ProblemKind::SlowWrites, 2)]);
     let [sync, commit, round_trip, answer_age] = [125, 750, 625, 250].map(Duration::from_millis);
-    (figures.timings.sync, figures.timings.commit) = (sync, commit);
-    figures.timings.links.push(LinkTimings::new(node(1), round_trip, answer_age));
-    let calls = &mut figures.calls;
+    (metrics.timings.sync, metrics.timings.commit) = (sync, commit);
+    metrics.timings.links.push(LinkTimings::new(node(1), round_trip, answer_age));
+    let calls = &mut metrics.calls;
     calls.answers.iter_mut().flatten().zip(1..).for_each(|(answers, count)| *answers = count);
     calls.write_us.saturating_record(100);
     calls.read_us.saturating_record(400);
     (calls.moved, calls.across_slots) = (41, 42);
-    figures.shard = Some(ShardFigures {
+    metrics.shard = Some(ShardMetrics {
         id: 2,
         origin: Some(quorate_protocol::ClusterId([7; 16])),
         slots: 5461,
@@ -164,26 +164,26 @@ fn metrics_of_leader() -> String {
     let (stage, peers) = (Stage::Serving, Default::default());
     let mut region = State { roster, own, stage, last: 0, tombstones: 45, conflicts: 46, peers };
     region.peers[usize::from(us.seat)].caught_up_at = Some(1000);
-    figures.region = Some((region, 1250, 47));
-    let space = &mut figures.timings.space;
+    metrics.region = Some((region, 1250, 47));
+    let space = &mut metrics.timings.space;
     (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
         (Some(48), Some(49), 50, 51);
-    figures.clients =
-        ClientFigures { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
-    let tls = CertificateFigures { expiry: Some(1_800_000_000), are_files_wrong: true };
-    metrics(&figures, Some(tls))
+    metrics.clients =
+        ClientMetrics { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
+    let tls = CertificateMetrics { expiry: Some(1_800_000_000), are_files_wrong: true };
+    render(&metrics, Some(tls))
 }
 
 #[test]
 fn a_cluster_without_regions_has_no_metric_of_them() {
-    assert!(!metrics(&Figures::of(&follower(), None), None).contains("region"));
+    assert!(!render(&NodeMetrics::of(&follower(), None), None).contains("region"));
 }
 
 #[test]
 fn a_follower_that_would_refuse_writes_as_the_leader_has_an_obstacle() {
-    let mut figures = Figures::of(&follower(), None);
-    figures.health.problems = vec![problem(ProblemKind::Obstacle, 1)];
-    assert!(metrics(&figures, None).contains("quorate_obstacle{kind=\"memory-full\"} 1"));
+    let mut metrics = NodeMetrics::of(&follower(), None);
+    metrics.health.problems = vec![problem(ProblemKind::Obstacle, 1)];
+    assert!(render(&metrics, None).contains("quorate_obstacle{kind=\"memory-full\"} 1"));
 }
 
 /// Expected text, which `QUORATE_GOLDEN=write` writes again.
@@ -200,7 +200,7 @@ fn the_metrics_of_a_leader_are_those_in_the_file() {
 #[test]
 fn a_node_is_ready_if_it_votes_knows_a_leader_and_is_at_most_a_second_behind() {
     let late = |millis| Some(Duration::from_millis(millis));
-    let reasons = |status: &Status<'_>, behind| ready(&Figures::of(status, behind)).join("; ");
+    let reasons = |status: &Status<'_>, behind| ready(&NodeMetrics::of(status, behind)).join("; ");
     assert_eq!(reasons(&follower(), late(1000)), "");
     assert_eq!(reasons(&follower(), late(2500)), "this node is 2.5 s behind its leader");
     assert_eq!(reasons(&follower(), None), "this node has not caught up with its leader since it started");
@@ -210,31 +210,31 @@ fn a_node_is_ready_if_it_votes_knows_a_leader_and_is_at_most_a_second_behind() {
     assert_eq!(reasons(&lost, late(0)), both);
     let full = Status { obstacle: Some(Obstacle::DiskFull), ..follower() };
     assert_eq!(reasons(&full, late(0)), "", "it still answers reads");
-    let mut stopping = Figures::of(&follower(), late(0));
+    let mut stopping = NodeMetrics::of(&follower(), late(0));
     stopping.is_stopping = true;
     assert_eq!(ready(&stopping), ["this node is stopping"]);
 }
 
 #[test]
 fn a_missing_link_is_a_reason_only_if_the_node_needs_it_or_gets_no_entries() {
-    let mut figures = Figures::of(&follower(), Some(Duration::ZERO));
-    figures.health.problems = vec![problem(ProblemKind::NotReached, 3), problem(ProblemKind::NotHeard, 4)];
-    assert!(ready(&figures).is_empty());
-    figures.needed_links.insert(node(4));
-    assert_eq!(ready(&figures), ["NotHeard 4"]);
-    figures.behind = None;
-    assert_eq!(ready(&figures)[1..], ["NotReached 3", "NotHeard 4"]);
+    let mut metrics = NodeMetrics::of(&follower(), Some(Duration::ZERO));
+    metrics.health.problems = vec![problem(ProblemKind::NotReached, 3), problem(ProblemKind::NotHeard, 4)];
+    assert!(ready(&metrics).is_empty());
+    metrics.needed_links.insert(node(4));
+    assert_eq!(ready(&metrics), ["NotHeard 4"]);
+    metrics.behind = None;
+    assert_eq!(ready(&metrics)[1..], ["NotReached 3", "NotHeard 4"]);
 }
 
 #[test]
 fn a_slow_follower_is_not_ready_but_its_peers_and_an_overloaded_leader_are() {
     use ProblemKind::{SlowDisk, SlowLink, SlowWrites};
     let of = |role, behind, problems: &[(ProblemKind, u8)]| {
-        let mut figures = Figures::of(&Status { role, ..follower() }, Some(Duration::from_secs(behind)));
-        figures.health.reached =
+        let mut metrics = NodeMetrics::of(&Status { role, ..follower() }, Some(Duration::from_secs(behind)));
+        metrics.health.reached =
             [1, 3].map(|id| Member { node: node(id), incarnation: Incarnation(1) }).into();
-        figures.health.problems = problems.iter().map(|(kind, other)| problem(*kind, *other)).collect();
-        figures
+        metrics.health.problems = problems.iter().map(|(kind, other)| problem(*kind, *other)).collect();
+        metrics
     };
     assert_eq!(ready(&of(Role::Follower, 0, &[(SlowDisk, 2)])), ["SlowDisk 2"]);
     assert_eq!(ready(&of(Role::Follower, 0, &[(SlowLink, 1), (SlowLink, 3)])), ["SlowLink 1", "SlowLink 3"]);
@@ -253,14 +253,14 @@ fn a_slow_follower_is_not_ready_but_its_peers_and_an_overloaded_leader_are() {
 fn a_node_that_is_outvoted_no_member_or_loading_fails_all_checks_for_that_reason_alone() {
     for kind in [ProblemKind::Outvoted, ProblemKind::NotMember, ProblemKind::Loading] {
         for role in [Role::Leader, Role::Follower] {
-            let mut figures = Figures::of(&Status { role, ..follower() }, Some(Duration::ZERO));
-            figures.health.problems = vec![problem(kind, 1), problem(ProblemKind::Refused, 1)];
+            let mut metrics = NodeMetrics::of(&Status { role, ..follower() }, Some(Duration::ZERO));
+            metrics.health.problems = vec![problem(kind, 1), problem(ProblemKind::Refused, 1)];
             for check in [ready, leads, follows] {
-                assert_eq!(check(&figures), [format!("{kind:?} 1")]);
+                assert_eq!(check(&metrics), [format!("{kind:?} 1")]);
             }
         }
     }
-    let mut of_majority = Figures::of(&follower(), Some(Duration::ZERO));
+    let mut of_majority = NodeMetrics::of(&follower(), Some(Duration::ZERO));
     of_majority.health.problems = vec![problem(ProblemKind::Diverged, 3)];
     assert!(ready(&of_majority).is_empty());
 }
@@ -268,7 +268,7 @@ fn a_node_that_is_outvoted_no_member_or_loading_fails_all_checks_for_that_reason
 #[test]
 fn a_load_balancer_finds_the_leader_and_the_followers_with_recent_data() {
     let leader = Status { role: Role::Leader, ..follower() };
-    let of = |status: &Status<'_>, seconds| Figures::of(status, Some(Duration::from_secs(seconds)));
+    let of = |status: &Status<'_>, seconds| NodeMetrics::of(status, Some(Duration::from_secs(seconds)));
     assert_eq!((leads(&of(&leader, 0)).len(), follows(&of(&follower(), 0)).len()), (0, 0));
     assert_eq!(leads(&of(&follower(), 0)), ["node 1 leads"]);
     assert_eq!(follows(&of(&leader, 0)), ["this node leads"]);

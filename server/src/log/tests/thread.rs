@@ -10,7 +10,7 @@ use crate::directory::trace_disk::TraceDisk;
 use super::*;
 
 /// An event that has not happened after this time will never happen.
-const DEADLINE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn append_command(generation: u64, indexes: RangeInclusive<Index>) -> LogCommand {
     let (first, last) = (*indexes.start(), *indexes.end());
@@ -48,7 +48,7 @@ fn appends_queued_during_a_sync_become_one_batch() {
     thread.submit(LogCommand::DropBefore(1));
     go_on.send(()).unwrap();
     let counters = Arc::clone(thread.counters());
-    thread.stop(DEADLINE);
+    thread.stop(TIMEOUT);
     let events: Vec<LogEvent> = events.iter().collect();
     let [
         LogEvent::Dropped { first: 1 },
@@ -79,7 +79,7 @@ fn a_mark_follows_when_the_thread_rests() {
         assert!(std::time::Instant::now() < deadline, "no mark came");
         std::thread::yield_now();
     }
-    thread.stop(DEADLINE);
+    thread.stop(TIMEOUT);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_failure_is_reported_once_and_stops_the_thread() {
     assert!(matches!(received.recv().unwrap(), LogEvent::Failed(LogError::Io { .. })));
     disk.fail(None);
     thread.submit(append_command(1, 1..=1));
-    thread.stop(DEADLINE);
+    thread.stop(TIMEOUT);
     assert!(received.recv().is_err(), "no event follows");
 }
 
@@ -122,7 +122,7 @@ fn a_thread_without_room_goes_on_when_there_is_some_and_drops_old_segments_meanw
     assert!(matches!(received.recv().unwrap(), LogEvent::Resumed));
     assert!(matches!(received.recv().unwrap(), LogEvent::Durable(Durable { index: 601, .. })));
     assert!(matches!(received.recv().unwrap(), LogEvent::Durable(Durable { index: 602, .. })));
-    thread.stop(DEADLINE);
+    thread.stop(TIMEOUT);
     let (log, _) = Log::open(Arc::new(SimDisk::with(disk.images())), "/log".into(), SETTINGS, 499).unwrap();
     assert_eq!(log.last(), 602);
 }

@@ -47,28 +47,28 @@ fn guard(connections_max: usize) -> (Rc<Reactor>, Rc<Guard>) {
 }
 
 #[test]
-fn the_deadline_of_a_client_runs_only_while_it_is_a_stranger() {
+fn the_deadline_of_a_client_runs_only_while_it_is_an_unauthenticated_client() {
     let (reactor, guard) = guard(4);
-    let [stranger, learned, removed] = [(); 3].map(|()| Client::connect(&reactor, &guard));
+    let [unauthenticated, learned, removed] = [(); 3].map(|()| Client::connect(&reactor, &guard));
     removed.permit.introduced();
     guard.judge(learned.permit.id(), false, Time::ZERO);
-    let later = 10 * HELLO_DEADLINE;
-    for now in [later, later + HELLO_DEADLINE] {
+    let later = 10 * HELLO_TIMEOUT;
+    for now in [later, later + HELLO_TIMEOUT] {
         guard.judge(removed.permit.id(), true, now);
         guard.sweep(now);
     }
-    assert_eq!([&stranger, &learned, &removed].map(Client::is_open), [false, true, true]);
-    guard.sweep(later + 2 * HELLO_DEADLINE);
+    assert_eq!([&unauthenticated, &learned, &removed].map(Client::is_open), [false, true, true]);
+    guard.sweep(later + 2 * HELLO_TIMEOUT);
     assert_eq!([&learned, &removed].map(Client::is_open), [true, false]);
 }
 
 #[test]
-fn a_stranger_that_turns_out_to_be_a_user_gets_no_place_beyond_the_limit() {
+fn an_unauthenticated_client_that_turns_out_to_be_a_user_gets_no_place_beyond_the_limit() {
     let (reactor, guard) = guard(1);
     let clients = [(); 2].map(|()| Client::connect(&reactor, &guard));
     clients.iter().for_each(|client| guard.judge(client.permit.id(), false, Time::ZERO));
-    assert_eq!(clients.each_ref().map(|client| client.permit.is_stranger()), [false, true]);
-    assert_eq!([guard.has_place(false), guard.has_place(true)], [false, true]);
+    assert_eq!(clients.each_ref().map(|client| client.permit.is_unauthenticated()), [false, true]);
+    assert_eq!([guard.has_room(false), guard.has_room(true)], [false, true]);
 }
 
 #[test]
@@ -86,11 +86,11 @@ fn the_unfinished_frame_that_has_been_silent_longest_makes_room() {
 }
 
 #[test]
-fn unread_answers_of_strangers_share_one_limit() {
+fn unread_answers_of_unauthenticated_clients_share_one_limit() {
     let (reactor, guard) = guard(100);
     let clients = [1, 2, 3].map(|second| {
         let client = Client::connect(&reactor, &guard);
-        client.permit.connection.stream.push(|out| out.resize(STRANGER_BYTES_MAX / 2, 0));
+        client.permit.connection.stream.push(|out| out.resize(UNAUTHENTICATED_BYTES_MAX / 2, 0));
         client.permit.count_memory(&client.receiver, Time::from_secs(second));
         client
     });

@@ -8,7 +8,7 @@ use quorate_protocol::ConfigurationChange;
 use quorate_protocol::shard::{Request, Step};
 use quorate_protocol::user::{self, Right, User};
 
-use super::rights;
+use super::permissions;
 use crate::node::operation::Operation;
 use crate::replica::Time;
 
@@ -24,8 +24,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) enum Cause {
     /// The client has no valid token or certificate of the user that it claims to be.
     NoUser,
-    /// The client's user lacks a right.
-    NoRight,
+    /// The client's user lacks a permission.
+    NoPermission,
 }
 
 /// Logs who has asked for what. Each kind of line has its own limit, so that a flood of refusals cannot hide
@@ -56,7 +56,7 @@ impl AuditLog {
     ) {
         if self.refusals.has_room() {
             let why = match cause {
-                Cause::NoRight => "the user lacks the permission for it",
+                Cause::NoPermission => "the user lacks the permission for it",
                 Cause::NoUser => "the client has no valid token or certificate of this user",
             };
             tracing::warn!(user, operation, remote = shown(remote), "refused a request, because {why}");
@@ -71,7 +71,7 @@ impl AuditLog {
         if self.changes.has_room() {
             tracing::info!(
                 user,
-                operation = rights::name(operation),
+                operation = permissions::name(operation),
                 change = cluster_change(operation),
                 remote = shown(remote),
                 "{who} has begun a change of the cluster"
@@ -162,11 +162,12 @@ fn cluster_change(operation: &Operation<'_>) -> Option<String> {
     })
 }
 
-/// Says in words which rights and tokens a user has gained and lost, such as "gains admin, loses a token";
+/// Says in words which permissions and tokens a user has gained and lost, such as "gains admin, loses a token";
 /// `None` if there are none.
 pub(super) fn user_change(before: &User, after: &User) -> Option<String> {
     let only_in = |user: &User, other: &User| {
-        let rights = user.rights.iter().filter(|right| !other.rights.contains(right)).map(right_in_words);
+        let rights =
+            user.rights.iter().filter(|right| !other.rights.contains(right)).map(permission_in_words);
         let tokens = user.tokens.iter().filter(|token| !other.tokens.contains(token));
         rights.chain(tokens.map(|_| "a token".to_owned())).collect::<Vec<_>>()
     };
@@ -176,7 +177,7 @@ pub(super) fn user_change(before: &User, after: &User) -> Option<String> {
     (!words.is_empty()).then_some(words)
 }
 
-fn right_in_words(right: &Right) -> String {
+fn permission_in_words(right: &Right) -> String {
     let prefix = match String::from_utf8_lossy(right.prefix()) {
         text if user::has_token(&text) => "a prefix that looks like a token".into(),
         text => format!("'{text}'"),
@@ -198,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_of_a_user_names_the_rights_and_counts_the_tokens() {
+    fn a_change_of_a_user_names_the_permissions_and_counts_the_tokens() {
         let before = User { tokens: vec![[1; 32], [2; 32]], rights: vec![Right::Read("ä/".into())] };
         let pasted = Right::Write(format!("app.{}z", "Z".repeat(42)).into());
         let after = User { tokens: vec![[2; 32]], rights: vec![Right::Administer, pasted] };

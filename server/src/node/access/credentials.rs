@@ -54,7 +54,7 @@ impl Credentials {
     /// The user that these credentials belong to.
     pub(super) fn find(&self, users: &BTreeMap<String, Arc<User>>) -> Option<Arc<User>> {
         let user = users.get(self.name()).or_else(|| match self {
-            // If no user has the name in the certificate, the client has the rights of `ANONYMOUS`. It would
+            // If no user has the name in the certificate, the client has the permissions of `ANONYMOUS`. It would
             // also have them without its certificate.
             Self::Certificate(_) => users.get(ANONYMOUS),
             _ => None,

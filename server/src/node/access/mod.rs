@@ -2,9 +2,9 @@
 //!
 //! The users are [keys of the store](quorate_protocol::user). This module keeps them in a parsed form, and
 //! reads them again whenever an entry or a checkpoint may have changed them. So a change takes effect at
-//! once, also for clients that are connected. In a cluster without users, every client has all rights.
+//! once, also for clients that are connected. In a cluster without users, every client has all permissions.
 //!
-//! Nodes learn of changed rights from the log, and a node that lags behind may not know them yet. So a
+//! Nodes learn of changed permissions from the log, and a node that lags behind may not know them yet. So a
 //! refusal is final only if it comes from a leader that has applied all entries of earlier leaders. The other
 //! nodes say that they are not ready, and the client asks the leader. If only the leader can carry out the
 //! request, they name the leader instead. Otherwise a client that takes such a node for the leader would stay
@@ -21,7 +21,7 @@
 
 mod audit;
 mod credentials;
-mod rights;
+mod permissions;
 mod session_owners;
 mod user_changes;
 
@@ -41,7 +41,7 @@ use super::storage::Storage;
 use crate::replica::{Replica, Time};
 use crate::store::Store;
 use audit::{AuditLog, Cause};
-use rights::MissingRight;
+use permissions::MissingPermission;
 use session_owners::SessionOwners;
 use user_changes::{Change, UsersInLog};
 
@@ -65,7 +65,7 @@ pub(super) struct Access {
     /// The users after all entries of this node's log, if some changes of users are not applied.
     in_log: Option<UsersInLog>,
     /// The leader and the term for which this node has last searched its log for changes of users. `None` if
-    /// it must search again at the end of the current turn of the event loop.
+    /// it must search again at the end of the current iteration of the event loop.
     searched_for: Option<(Option<NodeId>, Term)>,
     /// Whether another node has said that the cluster has users. This matters only until this node has caught
     /// up for the first time since it started, so it is never reset. After catching up, the node relies on
@@ -156,16 +156,16 @@ impl Access {
         let user_in_log = in_log.and_then(|users| client.credentials.find(users));
         let states = [(Some(&self.users), client.user.as_deref()), (in_log, user_in_log.as_deref())];
         let (users, missing) = states.into_iter().find_map(|(users, user)| {
-            let users = users.filter(|users| !users.is_empty())?; // Without users, clients have all rights.
-            Some((users, rights::check(user, operation).err()?))
+            let users = users.filter(|users| !users.is_empty())?; // Without users, clients have all permissions.
+            Some((users, permissions::check(user, operation).err()?))
         })?;
         let name = client.credentials.name();
-        // If no user has the name in the client's certificate, that is why it lacks the right.
-        let (cause, told) = match matches!(missing, MissingRight::Any) || !users.contains_key(name) {
+        // If no user has the name in the client's certificate, that is why it lacks the permission.
+        let (cause, told) = match matches!(missing, MissingPermission::Any) || !users.contains_key(name) {
             true => (Cause::NoUser, client.credentials.unknown()),
-            false => (Cause::NoRight, missing.told_to(name)),
+            false => (Cause::NoPermission, missing.told_to(name)),
         };
-        self.audit.refused(cause, name, rights::name(operation), client.remote);
+        self.audit.refused(cause, name, permissions::name(operation), client.remote);
         Some(told)
     }
 
@@ -191,7 +191,7 @@ impl Access {
         if self.owners.may_use(session, name, store, applied) || user.is_some_and(User::administers) {
             return false;
         }
-        self.audit.refused(Cause::NoRight, name, rights::name(operation), remote);
+        self.audit.refused(Cause::NoPermission, name, permissions::name(operation), remote);
         true
     }
 
@@ -208,16 +208,16 @@ impl Access {
     }
 
     /// Whether the cluster has users, and a client with these credentials belongs to none that this node knows.
-    pub(super) fn is_stranger(&self, credentials: &Credentials) -> bool {
+    pub(super) fn is_unauthenticated(&self, credentials: &Credentials) -> bool {
         self.lack(credentials, credentials.find(&self.users).as_deref())
     }
 
-    /// Each connected client, and whether it is a [stranger](Self::is_stranger).
+    /// Each connected client, and whether it is [unauthenticated](Self::is_unauthenticated).
     pub(super) fn judge_clients(&self) -> impl Iterator<Item = (ClientId, bool)> {
         self.clients.iter().map(|(id, its)| (*id, self.lack(&its.credentials, its.user.as_deref())))
     }
 
-    /// Whether these credentials prove that a client is an administrator. The rights of [`ANONYMOUS`] do not
+    /// Whether these credentials prove that a client is an administrator. The permissions of [`ANONYMOUS`] do not
     /// count, because every client can have them.
     pub(super) fn is_administrator(&self, credentials: &Credentials) -> bool {
         let name = credentials.name();
@@ -227,7 +227,7 @@ impl Access {
     }
 
     /// Refuses a request that the client's user may not make. A new leader also refuses changes until it
-    /// knows whether the rights of users have changed. In a cluster without users, this costs only two
+    /// knows whether the permissions of users have changed. In a cluster without users, this costs only two
     /// comparisons.
     #[inline]
     pub(super) fn check_request(
@@ -258,7 +258,7 @@ impl Access {
 
     /// Refuses an operation for which the client's user lacks the right now.
     #[inline]
-    pub(super) fn check_rights(
+    pub(super) fn check_permissions(
         &mut self,
         client: ClientId,
         operation: &Operation<'_>,
@@ -282,7 +282,7 @@ impl Access {
         })
     }
 
-    /// Like [`check_rights`](Self::check_rights), before the cluster has formed. A backup may have brought users.
+    /// Like [`check_permissions`](Self::check_permissions), before the cluster has formed. A backup may have brought users.
     pub(super) fn check_while_forming(
         &mut self,
         client: ClientId,
@@ -316,7 +316,7 @@ impl Access {
     }
 }
 
-/// The refusal of an operation for lack of a right. It is final if this node knows the present users.
+/// The refusal of an operation for lack of a permission. It is final if this node knows the present users.
 fn refusal(why: Refusal, operation: &Operation<'_>, is_current: bool) -> Refusal {
     match is_current || is_about_this_node(operation) {
         true => why,
@@ -327,7 +327,7 @@ fn refusal(why: Refusal, operation: &Operation<'_>, is_current: bool) -> Refusal
 }
 
 /// Refuses writes and other changes until this new leader has applied all entries of earlier leaders, because
-/// those may change the rights of users. A leader that reaches too few nodes to commit anything is an
+/// those may change the permissions of users. A leader that reaches too few nodes to commit anything is an
 /// exception: it judges requests by the users in its log. It must accept a change of the quorum or the
 /// members, because only such a change makes commits possible again.
 fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Result<(), Refusal> {

@@ -3,7 +3,7 @@
 //! After a restart or an election, a node does not know which of the last entries in its log are committed
 //! (R17). A change of users among them may have been acknowledged. While too few nodes are left to commit
 //! anything, no node can apply it. So the node judges each request twice: by the users in its data, and by
-//! the users after all entries of its log. A change that is only in the log can therefore take rights away,
+//! the users after all entries of its log. A change that is only in the log can therefore take permissions away,
 //! but never give any. So it does no harm if the change is never committed, or if its condition does not
 //! hold when it is applied.
 //!
@@ -73,7 +73,7 @@ pub(crate) fn changes_users(write: &Write<'_>) -> bool {
 fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
     for step in write.steps() {
         let Some(name) = written_key(&step).and_then(user::name_of) else { continue };
-        // A user whose record cannot be read has no rights.
+        // A user whose record cannot be read has no permissions.
         match user_after(&step).unwrap_or_else(|_| Some(User::default())) {
             Some(user) => users.insert(name.to_owned(), Arc::new(user)),
             None => users.remove(name),
@@ -92,7 +92,7 @@ pub(super) struct Change {
 }
 
 impl Access {
-    /// Looks again for changes of users that are in the log and not applied. The current turn of the event
+    /// Looks again for changes of users that are in the log and not applied. The current iteration of the event
     /// loop may still append or apply some, so the search is [repeated](Self::update_users_in_log) at its
     /// end.
     pub(crate) fn find_users_in_log(&mut self, replica: &Replica) {
@@ -100,7 +100,7 @@ impl Access {
         self.searched_for = None;
     }
 
-    /// Called at the end of each turn of the event loop. Looks for changes of users in the log if that is
+    /// Called at the end of each iteration of the event loop. Looks for changes of users in the log if that is
     /// due, and forgets them once they are all applied.
     pub(crate) fn update_users_in_log(&mut self, replica: &Replica) {
         let current = Some((replica.leader(), replica.term()));

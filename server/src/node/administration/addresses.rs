@@ -13,7 +13,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{ConfigurationChange, Index, Leadership, NodeId};
 
 use super::configuring::{Changes, ask_the_leader, configuration_at};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::members::{LinkState, Members};
 use crate::node::operation::Operation;
@@ -44,26 +44,26 @@ impl Changes {
     /// Begins to try the address that `change` gives to a member. Returns `false` if there is nothing to try.
     pub(super) fn begin_trial(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         change: &ConfigurationChange,
         effects: &mut impl Effects,
     ) -> Result<bool, Refusal> {
         let ConfigurationChange::SetAddress { node, address } = change.clone() else { return Ok(false) };
-        let (now, election_timeout) = (turn.now, turn.base.settings.election_timeout);
-        let identity = turn.base.members.identity();
-        if identity.leadership != Leadership::Elected || !turn.replica.is_leader() {
+        let (now, election_timeout) = (context.now, context.base.settings.election_timeout);
+        let identity = context.base.members.identity();
+        if identity.leadership != Leadership::Elected || !context.replica.is_leader() {
             return Ok(false);
         }
-        let current = configuration_at(turn, Index::MAX)?;
+        let current = configuration_at(context, Index::MAX)?;
         let Some(member) = current.member(node) else { return Ok(false) };
         let is_recorded = member.address == address;
         if node == identity.node {
             let is_alone = current.voters().all(|(voter, _)| voter == node);
-            return if is_recorded || is_alone { Ok(false) } else { Err(let_another_try(turn)) };
+            return if is_recorded || is_alone { Ok(false) } else { Err(let_another_try(context)) };
         }
-        let is_heard = turn.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
-        let mut worked_at = match turn.base.members.links.attempts.get(&node) {
+        let is_heard = context.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
+        let mut worked_at = match context.base.members.links.attempts.get(&node) {
             Some(LinkState::Up { address, .. }) if is_heard => Some(address.clone()),
             _ => None,
         };
@@ -76,21 +76,22 @@ impl Changes {
         }
         let longest = if worked_at.is_some() { DETOUR_TIMEOUTS * election_timeout } else { TRIAL_MAX };
         self.trials.push(Trial { requester, node, address, is_recorded, worked_at, until: now + longest });
-        self.connect(&turn.base.members, effects);
+        self.connect(&context.base.members, effects);
         Ok(true)
     }
 
     /// Ends the trials that have a result.
-    pub(super) fn end_trials(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+    pub(super) fn end_trials(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         let count = self.trials.len();
         for mut trial in std::mem::take(&mut self.trials) {
-            let Some(result) = self.result_of(turn, &mut trial) else {
+            let Some(result) = self.result_of(context, &mut trial) else {
                 self.trials.push(trial);
                 continue;
             };
             // A link that has worked stays as it was, also if the log has an older address.
             let address = if result.is_ok() { Some(trial.address) } else { trial.worked_at };
-            if let (Some(known), Some(address)) = (turn.base.members.addresses.get_mut(&trial.node), address)
+            if let (Some(known), Some(address)) =
+                (context.base.members.addresses.get_mut(&trial.node), address)
             {
                 *known = address;
             }
@@ -99,30 +100,31 @@ impl Changes {
             }
         }
         if self.trials.len() < count {
-            self.connect(&turn.base.members, effects);
+            self.connect(&context.base.members, effects);
         }
     }
 
     /// Begins the change if the member has answered at the address. `None` if the trial continues.
-    fn result_of(&mut self, turn: &mut Turn<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
+    fn result_of(&mut self, context: &mut Context<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
         let Trial { requester, node, ref address, is_recorded, ref worked_at, ref mut until } = *trial;
-        if turn.base.is_stopping {
+        if context.base.is_stopping {
             return Some(Err(Refusal::Stopping));
         }
-        if !turn.replica.is_leader() {
-            return Some(Err(ask_the_leader(turn)));
+        if !context.replica.is_leader() {
+            return Some(Err(ask_the_leader(context)));
         }
-        let is_over = turn.now >= *until || requester.is_overdue(turn.now);
+        let is_over = context.now >= *until || requester.is_overdue(context.now);
         let not_reached = |why: &str| format!("the leader does not reach node {node} at {address} ({why})");
         let unchanged = |why| Refusal::BadRequest(format!("{}, so nothing was changed", not_reached(why)));
-        let refusal = match turn.base.members.links.attempts.get(&node) {
+        let refusal = match context.base.members.links.attempts.get(&node) {
             Some(LinkState::Up { address: at, .. }) if at == address => {
                 let change = ConfigurationChange::SetAddress { node, address: address.clone() };
-                // The client may have lost its rights meanwhile.
-                let begun = turn.check_rights(requester.client, &Operation::Configure(change.clone()));
-                let begun = begun.and_then(|()| self.begin(turn, requester, &change));
+                // The client may have lost its permissions meanwhile.
+                let begun =
+                    context.check_permissions(requester.client, &Operation::Configure(change.clone()));
+                let begun = begun.and_then(|()| self.begin(context, requester, &change));
                 // The change may need this member, which counts only once it has answered on the new link.
-                *until = (*until).min(turn.now + turn.base.settings.election_timeout);
+                *until = (*until).min(context.now + context.base.settings.election_timeout);
                 return Some(begun).filter(|begun| is_over || !matches!(begun, Err(Refusal::NotReady(_))));
             }
             Some(LinkState::Up { address: at, .. }) if is_recorded => {
@@ -151,8 +153,8 @@ impl Changes {
 }
 
 /// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
-fn let_another_try(turn: &mut Turn<'_>) -> Refusal {
-    let transfer = turn.replica.hand_over(turn.now, None).err();
+fn let_another_try(context: &mut Context<'_>) -> Refusal {
+    let transfer = context.replica.hand_over(context.now, None).err();
     let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
     Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))
 }

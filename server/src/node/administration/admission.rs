@@ -13,21 +13,21 @@ use quorate_protocol::response::{Outcome, Receipt, Refusal};
 use quorate_protocol::{Index, Member, NodeId};
 
 use super::check_room_for_change;
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::AdmitError;
 
 /// Appends the entry that admits a replica, and returns its index.
-pub(crate) fn admit(turn: &mut Turn<'_>, node: NodeId) -> Result<Index, Refusal> {
+pub(crate) fn admit(context: &mut Context<'_>, node: NodeId) -> Result<Index, Refusal> {
     // The votes of an older release do not say that the admission is committed, so an election could lack one.
-    let is_newcomer = turn.replica.follower(node).is_some_and(|its| !its.voting);
-    if is_newcomer && turn.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
+    let is_newcomer = context.replica.follower(node).is_some_and(|its| !its.voting);
+    if is_newcomer && context.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
         return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
     }
-    check_room_for_change(turn)?;
-    turn.replica.admit(turn.now, node).map_err(|error| match error {
-        AdmitError::NotLeader => turn.not_leader(),
+    check_room_for_change(context)?;
+    context.replica.admit(context.now, node).map_err(|error| match error {
+        AdmitError::NotLeader => context.not_leader(),
         AdmitError::Unknown(_) | AdmitError::Learner(_) | AdmitError::Leads(_) | AdmitError::IsMember(_) => {
             Refusal::BadRequest(error.to_string())
         }
@@ -38,13 +38,13 @@ pub(crate) fn admit(turn: &mut Turn<'_>, node: NodeId) -> Result<Index, Refusal>
 }
 
 /// Admits each replica with a replaced data directory that has caught up, if the settings allow that.
-pub(crate) fn admit_caught_up(turn: &mut Turn<'_>) {
-    if !turn.base.settings.admits_replaced {
+pub(crate) fn admit_caught_up(context: &mut Context<'_>) {
+    if !context.base.settings.admits_replaced {
         return;
     }
-    let learners = turn.replica.followers().filter(|(_, progress)| progress.connected && !progress.voting);
+    let learners = context.replica.followers().filter(|(_, progress)| progress.connected && !progress.voting);
     for node in learners.map(|(node, _)| node).collect::<Vec<_>>() {
-        let _ = admit(turn, node); // If the replica is not ready yet, a later tick tries again.
+        let _ = admit(context, node); // If the replica is not ready yet, a later tick tries again.
     }
 }
 
@@ -76,15 +76,15 @@ impl Admissions {
 
     /// Answers when the admission is applied wherever it must be known, or at the deadline. If this node stops
     /// or no longer leads, it answers at once, because it then learns nothing more about the others.
-    pub(crate) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
+    pub(crate) fn answer_due(&mut self, context: &Context<'_>, effects: &mut impl Effects) {
         self.0.retain(|&Admission { requester, node, index, outcome }| {
-            let (replica, quorums) = (&*turn.replica, turn.replica.quorums());
+            let (replica, quorums) = (&*context.replica, context.replica.quorums());
             let needs_all = quorums.quorum() == quorums.replicas();
             let knows = |node| replica.follower(node).is_some_and(|its| its.applied >= index);
             let mut voters =
                 replica.followers().filter(|(node, _)| replica.members().incarnation(*node).is_some());
             let is_known = knows(node) && (!needs_all || voters.all(|(node, _)| knows(node)));
-            if !is_known && turn.goes_on_leading() && !requester.is_overdue(turn.now) {
+            if !is_known && context.goes_on_leading() && !requester.is_overdue(context.now) {
                 return true;
             }
             match is_known || !needs_all {

@@ -21,7 +21,7 @@ use quorate_protocol::{
 
 use super::addresses::Trial;
 use super::check_room_for_change;
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::Operation;
 use crate::node::requester::Requester;
@@ -54,27 +54,27 @@ impl Changes {
     /// Begins a change of the configuration, or refuses it.
     pub(crate) fn configure(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         change: &ConfigurationChange,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        match self.begin_trial(turn, requester, change, effects)? {
+        match self.begin_trial(context, requester, change, effects)? {
             true => Ok(()),
-            false => self.begin(turn, requester, change),
+            false => self.begin(context, requester, change),
         }
     }
 
     /// Makes a change, and lets its client wait until it is complete.
     pub(super) fn begin(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         change: &ConfigurationChange,
     ) -> Result<(), Refusal> {
-        let (index, confirmation) = begin_to_configure(turn, change)?;
-        turn.base.access.audit_change(requester.client, &Operation::Configure(change.clone()));
-        let removes_this = removes_this(turn, change);
+        let (index, confirmation) = begin_to_configure(context, change)?;
+        context.base.access.audit_change(requester.client, &Operation::Configure(change.clone()));
+        let removes_this = removes_this(context, change);
         let must_settle = confirmation.is_none() || matches!(change, ConfigurationChange::Remove { .. });
         self.begun.push(Change { requester, index, removes_this, must_settle, confirmation });
         Ok(())
@@ -82,14 +82,14 @@ impl Changes {
 
     /// Answers the clients whose change of the members or the quorum is complete. If this node no longer
     /// leads, it answers that the result is unknown, because the next leader may complete the change.
-    pub(crate) fn answer_due(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+    pub(crate) fn answer_due(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         if self.is_empty() {
             return;
         }
-        self.end_trials(turn, effects);
-        let replica = &*turn.replica;
+        self.end_trials(context, effects);
+        let replica = &*context.replica;
         let is_settled = replica.members().is_settled(replica.commit());
-        let committed = members(turn).ok().filter(|members| members.settled);
+        let committed = members(context).ok().filter(|members| members.settled);
         self.begun.retain(|Change { requester, index, removes_this, must_settle, confirmation }| {
             let confirmed = confirmation.map_or(ReadState::Ready, |ticket| replica.read_state(&ticket));
             let leads = replica.is_leader() && confirmed != ReadState::Lost;
@@ -100,7 +100,7 @@ impl Changes {
                 Some(members) if members.index >= *index && !(*removes_this && leads) => {
                     Outcome::Members(Box::new(members.clone()))
                 }
-                _ if leads && !turn.base.is_stopping && !requester.is_overdue(turn.now) => return true,
+                _ if leads && !context.base.is_stopping && !requester.is_overdue(context.now) => return true,
                 _ => Outcome::Unknown { index: *index, copies: replica.holders(*index).len() as u8 },
             };
             requester.tell(outcome, effects);
@@ -119,8 +119,8 @@ impl Changes {
 }
 
 /// The members of the cluster, as this node knows them.
-pub(crate) fn members(turn: &Turn<'_>) -> Result<Members, Refusal> {
-    let replica = &*turn.replica;
+pub(crate) fn members(context: &Context<'_>) -> Result<Members, Refusal> {
+    let replica = &*context.replica;
     let settled = replica.members().is_configuration_committed(replica.commit());
     // `settled` says that the last configuration cannot be undone any more. A node that joins the cluster
     // then relies on the members in this answer. But the log may still have an uncommitted admission: an
@@ -131,22 +131,22 @@ pub(crate) fn members(turn: &Turn<'_>) -> Result<Members, Refusal> {
     Ok(Members {
         index: replica.members().configured_at(),
         settled,
-        configuration: configuration_at(turn, last)?,
-        identity: turn.base.introduction(),
+        configuration: configuration_at(context, last)?,
+        identity: context.base.introduction(),
     })
 }
 
 /// The configuration at `index` of the log. Before the first change, it is made of the replicas that
 /// formed the cluster and the addresses in this node's settings.
-pub(super) fn configuration_at(turn: &Turn<'_>, index: Index) -> Result<Configuration, Refusal> {
-    let replica = &*turn.replica;
+pub(super) fn configuration_at(context: &Context<'_>, index: Index) -> Result<Configuration, Refusal> {
+    let replica = &*context.replica;
     if let Some(configuration) = replica.members().configuration_at(index) {
         return Ok(configuration);
     }
     let member = |member: quorate_protocol::Member| ConfiguredMember {
         node: member.node,
         role: MemberRole::Voter(member.incarnation),
-        address: turn.base.members.addresses.get(&member.node).cloned().unwrap_or_default(),
+        address: context.base.members.addresses.get(&member.node).cloned().unwrap_or_default(),
     };
     let members = replica.members().at(index).into_iter().map(member).collect();
     Configuration::new(replica.quorums().quorum(), members).map_err(not_possible)
@@ -156,22 +156,23 @@ pub(super) fn configuration_at(turn: &Turn<'_>, index: Index) -> Result<Configur
 /// already, nothing is appended, and the result may include a ticket to confirm that this node still
 /// leads.
 fn begin_to_configure(
-    turn: &mut Turn<'_>,
+    context: &mut Context<'_>,
     change: &ConfigurationChange,
 ) -> Result<(Index, Option<ReadTicket>), Refusal> {
-    if !turn.replica.is_leader() {
-        return Err(ask_the_leader(turn));
+    if !context.replica.is_leader() {
+        return Err(ask_the_leader(context));
     }
-    check_room_for_change(turn)?;
-    let current = configuration_at(turn, Index::MAX)?;
-    let changed = changed(turn.replica, &current, change)?;
+    check_room_for_change(context)?;
+    let current = configuration_at(context, Index::MAX)?;
+    let changed = changed(context.replica, &current, change)?;
     if changed == current {
         // The log already has this configuration, perhaps because the client has repeated its request.
         // The client waits until that change is complete, and until other replicas confirm that this node
         // still leads. A change that removes this node needs no confirmation, because it is complete only
         // when this node no longer leads.
-        let confirmation = (!removes_this(turn, change)).then(|| turn.replica.confirm_leadership(turn.now));
-        return Ok((turn.replica.members().configured_at(), confirmation));
+        let confirmation =
+            (!removes_this(context, change)).then(|| context.replica.confirm_leadership(context.now));
+        return Ok((context.replica.members().configured_at(), confirmation));
     }
     let nameless = changed.members().iter().find(|member| member.address.is_empty());
     if let Some(member) = nameless.filter(|_| changed.members().len() > 1) {
@@ -182,14 +183,14 @@ fn begin_to_configure(
         )));
     }
     // Each connected node gets the entry, also one that the entry removes.
-    if let Some(node) = turn.base.members.links.older_than(CONFIGURATION_VERSION).next() {
+    if let Some(node) = context.base.members.links.older_than(CONFIGURATION_VERSION).next() {
         return Err(Refusal::NotReady(format!(
             "node {node} runs an older release, which does not know changes of the members and the quorum: \
                  upgrade it first, or stop it if you remove it"
         )));
     }
-    turn.replica.configure(turn.now, &changed).map(|index| (index, None)).map_err(|error| match error {
-        ConfigureError::NotLeader => ask_the_leader(turn),
+    context.replica.configure(context.now, &changed).map(|index| (index, None)).map_err(|error| match error {
+        ConfigureError::NotLeader => ask_the_leader(context),
         ConfigureError::Fixed | ConfigureError::Leads(_) => Refusal::BadRequest(error.to_string()),
         ConfigureError::NotCaughtUp(_) | ConfigureError::Busy | ConfigureError::NoQuorum { .. } => {
             Refusal::NotReady(error.to_string())
@@ -238,13 +239,13 @@ fn changed(
     current.clone_with(members).map_err(not_possible)
 }
 
-fn removes_this(turn: &Turn<'_>, change: &ConfigurationChange) -> bool {
-    matches!(change, ConfigurationChange::Remove { node } if *node == turn.base.members.identity().node)
+fn removes_this(context: &Context<'_>, change: &ConfigurationChange) -> bool {
+    matches!(change, ConfigurationChange::Remove { node } if *node == context.base.members.identity().node)
 }
 
-/// Only says who leads. [`Turn::not_leader`] would also name causes that no election removes.
-pub(super) fn ask_the_leader(turn: &Turn<'_>) -> Refusal {
-    Refusal::NotLeader { leader: turn.base.members.leader_hint(turn.replica) }
+/// Only says who leads. [`Context::not_leader`] would also name causes that no election removes.
+pub(super) fn ask_the_leader(context: &Context<'_>) -> Refusal {
+    Refusal::NotLeader { leader: context.base.members.leader_hint(context.replica) }
 }
 
 fn not_possible(error: ConfigurationError) -> Refusal {

@@ -1,13 +1,13 @@
 //! Requests for a leadership transfer.
 //!
-//! A follower passes one on for a client that cannot reach the leader. The follower checks the rights and writes the
+//! A follower passes one on for a client that cannot reach the leader. The follower checks the permissions and writes the
 //! audit line. It gets no answer, but sees who leads next.
 
 use quorate_protocol::peer::{HandOverRequest, Postscript, VITALS_VERSION};
 use quorate_protocol::response::{Outcome, Refusal};
 use quorate_protocol::{Leadership, NodeId, Term};
 
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{HandOverError, Replica, TRANSFER_TIMEOUTS_MAX, Time};
@@ -36,26 +36,26 @@ impl HandOvers {
     /// Begins a transfer, and lets its client wait for the next leader.
     pub(crate) fn begin(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         to: Option<NodeId>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        transfer(turn, to, effects)?;
-        self.wait(turn, requester, turn.replica.node(), to);
+        transfer(context, to, effects)?;
+        self.wait(context, requester, context.replica.node(), to);
         Ok(())
     }
 
     /// Asks this follower's leader for a transfer, and lets the client wait for the next leader.
     pub(crate) fn pass_on(
         &mut self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         requester: Requester,
         to: Option<NodeId>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        let (replica, members) = (&turn.replica, &turn.base.members);
-        let (from, term) = (replica.leader().ok_or_else(|| turn.not_leader())?, replica.term());
+        let (replica, members) = (&context.replica, &context.base.members);
+        let (from, term) = (replica.leader().ok_or_else(|| context.not_leader())?, replica.term());
         let error = match to {
             _ if members.identity().leadership != Leadership::Elected => HandOverError::Configured,
             Some(node) if node == from => HandOverError::LeadsAlready(node),
@@ -66,16 +66,16 @@ impl HandOvers {
             _ => {
                 let request = HandOverRequest { term, to, applied: replica.applied() };
                 members.tell(from, &Postscript::HandOver(request), effects);
-                self.wait(turn, requester, from, to);
+                self.wait(context, requester, from, to);
                 return Ok(());
             }
         };
         Err(Refusal::BadRequest(error.to_string()))
     }
 
-    fn wait(&mut self, turn: &Turn<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
-        let until = turn.now + TRANSFER_TIMEOUTS * turn.base.settings.election_timeout;
-        self.0.push(HandOver { requester, to, from, term: turn.replica.term(), until });
+    fn wait(&mut self, context: &Context<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
+        let until = context.now + TRANSFER_TIMEOUTS * context.base.settings.election_timeout;
+        self.0.push(HandOver { requester, to, from, term: context.replica.term(), until });
     }
 
     /// Tells the clients that asked for a leadership transfer how it ended. The transfer is complete only
@@ -121,21 +121,21 @@ impl HandOvers {
 
 /// Begins the transfer that a follower has passed on, unless its term is over.
 pub(crate) fn take_passed_on(
-    turn: &mut Turn<'_>,
+    context: &mut Context<'_>,
     follower: NodeId,
     request: HandOverRequest,
     effects: &mut impl Effects,
 ) {
     let HandOverRequest { term, to, applied } = request;
-    if !turn.replica.is_leader() || turn.replica.term() != term {
+    if !context.replica.is_leader() || context.replica.term() != term {
         return;
     }
     // The store knows only the changes since it was loaded, which was before this term's first entry.
-    let knows_users = turn.replica.terms().term(applied) == Some(term)
-        && applied >= turn.base.storage.store.reserved_written_at();
-    let begun = match turn.base.access.has_users() && !knows_users {
+    let knows_users = context.replica.terms().term(applied) == Some(term)
+        && applied >= context.base.storage.store.reserved_written_at();
+    let begun = match context.base.access.has_users() && !knows_users {
         true => Err("that node may lack the latest changes of users".into()),
-        false => transfer(turn, to, effects).map_err(|refusal| refusal.to_string()),
+        false => transfer(context, to, effects).map_err(|refusal| refusal.to_string()),
     };
     match begun {
         Ok(()) => tracing::info!("node {follower} has passed on a request for a leadership transfer"),
@@ -143,14 +143,18 @@ pub(crate) fn take_passed_on(
     }
 }
 
-fn transfer(turn: &mut Turn<'_>, to: Option<NodeId>, effects: &mut impl Effects) -> Result<(), Refusal> {
-    if let Some(node) = with_worse_clock(turn, to) {
+fn transfer(
+    context: &mut Context<'_>,
+    to: Option<NodeId>,
+    effects: &mut impl Effects,
+) -> Result<(), Refusal> {
+    if let Some(node) = with_worse_clock(context, to) {
         return Err(Refusal::NotReady(format!(
             "the clock of node {node} differs from the cluster's time: set it first, or name another node"
         )));
     }
-    turn.replica.hand_over(turn.now, to).map_err(|error| match error {
-        HandOverError::NotLeader => turn.not_leader(),
+    context.replica.hand_over(context.now, to).map_err(|error| match error {
+        HandOverError::NotLeader => context.not_leader(),
         HandOverError::Unreachable | HandOverError::TooFewVoters { .. } => {
             // The error's own text says that no replica is reachable. But if the client has named one,
             // others may be.
@@ -167,13 +171,13 @@ fn transfer(turn: &mut Turn<'_>, to: Option<NodeId>, effects: &mut impl Effects)
         }
     })?;
     if let Some(to) = to {
-        turn.base.members.tell(to, &Postscript::Chosen(turn.replica.term()), effects);
+        context.base.members.tell(to, &Postscript::Chosen(context.replica.term()), effects);
     }
     Ok(())
 }
 
 /// The node that would lead after a transfer `to` it or to any, if its clock is wrong and a better one can lead.
-fn with_worse_clock(Turn { now, replica, .. }: &mut Turn<'_>, to: Option<NodeId>) -> Option<NodeId> {
+fn with_worse_clock(Context { now, replica, .. }: &mut Context<'_>, to: Option<NodeId>) -> Option<NodeId> {
     let wrong = replica.survey().wrong_clocks;
     let successor =
         replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;

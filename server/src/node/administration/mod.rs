@@ -8,7 +8,7 @@ mod hand_over;
 
 use quorate_protocol::response::Refusal;
 
-use super::base::Turn;
+use super::base::Context;
 use crate::mutant::{Mutant, is_on};
 use admission::Admissions;
 use configuring::Changes;
@@ -28,9 +28,9 @@ pub(super) struct Administration {
 
 /// Refuses a change of the members if this leader's disk may have no room for its entry, or for the file that
 /// lists the members.
-fn check_room_for_change(turn: &Turn<'_>) -> Result<(), Refusal> {
-    match turn.base.storage.disk.obstacle() {
-        Some(obstacle) if turn.replica.is_leader() && !is_on(Mutant::AdmitsWithFullDisk) => {
+fn check_room_for_change(context: &Context<'_>) -> Result<(), Refusal> {
+    match context.base.storage.disk.obstacle() {
+        Some(obstacle) if context.replica.is_leader() && !is_on(Mutant::AdmitsWithFullDisk) => {
             Err(obstacle.into())
         }
         _ => Ok(()),

@@ -70,11 +70,11 @@ impl Members {
         replica: Option<&Replica>,
     ) -> Result<bool, HelloRefusal> {
         let member = Member { node: peer.node, incarnation: peer.incarnation };
-        let mut has_place = !self.links.has_rival(member);
+        let mut has_room = !self.links.has_rival(member);
         if let Some(replica) = replica {
             self.accept_unknown(peer, replica);
-            has_place |= replica.members().has(member);
+            has_room |= replica.members().has(member);
         }
-        self.formation.meet(peer, has_place)
+        self.formation.meet(peer, has_room)
     }
 }

@@ -33,7 +33,7 @@ impl Members {
     /// Whether this node has [accepted](Self::accept_unknown) a replica that has turned out to be no member.
     /// Its connections must then be closed. When it connects again, it is refused, and so learns that it was
     /// removed.
-    pub(crate) fn has_accepted_stranger(&self, replica: &Replica) -> bool {
+    pub(crate) fn has_accepted_non_member(&self, replica: &Replica) -> bool {
         let accepted = self.formation.nodes();
         accepted.common(nodes_and_leader(replica)).len() < accepted.len() && self.knows_members(replica)
     }

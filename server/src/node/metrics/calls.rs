@@ -39,7 +39,7 @@ enum Ending {
 
 /// The number of answers and the latency of writes and reads since the node started.
 #[derive(Clone, Debug)]
-pub(crate) struct CallFigures {
+pub(crate) struct CallMetrics {
     /// The number of answers, by [`CallGroup`] and [`Ending`].
     pub(crate) answers: [[u64; Ending::ALL.len()]; 3],
     /// The microseconds from the arrival of a write to its answer. Writes that were refused do not count.
@@ -57,7 +57,7 @@ pub(crate) struct CallFigures {
 pub struct Calls {
     /// The time of the current event.
     now: Time,
-    figures: CallFigures,
+    metrics: CallMetrics,
     /// `None` if slow calls are not logged.
     slow: Option<SlowCalls>,
 }
@@ -72,7 +72,7 @@ impl CallKind {
     }
 }
 
-impl CallFigures {
+impl CallMetrics {
     fn new() -> Self {
         Self {
             answers: Default::default(),
@@ -94,13 +94,13 @@ impl Calls {
     pub(crate) fn new(slow: Time) -> Self {
         Self {
             now: Time::ZERO,
-            figures: CallFigures::new(),
+            metrics: CallMetrics::new(),
             slow: (!slow.is_zero()).then(|| SlowCalls::new(slow)),
         }
     }
 
-    pub(crate) fn figures(&self) -> &CallFigures {
-        &self.figures
+    pub(crate) fn metrics(&self) -> &CallMetrics {
+        &self.metrics
     }
 
     /// Sets the current time. The node calls this before it handles an event.
@@ -108,7 +108,7 @@ impl Calls {
         self.now = now;
     }
 
-    /// Called in each turn of the event loop, before this node answers requests. `durable` is the last
+    /// Called in each iteration of the event loop, before this node answers requests. `durable` is the last
     /// durable entry of this node's log, and `committed` is the last committed one.
     pub(crate) fn begin_answers(&mut self, now: Time, durable: Index, committed: Index) {
         self.now = now;
@@ -123,8 +123,8 @@ impl Calls {
         match outcome {
             Outcome::Unknown { index, .. } => entry = Some(*index),
             Outcome::Refused(refusal) => {
-                self.figures.moved += u64::from(refusal.is_moved());
-                self.figures.across_slots += u64::from(refusal.is_across_slots());
+                self.metrics.moved += u64::from(refusal.is_moved());
+                self.metrics.across_slots += u64::from(refusal.is_across_slots());
             }
             _ => {}
         }
@@ -156,11 +156,11 @@ impl Calls {
 
     #[inline]
     fn record(&mut self, call: &Call, ending: Ending, was_tried: bool, entry: Option<Index>) {
-        self.figures.answers[call.kind.group() as usize][ending as usize] += 1;
+        self.metrics.answers[call.kind.group() as usize][ending as usize] += 1;
         let took = self.now.saturating_sub(call.arrived);
         match call.kind.group() {
-            CallGroup::Writes if was_tried => self.figures.write_us.saturating_record(micros(took)),
-            CallGroup::Reads if was_tried => self.figures.read_us.saturating_record(micros(took)),
+            CallGroup::Writes if was_tried => self.metrics.write_us.saturating_record(micros(took)),
+            CallGroup::Reads if was_tried => self.metrics.read_us.saturating_record(micros(took)),
             _ => {}
         }
         if let Some(slow) = &mut self.slow
@@ -252,14 +252,14 @@ mod tests {
         calls.answered(&write(ms(20)), None, &Outcome::Refused(Refusal::Stopping));
         calls.answered(&read(Consistency::Local), None, &Outcome::Refused(Refusal::TokenLost));
         calls.answered(&read(Consistency::Linearizable), None, &Outcome::Pong);
-        let figures = calls.figures();
-        let counted = |group| figures.by_outcome(group).filter(|(_, count)| *count > 0).collect::<Vec<_>>();
+        let metrics = calls.metrics();
+        let counted = |group| metrics.by_outcome(group).filter(|(_, count)| *count > 0).collect::<Vec<_>>();
         assert_eq!(counted(CallGroup::Writes), [("unknown", 1), ("stopping", 1)]);
         assert_eq!(counted(CallGroup::Reads), [("ok", 1), ("refused", 1)]);
         assert!(counted(CallGroup::Others).is_empty());
-        assert_eq!(figures.write_us.len(), 1);
-        assert!((figures.write_us.min()..=figures.write_us.max()).contains(&20_000));
-        assert_eq!(figures.read_us.len(), 1);
-        assert!((figures.read_us.min()..=figures.read_us.max()).contains(&30_000));
+        assert_eq!(metrics.write_us.len(), 1);
+        assert!((metrics.write_us.min()..=metrics.write_us.max()).contains(&20_000));
+        assert_eq!(metrics.read_us.len(), 1);
+        assert!((metrics.read_us.min()..=metrics.read_us.max()).contains(&30_000));
     }
 }

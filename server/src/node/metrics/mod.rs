@@ -18,11 +18,11 @@ use histograms::Serialiser;
 use notes::Notes;
 
 pub use calls::Calls;
-pub(crate) use calls::{CallFigures, CallGroup};
+pub(crate) use calls::{CallGroup, CallMetrics};
 pub(super) use lag::{Lag, LagSerialised};
 pub(super) use slow_calls::Call;
 
-/// The figures of a node, apart from those of its [`Calls`].
+/// The metrics of a node, apart from those of its [`Calls`].
 #[derive(Debug)]
 pub(super) struct Metrics {
     pub(super) batches: Batches,

@@ -1,7 +1,7 @@
 //! Logs the requests that were slow, and where their time went.
 //!
 //! For a write, the line says how long after its arrival its entry was durable on this node, and when it was
-//! committed. To know this, the module records in each turn of the event loop up to which entry the log is
+//! committed. To know this, the module records in each iteration of the event loop up to which entry the log is
 //! durable and committed. So it need not record anything for each request.
 
 use quorate_protocol::Index;
@@ -110,7 +110,7 @@ impl SlowCalls {
         Self { from, durable: Reached::default(), committed: Reached::default(), lines: Lines::default() }
     }
 
-    /// Called in each turn of the event loop, before requests are answered. Records up to which entry the log
+    /// Called in each iteration of the event loop, before requests are answered. Records up to which entry the log
     /// is durable and committed.
     pub(super) fn note_progress(&mut self, now: Time, durable: Index, committed: Index) {
         self.durable.reach(durable, now);

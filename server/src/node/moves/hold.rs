@@ -20,7 +20,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Answer, MoveId, Stage};
 use quorate_protocol::{Index, Term};
 
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::node::writes::HeldWrite;
@@ -124,26 +124,26 @@ impl Hold {
 
     /// Answers the movers that wait for a page, once all entries from before the hold are applied. Otherwise they
     /// would need one more page, and the hold would last one commit longer.
-    pub(crate) fn answer_due(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
+    pub(crate) fn answer_due(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         if self.readers.is_empty()
-            || self.current(turn).is_some_and(|hold| hold.last > turn.replica.applied())
+            || self.current(context).is_some_and(|hold| hold.last > context.replica.applied())
         {
             return;
         }
         for (requester, id, number) in std::mem::take(&mut self.readers) {
-            let store = &mut turn.base.storage.store;
+            let store = &mut context.base.storage.store;
             let page =
                 store.copy_progress().filter(|copy| copy.id == id).and_then(|_| store.read_copy(number));
             let answer = page.zip(store.copy_progress()).map_or(Answer::Missing, |(page, copy)| {
                 let stage = match copy.has_walked {
                     false => Stage::Walking,
-                    true if self.may_release(turn, id, number.saturating_add(1)) => Stage::Complete,
+                    true if self.may_release(context, id, number.saturating_add(1)) => Stage::Complete,
                     true => Stage::CatchingUp,
                 };
                 Answer::Page {
                     page,
                     stage,
-                    revision: turn.base.storage.store.revision(turn.replica.applied()),
+                    revision: context.base.storage.store.revision(context.replica.applied()),
                 }
             });
             requester.tell_result(Outcome::Shard(answer), effects);
@@ -153,29 +153,31 @@ impl Hold {
     /// Takes a mover's request for a page, and begins or ends a hold if it is time for it.
     pub(super) fn read(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         id: MoveId,
         number: u64,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        let copy = turn.base.storage.store.copy_progress();
+        let copy = context.base.storage.store.copy_progress();
         if let Some(copy) = copy.filter(|copy| copy.id == id && copy.pages == number && copy.has_walked) {
-            match self.current(turn) {
-                Some(hold) if hold.is_over_before(number, turn.now) => self.end(&mut turn.base.storage.store),
-                Some(hold) => self.active = Some(Active { until: turn.now + HOLD_MAX, ..hold }),
-                None => self.maybe_begin(turn, id, number, copy.noted),
+            match self.current(context) {
+                Some(hold) if hold.is_over_before(number, context.now) => {
+                    self.end(&mut context.base.storage.store)
+                }
+                Some(hold) => self.active = Some(Active { until: context.now + HOLD_MAX, ..hold }),
+                None => self.maybe_begin(context, id, number, copy.noted),
             }
         }
         self.readers.push((requester, id, number));
-        self.answer_due(turn, effects);
+        self.answer_due(context, effects);
         Ok(())
     }
 
     /// Whether the slots can be released now, if the target has stored this number of pages.
-    pub(super) fn may_release(&self, turn: &Turn<'_>, id: MoveId, pages: u64) -> bool {
-        let copy = turn.base.storage.store.copy_progress();
-        self.current(turn).is_some_and(|hold| hold.id == id && hold.last <= turn.replica.applied())
+    pub(super) fn may_release(&self, context: &Context<'_>, id: MoveId, pages: u64) -> bool {
+        let copy = context.base.storage.store.copy_progress();
+        self.current(context).is_some_and(|hold| hold.id == id && hold.last <= context.replica.applied())
             && copy.is_some_and(|copy| copy.pages == pages && copy.has_walked && copy.noted == 0)
     }
 
@@ -185,15 +187,15 @@ impl Hold {
     }
 
     /// Ends a hold that has lasted too long or is of no use, and refuses the writes whose deadline has passed.
-    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
-        if !turn.goes_on_leading() {
-            turn.base.storage.store.end_copy();
+    pub(super) fn tick(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+        if !context.goes_on_leading() {
+            context.base.storage.store.end_copy();
         }
-        if self.current(turn).is_none_or(|hold| turn.now >= hold.until) {
-            self.end(&mut turn.base.storage.store);
+        if self.current(context).is_none_or(|hold| context.now >= hold.until) {
+            self.end(&mut context.base.storage.store);
         }
         self.writes.retain(|write| {
-            let is_overdue = write.requester.is_overdue(turn.now);
+            let is_overdue = write.requester.is_overdue(context.now);
             if is_overdue {
                 self.writes_bytes -= write.memory_bytes();
                 let why = "the key's slot is moving to another shard: try again";
@@ -204,25 +206,26 @@ impl Hold {
     }
 
     /// The hold, if it is of this node's present leadership and copy.
-    fn current(&self, turn: &Turn<'_>) -> Option<Active> {
-        let id = turn.base.storage.store.copy_progress()?.id;
-        self.active
-            .filter(|hold| turn.replica.is_leader() && (hold.term, hold.id) == (turn.replica.term(), id))
+    fn current(&self, context: &Context<'_>) -> Option<Active> {
+        let id = context.base.storage.store.copy_progress()?.id;
+        self.active.filter(|hold| {
+            context.replica.is_leader() && (hold.term, hold.id) == (context.replica.term(), id)
+        })
     }
 
-    fn maybe_begin(&mut self, turn: &mut Turn<'_>, id: MoveId, pages: u64, noted: usize) {
+    fn maybe_begin(&mut self, context: &mut Context<'_>, id: MoveId, pages: u64, noted: usize) {
         self.backlog.take_if(|its| its.id != id);
         let backlog =
             self.backlog.get_or_insert(Backlog { id, fewest: usize::MAX, in_vain: 0, needs_holds: false });
         backlog.in_vain = if noted < backlog.fewest { 0 } else { backlog.in_vain + 1 };
         backlog.fewest = backlog.fewest.min(noted);
         backlog.needs_holds |= noted <= NOTED_FEW || backlog.in_vain >= PAGES_IN_VAIN;
-        let (store, is_short) = (&mut turn.base.storage.store, backlog.in_vain < HOLDS_IN_VAIN);
+        let (store, is_short) = (&mut context.base.storage.store, backlog.in_vain < HOLDS_IN_VAIN);
         let moving = store.shard().and_then(|own| own.moving());
         if !is_short && moving.is_some_and(|its| its.slots.len() > SLOTS_FEW) {
             store.end_copy();
         } else if backlog.needs_holds {
-            let (term, last, began) = (turn.replica.term(), turn.replica.last(), turn.now);
+            let (term, last, began) = (context.replica.term(), context.replica.last(), context.now);
             self.active =
                 Some(Active { id, term, last, until: began + HOLD_MAX, began, first_page: pages, is_short });
             store.set_held(true);

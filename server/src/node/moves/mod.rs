@@ -10,7 +10,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{self, Answer, Report, Request, Step};
 use quorate_protocol::{ClusterId, Index, Term};
 
-use super::base::{Base, Turn};
+use super::base::{Base, Context};
 use super::effects::Effects;
 use super::health::ShardWait;
 use super::operation::Operation;
@@ -22,7 +22,7 @@ use crate::store::{Shard, Store};
 use hold::Hold;
 use progress::Progress;
 
-pub(crate) use progress::ShardFigures;
+pub(crate) use progress::ShardMetrics;
 
 /// How many entries of a sweep one tick appends while no client writes. Otherwise it appends one.
 const IDLE_SWEEPS: usize = 8;
@@ -45,32 +45,32 @@ impl Moves {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn request(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         writes: &mut Writes,
         requester: Requester,
         request: &Request,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        let is_answered_by_any = *request == Request::Report && turn.replica.leader().is_none();
-        if !turn.replica.is_leader() && !is_answered_by_any {
-            return Err(turn.not_leader());
+        let is_answered_by_any = *request == Request::Report && context.replica.leader().is_none();
+        if !context.replica.is_leader() && !is_answered_by_any {
+            return Err(context.not_leader());
         }
-        let store = &turn.base.storage.store;
+        let store = &context.base.storage.store;
         let step = match request {
             Request::Report => None,
-            Request::Read { id, pages } => return self.hold.read(turn, requester, *id, *pages, effects),
+            Request::Read { id, pages } => return self.hold.read(context, requester, *id, *pages, effects),
             Request::Secret(id) => {
                 let secret = store.shard().and_then(|own| own.secret_of(*id));
                 requester
                     .tell_result(Outcome::Shard(secret.map_or(Answer::Missing, Answer::Secret)), effects);
                 return Ok(());
             }
-            // A ticket that is of no use takes no entry, as users without the right to write can send one.
+            // A ticket that is of no use takes no entry, as users without the permission to write can send one.
             Request::Take(ticket) => {
                 store.shard().filter(|own| own.accepts(ticket)).map(|_| Step::Take(*ticket))
             }
             Request::Step(Step::Release { id, pages, .. })
-                if !self.hold.may_release(turn, *id, *pages) && !is_on(Mutant::ReleaseWithoutHold) =>
+                if !self.hold.may_release(context, *id, *pages) && !is_on(Mutant::ReleaseWithoutHold) =>
             {
                 None
             }
@@ -78,22 +78,22 @@ impl Moves {
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
         };
         let Some(step) = step else {
-            self.report(turn.base, turn.replica, requester, effects);
+            self.report(context.base, context.replica, requester, effects);
             return Ok(());
         };
         let releases = matches!(step, Step::Release { .. });
         let changes_owner =
             releases || matches!(step, Step::Join { .. } | Step::Take(_) | Step::Resume { .. });
-        let index = propose(turn, writes, step)?;
+        let index = propose(context, writes, step)?;
         if changes_owner {
-            turn.base.access.audit_change(requester.client, &Operation::Shard(request.clone().into()));
+            context.base.access.audit_change(requester.client, &Operation::Shard(request.clone().into()));
         }
         writes.acknowledgements.wait(index, requester, 0);
         if releases {
             // The writes that have waited come after the release now, and are sent on to the target. No page may
             // follow, as watches go on at the target from its last one.
-            turn.base.storage.store.end_copy();
-            self.hold.end(&mut turn.base.storage.store);
+            context.base.storage.store.end_copy();
+            self.hold.end(&mut context.base.storage.store);
         }
         Ok(())
     }
@@ -118,15 +118,20 @@ impl Moves {
     }
 
     /// Ends what has waited too long, and goes on with a sweep.
-    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &mut impl Effects) {
-        self.hold.tick(turn, effects);
-        let is_sweeping = turn.base.storage.store.shard().is_some_and(|own| own.is_sweeping());
-        let (term, applied) = (turn.replica.term(), turn.replica.applied());
-        if is_sweeping && turn.replica.is_leader() && self.swept <= (term, applied) {
-            let is_idle = self.swept == (term, turn.replica.last());
+    pub(super) fn tick(
+        &mut self,
+        context: &mut Context<'_>,
+        writes: &mut Writes,
+        effects: &mut impl Effects,
+    ) {
+        self.hold.tick(context, effects);
+        let is_sweeping = context.base.storage.store.shard().is_some_and(|own| own.is_sweeping());
+        let (term, applied) = (context.replica.term(), context.replica.applied());
+        if is_sweeping && context.replica.is_leader() && self.swept <= (term, applied) {
+            let is_idle = self.swept == (term, context.replica.last());
             for _ in 0..if is_idle { IDLE_SWEEPS } else { 1 } {
                 // After a refusal, a later tick tries again.
-                let Ok(index) = propose(turn, writes, Step::Sweep) else { break };
+                let Ok(index) = propose(context, writes, Step::Sweep) else { break };
                 self.swept = (term, index);
             }
         }
@@ -161,11 +166,11 @@ impl Moves {
         Ok(())
     }
 
-    /// The shard's figures; none if the cluster is no shard, and is not to become one.
-    pub(super) fn figures(&self, base: &Base, now: Time) -> Option<ShardFigures> {
-        Some(ShardFigures {
+    /// The shard's metrics; none if the cluster is no shard, and is not to become one.
+    pub(super) fn metrics(&self, base: &Base, now: Time) -> Option<ShardMetrics> {
+        Some(ShardMetrics {
             batches_across_slots: self.batches_across_slots,
-            ..self.progress.figures(base, now)?
+            ..self.progress.metrics(base, now)?
         })
     }
 
@@ -198,18 +203,18 @@ impl Moves {
     }
 }
 
-fn propose(turn: &mut Turn<'_>, writes: &mut Writes, step: Step) -> Result<Index, Refusal> {
+fn propose(context: &mut Context<'_>, writes: &mut Writes, step: Step) -> Result<Index, Refusal> {
     if !step.is_valid() {
         return Err(Refusal::BadRequest("a key, a value or a revision in the step is over its limit".into()));
     }
-    if turn.base.storage.store.region().is_some() {
+    if context.base.storage.store.region().is_some() {
         return Err(Refusal::BadRequest("it is a region, and such a cluster cannot have shards".into()));
     }
-    turn.base.check_disk(turn.now, turn.replica)?;
-    let (growth, storage) = (Store::growth_by(&step), &mut turn.base.storage);
+    context.base.check_disk(context.now, context.replica)?;
+    let (growth, storage) = (Store::growth_by(&step), &mut context.base.storage);
     storage.check_space(growth)?;
-    storage.memory.admit(turn.now, &storage.store, growth, false)?;
-    let index = writes.propose_step(turn, "shards", &Payload::Shard(step.into()))?;
-    turn.base.storage.memory.appended(index, growth);
+    storage.memory.admit(context.now, &storage.store, growth, false)?;
+    let index = writes.propose_step(context, "shards", &Payload::Shard(step.into()))?;
+    context.base.storage.memory.appended(index, growth);
     Ok(index)
 }

@@ -1,4 +1,4 @@
-//! What operators learn about a node's shard: log lines, and the figures for metrics. Nothing here decides anything.
+//! What operators learn about a node's shard: log lines, and metrics. Nothing here decides anything.
 
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Move, ShardId};
@@ -9,7 +9,7 @@ use crate::replica::Time;
 
 /// A node's shard at one moment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ShardFigures {
+pub(crate) struct ShardMetrics {
     pub(crate) id: ShardId,
     /// The first shard's cluster, which is the same in all shards; none until this one was added.
     pub(crate) origin: Option<ClusterId>,
@@ -26,19 +26,19 @@ pub(crate) struct ShardFigures {
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// None until the node has caught up, so that a start does not log old steps again.
-    logged: Option<(ShardFigures, Option<Move>)>,
+    logged: Option<(ShardMetrics, Option<Move>)>,
     move_began: Time,
 }
 
 impl Progress {
-    /// The figures now; none if the cluster is no shard, and is not to become one.
-    pub(super) fn figures(&self, base: &Base, now: Time) -> Option<ShardFigures> {
+    /// The metrics now; none if the cluster is no shard, and is not to become one.
+    pub(super) fn metrics(&self, base: &Base, now: Time) -> Option<ShardMetrics> {
         let (store, wait) = (&base.storage.store, ShardWait::of(base));
         let Some(own) = store.shard() else {
-            return wait.map(|_| ShardFigures { id: base.shard, wait, ..Default::default() });
+            return wait.map(|_| ShardMetrics { id: base.shard, wait, ..Default::default() });
         };
         let stored = own.moving().map(|moving| moving.pages);
-        Some(ShardFigures {
+        Some(ShardMetrics {
             id: own.id(),
             origin: Some(own.origin()),
             slots: own.owned().len(),
@@ -55,7 +55,7 @@ impl Progress {
         if self.logged.is_none() && !has_caught_up {
             return;
         }
-        let new = self.figures(base, now).unwrap_or_default();
+        let new = self.metrics(base, now).unwrap_or_default();
         let moving = base.storage.store.shard().and_then(|own| own.moving());
         let (old, moved) = self.logged.replace((new.clone(), moving.cloned())).unwrap_or_default();
         let (shard, slots) = (new.id, new.slots);

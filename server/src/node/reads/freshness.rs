@@ -5,9 +5,9 @@
 //! old as the last append whose committed entries it has applied. That age counts from when the leader sent the
 //! append, which may have waited on a congested link for long.
 //!
-//! # Rights
+//! # Permissions
 //!
-//! The [users](crate::node::access) are a part of the data, so a node that lacks entries may not know which rights
+//! The [users](crate::node::access) are a part of the data, so a node that lacks entries may not know which permissions
 //! were taken away. So in a cluster with users, a node that has just started refuses local reads, session
 //! reads and watches. It answers them once it has everything that its leader had committed when the node
 //! first heard it. If the node hears no leader for [`SILENCE_TIMEOUTS`], it goes by the users in its own
@@ -33,7 +33,7 @@ use std::collections::VecDeque;
 use quorate_protocol::Index;
 use quorate_protocol::response::Refusal;
 
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::replica::{Recovered, Replica, Time};
 
 /// The least time between two messages that this node remembers. So the measured age of its data may be wrong
@@ -115,11 +115,11 @@ impl Freshness {
     }
 
     /// Records an append that this node's leader has `sent`.
-    pub(crate) fn hear_append(&mut self, turn: &Turn<'_>, sent: Time, commit: Index) {
-        self.quiet_since = Some(turn.now);
-        let replica = &*turn.replica;
+    pub(crate) fn hear_append(&mut self, context: &Context<'_>, sent: Time, commit: Index) {
+        self.quiet_since = Some(context.now);
+        let replica = &*context.replica;
         let applied = replica.applied();
-        let lacks_users = turn.base.access.lacks_users() && !self.has_caught_up(applied);
+        let lacks_users = context.base.access.lacks_users() && !self.has_caught_up(applied);
         // The cluster has users, but this node knows none. A new leader may not know yet that the entry which
         // added the first user is committed, so `commit` may be too low. Until this node has applied an entry
         // of the leader's term, the message therefore shows only that there is a leader.
@@ -149,28 +149,29 @@ impl Freshness {
     }
 
     /// Whether other nodes may have had changes for a while that this one lacks.
-    pub(super) fn is_stale(&self, turn: &Turn<'_>) -> bool {
-        let settings = &turn.base.settings;
-        let behind = self.behind(turn.now, turn.replica, settings.heartbeat);
+    pub(super) fn is_stale(&self, context: &Context<'_>) -> bool {
+        let settings = &context.base.settings;
+        let behind = self.behind(context.now, context.replica, settings.heartbeat);
         behind.is_none_or(|behind| behind > STALE_TIMEOUTS * settings.election_timeout)
     }
 
     /// Refuses to answer from this node's own data while that data may be incomplete. The node may lack
-    /// changes to the rights of users, its disk may be new, or its log may have been damaged. See the
+    /// changes to the permissions of users, its disk may be new, or its log may have been damaged. See the
     /// [module](self).
-    pub(super) fn check_complete(&self, turn: &Turn<'_>) -> Result<(), Refusal> {
-        let replica = &*turn.replica;
+    pub(super) fn check_complete(&self, context: &Context<'_>) -> Result<(), Refusal> {
+        let replica = &*context.replica;
         // This condition comes first, because it holds for almost every read.
         if self.has_caught_up(replica.applied()) || replica.has_applied_earlier_terms() {
             return Ok(());
         }
         let is_left_alone = || {
-            let silence = self.quiet_since.map(|since| turn.now.saturating_sub(since));
-            silence.is_some_and(|silence| silence >= SILENCE_TIMEOUTS * turn.base.settings.election_timeout)
+            let silence = self.quiet_since.map(|since| context.now.saturating_sub(since));
+            silence
+                .is_some_and(|silence| silence >= SILENCE_TIMEOUTS * context.base.settings.election_timeout)
         };
-        let may_answer = match turn.base.access.has_users() {
+        let may_answer = match context.base.access.has_users() {
             true => is_left_alone(),
-            false if turn.base.access.lacks_users() => false,
+            false if context.base.access.lacks_users() => false,
             false => {
                 // A voting member may have started without data because the cluster has just formed. Then it
                 // lacks nothing.

@@ -10,7 +10,7 @@ mod watches;
 use quorate_protocol::request::{self, Consistency};
 use quorate_protocol::response::Refusal;
 
-use super::base::Turn;
+use super::base::Context;
 use super::effects::Effects;
 use super::operation::Query;
 use super::requester::Requester;
@@ -44,7 +44,7 @@ impl Reads {
     /// Answers a read now, or keeps it until it can be answered.
     pub(super) fn read(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         consistency: &Consistency,
         query: &Query<'_>,
@@ -52,16 +52,16 @@ impl Reads {
     ) -> Result<(), Refusal> {
         check(query)?;
         if is_on(Mutant::ReadCheckedOnlyOnArrival) {
-            query::check_owned(&turn.base.storage.store, query)?;
+            query::check_owned(&context.base.storage.store, query)?;
         }
-        let condition = Condition::request(turn, consistency)?;
-        self.waiting.read(turn, &self.freshness, requester, condition, query, effects)
+        let condition = Condition::request(context, consistency)?;
+        self.waiting.read(context, &self.freshness, requester, condition, query, effects)
     }
 
     /// Answers the reads that are ready or overdue, and sends every watch the changes that it has not received.
-    pub(super) fn answer_due(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
-        self.waiting.answer_due(turn, &self.freshness, effects);
-        self.watches.tell(turn, &self.freshness, effects);
+    pub(super) fn answer_due(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+        self.waiting.answer_due(context, &self.freshness, effects);
+        self.watches.tell(context, &self.freshness, effects);
     }
 }
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::range;
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::operation::{Paging, Query};
 use crate::node::requester::Requester;
@@ -94,17 +94,17 @@ pub(super) fn check_owned(store: &Store, query: &Query<'_>) -> Result<(), Refusa
 
 /// Answers a read from the store as it is, at the entry `token`. Returns how many bytes the answer counts as.
 pub(super) fn answer(
-    turn: &Turn<'_>,
+    context: &Context<'_>,
     token: Token,
     requester: &Requester,
     query: &Query<'_>,
     effects: &mut impl Effects,
 ) -> Result<usize, Refusal> {
-    let (store, clocks) = (&turn.base.storage.store, &turn.base.members.clocks);
+    let (store, clocks) = (&context.base.storage.store, &context.base.members.clocks);
     match query {
         Query::Key(key) => {
             let found = store.get(key).filter(|its| {
-                !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(clocks.time(turn.now, effects)))
+                !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(clocks.time(context.now, effects)))
             });
             requester.tell(Outcome::Value { token, value: found.map(Into::into) }, effects);
             Ok(ITEM_BYTES + found.map_or(0, |found| found.value.len()))
@@ -122,7 +122,7 @@ pub(super) fn answer(
             if bytes > max {
                 return Err(reason::read_too_large(bytes, max));
             }
-            let now = clocks.time(turn.now, effects);
+            let now = clocks.time(context.now, effects);
             requester.tell_result(extension::Outcome::Records { token, now, records }, effects);
             Ok(ITEM_BYTES * keys.len() + bytes)
         }
@@ -140,7 +140,9 @@ pub(super) fn answer(
             }
             let more = found.next().is_some();
             let outcome = match slots {
-                None => extension::Outcome::Page { token, now: clocks.time(turn.now, effects), items, more },
+                None => {
+                    extension::Outcome::Page { token, now: clocks.time(context.now, effects), items, more }
+                }
                 Some(_) => extension::Outcome::SlotsPage { token, items, last: last.filter(|_| more) },
             };
             requester.tell_result(outcome, effects);

@@ -8,7 +8,7 @@ use quorate_protocol::shard;
 use super::freshness::Freshness;
 use super::query;
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::node::operation::Query;
 use crate::node::{expiry, storage};
@@ -26,14 +26,14 @@ pub(super) enum Condition {
 
 impl Condition {
     /// The condition of a read that arrives now. A linearizable read makes the leader ask for confirmation.
-    pub(super) fn request(turn: &mut Turn<'_>, consistency: &Consistency) -> Result<Self, Refusal> {
+    pub(super) fn request(context: &mut Context<'_>, consistency: &Consistency) -> Result<Self, Refusal> {
         Ok(match consistency {
             Consistency::Local => Self::Nothing,
             Consistency::Session(_) if is_on(Mutant::TokenIgnored) => Self::Nothing,
             Consistency::Session(token) => Self::Applied(*token),
-            Consistency::Linearizable => match turn.replica.request_read(turn.now) {
+            Consistency::Linearizable => match context.replica.request_read(context.now) {
                 Ok(ticket) => Self::Confirmed(ticket),
-                Err(ReadError::NotLeader) => return Err(turn.not_leader()),
+                Err(ReadError::NotLeader) => return Err(context.not_leader()),
                 Err(error @ ReadError::NotReady) => return Err(Refusal::NotReady(error.to_string())),
             },
         })
@@ -48,7 +48,7 @@ impl Condition {
     #[inline]
     pub(super) fn remove_due(
         self,
-        Turn { now, replica, base }: &mut Turn<'_>,
+        Context { now, replica, base }: &mut Context<'_>,
         query: &Query<'_>,
         effects: &impl Effects,
     ) -> Result<Option<Self>, Refusal> {
@@ -74,13 +74,13 @@ impl Condition {
 
 /// The state from which reads are answered.
 pub(super) struct Source<'a> {
-    pub(super) turn: &'a Turn<'a>,
+    pub(super) context: &'a Context<'a>,
     pub(super) freshness: &'a Freshness,
 }
 
 impl Source<'_> {
     pub(super) fn check(&self, condition: &Condition) -> ReadState {
-        let replica = &*self.turn.replica;
+        let replica = &*self.context.replica;
         match condition {
             Condition::Confirmed(ticket) => replica.read_state(ticket),
             Condition::Removed(entry, _) if entry.index <= replica.applied() => ReadState::Ready,
@@ -88,7 +88,7 @@ impl Source<'_> {
                 ReadState::Waiting
             }
             Condition::Removed(..) => ReadState::Lost,
-            _ if self.turn.base.members.is_left_behind(replica) => ReadState::Lost,
+            _ if self.context.base.members.is_left_behind(replica) => ReadState::Lost,
             Condition::Nothing => ReadState::Ready,
             Condition::Applied(token) => {
                 // If the entry that the client knows of is lost or in another shard, waiting is useless. The read
@@ -96,7 +96,7 @@ impl Source<'_> {
                 let is_to_come = |Token { term, index }| {
                     index > replica.applied() && !replica.terms().rule_out(term, index, replica.applied())
                 };
-                let waits = self.turn.base.storage.store.local(*token).is_some_and(is_to_come);
+                let waits = self.context.base.storage.store.local(*token).is_some_and(is_to_come);
                 if waits { ReadState::Waiting } else { ReadState::Ready }
             }
         }
@@ -104,17 +104,17 @@ impl Source<'_> {
 
     /// The entry at which a read that is ready sees the store.
     pub(super) fn position(&self, condition: &Condition) -> Result<Token, Refusal> {
-        let replica = &*self.turn.replica;
-        if !self.turn.base.storage.has_keys() {
+        let replica = &*self.context.replica;
+        if !self.context.base.storage.has_keys() {
             return Err(storage::loading());
         }
         // If other replicas have confirmed that this node leads, it has every committed entry. For any other
         // read, this node may lack entries that have changed what users may read.
         if !matches!(condition, Condition::Confirmed(_) | Condition::Removed(..)) {
-            self.freshness.check_complete(self.turn)?;
+            self.freshness.check_complete(self.context)?;
         }
         let term = |index| replica.terms().term(index);
-        let store = &self.turn.base.storage.store;
+        let store = &self.context.base.storage.store;
         if let Condition::Applied(token) = condition {
             let token = store.local(*token).ok_or_else(shard::moved)?;
             if token.index > replica.applied() || term(token.index) != Some(token.term) {
@@ -126,10 +126,10 @@ impl Source<'_> {
 
     /// The refusal of a read whose condition is not met in time.
     pub(super) fn why_not(&self, condition: &Condition) -> Refusal {
-        let replica = &*self.turn.replica;
-        let is_full = self.turn.base.storage.disk.obstacle() == Some(Obstacle::DiskFull);
+        let replica = &*self.context.replica;
+        let is_full = self.context.base.storage.disk.obstacle() == Some(Obstacle::DiskFull);
         match condition {
-            _ if self.turn.base.members.is_left_behind(replica) => Refusal::Stopping,
+            _ if self.context.base.members.is_left_behind(replica) => Refusal::Stopping,
             Condition::Applied(_) => Refusal::Behind { applied: replica.applied() },
             _ if replica.is_leader() && replica.commit() < replica.last() && is_full => {
                 Refusal::NotReady(format!("it must store an entry before this read, but {}", Obstacle::DiskFull))
@@ -141,7 +141,7 @@ impl Source<'_> {
                 "a key has expired, and too few replicas have stored that in time: try again, or make a local read \
                  (--read local), which may show expired keys".into(),
             ),
-            _ => self.turn.not_leader(),
+            _ => self.context.not_leader(),
         }
     }
 }

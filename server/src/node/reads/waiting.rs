@@ -4,10 +4,10 @@
 //!
 //! Many reads may become ready at once. To bound the memory for answers, a client with a full output buffer
 //! gets no further answers until it has received earlier ones. Its ready reads are held back in a queue of
-//! their own. So a turn of the event loop checks each such client once, not each of its reads.
+//! their own. So an iteration of the event loop checks each such client once, not each of its reads.
 //!
-//! Answers also take time: a scan of many keys needs some milliseconds. After [`TURN_BYTES`] of answers, all
-//! further reads wait for the next turn, which begins with the next client. Otherwise a hundred scans at once
+//! Answers also take time: a scan of many keys needs some milliseconds. After [`ITERATION_BYTES`] of answers, all
+//! further reads wait for the next iteration, which begins with the next client. Otherwise a hundred scans at once
 //! could keep the leader from sending heartbeats for longer than an election timeout.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use super::freshness::Freshness;
 use super::query::{self, OwnedQuery};
 use super::source::{Condition, Source};
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Query};
 use crate::node::requester::Requester;
@@ -29,11 +29,11 @@ use crate::store::AHEAD;
 /// Limit of memory for waiting reads. Further reads that would have to wait are refused as overloaded.
 const WAITING_BYTES_MAX: usize = 256 << 20;
 
-/// After this number of bytes of answers, further reads wait for the next turn of the event loop. Reads that
+/// After this number of bytes of answers, further reads wait for the next iteration of the event loop. Reads that
 /// are answered as soon as they arrive have the same limit, counted separately.
-const TURN_BYTES: usize = 4 << 20;
+const ITERATION_BYTES: usize = 4 << 20;
 
-/// What the search for due keys counts as towards [`TURN_BYTES`], if it finds some. It may walk a whole page.
+/// What the search for due keys counts as towards [`ITERATION_BYTES`], if it finds some. It may walk a whole page.
 const REMOVAL_BYTES: usize = 256 << 10;
 
 /// The waiting reads of all clients.
@@ -42,16 +42,16 @@ pub(crate) struct WaitingReads {
     /// Reads that are not ready yet.
     list: Vec<WaitingRead>,
     /// Reads that are ready but held back, because their client has not received earlier answers, or because
-    /// this turn of the event loop has answered enough. A client without such reads has no queue.
+    /// this iteration of the event loop has answered enough. A client without such reads has no queue.
     held: BTreeMap<ClientId, VecDeque<WaitingRead>>,
     /// Memory of all waiting reads, in bytes.
     bytes: usize,
-    /// Whether the next turn of the event loop can answer more reads, even if no event comes.
+    /// Whether the next iteration of the event loop can answer more reads, even if no event comes.
     go_on: bool,
-    /// The bytes of answers so far in this turn of the event loop, which [`TURN_BYTES`] limits.
+    /// The bytes of answers so far in this iteration of the event loop, which [`ITERATION_BYTES`] limits.
     answered: usize,
-    /// The client whose reads the next turn of the event loop answers first, if reads were held back. If this
-    /// client has none, the turn begins with the client that has the next higher number.
+    /// The client whose reads the next iteration of the event loop answers first, if reads were held back. If this
+    /// client has none, the iteration begins with the client that has the next higher number.
     first: ClientId,
 }
 
@@ -60,14 +60,14 @@ impl WaitingReads {
         self.list.is_empty() && self.held.is_empty()
     }
 
-    /// Whether the next turn of the event loop can answer more reads, even if no event comes.
+    /// Whether the next iteration of the event loop can answer more reads, even if no event comes.
     pub(crate) fn go_on(&self) -> bool {
         self.go_on
     }
 
-    /// Whether this turn may answer another read.
+    /// Whether this iteration may answer another read.
     fn has_time(&self) -> bool {
-        self.answered < TURN_BYTES
+        self.answered < ITERATION_BYTES
     }
 
     /// The clients with reads that are held back, in the order in which they are answered.
@@ -105,21 +105,21 @@ impl WaitingReads {
     /// Answers a read now, or keeps it until it can be answered.
     pub(super) fn read(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         freshness: &Freshness,
         requester: Requester,
         condition: Condition,
         query: &Query<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        let source = Source { turn, freshness };
-        // The end of the turn checks once for all reads that wait for the same confirmation.
+        let source = Source { context, freshness };
+        // The end of the iteration checks once for all reads that wait for the same confirmation.
         let joins_others = matches!(condition, Condition::Confirmed(_))
             && self.list.last().is_some_and(|last| last.condition == condition);
         let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
         match state {
             ReadState::Ready if self.has_time() => {
-                self.ready(turn, freshness, requester, condition, query, effects)
+                self.ready(context, freshness, requester, condition, query, effects)
             }
             // A read that waits for an entry needs a deadline, because the entry may never come.
             ReadState::Waiting
@@ -137,7 +137,7 @@ impl WaitingReads {
     /// Answers a read whose condition is met, unless it has to wait for the removal of due keys.
     fn ready(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         freshness: &Freshness,
         requester: Requester,
         condition: Condition,
@@ -145,23 +145,23 @@ impl WaitingReads {
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
         if !is_on(Mutant::ReadCheckedOnlyOnArrival) {
-            query::check_owned(&turn.base.storage.store, query)?;
+            query::check_owned(&context.base.storage.store, query)?;
         }
-        if let Some(removal) = condition.remove_due(turn, query, effects).transpose() {
+        if let Some(removal) = condition.remove_due(context, query, effects).transpose() {
             self.answered += REMOVAL_BYTES;
             let condition = removal?;
             self.go_on = true; // The replica may have ended its turn already.
             return self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) });
         }
-        let token = Source { turn, freshness }.position(&condition)?;
-        self.answered += query::answer(turn, token, &requester, query, effects)?;
+        let token = Source { context, freshness }.position(&condition)?;
+        self.answered += query::answer(context, token, &requester, query, effects)?;
         Ok(())
     }
 
     /// Answers the reads that are ready or overdue.
     pub(super) fn answer_due(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         freshness: &Freshness,
         effects: &mut impl Effects,
     ) {
@@ -171,9 +171,9 @@ impl WaitingReads {
         }
         // Most reads have the same condition as the one before them, and answering changes no read's state.
         let mut last = None;
-        let mut state_of = |turn: &Turn<'_>, read: &WaitingRead| match last {
+        let mut state_of = |context: &Context<'_>, read: &WaitingRead| match last {
             Some((condition, state)) if condition == read.condition => state,
-            _ => last.insert((read.condition, Source { turn, freshness }.check(&read.condition))).1,
+            _ => last.insert((read.condition, Source { context, freshness }.check(&read.condition))).1,
         };
         let mut were_told = false;
         for client in self.held_clients() {
@@ -181,29 +181,29 @@ impl WaitingReads {
                 && has_room(client, effects)
                 && let Some(read) = self.take_held(client)
             {
-                let state = state_of(turn, &read);
-                self.answer_read(turn, freshness, &read, state, effects);
+                let state = state_of(context, &read);
+                self.answer_read(context, freshness, &read, state, effects);
                 self.first = client + 1;
                 were_told = true;
             }
         }
         let is_over = |read: &mut WaitingRead| {
-            read.requester.is_overdue(turn.now) || state_of(turn, read) != ReadState::Waiting
+            read.requester.is_overdue(context.now) || state_of(context, read) != ReadState::Waiting
         };
         let mut over = self.list.extract_if(.., is_over).collect::<Vec<_>>().into_iter();
         for at in 0.. {
             if at % AHEAD == 0 && over.len() > 1 {
                 let next = over.as_slice().iter().take(AHEAD);
-                turn.base.storage.store.look_ahead_of_reads(next.filter_map(|read| read.query.key()));
+                context.base.storage.store.look_ahead_of_reads(next.filter_map(|read| read.query.key()));
             }
             let Some(read) = over.next() else { break };
             let client = read.requester.client;
             let is_first = !self.held.contains_key(&client);
-            let state = state_of(turn, &read);
+            let state = state_of(context, &read);
             if state == ReadState::Ready && !(is_first && self.has_time() && has_room(client, effects)) {
                 self.held.entry(client).or_default().push_back(read);
             } else {
-                self.answer_read(turn, freshness, &read, state, effects);
+                self.answer_read(context, freshness, &read, state, effects);
                 were_told = true;
             }
         }
@@ -214,7 +214,7 @@ impl WaitingReads {
     /// Answers a read that was waiting.
     fn answer_read(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         freshness: &Freshness,
         read: &WaitingRead,
         state: ReadState,
@@ -222,15 +222,15 @@ impl WaitingReads {
     ) {
         self.bytes -= read.bytes();
         let (WaitingRead { requester, condition, .. }, query) = (read, read.query.borrowed());
-        let source = Source { turn, freshness };
+        let source = Source { context, freshness };
         let answered = match state {
             // The user may have lost the right while the read was waiting.
-            ReadState::Ready => turn
-                .check_rights(
+            ReadState::Ready => context
+                .check_permissions(
                     requester.client,
                     &Operation::Read { consistency: Consistency::Local, query: query.clone() },
                 )
-                .and_then(|()| self.ready(turn, freshness, *requester, *condition, &query, effects)),
+                .and_then(|()| self.ready(context, freshness, *requester, *condition, &query, effects)),
             ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
         };
         if let Err(refusal) = answered {

@@ -1,4 +1,4 @@
-//! A leader's part in sharing keys with other regions. The store applies the steps, and an exchange outside the
+//! A leader's part in sharing keys with other regions. The store applies the steps, and a replicator outside the
 //! cluster carries the pages. `docs/internals/architecture.md` has an outline.
 //!
 //! # Tombstones
@@ -29,7 +29,7 @@ use quorate_protocol::region::{
 use quorate_protocol::response::{Obstacle, Refusal};
 use quorate_protocol::{Index, Term};
 
-use super::base::{Base, Turn};
+use super::base::{Base, Context};
 use super::effects::{ClientId, Effects};
 use super::operation::Operation;
 use super::requester::Requester;
@@ -37,7 +37,7 @@ use super::writes::{Writes, serving_region, version_of_step};
 use crate::replica::{Replica, Time};
 use crate::store::{Growth, Region, Store};
 
-/// How long an exchange waits for a change before it gets an empty page.
+/// How long a replicator waits for a change before it gets an empty page.
 const READ_WAIT: Time = Time::from_secs(1);
 
 /// The time between two purges while there may be tombstones from a wrong clock. Each purge sends those again.
@@ -63,7 +63,7 @@ pub(super) struct Regions {
     time: Timestamp,
 }
 
-/// An exchange that waits for a page.
+/// A replicator that waits for a page.
 #[derive(Debug)]
 struct Reader {
     requester: Requester,
@@ -85,36 +85,38 @@ impl Regions {
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn request(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         writes: &mut Writes,
         requester: Requester,
         request: &Request,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        if !turn.replica.is_leader() {
-            return Err(turn.not_leader());
+        if !context.replica.is_leader() {
+            return Err(context.not_leader());
         }
-        if !turn.replica.has_applied_earlier_terms() {
+        if !context.replica.has_applied_earlier_terms() {
             return Err(Refusal::NotReady("it has just been elected: try again".into()));
         }
-        let store = &turn.base.storage.store;
+        let store = &context.base.storage.store;
         match request {
-            Request::Report => tell(requester, Answer::Report(report(turn, effects)?), effects),
+            Request::Report => tell(requester, Answer::Report(report(context, effects)?), effects),
             Request::Check(step) => {
                 // A command checks its setting before the cluster has joined.
                 if !matches!(step, Step::SetConditions(_)) {
-                    prepare(store, &mut step.clone(), turn.time(effects)?)?;
+                    prepare(store, &mut step.clone(), context.time(effects)?)?;
                 }
-                writes.extension.check_members_know(turn, version_of_step(step), feature(step))?;
-                tell(requester, Answer::Report(report(turn, effects)?), effects);
+                writes.extension.check_members_know(context, version_of_step(step), feature(step))?;
+                tell(requester, Answer::Report(report(context, effects)?), effects);
             }
             Request::Survey => {
-                tell(requester, Answer::Survey(survey(turn.base, report(turn, effects)?)), effects)
+                tell(requester, Answer::Survey(survey(context.base, report(context, effects)?)), effects)
             }
             Request::Measure { prefix, from } => tell(requester, store.measure(prefix, from), effects),
             Request::Room(size) => {
-                let (bytes, bytes_max) =
-                    (store.memory_bytes_with(Growth::of_size(*size)), turn.base.storage.memory.bytes_max());
+                let (bytes, bytes_max) = (
+                    store.memory_bytes_with(Growth::of_size(*size)),
+                    context.base.storage.memory.bytes_max(),
+                );
                 tell(requester, Answer::Room { bytes, bytes_max }, effects);
             }
             Request::Read { .. } | Request::Fetch { .. } if self.readers.len() >= READERS_MAX => {
@@ -124,7 +126,7 @@ impl Regions {
                 return Err(Obstacle::MemoryFull.into());
             }
             Request::Read { to, after, waits } | Request::Fetch { to, after, waits, .. } => {
-                let until = turn.now + if *waits { READ_WAIT } else { Time::ZERO };
+                let until = context.now + if *waits { READ_WAIT } else { Time::ZERO };
                 let wants = if let Request::Fetch { compares, .. } = *request {
                     Wanted::Parcel { compares }
                 } else {
@@ -132,15 +134,15 @@ impl Regions {
                 };
                 self.readers.push(Reader { requester, to: *to, after: *after, until, wants });
             }
-            Request::Time => tell(requester, Answer::Time(turn.time(effects)?), effects),
+            Request::Time => tell(requester, Answer::Time(context.time(effects)?), effects),
             Request::Deliver { parcel, read_at } => {
-                // The exchange may name too early a time. That must not make the sender's clock look wrong.
-                let time = parcel.now.saturating_sub(SKEW_MS_MAX).max(*read_at).min(turn.time(effects)?);
-                let index = propose(turn, writes, Step::Deliver(parcel.clone()), time)?;
+                // The replicator may name too early a time. That must not make the sender's clock look wrong.
+                let time = parcel.now.saturating_sub(SKEW_MS_MAX).max(*read_at).min(context.time(effects)?);
+                let index = propose(context, writes, Step::Deliver(parcel.clone()), time)?;
                 writes.acknowledgements.wait(index, requester, 0);
             }
             Request::Step(step) => {
-                let index = propose(turn, writes, step.clone(), turn.time(effects)?)?;
+                let index = propose(context, writes, step.clone(), context.time(effects)?)?;
                 if matches!(
                     step,
                     Step::Join { .. }
@@ -149,7 +151,8 @@ impl Regions {
                         | Step::Dismiss(_)
                         | Step::SetConditions(_)
                 ) {
-                    turn.base
+                    context
+                        .base
                         .access
                         .audit_change(requester.client, &Operation::Region(request.clone().into()));
                 }
@@ -171,18 +174,18 @@ impl Regions {
         }
     }
 
-    /// Sends pages to the exchanges for which something has changed, or which have waited long enough. Any applied
+    /// Sends pages to the replicators for which something has changed, or which have waited long enough. Any applied
     /// state will do for a page, so the leadership needs no confirmation.
     #[inline]
-    pub(super) fn answer_due(&mut self, turn: &Turn<'_>, effects: &mut impl Effects) {
-        let store = &turn.base.storage.store;
+    pub(super) fn answer_due(&mut self, context: &Context<'_>, effects: &mut impl Effects) {
+        let store = &context.base.storage.store;
         self.readers.retain(|&Reader { requester, to, after, until, wants }| {
             match store.region().filter(|own| own.knows(to)) {
-                _ if !turn.goes_on_leading() => requester.refuse(turn.not_leader(), effects),
+                _ if !context.goes_on_leading() => requester.refuse(context.not_leader(), effects),
                 Some(own) if own.is_earlier_copy() => Self::applied(store, requester, Outcome::EarlierCopy, effects),
-                Some(own) if own.last() == after && turn.now < until => return true,
+                Some(own) if own.last() == after && context.now < until => return true,
                 Some(own) if own.last() >= after => {
-                    let now = turn.base.members.clocks.time(turn.now, effects);
+                    let now = context.base.members.clocks.time(context.now, effects);
                     let answer = match wants {
                         Wanted::Page => Answer::Page(store.page(own, to, after)),
                         Wanted::Parcel { compares } => Answer::Parcel(store.parcel(own, to, after, now, compares)),
@@ -216,41 +219,41 @@ impl Regions {
     }
 
     /// Begins to remove tombstones before their time, if the memory is full or they take more of it than is free.
-    fn plan_purge(&mut self, turn: &Turn<'_>, own: &Region) {
+    fn plan_purge(&mut self, context: &Context<'_>, own: &Region) {
         self.purging = own.swept_horizon().and(self.purging).filter(|through| *through > own.tidied());
-        if self.purging.is_some() || turn.now < self.next_purge {
+        if self.purging.is_some() || context.now < self.next_purge {
             return;
         }
-        let (store, memory) = (&turn.base.storage.store, &turn.base.storage.memory);
+        let (store, memory) = (&context.base.storage.store, &context.base.storage.memory);
         if memory.is_reached(store) {
             self.purging = own.swept_horizon();
         } else if store.memory_bytes() + own.tombstone_bytes() > memory.bytes_max() {
             self.purging = own.swept_horizon().min(own.horizon());
         }
         if self.purging.is_some() && own.stamps_ahead_ms(self.time) > SKEW_MS_MAX {
-            self.next_purge = turn.now + PURGE_PAUSE;
+            self.next_purge = context.now + PURGE_PAUSE;
         }
     }
 
     /// Goes on with the region's slow work, one entry at a time.
-    pub(super) fn tick(&mut self, turn: &mut Turn<'_>, writes: &mut Writes, effects: &impl Effects) {
-        let Some(own) = turn.base.storage.store.region() else {
+    pub(super) fn tick(&mut self, context: &mut Context<'_>, writes: &mut Writes, effects: &impl Effects) {
+        let Some(own) = context.base.storage.store.region() else {
             return (self.ripening, self.purging, self.is_full, self.time) = Default::default();
         };
-        self.time = turn.base.members.clocks.time(turn.now, effects);
-        let term = turn.replica.term();
-        if !turn.replica.is_leader() || self.tidied > (term, turn.replica.applied()) {
+        self.time = context.base.members.clocks.time(context.now, effects);
+        let term = context.replica.term();
+        if !context.replica.is_leader() || self.tidied > (term, context.replica.applied()) {
             return;
         }
         let keep = Time::from_millis(own.roster().keep_ms);
         self.ripening =
             (self.ripening.filter(|(through, _)| (own.tidied() + 1..=own.last()).contains(through)))
                 .filter(|_| own.horizon().is_some())
-                .or(own.horizon().map(|horizon| (horizon, turn.now + keep)));
-        let ripe = self.ripening.filter(|(_, at)| turn.now >= *at).map(|(through, _)| through);
-        self.plan_purge(turn, own);
+                .or(own.horizon().map(|horizon| (horizon, context.now + keep)));
+        let ripe = self.ripening.filter(|(_, at)| context.now >= *at).map(|(through, _)| through);
+        self.plan_purge(context, own);
         let step = self.purging.map(Step::Purge).or(ripe.or(own.has_chores().then_some(0)).map(Step::Tidy));
-        let proposed = step.map(|step| propose(turn, writes, step, turn.time(effects)?));
+        let proposed = step.map(|step| propose(context, writes, step, context.time(effects)?));
         // After a refusal, a later tick tries again.
         self.is_full = proposed == Some(Err(Obstacle::MemoryFull.into()));
         if let Some(Ok(index)) = proposed {
@@ -263,12 +266,12 @@ fn tell(requester: Requester, answer: Answer, effects: &mut impl Effects) {
     requester.tell_result(extension::Outcome::Region(answer.into()), effects);
 }
 
-fn report(turn: &Turn<'_>, effects: &impl Effects) -> Result<Report, Refusal> {
-    let cluster = turn.base.members.identity().cluster_id().expect("the cluster has formed");
+fn report(context: &Context<'_>, effects: &impl Effects) -> Result<Report, Refusal> {
+    let cluster = context.base.members.identity().cluster_id().expect("the cluster has formed");
     Ok(Report {
         cluster,
-        now: turn.time(effects)?,
-        state: turn.base.storage.store.region().map(Region::state),
+        now: context.time(effects)?,
+        state: context.base.storage.store.region().map(Region::state),
     })
 }
 
@@ -290,32 +293,35 @@ fn feature(step: &Step) -> &'static str {
 }
 
 fn propose(
-    turn: &mut Turn<'_>,
+    context: &mut Context<'_>,
     writes: &mut Writes,
     mut step: Step,
     now: Timestamp,
 ) -> Result<Index, Refusal> {
-    prepare(&turn.base.storage.store, &mut step, now)?;
-    turn.base.check_disk(turn.now, turn.replica)?;
-    let growth = admit(turn, &mut step, now)?;
-    let index =
-        writes.propose_step(turn, feature(&step), &extension::Payload::Region { now, step: step.into() })?;
-    turn.base.storage.memory.appended(index, growth);
+    prepare(&context.base.storage.store, &mut step, now)?;
+    context.base.check_disk(context.now, context.replica)?;
+    let growth = admit(context, &mut step, now)?;
+    let index = writes.propose_step(
+        context,
+        feature(&step),
+        &extension::Payload::Region { now, step: step.into() },
+    )?;
+    context.base.storage.memory.appended(index, growth);
     Ok(index)
 }
 
 /// Refuses a step for which there is no room, or takes out of a parcel what needs some. Returns the growth.
-fn admit(turn: &mut Turn<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
-    let growth = turn.base.storage.store.growth_by_region(step);
-    let on_disk = turn.base.storage.check_space(growth);
-    let (store, memory) = (&turn.base.storage.store, &mut turn.base.storage.memory);
+fn admit(context: &mut Context<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
+    let growth = context.base.storage.store.growth_by_region(step);
+    let on_disk = context.base.storage.check_space(growth);
+    let (store, memory) = (&context.base.storage.store, &mut context.base.storage.memory);
     let admitted =
-        on_disk.clone().and_then(|()| memory.admit(turn.now, store, growth, false)).map(|()| growth);
+        on_disk.clone().and_then(|()| memory.admit(context.now, store, growth, false)).map(|()| growth);
     let full = store.region().filter(|_| on_disk.is_err() || admitted == Err(Obstacle::MemoryFull.into()));
     match (full, step) {
         (Some(own), Step::Deliver(parcel)) if own.may_sweep(parcel.page.from) => {
             let growth = store.make_partial(own, parcel, now);
-            memory.admit(turn.now, store, growth, growth.size().bytes > 0).map(|()| growth)
+            memory.admit(context.now, store, growth, growth.size().bytes > 0).map(|()| growth)
         }
         // A region that was full before its upgrade still has to learn that the others send parcels.
         (Some(own), Step::Deliver(parcel)) if !own.gets_parcels(parcel.page.from.seat.into()) => {

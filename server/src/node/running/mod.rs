@@ -1,4 +1,4 @@
-//! A node whose cluster has formed. Events become inputs of its replica, and at the end of each turn the
+//! A node whose cluster has formed. Events become inputs of its replica, and at the end of each iteration the
 //! replica's outputs become effects.
 
 mod outputs;
@@ -10,7 +10,7 @@ use quorate_protocol::peer::{PeerMessage, Postscript};
 use quorate_protocol::{Index, Member, Term};
 
 use super::administration::{self, Administration};
-use super::base::{Base, Turn};
+use super::base::{Base, Context};
 use super::effects::Effects;
 use super::events::{Event, NodeError};
 use super::expiry::Expiry;
@@ -37,7 +37,7 @@ pub(super) struct Running {
     pub(super) moves: Moves,
     pub(super) regions: Regions,
     pub(super) administration: Administration,
-    /// The term in which this node led at the end of the last turn of the event loop; `None` if it did not
+    /// The term in which this node led at the end of the last iteration of the event loop; `None` if it did not
     /// lead.
     led: Option<Term>,
     /// When this node last began to store its term or vote. It hears no leader while it writes them, so the
@@ -139,8 +139,8 @@ impl Running {
             Event::Accepted(_) | Event::Closed(_) => {}
             Event::ClientClosed(client) => self.forget(client),
             Event::Message { from, postscript: Some(Postscript::HandOver(request)), .. } => {
-                let turn = &mut Turn { now, replica: &mut self.replica, base };
-                administration::take_passed_on(turn, from.node, request, effects);
+                let context = &mut Context { now, replica: &mut self.replica, base };
+                administration::take_passed_on(context, from.node, request, effects);
             }
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
                 self.compare(base, now, from, postscript, effects)
@@ -183,8 +183,8 @@ impl Running {
         }
     }
 
-    /// Carries out what the replica has decided in this turn, and answers the requests that are due.
-    pub(super) fn finish_turn(
+    /// Carries out what the replica has decided in this iteration, and answers the requests that are due.
+    pub(super) fn finish_iteration(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -213,7 +213,7 @@ impl Running {
         base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
-        if base.members.has_accepted_stranger(&self.replica) {
+        if base.members.has_accepted_non_member(&self.replica) {
             self.connect_to_members(base, effects);
         }
         if was_deposed {
@@ -266,7 +266,7 @@ impl Running {
         let leader = self.replica.leader();
         self.replica.step(now, input);
         if self.replica.leader() != leader {
-            // Requests may follow in the same turn. If this node leads now, it must also check their rights
+            // Requests may follow in the same iteration. If this node leads now, it must also check their permissions
             // against the changes of users that are in its log but not applied yet.
             base.access.find_users_in_log(&self.replica);
         }
@@ -288,8 +288,8 @@ impl Running {
             PeerMessage::Ack(ack) => base.metrics.acknowledged(now, &self.replica, from.node, ack),
             PeerMessage::Append(append) if self.replica.recent_leader() == Some(from.node) => {
                 let sent = self.vitals.hear_append(now, from.node, append.entries.len());
-                let turn = Turn { now, replica: &mut self.replica, base };
-                self.reads.freshness.hear_append(&turn, sent, append.commit);
+                let context = Context { now, replica: &mut self.replica, base };
+                self.reads.freshness.hear_append(&context, sent, append.commit);
             }
             _ => {}
         }
@@ -306,7 +306,7 @@ impl Running {
     ) {
         if let Some(postscript) = postscript.as_ref().filter(|_| !base.is_failing()) {
             self.vitals.hear(
-                &mut Turn { now, replica: &mut self.replica, base },
+                &mut Context { now, replica: &mut self.replica, base },
                 from.node,
                 postscript,
                 effects,
@@ -337,8 +337,8 @@ impl Running {
     fn compare_clocks(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         if !base.is_failing() {
             let (question, due) = base.members.compare_clocks(now, &mut self.replica, effects);
-            let turn = Turn { now, replica: &mut self.replica, base };
-            due.iter().for_each(|to| self.vitals.ask(&turn, to, question, effects));
+            let context = Context { now, replica: &mut self.replica, base };
+            due.iter().for_each(|to| self.vitals.ask(&context, to, question, effects));
         }
     }
 
@@ -346,7 +346,7 @@ impl Running {
         let is_sweep = base.is_sweep_due(now);
         if is_sweep && !base.is_failing() {
             let delays = self.writes.queue.take_delays(now);
-            self.vitals.measure(&mut Turn { now, replica: &mut self.replica, base }, delays, effects);
+            self.vitals.measure(&mut Context { now, replica: &mut self.replica, base }, delays, effects);
             // Writes pile up during a change of leader. In one burst, they would clog a slow link for seconds.
             if self.vitals.has_seen_lateness(now)
                 && (!self.replica.leads_quorum(now) || self.replica.is_handing_over())
@@ -361,10 +361,18 @@ impl Running {
             self.replica.lose_leader(now);
         }
         self.reads.freshness.tick(now, &self.replica);
-        self.expiry.tick(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.expiry.tick(&mut Context { now, replica: &mut self.replica, base }, effects);
         if base.storage.has_keys() {
-            self.moves.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
-            self.regions.tick(&mut Turn { now, replica: &mut self.replica, base }, &mut self.writes, effects);
+            self.moves.tick(
+                &mut Context { now, replica: &mut self.replica, base },
+                &mut self.writes,
+                effects,
+            );
+            self.regions.tick(
+                &mut Context { now, replica: &mut self.replica, base },
+                &mut self.writes,
+                effects,
+            );
         }
         self.resume_held(base, now, effects);
         self.answer_overdue(now, is_sweep, effects);
@@ -385,9 +393,9 @@ impl Running {
         if !base.is_failing() {
             base.storage.keep_room(now, &self.replica, base.members.identity(), effects);
         }
-        let turn = &mut Turn { now, replica: &mut self.replica, base };
-        administration::admit_caught_up(turn);
-        self.writes.end_idle_sessions(turn);
+        let context = &mut Context { now, replica: &mut self.replica, base };
+        administration::admit_caught_up(context);
+        self.writes.end_idle_sessions(context);
         for node in base.storage.superseded(&self.replica) {
             self.step(base, now, Input::CheckpointSuperseded(node));
         }

@@ -7,7 +7,7 @@ use quorate_protocol::{Index, entry};
 use super::Running;
 use crate::log::LogCommand;
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::{Base, Turn};
+use crate::node::base::{Base, Context};
 use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::node::health::ShardWait;
@@ -16,11 +16,11 @@ use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{APPLIED_BYTES_MAX, Input, Output, PieceCommand, Time};
 use crate::store::{AHEAD, Applied};
 
-/// What the entries of this turn have cost beyond their size.
+/// What the entries of this iteration have cost beyond their size.
 #[derive(Default)]
 pub(super) struct Work {
     extra: usize,
-    /// The entry with which the cost has reached its bound. Later ones wait for the next turn.
+    /// The entry with which the cost has reached its bound. Later ones wait for the next iteration.
     pub(super) stopped_at: Option<Index>,
 }
 
@@ -33,11 +33,11 @@ impl Running {
         effects: &mut impl Effects,
     ) -> Result<(), NodeError> {
         match output {
-            Output::Promise(promise) => {
+            Output::HardState(hard_state) => {
                 self.promised = Some(now);
-                effects.store_promise(promise)?;
+                effects.store_hard_state(hard_state)?;
             }
-            Output::Lead(promise) => effects.store_led(promise)?,
+            Output::Lead(hard_state) => effects.store_led(hard_state)?,
             Output::Held(held) => effects.store_held(held)?,
             Output::Members(members) => {
                 effects.store_members(&members)?;
@@ -178,7 +178,7 @@ impl Running {
     }
 
     fn end_forbidden_watches(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
-        self.reads.watches.end_forbidden(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.reads.watches.end_forbidden(&mut Context { now, replica: &mut self.replica, base }, effects);
     }
 
     /// Replaces the store by the one that was loaded from the received checkpoint. If `generation` is given,

@@ -6,7 +6,7 @@ use quorate_protocol::response::{Outcome, Refusal, Status};
 
 use super::Running;
 use crate::node::access::is_about_this_node;
-use crate::node::base::{Base, Turn};
+use crate::node::base::{Base, Context};
 use crate::node::effects::{ClientId, Effects};
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
@@ -42,11 +42,11 @@ impl Running {
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.resume_held(base, now, effects); // These have arrived earlier.
-        self.writes.answer_retries(&mut Turn { now, replica: &mut self.replica, base }, effects);
+        self.writes.answer_retries(&mut Context { now, replica: &mut self.replica, base }, effects);
         // A hold takes no room in the log. It would drain the queue, and append all of it when it ends.
         while self.moves.hold.is_empty()
             && let Some((held, verdict)) =
-                self.writes.queue.next(&Turn { now, replica: &mut self.replica, base })
+                self.writes.queue.next(&Context { now, replica: &mut self.replica, base })
         {
             self.resume(base, now, &held, verdict, effects);
         }
@@ -84,7 +84,7 @@ impl Running {
         }
     }
 
-    /// Refuses a request if this node no longer serves clients, or if the client lacks the right.
+    /// Refuses a request if this node no longer serves clients, or if the client lacks the permission.
     #[inline]
     fn accept(
         &self,
@@ -125,60 +125,60 @@ impl Running {
     ) -> Result<(), Refusal> {
         self.accept(base, now, requester.client, operation)?;
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
-        let turn = &mut Turn { now, replica: &mut self.replica, base };
+        let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {
             Operation::Write { options, write }
-                if verdict.is_none() && self.writes.must_wait(turn, &requester, options, write) =>
+                if verdict.is_none() && self.writes.must_wait(context, &requester, options, write) =>
             {
-                self.writes.queue.keep(turn, HeldWrite::new(requester, *options, write))?
+                self.writes.queue.keep(context, HeldWrite::new(requester, *options, write))?
             }
             // Another try of the write may have got into the log meanwhile.
             Operation::Write { options, write }
-                if verdict == Some(Verdict::TooLate) && self.writes.needs_room(turn, options, write) =>
+                if verdict == Some(Verdict::TooLate) && self.writes.needs_room(context, options, write) =>
             {
                 return Err(self.writes.queue.refuse(&requester));
             }
-            Operation::Write { options, write } if turn.base.storage.store.holds_back(write) => {
+            Operation::Write { options, write } if context.base.storage.store.holds_back(write) => {
                 self.moves.hold.keep(requester, *options, write)?
             }
             Operation::Write { options, write } => {
-                self.writes.write(turn, requester, options, write, effects)?
+                self.writes.write(context, requester, options, write, effects)?
             }
-            Operation::OpenSession => self.writes.open_session(turn, requester)?,
-            Operation::CloseSession { session } => self.writes.close_session(turn, requester, *session)?,
+            Operation::OpenSession => self.writes.open_session(context, requester)?,
+            Operation::CloseSession { session } => self.writes.close_session(context, requester, *session)?,
             Operation::Read { consistency, query } => {
-                self.reads.read(turn, requester, consistency, query, effects)?;
+                self.reads.read(context, requester, consistency, query, effects)?;
             }
             Operation::Watch { range, after, owned } => {
                 self.reads.watches.begin(&base.storage.store, requester, range, *after, owned.clone())?;
             }
             Operation::Shard(request) => {
-                self.moves.request(turn, &mut self.writes, requester, request, effects)?;
+                self.moves.request(context, &mut self.writes, requester, request, effects)?;
                 self.resume_held(base, now, effects);
             }
             Operation::Region(request) => {
-                self.regions.request(turn, &mut self.writes, requester, request, effects)?
+                self.regions.request(context, &mut self.writes, requester, request, effects)?
             }
             Operation::Cancel { request } => {
                 self.cancel(requester.client, *request, effects);
                 requester.tell(Outcome::Pong, effects);
             }
             Operation::Admit { node } => {
-                self.writes.acknowledgements.wait(administration::admit(turn, *node)?, requester, 0);
+                self.writes.acknowledgements.wait(administration::admit(context, *node)?, requester, 0);
                 base.access.audit_change(requester.client, operation);
             }
             Operation::HandOver { to, may_pass_on } => {
-                match *may_pass_on && !turn.replica.is_leader() {
-                    true => self.administration.hand_overs.pass_on(turn, requester, *to, effects)?,
-                    false => self.administration.hand_overs.begin(turn, requester, *to, effects)?,
+                match *may_pass_on && !context.replica.is_leader() {
+                    true => self.administration.hand_overs.pass_on(context, requester, *to, effects)?,
+                    false => self.administration.hand_overs.begin(context, requester, *to, effects)?,
                 }
                 base.access.audit_change(requester.client, operation);
             }
             Operation::Configure(change) => {
-                self.administration.changes.configure(turn, requester, change, effects)?
+                self.administration.changes.configure(context, requester, change, effects)?
             }
             Operation::Members => {
-                requester.tell(Outcome::Members(administration::members(turn)?.into()), effects)
+                requester.tell(Outcome::Members(administration::members(context)?.into()), effects)
             }
             Operation::Status { histograms } => {
                 self.status(base, now, *histograms, |status| {

@@ -19,7 +19,7 @@ impl Running {
         if self.applied_at_tick != self.replica.last() || base.is_stopping || self.owes_answers(false) {
             return None;
         }
-        // All time until the next step counts as spent on storing the promise.
+        // All time until the next step counts as spent on storing the hard state.
         if self.promised.is_some() {
             return None;
         }

@@ -19,7 +19,7 @@ use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
 use super::Running;
-use crate::node::base::{Base, Turn};
+use crate::node::base::{Base, Context};
 use crate::node::effects::{ClientId, Effects};
 use crate::replica::Time;
 use crate::store::Applied;
@@ -72,19 +72,19 @@ impl Running {
         }
     }
 
-    /// Answers the requests that are due at the end of a turn.
+    /// Answers the requests that are due at the end of an iteration.
     pub(super) fn answer_due(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
-        let turn = &mut Turn { now, replica: &mut self.replica, base };
-        self.writes.acknowledgements.answer_tracked(turn.replica, turn.goes_on_leading(), effects);
-        self.administration.admissions.answer_due(turn, effects);
-        self.administration.changes.answer_due(turn, effects);
-        self.reads.answer_due(turn, effects);
-        if turn.base.storage.has_keys() {
-            self.moves.hold.answer_due(turn, effects);
-            self.regions.answer_due(turn, effects);
+        let context = &mut Context { now, replica: &mut self.replica, base };
+        self.writes.acknowledgements.answer_tracked(context.replica, context.goes_on_leading(), effects);
+        self.administration.admissions.answer_due(context, effects);
+        self.administration.changes.answer_due(context, effects);
+        self.reads.answer_due(context, effects);
+        if context.base.storage.has_keys() {
+            self.moves.hold.answer_due(context, effects);
+            self.regions.answer_due(context, effects);
         }
-        self.administration.hand_overs.answer_due(now, turn.replica, effects);
-        self.redirects.answer_due(turn, effects);
+        self.administration.hand_overs.answer_due(now, context.replica, effects);
+        self.redirects.answer_due(context, effects);
     }
 
     /// Answers the requests whose deadline has passed, and which [`answer_due`](Self::answer_due) does not look

@@ -17,11 +17,11 @@ use crate::replica::{Membership, Replica, Time};
 /// usually finished long before the next one is due. PostgreSQL paces its checkpoints by its log, too.
 const BYTES_PER_LOG_BYTE: u64 = 2;
 
-/// A checkpoint makes up at most this many bytes in one turn, so that requests do not wait long. If it falls
+/// A checkpoint makes up at most this many bytes in one iteration, so that requests do not wait long. If it falls
 /// further behind, it ends later.
 const BEHIND_BYTES_MAX: u64 = 4 << 20;
 
-/// A checkpoint that is short of memory grows by at least this many bytes in a turn.
+/// A checkpoint that is short of memory grows by at least this many bytes in an iteration.
 const HURRIED_BYTES: u64 = 1 << 20;
 
 /// Each batch fills whole blocks, so single small writes take far more space in the log's files than their entries
@@ -129,7 +129,7 @@ impl Checkpoints {
         true
     }
 
-    /// Begins a checkpoint out of turn if the disk needs room, if the last one has failed, or if it would free too many
+    /// Begins a checkpoint early if the disk needs room, if the last one has failed, or if it would free too many
     /// bytes of the log's files. Returns whether it has begun.
     pub(super) fn begin_if_due(
         &mut self,
@@ -166,7 +166,7 @@ impl Checkpoints {
     fn begin_early(&mut self, index: Index) -> bool {
         // The newest checkpoint may come from another replica and contain later entries. A checkpoint with
         // fewer entries would be useless. It could not even be finished if the received checkpoint replaces
-        // the store in this turn of the event loop.
+        // the store in this iteration of the event loop.
         let begins = self.is_idle() && index >= self.newest;
         if begins {
             self.begin(index);
@@ -367,7 +367,7 @@ impl Storage {
                 effects.discard_snapshot(self.store.end_snapshot());
             }
             let is_behind = self.checkpoints.is_behind_after(block.bytes());
-            // For an empty block the store has skipped as many keys as one turn has time for.
+            // For an empty block the store has skipped as many keys as one iteration has time for.
             let adds_more = is_behind && keeps_up && !is_last && !block.is_empty();
             effects.checkpoint_block(block, pace, is_last);
             if !adds_more {

@@ -34,8 +34,8 @@
 //! A follower above its limit cannot take deletes either, because they come after the entries that it refuses. It
 //! continues after a restart with a larger limit.
 //!
-//! A new leader counts the entries of earlier leaders only at the end of the turn in which it was elected.
-//! With a quorum of 1, it may already accept writes in that turn, and exceed the limit. With a higher quorum,
+//! A new leader counts the entries of earlier leaders only at the end of the iteration in which it was elected.
+//! With a quorum of 1, it may already accept writes in that iteration, and exceed the limit. With a higher quorum,
 //! it accepts none before followers have answered it.
 
 use std::collections::VecDeque;

@@ -59,7 +59,7 @@ pub(super) struct Storage {
     /// For each follower, the index at which this node last began to read the log's files for it. If the read
     /// fails, the follower may get a checkpoint that contains this entry.
     read_from: BTreeMap<NodeId, Index>,
-    /// A checkpoint from the leader that was loaded in this turn of the event loop, until it replaces the
+    /// A checkpoint from the leader that was loaded in this iteration of the event loop, until it replaces the
     /// store.
     installed: Option<Installed>,
     /// False while the store's keys have made room for such a checkpoint.

@@ -214,7 +214,7 @@ impl Storage {
         self.checkpoints.count_from(self.store.bytes());
     }
 
-    /// Frees a checkpoint that was loaded in this turn of the event loop, if it has not replaced the store.
+    /// Frees a checkpoint that was loaded in this iteration of the event loop, if it has not replaced the store.
     pub(crate) fn discard_needless(&mut self, effects: &mut impl Effects) -> Result<(), NodeError> {
         let Some(needless) = self.installed.take() else { return Ok(()) };
         effects.discard(needless.store);

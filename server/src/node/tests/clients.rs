@@ -295,7 +295,7 @@ fn a_new_leader_counts_only_its_own_entries_as_missing_at_a_follower_that_has_no
     assert_eq!(entries_behind(&mut world), 0);
 }
 
-/// Delivers messages until one of them makes a node leader. This node gets a write in the same turn.
+/// Delivers messages until one of them makes a node leader. This node gets a write in the same iteration.
 fn elect_with_write(world: &mut World) -> u8 {
     for _ in 0..1000 {
         for id in world.ids() {
@@ -321,7 +321,7 @@ fn elect_with_write(world: &mut World) -> u8 {
 }
 
 #[test]
-fn a_write_in_the_turn_of_the_election_is_missing_at_followers_and_measured() {
+fn a_write_in_the_iteration_of_the_election_is_missing_at_followers_and_measured() {
     let mut world = World::led(3, 1, Leadership::Elected, |_| {});
     world.meet_all();
     let leader = elect_with_write(&mut world);

@@ -456,7 +456,7 @@ fn a_checkpoint_has_the_members_of_its_index_however_many_changes_are_applied_wi
     let (from, now) = (world.identity(leader), world.now);
     for _ in 0..10 {
         world.deliver(leader);
-        // The follower takes all appends that wait for it in one turn.
+        // The follower takes all appends that wait for it in one iteration.
         while let Some((_, bytes)) = world.machine(away).inbox.pop_front() {
             world.machine(away).handle(now, Event::message(from, &bytes).unwrap());
         }

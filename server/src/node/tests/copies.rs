@@ -68,7 +68,7 @@ fn below_n_the_copies_of_followers_count_before_the_leaders_own() {
     assert_eq!(all_told(&mut world, 1), [("stored", vec![4], false, 0)]);
 }
 
-/// Copies the leader's entries to all followers. The leader handles all acknowledgements in one turn of the
+/// Copies the leader's entries to all followers. The leader handles all acknowledgements in one iteration of the
 /// event loop.
 fn copy_to_all(world: &mut World, leader: u8) {
     for follower in world.ids().filter(|id| *id != leader) {
@@ -281,7 +281,7 @@ fn with_progress_a_write_is_told_at_every_count_up_to_m() {
 }
 
 #[test]
-fn copies_that_become_known_in_one_turn_are_told_once_and_the_rest_at_the_deadline() {
+fn copies_that_become_known_in_one_iteration_are_told_once_and_the_rest_at_the_deadline() {
     let mut world = World::formed(3, 2);
     world.isolate(3);
     world.request(1, 1, 1, progress());

@@ -11,13 +11,13 @@ use crate::checkpoint::{BLOCK_BYTES, CheckpointWriter};
 use super::*;
 use crate::log::Durable;
 
-/// Lets a node handle one event in a turn of the event loop. Returns the node's actions, before any of them
+/// Lets a node handle one event in an iteration of the event loop. Returns the node's actions, before any of them
 /// takes effect.
 fn acts(world: &mut World, id: u8, event: Event<'_>) -> Vec<Effect> {
     let now = world.now;
     let machine = world.machine(id);
     machine.handle(now, event);
-    machine.finish_turn(now).unwrap();
+    machine.finish_iteration(now).unwrap();
     machine.effects.take()
 }
 
@@ -26,21 +26,21 @@ fn failed_sync() -> LogError {
 }
 
 #[test]
-fn a_promise_is_stored_before_anything_is_sent() {
+fn a_hard_state_is_stored_before_anything_is_sent() {
     let mut world = World::formed(3, 2);
     world.restart(1);
-    let mut promises = 0;
+    let mut hard_states = 0;
     world.meet(1, 2).unwrap();
     for (from, bytes) in std::mem::take(&mut world.machine(2).inbox) {
         let acts = acts(&mut world, 2, Event::message(member(from.get()), &bytes).unwrap());
-        let promise =
-            acts.iter().position(|act| matches!(act, Effect::Store { what: Stored::Promise(_), .. }));
+        let hard_state =
+            acts.iter().position(|act| matches!(act, Effect::Store { what: Stored::HardState(_), .. }));
         let send = acts.iter().position(|act| matches!(act, Effect::Send { .. }));
-        promises += usize::from(promise.is_some());
-        assert!(promise.is_none() || send.is_none() || promise < send, "R5");
+        hard_states += usize::from(hard_state.is_some());
+        assert!(hard_state.is_none() || send.is_none() || hard_state < send, "R5");
         acts.into_iter().for_each(|act| world.perform(2, act));
     }
-    assert_eq!(promises, 1);
+    assert_eq!(hard_states, 1);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn an_identity_is_stored_before_anybody_is_told() {
 }
 
 #[test]
-fn a_node_that_cannot_store_its_promise_stops_and_says_nothing() {
+fn a_node_that_cannot_store_its_hard_state_stops_and_says_nothing() {
     let mut world = World::formed(3, 2);
     world.restart(1);
     world.machine(2).effects.torn_after = Some(0);
@@ -70,7 +70,7 @@ fn a_node_that_cannot_store_its_promise_stops_and_says_nothing() {
 }
 
 #[test]
-fn a_node_that_cannot_store_its_promise_answers_no_read_with_what_it_has_not_applied() {
+fn a_node_that_cannot_store_its_hard_state_answers_no_read_with_what_it_has_not_applied() {
     let mut world = World::formed(3, 2);
     let session = Consistency::Session(Token { term: 1, index: 2 });
     world.request(2, 1, 1, Operation::Get { consistency: session, key: b"a" });
@@ -149,7 +149,7 @@ fn a_failed_sync_stops_the_node_before_anything_more_is_answered() {
         entries: 1,
         bytes: 1,
     });
-    // The node handles all these events in one turn of the event loop. Without the failed sync, this turn
+    // The node handles all these events in one iteration of the event loop. Without the failed sync, this iteration
     // would commit the write.
     for event in [
         Event::Log(LogEvent::Failed(failed_sync())),
@@ -209,8 +209,8 @@ fn leader_and_follower_take_the_same_checkpoint_at_the_same_index() {
 }
 
 /// Begins a checkpoint of 100 blocks, and writes a number of entries that are a little smaller than a block.
-/// Returns how many blocks the node then adds in each of two turns.
-fn blocks_of_two_turns(keeps_up: bool, entries: usize) -> [usize; 2] {
+/// Returns how many blocks the node then adds in each of two iterations.
+fn blocks_of_two_iterations(keeps_up: bool, entries: usize) -> [usize; 2] {
     let mut world = World::with(1, 1, |settings| {
         settings.checkpoint_interval_bytes = 100 * BLOCK_BYTES as u64;
         settings.checkpoint_keeps_up = keeps_up;
@@ -231,15 +231,15 @@ fn blocks_of_two_turns(keeps_up: bool, entries: usize) -> [usize; 2] {
 }
 
 #[test]
-fn a_checkpoint_grows_twice_as_fast_as_the_log_but_by_at_most_4_mib_in_a_turn() {
-    assert_eq!(blocks_of_two_turns(true, 0), [1, 1]);
-    assert_eq!(blocks_of_two_turns(true, 10), [20, 1]);
-    assert_eq!(blocks_of_two_turns(true, 50), [64, 1]);
+fn a_checkpoint_grows_twice_as_fast_as_the_log_but_by_at_most_4_mib_in_an_iteration() {
+    assert_eq!(blocks_of_two_iterations(true, 0), [1, 1]);
+    assert_eq!(blocks_of_two_iterations(true, 10), [20, 1]);
+    assert_eq!(blocks_of_two_iterations(true, 50), [64, 1]);
 }
 
 #[test]
 fn a_checkpoint_with_a_fixed_rate_gets_no_extra_blocks() {
-    assert_eq!(blocks_of_two_turns(false, 10), [1, 1]);
+    assert_eq!(blocks_of_two_iterations(false, 10), [1, 1]);
 }
 
 #[test]

@@ -37,8 +37,8 @@ fn only_the_clock_of_the_leader_lets_a_key_expire() {
     catch_up(&mut world);
     assert_eq!(keys(&mut world), [1, 1, 1]);
     assert!(value(&world.ask(2, get(Consistency::Local, "k"))).1.is_some());
-    let deadlines = [1, 2].map(|id| world.machine(id).node.store().get(b"k").unwrap().deadline);
-    assert_eq!(deadlines[0], deadlines[1]);
+    let expiries = [1, 2].map(|id| world.machine(id).node.store().get(b"k").unwrap().deadline);
+    assert_eq!(expiries[0], expiries[1]);
     skip(&mut world, HOUR / 2);
     catch_up(&mut world);
     assert_eq!(keys(&mut world), [0, 0, 0]);
@@ -87,7 +87,7 @@ fn a_read_that_waits_spares_a_key_that_is_written_after_the_clock_has_jumped_bac
     world.work_log(1);
     world.deliver(2);
     world.work_log(2);
-    // The leader gets only the last acknowledgement, so it applies both entries in one turn.
+    // The leader gets only the last acknowledgement, so it applies both entries in one iteration.
     let inbox = &mut world.machine(1).inbox;
     inbox.drain(..inbox.len() - 1);
     world.deliver(1);
@@ -111,7 +111,7 @@ fn without_n_replicas_only_reads_of_due_keys_are_refused() {
 }
 
 #[test]
-fn reads_that_are_refused_after_their_search_count_towards_the_work_of_a_turn() {
+fn reads_that_are_refused_after_their_search_count_towards_the_work_of_an_iteration() {
     let mut world = World::formed(3, 3);
     set_expiring(&mut world, 1, &["k"]);
     world.isolate(3);
@@ -167,7 +167,7 @@ fn one_entry_frees_only_a_few_large_values() {
 }
 
 #[test]
-fn several_keys_are_read_at_one_index_with_their_deadlines_and_the_time() {
+fn several_keys_are_read_at_one_index_with_their_expiries_and_the_time() {
     let mut world = World::formed(1, 1);
     set_expiring(&mut world, 1, &["due"]);
     jump(&mut world, 1, 300);
@@ -200,7 +200,7 @@ fn the_leader_names_each_due_key_once_and_makes_up_for_the_ticks_that_it_has_wai
 }
 
 #[test]
-fn deadlines_and_sums_come_back_from_a_checkpoint() {
+fn expiries_and_sums_come_back_from_a_checkpoint() {
     let mut world = super::disks::checkpointing(5000);
     let session =
         Some(SessionSequence { session: sessions::open_session(&mut world, 1), sequence: 1, lowest_open: 1 });
@@ -229,6 +229,6 @@ fn known_bugs_of_expiry_are_found() {
     finds(Mutant::AppliedWithOwnClock, only_the_clock_of_the_leader_lets_a_key_expire);
     finds(Mutant::DueKeyShown, a_read_that_meets_a_due_key_answers_when_its_removal_is_committed);
     finds(Mutant::DueKeyOnlyHidden, a_read_that_meets_a_due_key_answers_when_its_removal_is_committed);
-    finds(Mutant::DeadlinesNotInCheckpoint, deadlines_and_sums_come_back_from_a_checkpoint);
-    finds(Mutant::IncrementNotRemembered, deadlines_and_sums_come_back_from_a_checkpoint);
+    finds(Mutant::ExpiriesNotInCheckpoint, expiries_and_sums_come_back_from_a_checkpoint);
+    finds(Mutant::IncrementNotRemembered, expiries_and_sums_come_back_from_a_checkpoint);
 }

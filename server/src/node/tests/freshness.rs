@@ -1,5 +1,5 @@
 //! Tests of reads and watches on a node that has not caught up since it started. In a cluster with users, it
-//! may not know which rights were taken away. If its disk is new or its log was damaged, it may lack most
+//! may not know which permissions were taken away. If its disk is new or its log was damaged, it may lack most
 //! keys.
 
 use quorate_protocol::user::{ANONYMOUS, Right, key_of};

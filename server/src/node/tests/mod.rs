@@ -20,13 +20,13 @@ mod health;
 mod holds;
 mod overload;
 mod passing_on;
+mod permissions;
 mod pressure;
 mod ranks;
 mod regions;
 mod removal;
 mod repair;
 mod rest;
-mod rights;
 mod session_ends;
 mod sessions;
 mod space;
@@ -290,7 +290,7 @@ impl World {
         &mut self.machines[usize::from(id) - 1]
     }
 
-    /// Runs a turn with one event, and handles its effects.
+    /// Runs an iteration with one event, and handles its effects.
     fn event(&mut self, id: u8, event: Event<'_>) {
         let now = self.now;
         self.machine(id).handle(now, event);
@@ -300,7 +300,7 @@ impl World {
     fn finish(&mut self, id: u8) {
         let now = self.now;
         let machine = self.machine(id);
-        if let Err(error) = machine.finish_turn(now) {
+        if let Err(error) = machine.finish_iteration(now) {
             machine.error = Some(error);
         }
         for effect in machine.effects.take() {

@@ -43,7 +43,7 @@ fn written(world: &mut World) -> usize {
     world.answers(1).iter().inspect(|answer| _ = answer.receipt()).count()
 }
 
-fn blocks_of_a_turn(world: &mut World) -> usize {
+fn blocks_of_an_iteration(world: &mut World) -> usize {
     let before = world.machine(1).blocks.len();
     world.event(1, Event::Checkpoint(CheckpointEvent::WantsBlock));
     world.machine(1).blocks.len() - before
@@ -73,15 +73,15 @@ fn renewals_and_deletes_during_a_checkpoint_take_almost_no_memory_and_do_not_cha
 #[test]
 fn a_checkpoint_that_is_short_of_memory_hurries_and_is_given_up_before_a_write_is_refused() {
     let mut world = checkpointing();
-    assert_eq!(blocks_of_a_turn(&mut world), 1);
+    assert_eq!(blocks_of_an_iteration(&mut world), 1);
     (380..KEYS).for_each(|number| overwrite(&mut world, number));
-    assert!(blocks_of_a_turn(&mut world) > 10);
+    assert!(blocks_of_an_iteration(&mut world) > 10);
     assert_eq!(written(&mut world), 20);
     for number in 100..380 {
         overwrite(&mut world, number);
         assert_eq!(written(&mut world), 1);
     }
-    assert_eq!((blocks_of_a_turn(&mut world), world.machine(1).node.store().saved_bytes()), (0, 0));
+    assert_eq!((blocks_of_an_iteration(&mut world), world.machine(1).node.store().saved_bytes()), (0, 0));
     assert!(matches!(world.machine(1).work_checkpoint(), Some(CheckpointEvent::GivenUp)));
 }
 
@@ -98,7 +98,7 @@ fn the_checkpoint_after_one_that_was_given_up_slows_writes_down_and_succeeds() {
     (300..KEYS).for_each(|number| overwrite(&mut world, number));
     let at_once = written(&mut world);
     assert!(at_once < 80 && !world.machine(1).node.has_more_to_do(), "{at_once}");
-    blocks_of_a_turn(&mut world);
+    blocks_of_an_iteration(&mut world);
     let meanwhile = written(&mut world);
     assert!(meanwhile > 0, "writes go on before the checkpoint reaches their keys");
     finish_checkpoint(&mut world);
@@ -141,7 +141,7 @@ fn no_mix_of_writes_under_way_takes_a_full_store_past_its_margin() {
     }
 }
 
-/// Appends renewals of one key in a single turn.
+/// Appends renewals of one key in a single iteration.
 fn renew_at_once(world: &mut World, count: u64) {
     for id in 0..count {
         let (now, mut request) = (world.now, extension::Request::new(renew("large")));
@@ -153,17 +153,17 @@ fn renew_at_once(world: &mut World, count: u64) {
 }
 
 #[test]
-fn renewals_of_a_large_value_are_spread_over_turns_and_count_towards_a_checkpoint() {
+fn renewals_of_a_large_value_are_spread_over_iterations_and_count_towards_a_checkpoint() {
     let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 4 << 20).form();
     world.ask(1, set("large", &"v".repeat(1 << 20))).receipt();
     renew_at_once(&mut world, 60);
-    let mut turns = vec![world.answers(1)];
+    let mut iterations = vec![world.answers(1)];
     while world.machine(1).node.has_more_to_do() {
         world.finish(1);
-        turns.push(world.answers(1));
+        iterations.push(world.answers(1));
     }
-    assert!(turns.iter().all(|answers| answers.len() <= 8));
-    assert!(turns.iter().flatten().map(Answer::id).eq(0..60));
+    assert!(iterations.iter().all(|answers| answers.len() <= 8));
+    assert!(iterations.iter().flatten().map(Answer::id).eq(0..60));
     world.ask(1, set("small", "")).receipt();
     assert!(world.machine(1).checkpoints.is_empty());
 

@@ -84,7 +84,7 @@ fn a_region_that_was_full_before_its_upgrade_sweeps_once_all_others_send_parcels
 #[test]
 fn the_lag_counts_from_when_a_parcel_was_read_whatever_the_clock_of_its_sender_shows() {
     let (mut world, [to, from, _]) = join(World::formed(3, 2), true);
-    // The last two are wrong times from the exchange.
+    // The last two are wrong times from the replicator.
     for (sent_s, read_s, lag_s) in [(-23, -23, 23), (-15, -23, 23), (-600, -1, 1), (0, 60, 0), (0, -60, 10)] {
         let now = world.machine(1).effects.wall_clock;
         let [sent_at, read_at] = [sent_s, read_s].map(|seconds| now.saturating_add_signed(seconds * 1000));

@@ -23,7 +23,7 @@ fn fill_sessions(world: &mut World, count: usize) {
     }
 }
 
-/// Sends several requests in one turn of the event loop, with the ids 1, 2 and so on.
+/// Sends several requests in one iteration of the event loop, with the ids 1, 2 and so on.
 fn request_together(world: &mut World, node: u8, operations: impl IntoIterator<Item = Operation<'static>>) {
     let now = world.now;
     let machine = world.machine(node);

@@ -37,7 +37,7 @@ fn state(world: &mut World, id: u8) -> Vec<(Vec<u8>, Index, Vec<u8>)> {
     items.map(|item| (item.key.to_vec(), item.record.revision, item.record.value.to_vec())).collect()
 }
 
-fn assert_whole(world: &mut World) {
+fn assert_intact(world: &mut World) {
     assert!(world.machines.iter().all(|machine| machine.error.is_none()));
     assert_eq!(state(world, 3), state(world, 1));
     assert_eq!(last(world, 3), last(world, 1));
@@ -97,7 +97,7 @@ fn a_follower_that_lacks_what_was_dropped_gets_a_checkpoint_and_then_the_log() {
     let mut world = with_a_follower_far_behind();
     write_some(&mut world, 3);
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
     let newest = world.status(1).status().checkpoint;
     assert_eq!((world.status(3).status().checkpoint, log_first_of(&mut world, 3)), (newest, newest + 1));
     world.isolate(2);
@@ -120,7 +120,7 @@ fn a_follower_gets_a_checkpoint_instead_of_an_entry_that_the_leader_cannot_read(
     assert_eq!(last(&mut world, 3), damaged - 1, "no checkpoint contains the damaged entry yet");
     write_checkpoints(&mut world, 1);
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn a_damaged_checkpoint_and_a_damaged_entry_below_it_do_not_keep_a_follower_away
     world.meet_all();
     catch_up_with_new_checkpoints(&mut world);
     world.settle();
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 /// Lets time pass while the leader writes the checkpoints that it begins.
@@ -188,7 +188,7 @@ fn what_was_caught_up_by_a_checkpoint_is_there_after_a_restart() {
     assert!(newest > 0 && last(&mut world, 3) >= newest);
     assert!(!state(&mut world, 3).is_empty());
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn a_follower_that_gets_a_checkpoint_answers_heartbeats_and_does_not_count() {
     }
     assert_eq!(world.ask_without_rest(1, set("a", "1")).refusal(), Refusal::NoQuorum { have: 1, need: 2 });
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn a_transfer_goes_on_after_a_broken_link_and_after_a_restart_of_the_follower() 
         let received_again = receive_some(&mut world);
         assert!(received_again >= received, "it was not started again");
         catch_up(&mut world);
-        assert_whole(&mut world);
+        assert_intact(&mut world);
     }
 }
 
@@ -241,7 +241,7 @@ fn a_checkpoint_that_arrives_damaged_is_never_used_and_asked_for_again() {
     }
     assert_eq!(state(&mut world, 3), before, "it is gone, and nothing came of it");
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -251,7 +251,7 @@ fn a_leader_whose_newest_checkpoint_is_damaged_sends_the_one_before() {
     let (previous, newest) = (previous.clone(), newest.clone());
     world.flip(1, &newest, |bytes| Some(bytes.len() / 2));
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
     assert_eq!(world.files(3, "checkpoint")[0].file_name(), previous.file_name());
 }
 
@@ -274,7 +274,7 @@ fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoi
     receive_some(&mut world);
     assert!(index(&mut world).unwrap() > first);
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -301,7 +301,7 @@ fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
     assert!(log_first(&mut world) <= index + 1);
     catch_up(&mut world);
     assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)), Some(index));
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 fn index_of(file: &std::path::Path) -> Option<Index> {
@@ -342,7 +342,7 @@ fn the_log_after_a_checkpoint_is_kept_until_the_follower_has_said_what_it_holds(
     }
     assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)), sent, "one is enough");
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -368,7 +368,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
             || !world.machine(3).checkpoints.is_empty()
     );
     world.event(3, Event::Checkpoint(CheckpointEvent::WantsBlock));
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 /// Candidates check no vote that names term 0 (R27).

@@ -121,7 +121,7 @@ fn a_follower_that_keeps_running_goes_by_the_first_user_once_its_leader_has_star
 }
 
 #[test]
-fn a_follower_finds_the_first_user_although_the_entry_arrives_in_one_turn_with_the_next_term() {
+fn a_follower_finds_the_first_user_although_the_entry_arrives_in_one_iteration_with_the_next_term() {
     let mut world = World::formed(3, 3);
     connect(&mut world, 1, ROOT, &token("root"));
     world.request(1, ROOT, 1, set_root());
@@ -141,7 +141,7 @@ fn a_follower_finds_the_first_user_although_the_entry_arrives_in_one_turn_with_t
 }
 
 #[test]
-fn a_user_that_is_applied_in_one_turn_with_a_truncation_has_its_rights_at_once() {
+fn a_user_that_is_applied_in_one_iteration_with_a_truncation_has_its_permissions_at_once() {
     let mut world = with_users(3, 2);
     world.request(1, ROOT, 1, set("key", "1"));
     world.deliver(3); // No other node stores this entry, so the next term has another one in its place.
@@ -154,7 +154,7 @@ fn a_user_that_is_applied_in_one_turn_with_a_truncation_has_its_rights_at_once()
         entry::encode(term + 1, at, &Payload::Write { session: None, write }, &mut entries);
     }
     let (previous_index, leader) = (index - 1, world.identity(1));
-    // The term begins with a heartbeat, so that it does not change in the turn of the truncation.
+    // The term begins with a heartbeat, so that it does not change in the iteration of the truncation.
     for (commit, entries) in [(previous_index, &entries[..0]), (index, &entries[..])] {
         let append =
             Append { term: term + 1, previous_index, previous_term: term, commit, round: 1, entries };

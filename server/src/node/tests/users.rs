@@ -13,7 +13,7 @@ pub(super) fn token(name: &str) -> String {
     format!("{name}.{}", "Z".repeat(43))
 }
 
-/// A user with these rights, and with its token unless it is for clients without one.
+/// A user with these permissions, and with its token unless it is for clients without one.
 pub(super) fn record(name: &str, rights: &[Right]) -> User {
     let tokens = match name {
         ANONYMOUS => Vec::new(),
@@ -52,7 +52,7 @@ pub(super) fn ask(world: &mut World, node: u8, client: ClientId, operation: Oper
     find(world).expect("an answer")
 }
 
-/// Sets all these users in one batch, and removes those without rights.
+/// Sets all these users in one batch, and removes those without permissions.
 pub(super) fn set_users(world: &mut World, client: ClientId, users: &[(&str, &[Right])]) -> Answer {
     let records: Vec<_> =
         users.iter().map(|(name, rights)| (key_of(name), record(name, rights).to_value(), *rights)).collect();
@@ -142,7 +142,7 @@ fn scans_and_watches_leave_out_users_and_still_tell_how_far_they_are() {
 }
 
 #[test]
-fn a_change_of_rights_holds_at_once_for_clients_that_are_connected_and_ends_their_watches() {
+fn a_change_of_permissions_holds_at_once_for_clients_that_are_connected_and_ends_their_watches() {
     let mut world = with_users(1, 1);
     let get = || get(Consistency::Linearizable, "a/1");
     assert!(matches!(ask(&mut world, 1, APP, get()).outcome(), Outcome::Value { .. }));

@@ -54,13 +54,13 @@ fn reads_that_waited_are_answered_when_their_client_has_taken_what_it_was_told()
 }
 
 #[test]
-fn another_turn_is_due_while_there_are_answers_that_the_last_one_had_no_room_for() {
+fn another_iteration_is_due_while_there_are_answers_that_the_last_one_had_no_room_for() {
     let (mut world, seen) = behind();
     ask_patiently(&mut world, 7, 1, seen);
     ask_patiently(&mut world, 8, 1, seen);
     world.machine(3).effects.slow.insert(7);
     world.meet_all();
-    // Node 3 handles each message in a separate turn of its event loop. So its last turn is the one that
+    // Node 3 handles each message in a separate turn of its event loop. So its last iteration is the one that
     // answers a read.
     while world.machine(3).answers.is_empty() {
         match world.machine(3).inbox.pop_front() {
@@ -80,7 +80,7 @@ fn another_turn_is_due_while_there_are_answers_that_the_last_one_had_no_room_for
 }
 
 #[test]
-fn reads_that_are_held_for_a_slow_client_cost_a_turn_no_more_than_one() {
+fn reads_that_are_held_for_a_slow_client_cost_an_iteration_no_more_than_one() {
     let (mut world, seen) = behind();
     (1..=100).for_each(|id| ask_patiently(&mut world, 7, id, seen));
     world.machine(3).effects.slow.insert(7);
@@ -96,7 +96,7 @@ fn reads_that_are_held_for_a_slow_client_cost_a_turn_no_more_than_one() {
 }
 
 #[test]
-fn a_turn_answers_few_large_reads_and_the_next_ones_the_others() {
+fn an_iteration_answers_few_large_reads_and_the_next_ones_the_others() {
     let mut world = World::formed(1, 1);
     world.ask(1, set("a", &"v".repeat(limits::VALUE_BYTES_MAX))).receipt();
     let now = world.now;
@@ -106,16 +106,16 @@ fn a_turn_answers_few_large_reads_and_the_next_ones_the_others() {
             let request = Request { id: 1, deadline_ms: 0, operation: get(consistency, "a") };
             machine.handle(now, Event::Request { client, request: request.into() });
         }
-        let (mut turns, mut clients) = (Vec::new(), BTreeSet::new());
-        while turns.is_empty() || world.machine(1).node.has_more_to_do() {
+        let (mut iterations, mut clients) = (Vec::new(), BTreeSet::new());
+        while iterations.is_empty() || world.machine(1).node.has_more_to_do() {
             world.finish(1);
             let answers = world.answers(1);
-            turns.push(answers.len());
+            iterations.push(answers.len());
             clients.extend(
                 answers.iter().filter(|answer| value(answer).1.is_some()).map(|answer| answer.client),
             );
         }
-        assert!(turns.iter().all(|answered| (1..=10).contains(answered)), "{turns:?}");
-        assert_eq!((turns.iter().sum::<usize>(), clients.len()), (50, 50), "all are answered, once");
+        assert!(iterations.iter().all(|answered| (1..=10).contains(answered)), "{iterations:?}");
+        assert_eq!((iterations.iter().sum::<usize>(), clients.len()), (50, 50), "all are answered, once");
     }
 }

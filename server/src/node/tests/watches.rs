@@ -230,14 +230,14 @@ fn a_watcher_that_reads_again_in_time_has_missed_nothing() {
     world.request(1, 7, 70, watch(None));
     world.answers(1);
     world.machine(1).effects.slow.insert(7);
-    write_many(&mut world, 1000); // This is several times the history that one turn reads.
+    write_many(&mut world, 1000); // This is several times the history that one iteration reads.
     assert!(world.answers(1).is_empty());
     world.machine(1).effects.slow.clear();
     let mut told: Vec<Index> = Vec::new();
-    for turns in 0.. {
+    for iterations in 0.. {
         let (_, changes) = seen(&mut world, 1, 70);
-        if changes.is_empty() && turns > 0 {
-            assert!(turns > 3, "a turn takes only so much");
+        if changes.is_empty() && iterations > 0 {
+            assert!(iterations > 3, "a turn takes only so much");
             break;
         }
         assert!(changes.len() < 500);
@@ -250,7 +250,7 @@ fn a_watcher_that_reads_again_in_time_has_missed_nothing() {
 }
 
 #[test]
-fn many_watches_share_what_a_turn_looks_at_and_all_get_everything() {
+fn many_watches_share_what_an_iteration_looks_at_and_all_get_everything() {
     let mut world = World::formed(1, 1);
     write_many(&mut world, 500);
     for id in 0..20 {
@@ -429,7 +429,7 @@ fn work(world: &mut World, action: impl FnOnce(&mut World)) -> usize {
 }
 
 #[test]
-fn the_work_for_a_write_a_turn_and_a_watch_does_not_grow_with_the_other_watches() {
+fn the_work_for_a_write_an_iteration_and_a_watch_does_not_grow_with_the_other_watches() {
     let [few, many] = [10, limits::WATCHES_MAX as u64].map(|count| {
         let mut world = World::formed(1, 1);
         watch_keys(&mut world, count, None);
@@ -477,7 +477,7 @@ fn watches_that_continue_together_read_the_history_together() {
 }
 
 #[test]
-fn the_positions_of_many_watches_are_spread_over_turns() {
+fn the_positions_of_many_watches_are_spread_over_iterations() {
     let mut world = World::formed(1, 1);
     watch_keys(&mut world, 5000, None);
     write_many(&mut world, 1);
@@ -531,7 +531,7 @@ fn each_watch_gets_exactly_its_changes_whatever_its_range_and_whenever_its_clien
                 2 => drop(world.machine(1).effects.slow.remove(&client)),
                 3 => world.advance(Duration::from_millis(random.u64(..600))),
                 _ => {
-                    // The long values make the readers take several turns.
+                    // The long values make the readers take several iterations.
                     let (key, value) = (word(&mut random), "v".repeat([1, 1, 30_000][random.usize(..3)]));
                     world.request(1, 99, 0, set(&key, &value));
                     world.settle();
@@ -575,12 +575,12 @@ fn the_ranges_of_all_watches_are_bounded() {
 }
 
 #[test]
-fn a_watch_that_is_furthest_behind_is_served_first_while_every_turn_has_a_write() {
+fn a_watch_that_is_furthest_behind_is_served_first_while_every_iteration_has_a_write() {
     const COUNT: u64 = 4000;
     let mut world = World::formed(1, 1);
     (0..COUNT).for_each(|id| world.request(1, 7, id, watch(None)));
     world.answers(1);
-    // A turn can send one of these changes to only half of the watches.
+    // An iteration can send one of these changes to only half of the watches.
     (0..20).for_each(|id| world.request(1, 8, id, set("k", &"v".repeat(1000))));
     world.work_log(1);
     let answers = world.answers(1);

@@ -16,10 +16,10 @@ use quorate_protocol::request::CONGESTED_PING_MS;
 use quorate_protocol::vitals::{Rank, Timings, Vitals};
 use quorate_protocol::{NodeId, NodeSet};
 
-use super::base::{Base, Turn};
+use super::base::{Base, Context};
 use super::effects::Effects;
 use super::writes::Delays;
-use crate::replica::{Promise, Replica, Survey, Time, settling_time, time_limit};
+use crate::replica::{HardState, Replica, Survey, Time, settling_time, time_limit};
 use ballast::LoadMeter;
 use link::Link;
 use problems::{REPORT_AFTER, Slowness};
@@ -51,7 +51,7 @@ pub(super) struct Monitor {
     /// Since when the link to the leader has been slow.
     slow_since: Option<Time>,
     /// This node's term and vote, and since when.
-    promised: (Promise, Time),
+    promised: (HardState, Time),
     slowness: Slowness,
 }
 
@@ -60,28 +60,30 @@ impl Monitor {
     /// receiver, whose link may be clogged.
     pub(super) fn ask(
         &mut self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         to: NodeId,
         question: ClockQuestion,
         effects: &mut impl Effects,
     ) {
-        let (members, asked) = (&turn.base.members, Time::from_millis(question.asked_ms));
+        let (members, asked) = (&context.base.members, Time::from_millis(question.asked_ms));
         self.links.entry(to).or_insert_with(|| Link::new(asked)).ask(asked);
         let postscript = match members.links.versions.is_older(to, VITALS_VERSION) {
             true => Postscript::ClockQuestion(question),
-            false => Postscript::Vitals(question, turn.replica.vitals_of(turn.now, turn.replica.node())),
+            false => {
+                Postscript::Vitals(question, context.replica.vitals_of(context.now, context.replica.node()))
+            }
         };
         members.tell(to, &postscript, effects);
     }
 
     pub(super) fn hear(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         from: NodeId,
         postscript: &Postscript,
         effects: &mut impl Effects,
     ) {
-        let Turn { now, replica, base } = turn;
+        let Context { now, replica, base } = context;
         match (postscript, self.links.get_mut(&from)) {
             (Postscript::Vitals(_, vitals), Some(_)) => _ = replica.survey().reports.insert(from, *vitals),
             (Postscript::ClockAnswer(question, _), Some(link)) => {
@@ -93,7 +95,7 @@ impl Monitor {
             (Postscript::BallastArrived(sent, arrived), Some(link)) => {
                 let load = replica.survey().load.unwrap_or(u64::MAX);
                 let next = link.test.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
-                send_ballast(turn, from, next, effects);
+                send_ballast(context, from, next, effects);
             }
             (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
             _ => {}
@@ -124,13 +126,13 @@ impl Monitor {
     }
 
     /// Called at each heartbeat interval. Tells the replica what is slow now.
-    pub(super) fn measure(&mut self, turn: &mut Turn<'_>, writes: Delays, effects: &mut impl Effects) {
-        let (now, limit) = (turn.now, time_limit(turn.base.settings.election_timeout));
-        self.sync = turn.base.storage.disk.sync_time(now);
-        let queued = self.survey_writes(turn, writes);
-        self.survey_links(turn, queued);
-        let (leader, quorum) = (turn.replica.leader(), turn.replica.quorums().quorum());
-        let Survey { own, reports, .. } = turn.replica.survey();
+    pub(super) fn measure(&mut self, context: &mut Context<'_>, writes: Delays, effects: &mut impl Effects) {
+        let (now, limit) = (context.now, time_limit(context.base.settings.election_timeout));
+        self.sync = context.base.storage.disk.sync_time(now);
+        let queued = self.survey_writes(context, writes);
+        self.survey_links(context, queued);
+        let (leader, quorum) = (context.replica.leader(), context.replica.quorums().quorum());
+        let Survey { own, reports, .. } = context.replica.survey();
         // All disks store the same entries, so their times can be compared.
         let faster = reports.values().filter(|its| its.sync < self.sync / 4).count();
         let has_slowest_disk = self.sync > if own.is_overloaded { BUSY_SYNC } else { limit }
@@ -138,23 +140,23 @@ impl Monitor {
         // An overload outlasts a change of leader, so a follower keeps track of it.
         let is_overloaded = own.is_overloaded
             || leader.and_then(|node| reports.get(&node)).is_some_and(|its| its.is_overloaded);
-        self.survey_node(turn, has_slowest_disk || effects.is_certificate_out_of_date());
+        self.survey_node(context, has_slowest_disk || effects.is_certificate_out_of_date());
         // The leader's link may be too slow to say that it is late.
-        if self.slow_since.is_some() || turn.replica.late_leader(now).is_some() {
+        if self.slow_since.is_some() || context.replica.late_leader(now).is_some() {
             self.late_until = now + LATENESS_COUNTS;
-            self.test_links(turn, effects);
+            self.test_links(context, effects);
         }
 
         let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
         let writes = is_overloaded.then(|| problems::slow_writes(queued));
         self.slowness.forget_old(now);
         disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
-        self.note_slow_links(turn);
-        turn.replica.survey().is_strained =
+        self.note_slow_links(context);
+        context.replica.survey().is_strained =
             self.slowness.problems().any(|its| its.kind == ProblemKind::SlowWrites);
     }
 
-    fn note_slow_links(&mut self, Turn { now, replica, base }: &Turn<'_>) {
+    fn note_slow_links(&mut self, Context { now, replica, base }: &Context<'_>) {
         let (now, timeout) = (*now, base.settings.election_timeout);
         let limit = time_limit(timeout);
         for (&node, link) in &self.links {
@@ -173,7 +175,7 @@ impl Monitor {
     }
 
     /// Finds out whether this node leads and is overloaded. If so, returns the links on which its messages queue.
-    fn survey_writes(&mut self, Turn { now, replica, base }: &mut Turn<'_>, writes: Delays) -> NodeSet {
+    fn survey_writes(&mut self, Context { now, replica, base }: &mut Context<'_>, writes: Delays) -> NodeSet {
         let (now, leads, survey) = (*now, replica.is_leader(), replica.survey());
         if writes.longest >= self.commit.0 || now >= self.commit.1 {
             self.commit = (writes.longest, now + WRITES_COUNT);
@@ -195,11 +197,11 @@ impl Monitor {
         if survey.own.is_overloaded { queued } else { NodeSet::default() }
     }
 
-    fn survey_links(&mut self, Turn { now, replica, base }: &mut Turn<'_>, queued: NodeSet) {
+    fn survey_links(&mut self, Context { now, replica, base }: &mut Context<'_>, queued: NodeSet) {
         let (now, timeout) = (*now, base.settings.election_timeout);
         let limit = time_limit(timeout);
-        if self.promised.0 != replica.promised() {
-            self.promised = (replica.promised(), now);
+        if self.promised.0 != replica.hard_state() {
+            self.promised = (replica.hard_state(), now);
         }
         let (_, voted) = self.promised;
         let to_leader = replica.recent_leader().and_then(|leader| self.links.get(&leader));
@@ -218,7 +220,7 @@ impl Monitor {
             self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
     }
 
-    fn survey_node(&self, Turn { replica, base, .. }: &mut Turn<'_>, is_handicapped: bool) {
+    fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {
         let Base { storage, settings, is_stopping, .. } = base;
         let (node, quorums, voters) = (replica.node(), replica.quorums(), replica.voting_nodes());
         let limit = time_limit(settings.election_timeout);
@@ -249,16 +251,16 @@ impl Monitor {
     }
 
     /// Tests the links to the other voters, except that to the leader.
-    fn test_links(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
-        let (now, replica) = (turn.now, &mut *turn.replica);
+    fn test_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+        let (now, replica) = (context.now, &mut *context.replica);
         let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
         if replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
             return;
         }
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
         for (node, link) in &mut self.links {
-            if wanted.contains(*node) && turn.replica.survey().reports.contains_key(node) {
-                send_ballast(turn, *node, link.test.begin(now, load), effects);
+            if wanted.contains(*node) && context.replica.survey().reports.contains_key(node) {
+                send_ballast(context, *node, link.test.begin(now, load), effects);
             }
         }
     }
@@ -285,9 +287,9 @@ impl Monitor {
     }
 }
 
-fn send_ballast(turn: &Turn<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
+fn send_ballast(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
     if let Some(bytes) = bytes {
-        turn.base.members.tell(to, &Postscript::Ballast(turn.now, vec![0; bytes]), effects);
+        context.base.members.tell(to, &Postscript::Ballast(context.now, vec![0; bytes]), effects);
     }
 }
 

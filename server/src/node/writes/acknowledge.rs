@@ -2,7 +2,7 @@
 //!
 //! Most writes wait only until their entry is applied. The node keeps them in a queue in log order, and then
 //! answers the client. A write is **tracked** if its client asked for more or fewer copies than the quorum,
-//! or for progress messages. At the end of every turn of the event loop, the node checks which tracked writes
+//! or for progress messages. At the end of every iteration of the event loop, the node checks which tracked writes
 //! have reached more replicas.
 //!
 //! - If the client asked for fewer copies than the quorum, the answer is `Stored` once that many replicas
@@ -401,7 +401,7 @@ impl Acknowledgements {
             waiting.requester.tell_unknown(waiting.index, 0, effects);
         }
         // A write that has a result was applied before the checkpoint was loaded. Its client is answered at
-        // the end of this turn of the event loop.
+        // the end of this iteration of the event loop.
         let skipped = self.tracked.extract_if(..=through, |_, tracked| tracked.result.is_none());
         for (index, tracked) in skipped {
             tracked.requester.tell_unknown(index, 0, effects);

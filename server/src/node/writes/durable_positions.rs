@@ -1,5 +1,5 @@
-//! Tells which writes may have reached more replicas since the last turn of the event loop, so that the node
-//! does not check all of them in every turn.
+//! Tells which writes may have reached more replicas since the last iteration of the event loop, so that the node
+//! does not check all of them in every iteration.
 
 use quorate_protocol::{Index, NodeId};
 

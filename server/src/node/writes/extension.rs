@@ -12,7 +12,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, PARCELS_VERSION, SHARDS_VERSION, STEPS_VERSION, region};
 
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::Effects;
 use crate::store::{Region, Store};
 
@@ -56,36 +56,42 @@ impl ExtensionInLog {
     #[inline]
     pub(super) fn propose(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         session: Option<SessionSequence>,
         write: &Write<'_>,
         effects: &impl Effects,
     ) -> Result<Index, Refusal> {
-        if self.first.is_none() && !turn.base.storage.store.is_extended() {
+        if self.first.is_none() && !context.base.storage.store.is_extended() {
             match write.released() {
-                Some(write) => return turn.propose(&Payload::Write { session, write }),
+                Some(write) => return context.propose(&Payload::Write { session, write }),
                 None if is_on(Mutant::VersionsIgnored) => {}
-                None => check_versions(turn, STEPS_VERSION, "TTLs, increments and the newer conditions")?,
+                None => check_versions(context, STEPS_VERSION, "TTLs, increments and the newer conditions")?,
             }
         }
-        let payload = extension::Payload::Write { now: turn.time(effects)?, session, write: write.clone() };
-        self.append(turn, &payload)
+        let payload =
+            extension::Payload::Write { now: context.time(effects)?, session, write: write.clone() };
+        self.append(context, &payload)
     }
 
     /// Refuses the first step of a shard or a region that needs a protocol version, unless all members have it.
-    pub(crate) fn check_members_know(&self, turn: &Turn<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
-        let is_first = self.version(&turn.base.storage.store) < Some(needed);
-        if is_first { check_versions(turn, needed, what) } else { Ok(()) }
+    pub(crate) fn check_members_know(
+        &self,
+        context: &Context<'_>,
+        needed: u16,
+        what: &str,
+    ) -> Result<(), Refusal> {
+        let is_first = self.version(&context.base.storage.store) < Some(needed);
+        if is_first { check_versions(context, needed, what) } else { Ok(()) }
     }
 
     #[inline]
     pub(super) fn append(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         payload: &extension::Payload<'_>,
     ) -> Result<Index, Refusal> {
-        let proposed = turn.replica.propose_extension(turn.now, payload);
-        let index = proposed.map_err(|error| turn.base.refusal(turn.replica, error))?;
+        let proposed = context.replica.propose_extension(context.now, payload);
+        let index = proposed.map_err(|error| context.base.refusal(context.replica, error))?;
         self.note(index, payload);
         Ok(index)
     }
@@ -113,8 +119,8 @@ pub(crate) fn version_of_step(step: &region::Step) -> u16 {
 }
 
 /// Refuses the first use of `what` unless each member has last connected with a release that knows it.
-fn check_versions(turn: &Turn<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
-    let (members, others) = (&turn.base.members, turn.base.members.others(turn.replica.nodes()));
+fn check_versions(context: &Context<'_>, needed: u16, what: &str) -> Result<(), Refusal> {
+    let (members, others) = (&context.base.members, context.base.members.others(context.replica.nodes()));
     let versions = &members.links.versions;
     let mut older = others.iter().filter(|node| versions.is_older(*node, needed));
     if let Some(node) = older.next().or_else(|| members.links.older_than(needed).next()) {

@@ -17,7 +17,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::{Index, Term, reason};
 
 use super::access::changes_users;
-use super::base::Turn;
+use super::base::Context;
 use super::effects::Effects;
 use super::requester::Requester;
 
@@ -96,23 +96,28 @@ impl Writes {
     #[inline(always)]
     pub(super) fn must_wait(
         &mut self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         requester: &Requester,
         options: &WriteOptions,
         write: &Write<'_>,
     ) -> bool {
-        !self.queue.has_room(turn, requester) && self.needs_room(turn, options, write)
+        !self.queue.has_room(context, requester) && self.needs_room(context, options, write)
     }
 
     /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have: they
     /// are small, and much depends on them.
     #[cold]
-    pub(super) fn needs_room(&mut self, turn: &Turn<'_>, options: &WriteOptions, write: &Write<'_>) -> bool {
+    pub(super) fn needs_room(
+        &mut self,
+        context: &Context<'_>,
+        options: &WriteOptions,
+        write: &Write<'_>,
+    ) -> bool {
         let has_priority = matches!(write, Write::Steps(steps) if steps.len() == 1 && steps[0].renews_lock())
             || changes_users(write);
-        let is_retry = self.entry_of(turn.replica, options).is_some()
-            || options.session.is_some_and(|at| turn.base.storage.store.known(&at, write).is_some());
-        !has_priority && !is_retry && queue::takes_writes(turn) && check(options, write).is_ok()
+        let is_retry = self.entry_of(context.replica, options).is_some()
+            || options.session.is_some_and(|at| context.base.storage.store.known(&at, write).is_some());
+        !has_priority && !is_retry && queue::takes_writes(context) && check(options, write).is_ok()
     }
 
     /// The unapplied entry of an earlier try of a write, if this node leads.
@@ -124,16 +129,16 @@ impl Writes {
     }
 
     /// Answers the retries whose entries are applied.
-    pub(super) fn answer_retries(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
-        while let Some((index, retries)) = self.queue.next_retries(turn.replica.applied()) {
+    pub(super) fn answer_retries(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+        while let Some((index, retries)) = self.queue.next_retries(context.replica.applied()) {
             for held in retries {
-                match self.write(turn, held.requester, &held.options, &held.write(), effects) {
+                match self.write(context, held.requester, &held.options, &held.write(), effects) {
                     Ok(()) => {}
                     // Only a session can say that the write has not happened.
                     Err(refusal) if matches!(refusal, Refusal::Session(_)) || refusal.is_moved() => {
                         held.requester.refuse(refusal, effects)
                     }
-                    Err(_) => queue::tell_unknown(&held, index, turn.replica, effects),
+                    Err(_) => queue::tell_unknown(&held, index, context.replica, effects),
                 }
             }
         }
@@ -158,18 +163,18 @@ impl Writes {
     #[inline]
     pub(super) fn write(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         options: &WriteOptions,
         write: &Write<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        if is_on(Mutant::OwnershipBeforeSession) && !turn.base.storage.store.owns_all(write) {
+        if is_on(Mutant::OwnershipBeforeSession) && !context.base.storage.store.owns_all(write) {
             return Err(quorate_protocol::shard::moved());
         }
-        if let Some(known) = self.known_in_session(turn, options, write) {
+        if let Some(known) = self.known_in_session(context, options, write) {
             let (receipt, result) = known?;
-            let found = turn.base.storage.store.found(write, result);
+            let found = context.base.storage.store.found(write, result);
             requester.tell_written(
                 receipt.index,
                 (self.acknowledgements.public(receipt), result),
@@ -178,22 +183,27 @@ impl Writes {
             );
             return Ok(());
         }
-        if let Some(index) = self.entry_of(turn.replica, options) {
-            self.queue.keep_retry(turn, index, HeldWrite::new(requester, *options, write), effects);
+        if let Some(index) = self.entry_of(context.replica, options) {
+            self.queue.keep_retry(context, index, HeldWrite::new(requester, *options, write), effects);
             return Ok(());
         }
         let changes_users = changes_users(write);
-        if changes_users && turn.replica.leads_quorum(turn.now) {
-            turn.base.access.check_change(requester.client, write, turn.replica, &turn.base.members)?;
+        if changes_users && context.replica.leads_quorum(context.now) {
+            context.base.access.check_change(
+                requester.client,
+                write,
+                context.replica,
+                &context.base.members,
+            )?;
         }
-        let (index, ack_level) = self.append(turn, &requester, options, write, effects)?;
+        let (index, ack_level) = self.append(context, &requester, options, write, effects)?;
         if changes_users {
-            turn.base.access.change_appended(requester.client, turn.replica.term(), index);
+            context.base.access.change_appended(requester.client, context.replica.term(), index);
         }
         match ack_level {
             AckLevel::Commit { copies } => self.acknowledgements.wait(index, requester, copies),
             AckLevel::Copies { copies, progress } => {
-                self.acknowledgements.track(turn.now, turn.replica, index, requester, copies, progress);
+                self.acknowledgements.track(context.now, context.replica, index, requester, copies, progress);
             }
         }
         Ok(())
@@ -203,7 +213,7 @@ impl Writes {
     /// promise the acknowledgement that the client wants.
     fn append(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: &Requester,
         options: &WriteOptions,
         write: &Write<'_>,
@@ -212,35 +222,35 @@ impl Writes {
         check(options, write)?;
         // Only the leader surely knows the present members and quorum. So any other node only says who leads,
         // and does not check the options.
-        if !turn.replica.is_leader() {
-            return Err(turn.not_leader());
+        if !context.replica.is_leader() {
+            return Err(context.not_leader());
         }
         let mut ack_level = match options {
             WriteOptions { acks: Acks::Quorum, progress: false, .. } => AckLevel::COMMIT,
-            _ => ack_level(options, write, turn.replica.quorums())?,
+            _ => ack_level(options, write, context.replica.quorums())?,
         };
-        turn.base.check_disk(turn.now, turn.replica)?;
+        context.base.check_disk(context.now, context.replica)?;
         let is_in_session = options.session.is_some();
-        self.begin_to_lead(turn.replica); // The node may have been elected in this turn.
-        let intake = self.placement.check(turn, requester, write, ack_level)?;
-        let storage = &mut turn.base.storage;
+        self.begin_to_lead(context.replica); // The node may have been elected in this iteration.
+        let intake = self.placement.check(context, requester, write, ack_level)?;
+        let storage = &mut context.base.storage;
         check_renewals(&storage.store, write)?;
         storage.check_space_for_write(write)?;
-        let growth = storage.memory.admit_write(turn.now, &storage.store, write, is_in_session)?;
+        let growth = storage.memory.admit_write(context.now, &storage.store, write, is_in_session)?;
         if let AckLevel::Copies { copies, .. } = ack_level {
             self.acknowledgements.check_room()?;
             if let Some(at) = &options.session {
-                self.check_certain(turn, at)?;
+                self.check_certain(context, at)?;
             }
             if intake == Intake::SilentUntilCommit {
-                ack_level = match copies < turn.replica.quorums().quorum() {
+                ack_level = match copies < context.replica.quorums().quorum() {
                     true => AckLevel::Commit { copies },
                     false => AckLevel::Copies { copies, progress: false },
                 };
             }
         }
-        let index = self.extension.propose(turn, options.session, write, effects)?;
-        turn.base.storage.memory.appended(index, growth);
+        let index = self.extension.propose(context, options.session, write, effects)?;
+        context.base.storage.memory.appended(index, growth);
         if let Some(at) = &options.session {
             self.unapplied.insert(at, index);
         }

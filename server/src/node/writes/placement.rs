@@ -13,7 +13,7 @@ use super::ack_level::AckLevel;
 use super::extension::version_of;
 use super::{Writes, check_renewals};
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::operation::Query;
 use crate::node::requester::Requester;
 use crate::store::mutation::is_blind;
@@ -41,12 +41,12 @@ impl Placement {
     #[inline]
     pub(super) fn check(
         &self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         requester: &Requester,
         write: &Write<'_>,
         ack_level: AckLevel,
     ) -> Result<Intake, Refusal> {
-        let (store, applied) = (&turn.base.storage.store, turn.replica.applied());
+        let (store, applied) = (&context.base.storage.store, context.replica.applied());
         if store.shard().is_none() && store.region().is_none() && self.new_era.max(self.new_stage) <= applied
         {
             return Ok(Intake::AsAsked);
@@ -103,13 +103,13 @@ impl Writes {
     /// Appends a step of a shard or a region. `feature` names it in the refusal, if a member does not know it.
     pub(in crate::node) fn propose_step(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         feature: &str,
         step: &Payload<'_>,
     ) -> Result<Index, Refusal> {
-        self.extension.check_members_know(turn, version_of(step), feature)?;
-        self.begin_to_lead(turn.replica);
-        let index = self.extension.append(turn, step)?;
+        self.extension.check_members_know(context, version_of(step), feature)?;
+        self.begin_to_lead(context.replica);
+        let index = self.extension.append(context, step)?;
         self.placement.note(index, step);
         Ok(index)
     }

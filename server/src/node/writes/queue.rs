@@ -13,7 +13,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::window::{Allowance, Window, Work};
 
 use super::HeldWrite;
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
@@ -60,13 +60,13 @@ pub(crate) struct WriteQueue {
     /// The number of all these writes, and their encoded size.
     count: usize,
     bytes: usize,
-    /// The timeout of the first write of this turn, and the window's limit for it.
+    /// The timeout of the first write of this iteration, and the window's limit for it.
     limit: Option<(Time, usize)>,
-    /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this turn.
+    /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this iteration.
     admitted: Index,
-    /// Whether this turn has taken a write from the queue.
+    /// Whether this iteration has taken a write from the queue.
     has_waited: bool,
-    /// Whether the last turn has left work for the next.
+    /// Whether the last iteration has left work for the next.
     has_more_to_do: bool,
     delays: Delays,
 }
@@ -97,17 +97,17 @@ impl WriteQueue {
 
     /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
-    pub(super) fn has_room(&mut self, turn: &Turn<'_>, requester: &Requester) -> bool {
-        self.waiting.is_empty() && self.fits(turn, requester, 1)
+    pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
+        self.waiting.is_empty() && self.fits(context, requester, 1)
     }
 
     #[inline]
-    fn fits(&mut self, turn: &Turn<'_>, requester: &Requester, bytes: usize) -> bool {
-        let measure = || (requester.timeout(), self.window.limit(turn.now, requester.timeout()));
+    fn fits(&mut self, context: &Context<'_>, requester: &Requester, bytes: usize) -> bool {
+        let measure = || (requester.timeout(), self.window.limit(context.now, requester.timeout()));
         let (_, limit) = *self.limit.get_or_insert_with(measure);
-        let load = self.window.load() + turn.replica.batch_bytes();
+        let load = self.window.load() + context.replica.batch_bytes();
         // Entries with priority may never leave the log idle. A large write must get in all the same.
-        let fits = load + bytes <= limit || self.admitted <= turn.replica.applied();
+        let fits = load + bytes <= limit || self.admitted <= context.replica.applied();
         if fits {
             self.admitted = Index::MAX;
         }
@@ -115,11 +115,11 @@ impl WriteQueue {
     }
 
     /// Lets a new write wait for room in the log.
-    pub(crate) fn keep(&mut self, turn: &Turn<'_>, write: HeldWrite) -> Result<(), Refusal> {
-        if !self.reserve(turn, &write) {
+    pub(crate) fn keep(&mut self, context: &Context<'_>, write: HeldWrite) -> Result<(), Refusal> {
+        if !self.reserve(context, &write) {
             return Err(self.refuse(&write.requester));
         }
-        self.window.note_waiting(turn.now);
+        self.window.note_waiting(context.now);
         self.waiting.entry(write.requester.client).or_default().push_back(write);
         Ok(())
     }
@@ -127,23 +127,23 @@ impl WriteQueue {
     /// Lets a retry wait for its entry. It is never refused, as that would say that the write does not happen.
     pub(super) fn keep_retry(
         &mut self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         index: Index,
         write: HeldWrite,
         effects: &mut impl Effects,
     ) {
-        match self.reserve(turn, &write) {
+        match self.reserve(context, &write) {
             true => self.retries.entry(index).or_default().push(write),
-            false => tell_unknown(&write, index, turn.replica, effects),
+            false => tell_unknown(&write, index, context.replica, effects),
         }
     }
 
     /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries. Its last
     /// eighth is for connections with few of them, so that one flood does not shut out the others.
-    fn reserve(&mut self, turn: &Turn<'_>, write: &HeldWrite) -> bool {
-        let memory = self.count * size_of::<HeldWrite>() + self.bytes + turn.replica.pending_bytes();
+    fn reserve(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
+        let memory = self.count * size_of::<HeldWrite>() + self.bytes + context.replica.pending_bytes();
         let is_flood = self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FEW);
-        let bytes_max = turn.base.settings.uncommitted_bytes_max;
+        let bytes_max = context.base.settings.uncommitted_bytes_max;
         let has_memory = memory < bytes_max - if is_flood { bytes_max / 8 } else { 0 };
         if has_memory {
             (self.count, self.bytes) = (self.count + 1, self.bytes + write.bytes.len());
@@ -156,18 +156,18 @@ impl WriteQueue {
     }
 
     /// Takes the next write that need not wait any longer. It must be served before this is called again.
-    pub(crate) fn next(&mut self, turn: &Turn<'_>) -> Option<(HeldWrite, Verdict)> {
+    pub(crate) fn next(&mut self, context: &Context<'_>) -> Option<(HeldWrite, Verdict)> {
         let (&client, writes) = self.waiting.range(self.next..).chain(&self.waiting).next()?;
         let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
-        let (now, timeout, batch) = (turn.now, requester.timeout(), turn.replica.batch_bytes());
+        let (now, timeout, batch) = (context.now, requester.timeout(), context.replica.batch_bytes());
         self.window.note_waiting(now);
         let is_batch_full =
             batch > 0 && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES);
-        let verdict = if !takes_writes(turn) {
+        let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
         } else if is_hopeless(&mut self.window, now, &requester) {
             Verdict::TooLate
-        } else if !is_batch_full && self.fits(turn, &requester, bytes) {
+        } else if !is_batch_full && self.fits(context, &requester, bytes) {
             (self.next, self.has_waited) = (client + 1, true);
             Verdict::Proceed
         } else {
@@ -182,7 +182,7 @@ impl WriteQueue {
         Some((write, verdict))
     }
 
-    /// Whether another turn could take a write, even if no event comes.
+    /// Whether another iteration could take a write, even if no event comes.
     pub(crate) fn has_more_to_do(&self) -> bool {
         self.has_more_to_do
     }
@@ -268,7 +268,7 @@ impl WriteQueue {
             self.retries.first_key_value().is_some_and(|(index, _)| *index <= replica.applied());
     }
 
-    /// Tells the window of the entries of this turn, before the replica passes them on.
+    /// Tells the window of the entries of this iteration, before the replica passes them on.
     pub(crate) fn note_batch(&mut self, now: Time, replica: &Replica) {
         let (size, timeout) =
             (replica.batch_bytes(), self.limit.take().map_or(Time::MAX, |(timeout, _)| timeout));
@@ -316,11 +316,11 @@ fn is_hopeless(window: &mut Window, now: Time, requester: &Requester) -> bool {
 }
 
 /// Whether this node would append a write if its log had room.
-pub(super) fn takes_writes(turn: &Turn<'_>) -> bool {
-    turn.goes_on_leading()
-        && turn.replica.leads_quorum(turn.now)
-        && !turn.replica.is_handing_over()
-        && turn.base.storage.disk.obstacle().is_none()
+pub(super) fn takes_writes(context: &Context<'_>) -> bool {
+    context.goes_on_leading()
+        && context.replica.leads_quorum(context.now)
+        && !context.replica.is_handing_over()
+        && context.base.storage.disk.obstacle().is_none()
 }
 
 pub(super) fn tell_unknown(write: &HeldWrite, index: Index, replica: &Replica, effects: &mut impl Effects) {

@@ -30,7 +30,7 @@ use quorate_protocol::{Index, SessionId, Term, limits};
 use super::Writes;
 use super::ack_level::{AckLevel, ack_level};
 use crate::mutant::{Mutant, is_on};
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::requester::Requester;
 use crate::node::storage::Storage;
 use crate::replica::Time;
@@ -113,13 +113,13 @@ impl Writes {
     /// other node, because clients have to ask the leader.
     pub(super) fn known_in_session(
         &self,
-        turn: &Turn<'_>,
+        context: &Context<'_>,
         options: &WriteOptions,
         write: &Write<'_>,
     ) -> Option<Result<(Receipt, WriteResult), Refusal>> {
-        let replica = &*turn.replica;
+        let replica = &*context.replica;
         let at = options.session.as_ref().filter(|_| replica.is_leader())?;
-        let done = match turn.base.storage.store.known(at, write)? {
+        let done = match context.base.storage.store.known(at, write)? {
             Ok(done) => done,
             Err(error) => return Some(Err(error.into())),
         };
@@ -140,11 +140,15 @@ impl Writes {
     }
 
     /// Appends an entry that opens a session. Its index is the session's id.
-    pub(crate) fn open_session(&mut self, turn: &mut Turn<'_>, requester: Requester) -> Result<(), Refusal> {
-        let index = propose(turn, &Payload::OpenSession)?;
-        let (storage, access) = (&mut turn.base.storage, &mut turn.base.access);
+    pub(crate) fn open_session(
+        &mut self,
+        context: &mut Context<'_>,
+        requester: Requester,
+    ) -> Result<(), Refusal> {
+        let index = propose(context, &Payload::OpenSession)?;
+        let (storage, access) = (&mut context.base.storage, &mut context.base.access);
         storage.memory.opens_session(index);
-        access.session_opened(requester.client, index, &storage.store, turn.replica.applied());
+        access.session_opened(requester.client, index, &storage.store, context.replica.applied());
         self.acknowledgements.wait(index, requester, 0);
         Ok(())
     }
@@ -152,17 +156,21 @@ impl Writes {
     /// Appends an entry that ends a session, whenever it was last used.
     pub(crate) fn close_session(
         &mut self,
-        turn: &mut Turn<'_>,
+        context: &mut Context<'_>,
         requester: Requester,
         session: SessionId,
     ) -> Result<(), Refusal> {
-        let index = self.end_sessions(turn, vec![EndedSession { session, last_used: Index::MAX }])?;
+        let index = self.end_sessions(context, vec![EndedSession { session, last_used: Index::MAX }])?;
         self.acknowledgements.wait(index, requester, 0);
         Ok(())
     }
 
-    fn end_sessions(&mut self, turn: &mut Turn<'_>, ended: Vec<EndedSession>) -> Result<Index, Refusal> {
-        let index = propose(turn, &Payload::EndSessions(ended.clone()))?;
+    fn end_sessions(
+        &mut self,
+        context: &mut Context<'_>,
+        ended: Vec<EndedSession>,
+    ) -> Result<Index, Refusal> {
+        let index = propose(context, &Payload::EndSessions(ended.clone()))?;
         ended.iter().for_each(|ended| self.ending.appended(index, ended.session));
         Ok(index)
     }
@@ -170,9 +178,9 @@ impl Writes {
     /// Refuses a write in a session unless it is certain to take effect when it is applied. Writes that are
     /// answered before they are applied need this certainty. The refusal is temporary while an entry that may
     /// end the session is not applied yet.
-    pub(super) fn check_certain(&self, turn: &Turn<'_>, at: &SessionSequence) -> Result<(), Refusal> {
-        let storage = &turn.base.storage;
-        if !turn.replica.has_applied_earlier_terms()
+    pub(super) fn check_certain(&self, context: &Context<'_>, at: &SessionSequence) -> Result<(), Refusal> {
+        let storage = &context.base.storage;
+        if !context.replica.has_applied_earlier_terms()
             || self.ending.contains(at.session)
             || opening_ends_sessions(storage)
         {
@@ -183,7 +191,7 @@ impl Writes {
         if !storage.store.has_session(at.session) {
             // Another node may already lead without this node's knowledge. This node then lacks the sessions
             // that the new leader has opened.
-            return Err(match at.session > turn.replica.applied() {
+            return Err(match at.session > context.replica.applied() {
                 true => Refusal::NotReady("it does not know the session yet: try again".into()),
                 false => SessionError::Expired.into(),
             });
@@ -195,8 +203,8 @@ impl Writes {
     }
 
     /// Ends the sessions that have expired, if this node leads.
-    pub(crate) fn end_idle_sessions(&mut self, turn: &mut Turn<'_>) {
-        let Turn { now, replica, base } = turn;
+    pub(crate) fn end_idle_sessions(&mut self, context: &mut Context<'_>) {
+        let Context { now, replica, base } = context;
         if !replica.leads_quorum(*now) || base.storage.disk.obstacle().is_some() {
             return self.idle = IdleSessions::default();
         }
@@ -206,7 +214,7 @@ impl Writes {
         let (count, are_all) = (unused.len(), unused.len() < limits::ENDED_SESSIONS_MAX);
         if count > 0 {
             // If this fails, a later tick tries again.
-            let Ok(index) = self.end_sessions(turn, unused) else { return };
+            let Ok(index) = self.end_sessions(context, unused) else { return };
             self.idle.ending = index;
             tracing::info!(
                 count,
@@ -219,9 +227,9 @@ impl Writes {
     }
 }
 
-fn propose(turn: &mut Turn<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
-    turn.base.check_disk(turn.now, turn.replica)?;
-    turn.propose(payload)
+fn propose(context: &mut Context<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
+    context.base.check_disk(context.now, context.replica)?;
+    context.propose(payload)
 }
 
 /// Whether the sessions that are being opened will exceed the limit. Each session above the limit ends an

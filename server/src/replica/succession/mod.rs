@@ -188,12 +188,12 @@ impl Replica {
                 && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
                 && !is_on(Mutant::CloggedLeaderObeyed)
         });
-        if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.promise.term)) {
+        if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.hard_state.term)) {
             self.note(format!(
                 "leaving node {leader}: its messages take too long, and another node ranks higher"
             ));
         }
-        self.succession.deserted = deserted.map(|leader| (leader, self.promise.term));
+        self.succession.deserted = deserted.map(|leader| (leader, self.hard_state.term));
     }
 
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
@@ -211,7 +211,7 @@ impl Replica {
 
     /// The leader of this node's term, even if this node has deserted it.
     pub(crate) fn recent_leader(&self) -> Option<NodeId> {
-        let deserted = self.succession.deserted.filter(|(_, term)| *term == self.promise.term);
+        let deserted = self.succession.deserted.filter(|(_, term)| *term == self.hard_state.term);
         self.leader.or(deserted.map(|(leader, _)| leader))
     }
 
@@ -227,7 +227,7 @@ impl Replica {
     }
 
     pub(super) fn bears_with_leader(&self, now: Time) -> bool {
-        self.leader.is_some_and(|leader| !self.has_deserted(leader, self.promise.term))
+        self.leader.is_some_and(|leader| !self.has_deserted(leader, self.hard_state.term))
             && self.heard_leader.is_some_and(|heard| now < heard + self.silence_max())
     }
 
@@ -242,7 +242,7 @@ impl Replica {
     pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
         let is_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,
-            _ => self.promise.voted_for.is_some() && self.terms.last_term() < self.promise.term,
+            _ => self.hard_state.voted_for.is_some() && self.terms.last_term() < self.hard_state.term,
         };
         let (absent, busy) =
             (self.vitals_of(now, self.settings.node).not_voting, self.succession.survey.busy);

@@ -78,7 +78,10 @@ impl Replica {
         };
         // A leader whose memory is full still takes entries.
         let is_blocked = self.obstacle.is_some_and(|its| its != Obstacle::MemoryFull || !self.is_leader());
-        note(own, [!self.may_promise() || self.held.is_some(), is_blocked, survey.own.slow.contains(own)]);
+        note(
+            own,
+            [!self.may_change_hard_state() || self.held.is_some(), is_blocked, survey.own.slow.contains(own)],
+        );
         for (node, its) in &survey.reports {
             note(*node, [its.not_voting, its.not_storing, its.slow].map(|set| set.contains(*node)));
         }

@@ -11,7 +11,7 @@ use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Incarnation, Index, Leadership, Member as NodeIdentity, NodeId, Term};
 
 use super::super::{
-    Checkpoint, Input, LogCommand, LogRead, Membership, Message, Output, PieceCommand, PieceEvent, Promise,
+    Checkpoint, HardState, Input, LogCommand, LogRead, Membership, Message, Output, PieceCommand, PieceEvent,
     ProposeError, ReadFor, Recovered, Replica, Settings, Tail, Terms, Time, led_since,
 };
 use super::{durable, entry, founders, node, set, settings};
@@ -49,7 +49,7 @@ pub(super) struct Member {
     pub(super) transfers: VecDeque<Output>,
     /// The checkpoint that is open for each follower.
     outgoing: BTreeMap<NodeId, Index>,
-    /// The entries of a checkpoint that was installed in this turn.
+    /// The entries of a checkpoint that was installed in this iteration.
     loaded: Option<Vec<Bytes>>,
     pub(super) reports: Vec<String>,
     pub(super) stopped: Option<String>,
@@ -67,7 +67,7 @@ pub(super) struct PendingRead {
 /// The data that a node has given to its disk, and the part of it that is durable.
 #[derive(Default)]
 pub(super) struct Disk {
-    promise: Promise,
+    hard_state: HardState,
     pub(super) led: Term,
     led_since: Term,
     /// Where the log ended before it was damaged.
@@ -113,7 +113,7 @@ pub(super) struct Link {
 }
 
 impl Disk {
-    /// The directory of a node that was told these members when it joined. It has no entry and no promise.
+    /// The directory of a node that was told these members when it joined. It has no entry and no hard state.
     pub(super) fn joined(members: Membership) -> Self {
         Self { members: Some(members), ..Self::default() }
     }
@@ -186,8 +186,8 @@ impl Disk {
         if last > applied {
             tail.push(applied + 1, last, self.entries[applied as usize..].concat().into());
         }
-        let Self { promise, led, led_since, held, .. } = *self;
-        Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn: false }
+        let Self { hard_state, led, led_since, held, .. } = *self;
+        Recovered { hard_state, led, led_since, terms, members, held, applied, tail, has_withdrawn: false }
     }
 }
 
@@ -198,10 +198,10 @@ fn describe(id: u8, output: &Output) -> String {
         format!("{}..={}", indexes[0], indexes[indexes.len() - 1])
     };
     match output {
-        Output::Promise(Promise { term, voted_for: Some(node) }) => {
+        Output::HardState(HardState { term, voted_for: Some(node) }) => {
             format!("{id}: promises term {term} to {node}")
         }
-        Output::Promise(Promise { term, voted_for: None }) => format!("{id}: promises term {term}"),
+        Output::HardState(HardState { term, voted_for: None }) => format!("{id}: promises term {term}"),
         Output::Log(LogCommand::Append { first, last, .. }) => format!("{id}: appends {first}..={last}"),
         Output::Log(LogCommand::Truncate { after, .. }) => format!("{id}: truncates after {after}"),
         Output::Log(other) => panic!("only a node asks for {other:?}"),
@@ -211,7 +211,7 @@ fn describe(id: u8, output: &Output) -> String {
         Output::Report(text) => format!("{id}: reports: {text}"),
         Output::Note(text) => format!("{id}: {text}"),
         Output::Stop(text) => format!("{id}: stops: {text}"),
-        Output::Lead(Promise { term, .. }) => {
+        Output::Lead(HardState { term, .. }) => {
             format!("{id}: promises term {term} to {id}, and notes that it leads")
         }
         Output::Held(Some((term, index))) => format!("{id}: notes that its log held {index} of term {term}"),
@@ -320,7 +320,7 @@ impl Cluster {
             links: pairs.map(|pair| (pair, Link::default())).collect(),
             restored: [0; 2],
         };
-        ids().for_each(|id| cluster.turn(id, |_, _| {}));
+        ids().for_each(|id| cluster.iterate(id, |_, _| {}));
         cluster.connect_all();
         cluster
     }
@@ -391,7 +391,7 @@ impl Cluster {
         self.isolate(id);
         let disk = &mut self.member(id).disk;
         disk.submitted.clear();
-        disk.promise = Promise { term: terms.last().copied().unwrap_or(0), voted_for: None };
+        disk.hard_state = HardState { term: terms.last().copied().unwrap_or(0), voted_for: None };
         disk.entries = (1..).zip(terms).map(|(index, term)| entry(*term, index, b"value").into()).collect();
         self.restart(id, 0, 0);
     }
@@ -429,12 +429,12 @@ impl Cluster {
     }
 
     /// Runs a whole turn: calls `act` on the replica, and then carries out the outputs.
-    pub(super) fn turn<R>(&mut self, id: u8, act: impl FnOnce(&mut Replica, Time) -> R) -> R {
+    pub(super) fn iterate<R>(&mut self, id: u8, act: impl FnOnce(&mut Replica, Time) -> R) -> R {
         let now = self.now;
         let replica = &mut self.member(id).replica;
         let result = act(replica, now);
         let mut outputs = Vec::new();
-        replica.finish_turn(now, &mut outputs);
+        replica.finish_iteration(now, &mut outputs);
         self.carry_out(id, outputs);
         result
     }
@@ -447,16 +447,16 @@ impl Cluster {
             }
             let member = self.member(id);
             match output {
-                Output::Promise(promise) => {
-                    assert!(!has_sent && promise.may_follow(&member.disk.promise), "R5, R6");
-                    member.disk.promise = promise;
+                Output::HardState(hard_state) => {
+                    assert!(!has_sent && hard_state.may_follow(&member.disk.hard_state), "R5, R6");
+                    member.disk.hard_state = hard_state;
                 }
-                Output::Lead(promise) => {
-                    let known = member.disk.promise;
-                    assert!(promise == known || !has_sent && promise.may_follow(&known), "R5, R6");
+                Output::Lead(hard_state) => {
+                    let known = member.disk.hard_state;
+                    assert!(hard_state == known || !has_sent && hard_state.may_follow(&known), "R5, R6");
                     let disk = &mut member.disk;
-                    disk.led_since = led_since(disk.led_since, disk.led, promise.term);
-                    (disk.promise, disk.led) = (promise, promise.term);
+                    disk.led_since = led_since(disk.led_since, disk.led, hard_state.term);
+                    (disk.hard_state, disk.led) = (hard_state, hard_state.term);
                 }
                 Output::Held(held) => member.disk.held = held,
                 Output::Members(members) => member.disk.members = Some(members),
@@ -521,20 +521,22 @@ impl Cluster {
     }
 
     pub(super) fn propose_to(&mut self, id: u8, value: &[u8]) -> Result<Index, ProposeError> {
-        self.turn(id, |replica, now| replica.propose(now, &set(value)))
+        self.iterate(id, |replica, now| replica.propose(now, &set(value)))
     }
 
     pub(super) fn set_obstacle(&mut self, id: u8, obstacle: Option<Obstacle>) {
-        self.turn(id, |replica, _| replica.set_obstacle(obstacle));
+        self.iterate(id, |replica, _| replica.set_obstacle(obstacle));
     }
 
     /// Gives a message to a node without taking it from a link.
     pub(super) fn receive(&mut self, from: u8, to: u8, message: &Message) {
         let (from, message, postscript) = (self.identity(from), message.to_wire(), message.postscript());
-        self.turn(to, |replica, now| replica.step(now, Input::message(from, &message, postscript.as_ref())));
+        self.iterate(to, |replica, now| {
+            replica.step(now, Input::message(from, &message, postscript.as_ref()))
+        });
     }
 
-    /// Delivers the waiting messages of a link, each in its own turn.
+    /// Delivers the waiting messages of a link, each in its own iteration.
     pub(super) fn deliver(&mut self, from: u8, to: u8) {
         while let Some(message) = self.link(from, to).queue.pop_front() {
             self.receive(from, to, &message);
@@ -558,10 +560,10 @@ impl Cluster {
         self.tell_synced(id);
     }
 
-    /// Reports completed syncs to a node, in one turn.
+    /// Reports completed syncs to a node, in one iteration.
     pub(super) fn tell_synced(&mut self, id: u8) {
         let completed = mem::take(&mut self.member(id).disk.completed);
-        self.turn(id, |replica, now| {
+        self.iterate(id, |replica, now| {
             for (generation, index) in completed {
                 let (disk, sync) = (Duration::from_millis(2), Duration::from_millis(1));
                 replica.step(now, durable(generation, index, disk, sync));
@@ -582,7 +584,7 @@ impl Cluster {
             None => LogRead::Dropped,
             Some(entries) => LogRead::Entries(entries[..count.min(entries.len())].concat().into()),
         };
-        self.turn(id, |replica, now| replica.step(now, Input::LogRead { to, read }));
+        self.iterate(id, |replica, now| replica.step(now, Input::LogRead { to, read }));
     }
 
     /// Takes a checkpoint of the applied entries if they are in the log, and drops the log up to it.
@@ -602,7 +604,7 @@ impl Cluster {
             })
             .collect();
         for node in superseded {
-            self.turn(id, |replica, now| replica.step(now, Input::CheckpointSuperseded(node)));
+            self.iterate(id, |replica, now| replica.step(now, Input::CheckpointSuperseded(node)));
         }
     }
 
@@ -639,7 +641,7 @@ impl Cluster {
             Output::InstallPart { index } => member.install(index),
             other => panic!("not about checkpoints: {other:?}"),
         };
-        self.turn(id, |replica, now| replica.step(now, input));
+        self.iterate(id, |replica, now| replica.step(now, input));
         self.member(id).loaded = None;
         true
     }
@@ -677,19 +679,19 @@ impl Cluster {
 
     /// Sends a tick to a node.
     pub(super) fn tick(&mut self, id: u8) {
-        self.turn(id, |replica, now| replica.step(now, Input::Tick));
+        self.iterate(id, |replica, now| replica.step(now, Input::Tick));
     }
 
     pub(super) fn connect(&mut self, from: u8, to: u8) {
         self.link(from, to).is_up = true;
         let to = self.identity(to);
-        self.turn(from, |replica, now| replica.step(now, Input::Connected(to)));
+        self.iterate(from, |replica, now| replica.step(now, Input::Connected(to)));
     }
 
     /// Takes a link down. Messages that were sent may still arrive.
     pub(super) fn disconnect(&mut self, from: u8, to: u8) {
         self.link(from, to).is_up = false;
-        self.turn(from, |replica, now| replica.step(now, Input::Disconnected(node(to))));
+        self.iterate(from, |replica, now| replica.step(now, Input::Disconnected(node(to))));
     }
 
     pub(super) fn connect_all(&mut self) {
@@ -718,7 +720,7 @@ impl Cluster {
                 self.link(from, to).is_up = false;
             }
             if to == id {
-                self.turn(from, |replica, now| replica.step(now, Input::Disconnected(node(id))));
+                self.iterate(from, |replica, now| replica.step(now, Input::Disconnected(node(id))));
             }
         }
         let member = self.member(id);
@@ -729,7 +731,7 @@ impl Cluster {
         disk.restart_log_if_it_differs();
         let applied = applied.max(disk.checkpoint).max(disk.installed.len() as Index);
         *member = Member::start(member.settings.clone(), disk, applied);
-        self.turn(id, |_, _| {});
+        self.iterate(id, |_, _| {});
     }
 
     /// Kills and restarts a node whose log is damaged after the first `left` entries. Its unfinished disk
@@ -739,7 +741,7 @@ impl Cluster {
         let disk = &mut self.member(id).disk;
         // Entries in a checkpoint are not in the log.
         let left = left.max(disk.checkpoint as usize).max(disk.installed.len()).min(disk.entries.len());
-        disk.held = disk.held.max(Some((disk.promise.term, Index::MAX))); // Its exact end is unknown.
+        disk.held = disk.held.max(Some((disk.hard_state.term, Index::MAX))); // Its exact end is unknown.
         disk.entries.truncate(left);
         disk.commit = disk.commit.min(left as Index);
         let applied = disk.commit;

@@ -3,7 +3,7 @@
 use quorate_protocol::limits;
 use quorate_protocol::peer::{Ack, PeerMessage};
 
-use super::super::{LogCommand, Message, Promise, ProposeError, ReadState, Recovered, Tail, Terms};
+use super::super::{HardState, LogCommand, Message, ProposeError, ReadState, Recovered, Tail, Terms};
 use super::cluster::Cluster;
 use super::*;
 
@@ -26,8 +26,8 @@ fn a_node_goes_on_alone_only_if_it_has_noted_that_it_led() {
         terms.push(1, 3);
         let mut tail = Tail::default();
         tail.push(1, 1, entries(3, 1..=1).into());
-        let promise = Promise { term: 3, voted_for: Some(node(1)) };
-        Recovered { promise, led, terms, members: founders(2), tail, ..Recovered::default() }
+        let hard_state = HardState { term: 3, voted_for: Some(node(1)) };
+        Recovered { hard_state, led, terms, members: founders(2), tail, ..Recovered::default() }
     };
     let settings = || Settings { leadership: Leadership::Elected, ..settings(1, 2, 1) };
     assert!(!Replica::new(settings(), recovered(2)).is_leader());
@@ -121,8 +121,8 @@ fn an_entry_of_an_older_term_commits_only_through_one_of_the_own() {
 fn a_leader_that_restarts_takes_a_new_term_and_votes_for_itself_in_it() {
     let mut leader = Replica::new(settings(1, 3, 2), fresh(3));
     let outputs = finish(&mut leader, Time::ZERO);
-    let promise = Promise { term: 1, voted_for: Some(node(1)) };
-    assert_eq!(outputs[0], Output::Promise(promise));
+    let hard_state = HardState { term: 1, voted_for: Some(node(1)) };
+    assert_eq!(outputs[0], Output::HardState(hard_state));
     assert!(
         matches!(outputs[1], Output::Log(LogCommand::Append { first: 1, last: 1, .. })),
         "R15: its no-op"
@@ -136,7 +136,7 @@ fn a_leader_that_restarts_takes_a_new_term_and_votes_for_itself_in_it() {
 
 /// Whether a linearizable read is answered at once.
 fn may_read(cluster: &mut Cluster, id: u8) -> bool {
-    cluster.turn(id, |replica, now| {
+    cluster.iterate(id, |replica, now| {
         replica.request_read(now).is_ok_and(|ticket| replica.read_state(&ticket) == ReadState::Ready)
     })
 }
@@ -230,24 +230,24 @@ fn no_more_is_appended_than_may_be_uncommitted() {
     assert!((4..10).contains(&accepted), "{accepted}");
     assert_eq!(cluster.propose(b"value"), Err(ProposeError::Overloaded));
     let last = cluster.replica(1).last();
-    let within_a_turn = cluster.turn(1, |replica, now| replica.propose(now, &set(b"value")));
-    assert_eq!((within_a_turn, cluster.replica(1).last()), (Err(ProposeError::Overloaded), last));
+    let within_an_iteration = cluster.iterate(1, |replica, now| replica.propose(now, &set(b"value")));
+    assert_eq!((within_an_iteration, cluster.replica(1).last()), (Err(ProposeError::Overloaded), last));
     cluster.settle();
     assert!(cluster.propose(b"value").is_ok(), "what is committed does not count");
 }
 
 #[test]
-fn the_bound_on_uncommitted_bytes_counts_within_a_turn() {
+fn the_bound_on_uncommitted_bytes_counts_within_an_iteration() {
     let mut cluster = Cluster::with(1, 1, |settings| settings.uncommitted_bytes_max = 500);
     cluster.settle();
-    let accepted = cluster.turn(1, |replica, now| {
+    let accepted = cluster.iterate(1, |replica, now| {
         (0..100).take_while(|_| replica.propose(now, &set(&[7; 50])).is_ok()).count()
     });
     assert!((4..10).contains(&accepted), "{accepted}");
 }
 
 #[test]
-fn a_turn_with_more_than_a_message_holds_is_several_batches() {
+fn an_iteration_with_more_than_a_message_holds_is_several_batches() {
     let settings = Settings { uncommitted_bytes_max: 64 << 20, ..settings(1, 1, 1) };
     let mut replica = Replica::new(settings, fresh(1));
     finish(&mut replica, Duration::ZERO);
@@ -267,7 +267,7 @@ fn a_turn_with_more_than_a_message_holds_is_several_batches() {
 }
 
 #[test]
-fn what_is_committed_at_once_is_applied_in_turns_of_a_bounded_size() {
+fn what_is_committed_at_once_is_applied_in_iterations_of_a_bounded_size() {
     let settings = Settings { uncommitted_bytes_max: 64 << 20, ..settings(1, 1, 1) };
     let mut replica = Replica::new(settings, fresh(1));
     let value = vec![7; limits::APPEND_BYTES_MAX / 3];
@@ -361,7 +361,7 @@ fn a_messages_sender_that_is_no_member_counts_for_nothing() {
     let index = cluster.propose(b"value").unwrap();
     cluster.sync(1);
     let message = ack(1, index);
-    cluster.turn(1, |replica, now| {
+    cluster.iterate(1, |replica, now| {
         replica.step(now, Input::Message { from: member(9), message: &message.to_wire() });
     });
     assert_eq!(cluster.replica(1).commit(), index - 1);
@@ -370,13 +370,13 @@ fn a_messages_sender_that_is_no_member_counts_for_nothing() {
 #[test]
 fn only_the_leader_takes_writes() {
     let mut cluster = Cluster::settled(3, 2);
-    let proposed = cluster.turn(2, |replica, now| replica.propose(now, &set(b"value")));
+    let proposed = cluster.iterate(2, |replica, now| replica.propose(now, &set(b"value")));
     assert_eq!(proposed, Err(ProposeError::NotLeader));
 }
 
 #[test]
 fn what_is_committed_and_not_applied_has_a_bound() {
-    // Each turn appends three batches, and applies one.
+    // Each iteration appends three batches, and applies one.
     let mut cluster =
         Cluster::with(1, 1, |settings| settings.uncommitted_bytes_max = 8 * limits::APPEND_BYTES_MAX);
     let value = vec![7; limits::APPEND_BYTES_MAX / 4];
@@ -384,7 +384,7 @@ fn what_is_committed_and_not_applied_has_a_bound() {
         let disk = &mut cluster.member(1).disk;
         disk.sync(disk.submitted.len());
         let completed = std::mem::take(&mut disk.completed);
-        cluster.turn(1, |replica, now| {
+        cluster.iterate(1, |replica, now| {
             for (generation, index) in completed {
                 let (disk, sync) = (Duration::ZERO, Duration::ZERO);
                 replica.step(now, durable(generation, index, disk, sync));

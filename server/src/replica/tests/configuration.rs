@@ -13,7 +13,7 @@ use quorate_protocol::entry::Entry;
 use quorate_protocol::peer::{PeerMessage, Vote};
 use quorate_protocol::{Configuration, ConfiguredMember, MemberRole};
 
-use super::super::{AdmitError, ConfigureError, Flow, Promise, ProposeError};
+use super::super::{AdmitError, ConfigureError, Flow, HardState, ProposeError};
 use super::cluster::Cluster;
 use super::*;
 use crate::mutant::{Mutant, shows};
@@ -41,7 +41,7 @@ fn configuration(quorum: u8, voters: &[u8], learners: &[u8]) -> Configuration {
 /// Asks the leader for a configuration.
 fn configure(cluster: &mut Cluster, configuration: &Configuration) -> Result<Index, ConfigureError> {
     let leader = cluster.leader().expect("a leader");
-    cluster.turn(leader, |replica, now| replica.configure(now, configuration))
+    cluster.iterate(leader, |replica, now| replica.configure(now, configuration))
 }
 
 /// Changes the configuration, and waits until the leader knows that only the new one counts.
@@ -165,8 +165,8 @@ fn a_leader_whose_removal_may_be_committed_does_not_lead_alone_after_a_restart()
     // have been elected since with the vote of node 3 alone. So node 2 must not lead without an election.
     let change = Payload::Configure(configuration(1, &[1, 3], &[]));
     let leads = |id: u8| {
-        let promise = Promise { term: 2, voted_for: Some(node(id)) };
-        let found = Recovered { promise, led: 2, ..recovered(std::slice::from_ref(&change)) };
+        let hard_state = HardState { term: 2, voted_for: Some(node(id)) };
+        let found = Recovered { hard_state, led: 2, ..recovered(std::slice::from_ref(&change)) };
         let settings = Settings { leadership: Leadership::Elected, ..settings(id, 3, 1) };
         Replica::new(settings, found).is_leader()
     };
@@ -281,7 +281,7 @@ fn a_leader_that_was_silent_while_the_quorum_changes_goes_on_where_too_few_are_l
 /// What a node of three finds after a restart: these entries, of which it does not know whether they are
 /// committed.
 fn recovered(payloads: &[Payload<'_>]) -> Recovered {
-    let mut found = Recovered { promise: Promise { term: 1, voted_for: None }, ..fresh(3) };
+    let mut found = Recovered { hard_state: HardState { term: 1, voted_for: None }, ..fresh(3) };
     let mut log = Vec::new();
     for (index, payload) in (1..).zip(payloads) {
         let start = log.len();
@@ -302,13 +302,13 @@ fn is_elected_by(voters: &[u8], payloads: &[Payload<'_>]) -> bool {
 fn is_elected_knowing(committed: Index, voters: &[u8], payloads: &[Payload<'_>]) -> bool {
     let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
     let mut replica = Replica::new(settings, recovered(payloads));
-    turn(&mut replica, Time::ZERO, Input::Tick);
+    iterate(&mut replica, Time::ZERO, Input::Tick);
     let now = 2 * ELECTION_TIMEOUT;
-    turn(&mut replica, now, Input::Tick);
+    iterate(&mut replica, now, Input::Tick);
     for (term, pre_vote) in [(1, true), (2, false)] {
         let vote = PeerMessage::Vote(Vote { term, pre_vote, granted: true });
         for voter in voters {
-            turn(
+            iterate(
                 &mut replica,
                 now,
                 Input::Ballot { from: member(*voter), message: &vote, committed: (committed, 0) },
@@ -352,7 +352,7 @@ fn until_a_change_is_committed_the_old_members_must_confirm_a_read() {
     shows(Mutant::ReadConfirmedByNewMembersOnly, || {
         let mut cluster = cluster(3, 2);
         configure(&mut cluster, &configuration(1, &[1], &[])).unwrap();
-        let ticket = cluster.turn(1, |replica, now| replica.request_read(now)).unwrap();
+        let ticket = cluster.iterate(1, |replica, now| replica.request_read(now)).unwrap();
         assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Waiting);
         pass(&mut cluster, 1);
         assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Ready);
@@ -429,7 +429,7 @@ fn a_new_disk_is_admitted_only_after_the_log_says_that_the_last_configuration_is
         let message = cluster.link(2, 1).queue.pop_front().expect("an acknowledgement");
         cluster.receive(2, 1, &message);
     }
-    let admit = |cluster: &mut Cluster| cluster.turn(1, |replica, now| replica.admit(now, node(3)));
+    let admit = |cluster: &mut Cluster| cluster.iterate(1, |replica, now| replica.admit(now, node(3)));
     assert_eq!(admit(&mut cluster), Err(AdmitError::Busy));
     pass(&mut cluster, 3);
     admit(&mut cluster).unwrap();
@@ -457,11 +457,11 @@ fn a_new_disk_is_admitted_only_after_it_has_stored_that_another_disk_of_its_node
         }
     }
     assert!(is_streaming(&cluster) && cluster.replica(4).last() == 0, "the entries are on their way");
-    assert!(cluster.replica(4).may_promise(), "it takes itself for a learner");
-    let admit = |cluster: &mut Cluster| cluster.turn(1, |replica, now| replica.admit(now, node(4)));
+    assert!(cluster.replica(4).may_change_hard_state(), "it takes itself for a learner");
+    let admit = |cluster: &mut Cluster| cluster.iterate(1, |replica, now| replica.admit(now, node(4)));
     assert_eq!(admit(&mut cluster), Err(AdmitError::NotCaughtUp(node(4))));
     pass(&mut cluster, 2);
-    assert!(!cluster.replica(4).may_promise());
+    assert!(!cluster.replica(4).may_change_hard_state());
     admit(&mut cluster).unwrap();
     pass(&mut cluster, 3);
     assert!(cluster.replica(4).is_voting());
@@ -570,7 +570,7 @@ fn a_change_that_cannot_be_made_is_refused_and_nothing_is_appended() {
     let mut cluster = cluster(3, 2);
     let last = cluster.replica(1).last();
     let all = configuration(3, &[1, 2, 3], &[]);
-    let refused = cluster.turn(2, |replica, now| replica.configure(now, &all));
+    let refused = cluster.iterate(2, |replica, now| replica.configure(now, &all));
     assert_eq!(refused, Err(ConfigureError::NotLeader));
     let without_leader = configure(&mut cluster, &configuration(2, &[2, 3], &[]));
     assert_eq!(without_leader, Err(ConfigureError::Leads(node(1))));

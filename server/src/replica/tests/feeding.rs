@@ -56,9 +56,9 @@ fn heartbeats_go_out_at_their_interval_and_are_answered() {
 }
 
 #[test]
-fn all_writes_of_a_turn_go_out_as_one_append_and_one_batch() {
+fn all_writes_of_an_iteration_go_out_as_one_append_and_one_batch() {
     let mut cluster = Cluster::settled(3, 2);
-    cluster.turn(1, |replica, now| {
+    cluster.iterate(1, |replica, now| {
         for _ in 0..10 {
             replica.propose(now, &set(b"value")).unwrap();
         }
@@ -127,13 +127,13 @@ fn a_log_read_that_fails_is_tried_again_after_some_rounds_and_not_before() {
     for _ in 0..3 {
         let PendingRead { to, from, .. } = cluster.member(1).reads.pop_front().unwrap();
         assert_eq!((to.node, from), (node(3), 2));
-        cluster.turn(1, |replica, now| {
+        cluster.iterate(1, |replica, now| {
             replica.step(now, Input::LogRead { to, read: LogRead::Unreadable });
         });
         let mut rounds = 0;
         while cluster.member(1).reads.is_empty() {
             cluster.advance(Duration::from_millis(50));
-            cluster.turn(1, |replica, now| replica.step(now, Input::Tick));
+            cluster.iterate(1, |replica, now| replica.step(now, Input::Tick));
             cluster.deliver(1, 3);
             cluster.deliver(3, 1);
             rounds += 1;
@@ -159,9 +159,9 @@ fn a_log_read_that_fails_is_not_tried_again_sooner_because_clients_read() {
         cluster.deliver(3, 1);
     }
     let PendingRead { to, .. } = cluster.member(1).reads.pop_front().unwrap();
-    cluster.turn(1, |replica, now| replica.step(now, Input::LogRead { to, read: LogRead::Unreadable }));
+    cluster.iterate(1, |replica, now| replica.step(now, Input::LogRead { to, read: LogRead::Unreadable }));
     for _ in 0..50 {
-        let ticket = cluster.turn(1, |replica, now| replica.request_read(now)).unwrap();
+        let ticket = cluster.iterate(1, |replica, now| replica.request_read(now)).unwrap();
         cluster.deliver(1, 2);
         cluster.deliver(2, 1);
         assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Ready);
@@ -175,7 +175,7 @@ fn a_follower_that_cannot_be_fed_never_counts_as_reachable() {
     cluster.isolate(2);
     let to = cluster.member(1).reads[0].to;
     for _ in 0..40 {
-        cluster.turn(1, |replica, now| {
+        cluster.iterate(1, |replica, now| {
             replica.step(now, Input::LogRead { to, read: LogRead::Unreadable });
         });
         cluster.advance(Duration::from_millis(50));
@@ -193,7 +193,7 @@ fn the_answer_to_an_earlier_log_read_is_not_taken_for_a_later_one() {
     let stale: Bytes = cluster.member(1).disk.entries[1..3].concat().into();
     let answer = |cluster: &mut Cluster| {
         let read = LogRead::Entries(stale.clone());
-        cluster.turn(1, |replica, now| replica.step(now, Input::LogRead { to, read }));
+        cluster.iterate(1, |replica, now| replica.step(now, Input::LogRead { to, read }));
     };
     answer(&mut cluster); // The leader accepts this answer: it sends entries 2 and 3, and reads entry 4.
     assert_eq!(cluster.member(1).reads.iter().map(|read| read.from).collect::<Vec<_>>(), [4]);
@@ -316,7 +316,7 @@ fn a_late_mismatch_does_not_ask_for_what_was_acknowledged_since() {
     cluster.deliver(2, 1); // The leader learns that node 2 has everything.
     cluster.deliver(1, 2); // It asks node 2 where the logs match.
     cluster.deliver(2, 1);
-    cluster.turn(1, |_, _| {}); // The question includes the acknowledged entries.
+    cluster.iterate(1, |_, _| {}); // The question includes the acknowledged entries.
     cluster.deliver(1, 2);
     cluster.deliver(2, 1);
     assert_eq!((cluster.replica(1).commit(), flow(&cluster, 2)), (4, Flow::Streaming));
@@ -372,6 +372,6 @@ fn a_refusal_of_what_was_sent_in_an_older_term_answers_no_round() {
 fn nothing_is_sent_to_a_follower_without_a_link() {
     let mut leader = Replica::new(settings(1, 3, 1), fresh(3));
     let outputs = finish(&mut leader, Time::ZERO);
-    let outputs = outputs.into_iter().chain(turn(&mut leader, HEARTBEAT, Input::Tick));
+    let outputs = outputs.into_iter().chain(iterate(&mut leader, HEARTBEAT, Input::Tick));
     assert!(!outputs.into_iter().any(|output| matches!(output, Output::Send { .. })));
 }

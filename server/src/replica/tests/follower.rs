@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_protocol::peer::{Ack, Append, PeerMessage, Reject, RejectReason, RequestVote, Vote};
 
-use super::super::{LogCommand, Message, Promise, Recovered, Tail, Terms};
+use super::super::{HardState, LogCommand, Message, Recovered, Tail, Terms};
 use super::*;
 
 const NOW: Time = Duration::ZERO;
@@ -22,10 +22,10 @@ fn follower(log: &[Term], applied: Index) -> Replica {
     if last > applied {
         tail.push(applied + 1, last, bytes.into());
     }
-    let promise = Promise { term: log.last().copied().unwrap_or(0), voted_for: None };
+    let hard_state = HardState { term: log.last().copied().unwrap_or(0), voted_for: None };
     Replica::new(
         settings(2, 3, 2),
-        Recovered { promise, terms, members: founders(3), applied, tail, ..Recovered::default() },
+        Recovered { hard_state, terms, members: founders(3), applied, tail, ..Recovered::default() },
     )
 }
 
@@ -37,11 +37,11 @@ fn append<'a>(term: Term, previous: (Index, Term), commit: Index, entries: &'a [
 
 fn receive(replica: &mut Replica, from: u8, append: &Append<'_>) -> Vec<Output> {
     let message = PeerMessage::Append(append.clone());
-    turn(replica, NOW, Input::Message { from: member(from), message: &message })
+    iterate(replica, NOW, Input::Message { from: member(from), message: &message })
 }
 
 fn synced(replica: &mut Replica, generation: u64, index: Index) -> Vec<Output> {
-    turn(replica, NOW, durable(generation, index, Duration::ZERO, Duration::ZERO))
+    iterate(replica, NOW, durable(generation, index, Duration::ZERO, Duration::ZERO))
 }
 
 fn sent(outputs: &[Output]) -> Vec<PeerMessage<'static>> {
@@ -77,7 +77,7 @@ fn state(replica: &Replica) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 fn stores_nothing(outputs: &[Output]) -> bool {
-    !outputs.iter().any(|output| matches!(output, Output::Promise(_) | Output::Log(_) | Output::Apply(_)))
+    !outputs.iter().any(|output| matches!(output, Output::HardState(_) | Output::Log(_) | Output::Apply(_)))
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_sync_of_entries_that_were_cut_since_does_not_count() {
 }
 
 #[test]
-fn entries_replaced_within_one_turn_go_to_the_log_in_order() {
+fn entries_replaced_within_one_iteration_go_to_the_log_in_order() {
     let mut replica = follower(&[1], 1);
     for append in [append(1, (1, 1), 1, &entries(1, 2..=3)), append(2, (2, 1), 1, &entries(2, 3..=4))] {
         let message = PeerMessage::Append(append);
@@ -144,7 +144,7 @@ fn entries_replaced_within_one_turn_go_to_the_log_in_order() {
 fn an_append_that_would_cut_committed_entries_stops_the_node_and_leaves_everything() {
     let mut replica = follower(&[1, 1, 1], 3);
     let outputs = receive(&mut replica, 1, &append(2, (2, 1), 3, &entries(2, 3..=4)));
-    assert!(matches!(outputs.as_slice(), [Output::Promise(_), Output::Stop(_), ..]), "R16: {outputs:?}");
+    assert!(matches!(outputs.as_slice(), [Output::HardState(_), Output::Stop(_), ..]), "R16: {outputs:?}");
     assert!(stores_nothing(&outputs[1..]));
     assert_eq!((replica.last(), replica.commit(), replica.terms().term(3)), (3, 3, Some(1)));
 }
@@ -292,13 +292,16 @@ fn entries_that_are_damaged_or_out_of_place_are_not_taken() {
 }
 
 #[test]
-fn the_promise_of_a_new_term_comes_before_everything_that_it_allows() {
+fn the_hard_state_of_a_new_term_comes_before_everything_that_it_allows() {
     let mut replica = follower(&[1], 1);
     let outputs = receive(&mut replica, 1, &append(4, (1, 1), 1, &entries(4, [2])));
-    assert_eq!(outputs[0], Output::Promise(Promise { term: 4, voted_for: None }), "R5");
-    assert_eq!(outputs.iter().filter(|output| matches!(output, Output::Promise(_))).count(), 1);
+    assert_eq!(outputs[0], Output::HardState(HardState { term: 4, voted_for: None }), "R5");
+    assert_eq!(outputs.iter().filter(|output| matches!(output, Output::HardState(_))).count(), 1);
     let outputs = receive(&mut replica, 1, &append(5, (9, 4), 1, &[]));
-    assert!(matches!(outputs[..], [Output::Promise(_), Output::Send { .. }]), "a refusal depends on it, too");
+    assert!(
+        matches!(outputs[..], [Output::HardState(_), Output::Send { .. }]),
+        "a refusal depends on it, too"
+    );
 }
 
 #[test]
@@ -308,11 +311,11 @@ fn a_vote_is_given_to_nobody() {
         let before = state(&replica);
         let request = RequestVote { term: 9, pre_vote, hand_over: false, last_index: 99, last_term: 9 };
         let message = PeerMessage::RequestVote(request);
-        let outputs = turn(&mut replica, NOW, Input::Message { from: member(3), message: &message });
+        let outputs = iterate(&mut replica, NOW, Input::Message { from: member(3), message: &message });
         assert_eq!(sent(&outputs), [PeerMessage::Vote(Vote { term: 1, pre_vote, granted: false })]);
         assert_eq!((state(&replica), outputs.len()), (before, 1));
         let message = PeerMessage::Vote(Vote { term: 9, pre_vote, granted: true });
-        assert_eq!(turn(&mut replica, NOW, Input::Message { from: member(3), message: &message }), []);
+        assert_eq!(iterate(&mut replica, NOW, Input::Message { from: member(3), message: &message }), []);
     }
 }
 
@@ -348,7 +351,7 @@ fn an_ack_says_how_long_ago_the_last_entry_was_applied() {
     let mut replica = follower(&[1], 1);
     let heartbeat = |replica: &mut Replica, now, commit, round| {
         let append = Append { round, ..append(1, (3, 1), commit, &[]) };
-        turn(replica, now, Input::Message { from: member(1), message: &PeerMessage::Append(append) })
+        iterate(replica, now, Input::Message { from: member(1), message: &PeerMessage::Append(append) })
     };
     receive(&mut replica, 1, &append(1, (1, 1), 1, &entries(1, 2..=3)));
     synced(&mut replica, 0, 3);
@@ -368,10 +371,10 @@ fn an_ack_of_several_batches_tells_the_disk_time_of_the_oldest_entry() {
     receive(&mut replica, 1, &append(1, (1, 1), 1, &entries(1, 2..=5)));
     let batch = |index, disk, sync| durable(0, index, ms(disk), ms(sync));
     let told = |outputs: &[Output]| (ack(outputs).durable, ack(outputs).disk_us, ack(outputs).sync_us);
-    assert_eq!(told(&turn(&mut replica, NOW, batch(2, 9, 4))), (2, 9000, 4000));
+    assert_eq!(told(&iterate(&mut replica, NOW, batch(2, 9, 4))), (2, 9000, 4000));
     replica.step(NOW, batch(3, 7, 2));
     replica.step(NOW, batch(4, 6, 3));
     assert_eq!(told(&finish(&mut replica, NOW)), (4, 7000, 3000));
     assert_eq!(told(&receive(&mut replica, 1, &append(1, (5, 1), 1, &[]))), (4, 7000, 3000), "nothing new");
-    assert_eq!(told(&turn(&mut replica, NOW, batch(5, 1, 1))), (5, 1000, 1000));
+    assert_eq!(told(&iterate(&mut replica, NOW, batch(5, 1, 1))), (5, 1000, 1000));
 }

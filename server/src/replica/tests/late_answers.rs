@@ -57,7 +57,7 @@ fn with_a_read_of_an_earlier_term() -> (Cluster, PendingRead) {
     join(&mut cluster, 1, &[2]);
     cluster.settle();
     assert_eq!(cluster.member(1).log()[10..], [(2, 11)], "node 1 has cut what only it had");
-    cluster.turn(2, |replica, now| replica.hand_over(now, Some(node(1)))).unwrap();
+    cluster.iterate(2, |replica, now| replica.hand_over(now, Some(node(1)))).unwrap();
     cluster.settle();
     assert!(cluster.replica(1).is_leader() && cluster.replica(1).commit() == 12);
     join(&mut cluster, 1, &[3]);
@@ -155,7 +155,7 @@ fn a_follower_answers_no_round_of_an_earlier_leader() {
             pass(&mut cluster);
         }
         assert!(!cluster.member(3).transfers.is_empty(), "it has yet to say what it has");
-        cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+        cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
         while !cluster.replica(2).has_applied_earlier_terms() {
             pass(&mut cluster);
             assert!(cluster.now < Duration::from_secs(60));
@@ -165,7 +165,7 @@ fn a_follower_answers_no_round_of_an_earlier_leader() {
         // elect another leader.
         cluster.work_transfer(3);
         cluster.deliver(3, 2);
-        let ticket = cluster.turn(2, |replica, now| replica.request_read(now)).unwrap();
+        let ticket = cluster.iterate(2, |replica, now| replica.request_read(now)).unwrap();
         cluster.isolate(2);
         assert_eq!(cluster.replica(2).read_state(&ticket), ReadState::Waiting);
     });

@@ -4,7 +4,7 @@ use quorate_protocol::peer::{Ack, PeerMessage, Vote};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId};
 
 use super::super::{HandOverError, Input, Message, Output, ProposeError, Replica, Settings, Time};
-use super::{ELECTION_TIMEOUT, fresh, member, node, set, settings, turn};
+use super::{ELECTION_TIMEOUT, fresh, iterate, member, node, set, settings};
 
 /// Node 1 of three as leader, and the messages that it sent last.
 struct Leader {
@@ -19,23 +19,23 @@ impl Leader {
         let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, n) };
         let replica = Replica::new(settings, fresh(3));
         let mut leader = Self { replica, now: Time::ZERO, sent: Vec::new() };
-        leader.turn(Input::Tick);
-        leader.turn(Input::Connected(member(2)));
-        leader.turn(Input::Connected(member(3)));
+        leader.iterate(Input::Tick);
+        leader.iterate(Input::Connected(member(2)));
+        leader.iterate(Input::Connected(member(3)));
         leader.now += 2 * ELECTION_TIMEOUT;
-        leader.turn(Input::Tick);
+        leader.iterate(Input::Tick);
         leader.message(2, PeerMessage::Vote(Vote { term: 0, pre_vote: true, granted: true }));
         leader.message(2, PeerMessage::Vote(Vote { term: 1, pre_vote: false, granted: true }));
         assert!(leader.replica.is_leader());
         leader
     }
 
-    fn turn(&mut self, input: Input<'_>) {
-        self.sent = turn(&mut self.replica, self.now, input);
+    fn iterate(&mut self, input: Input<'_>) {
+        self.sent = iterate(&mut self.replica, self.now, input);
     }
 
     fn message(&mut self, from: u8, message: PeerMessage<'static>) {
-        self.turn(Input::Message { from: member(from), message: &message });
+        self.iterate(Input::Message { from: member(from), message: &message });
     }
 
     /// An acknowledgement from a follower that answers every round and holds everything up to an index.
@@ -47,7 +47,7 @@ impl Leader {
         let (applied, applied_ago_us, disk_us, sync_us) = (0, 0, 0, 0);
         let round = self.replica.follower(from.node).map_or(0, |progress| progress.round_sent);
         let ack = Ack { term: 1, durable, applied, applied_ago_us, round, disk_us, sync_us };
-        self.turn(Input::Message { from, message: &PeerMessage::Ack(ack) });
+        self.iterate(Input::Message { from, message: &PeerMessage::Ack(ack) });
     }
 
     /// The nodes that were asked to campaign.
@@ -65,10 +65,10 @@ fn writes_at_the_very_beginning_are_to_be_tried_again_and_later_ones_are_told_th
     let mut leader = Leader::elected(3);
     let now = leader.now;
     assert_eq!(leader.replica.propose(now, &set(b"value")), Err(ProposeError::JustElected));
-    leader.turn(Input::Tick);
+    leader.iterate(Input::Tick);
     leader.now += ELECTION_TIMEOUT;
     leader.ack(2, 0);
-    leader.turn(Input::Tick);
+    leader.iterate(Input::Tick);
     let now = leader.now;
     assert_eq!(leader.replica.propose(now, &set(b"value")), Err(ProposeError::NoQuorum { have: 2, need: 3 }));
 }
@@ -78,11 +78,11 @@ fn a_leader_that_hears_no_member_gives_up_whatever_a_learner_says() {
     let learner = Member { incarnation: Incarnation(99), ..member(2) };
     for (heard, stays) in [(member(2), true), (learner, false)] {
         let mut leader = Leader::elected(2);
-        leader.turn(Input::Tick);
-        leader.turn(Input::Connected(heard));
+        leader.iterate(Input::Tick);
+        leader.iterate(Input::Connected(heard));
         leader.now += 2 * ELECTION_TIMEOUT;
         leader.ack_of(heard, 0);
-        leader.turn(Input::Tick);
+        leader.iterate(Input::Tick);
         assert_eq!(leader.replica.is_leader(), stays, "R10, R28: {heard:?}");
     }
 }
@@ -94,7 +94,7 @@ fn one_follower_is_asked_to_stand_and_another_only_after_an_election_timeout() {
     leader.ack(3, 1);
     leader.ack(2, 0);
     leader.replica.hand_over(leader.now, None).unwrap();
-    leader.turn(Input::Tick);
+    leader.iterate(Input::Tick);
     assert_eq!(leader.asked(), [node(3)], "it holds everything");
     leader.ack(2, 1);
     assert_eq!(leader.asked(), [], "node 2 would be chosen now, but both would take votes from each other");

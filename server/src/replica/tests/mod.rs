@@ -98,16 +98,16 @@ fn set(value: &[u8]) -> Payload<'_> {
     Payload::Write { session: None, write: Write::One(Mutation::Set { key: b"key", value }) }
 }
 
-/// Runs a turn with one input.
-fn turn(replica: &mut Replica, now: Time, input: Input<'_>) -> Vec<Output> {
+/// Runs an iteration with one input.
+fn iterate(replica: &mut Replica, now: Time, input: Input<'_>) -> Vec<Output> {
     replica.step(now, input);
     finish(replica, now)
 }
 
-/// Ends a turn, and returns the outputs without the notes.
+/// Ends an iteration, and returns the outputs without the notes.
 fn finish(replica: &mut Replica, now: Time) -> Vec<Output> {
     let mut outputs = Vec::new();
-    replica.finish_turn(now, &mut outputs);
+    replica.finish_iteration(now, &mut outputs);
     outputs.retain(|output| !matches!(output, Output::Note(_)));
     outputs
 }

@@ -8,7 +8,7 @@ use quorate_protocol::{Incarnation, Index, Leadership, Member, Term};
 
 use super::super::{Input, Message, Output, Recovered, Replica, Settings, Time};
 use super::cluster::Cluster;
-use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, member, settings, turn};
+use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, iterate, member, settings};
 use crate::mutant::{Mutant, shows};
 
 const TICK: Duration = Duration::from_millis(5);
@@ -33,7 +33,7 @@ impl Damaged {
         let since = self.now;
         loop {
             self.now += TICK;
-            let asked = turn(&mut self.replica, self.now, Input::Tick).into_iter().find_map(inquired);
+            let asked = iterate(&mut self.replica, self.now, Input::Tick).into_iter().find_map(inquired);
             if let Some(inquire) = asked {
                 return (self.now - since, inquire);
             }
@@ -57,7 +57,7 @@ impl Damaged {
     }
 
     fn message(&mut self, message: PeerMessage<'_>) -> Vec<Output> {
-        turn(&mut self.replica, self.now, Input::Message { from: member(1), message: &message })
+        iterate(&mut self.replica, self.now, Input::Message { from: member(1), message: &message })
     }
 }
 
@@ -115,7 +115,7 @@ fn a_damaged_log_that_contradicts_a_newcomer_is_repaired_by_electing_it() {
     entry::encode(1, 1, &Payload::Admit(newcomer), &mut log);
     log.extend(entries(1, [2]));
     let mut recovered = Recovered { held: Some((1, Index::MAX)), ..fresh(3) };
-    recovered.promise.term = 1;
+    recovered.hard_state.term = 1;
     recovered.members.set(1, Some(MembershipChange::Admit(newcomer)));
     (1..=2).for_each(|index| recovered.terms.push(index, 1));
     recovered.tail.push(1, 2, log.into());
@@ -124,12 +124,16 @@ fn a_damaged_log_that_contradicts_a_newcomer_is_repaired_by_electing_it() {
     assert_eq!(replica.unless_contradicted((2, 2)), 0);
 
     let request = RequestVote { term: 3, pre_vote: false, hand_over: false, last_index: 2, last_term: 2 };
-    turn(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::RequestVote(request) });
-    assert_eq!(replica.promised().voted_for, Some(newcomer.node));
+    iterate(
+        &mut replica,
+        TICK,
+        Input::Message { from: newcomer, message: &PeerMessage::RequestVote(request) },
+    );
+    assert_eq!(replica.hard_state().voted_for, Some(newcomer.node));
     let entries = &entries(2, [2]);
     let append = Append { term: 3, previous_index: 1, previous_term: 1, commit: 2, round: 1, entries };
-    turn(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::Append(append) });
-    turn(&mut replica, TICK, durable(1, 2, TICK, TICK));
+    iterate(&mut replica, TICK, Input::Message { from: newcomer, message: &PeerMessage::Append(append) });
+    iterate(&mut replica, TICK, durable(1, 2, TICK, TICK));
     assert_eq!(replica.held(), None);
 }
 
@@ -153,10 +157,10 @@ fn the_log_end_of_a_leader_that_has_restarted_ends_no_repair() {
     let message = &PeerMessage::Inquire(inquire.expect("it asks its leader"));
 
     let mut recovered = fresh(3);
-    recovered.promise.term = 1;
+    recovered.hard_state.term = 1;
     let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
     let mut former = Replica::new(settings, recovered);
-    let outputs = turn(&mut former, 2 * ELECTION_TIMEOUT, Input::Message { from: member(2), message });
+    let outputs = iterate(&mut former, 2 * ELECTION_TIMEOUT, Input::Message { from: member(2), message });
     let answer = outputs.into_iter().find_map(|output| match output {
         Output::Send {
             message: Message::Ballot { message: PeerMessage::Position(position), .. }, ..
@@ -170,7 +174,7 @@ fn the_log_end_of_a_leader_that_has_restarted_ends_no_repair() {
 #[test]
 fn a_handicapped_node_campaigns_although_damaged_nodes_keep_raising_its_term() {
     let mut cluster = Cluster::elected(3, 3, |_| {});
-    cluster.turn(2, |replica, _| replica.survey().wrong_clocks = member(2).node.into());
+    cluster.iterate(2, |replica, _| replica.survey().wrong_clocks = member(2).node.into());
     let (first, before) = (cluster.replica(2).term(), cluster.replica(2).elections.pre_votes);
     for term in first + 1..first + 20 {
         cluster.now += 2 * cluster.replica(2).shortest_timeout();

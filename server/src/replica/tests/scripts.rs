@@ -124,7 +124,7 @@ impl Script {
                 None => cluster.connect_all(),
             },
             "isolate" => cluster.isolate(id(args)?),
-            "gone" => ids(args)?.into_iter().for_each(|id| cluster.turn(id, Replica::lose_leader)),
+            "gone" => ids(args)?.into_iter().for_each(|id| cluster.iterate(id, Replica::lose_leader)),
             "sync" => {
                 let some = ids(args)?;
                 cluster
@@ -150,17 +150,17 @@ impl Script {
             }
             "read" => {
                 let id = id(args)?;
-                let ticket = cluster.turn(id, |replica, now| replica.request_read(now))?;
+                let ticket = cluster.iterate(id, |replica, now| replica.request_read(now))?;
                 self.reads_asked += 1;
                 self.reads.push((self.reads_asked, id, ticket));
             }
             "hand-over" => {
                 let (from, to) = (id(args)?, ids(args)?.first().copied());
-                cluster.turn(from, |replica, now| replica.hand_over(now, to.map(node)))?;
+                cluster.iterate(from, |replica, now| replica.hand_over(now, to.map(node)))?;
             }
             "admit" => {
                 let (leader, newcomer) = (id(args)?, node(id(args)?));
-                cluster.turn(leader, |replica, now| replica.admit(now, newcomer))?;
+                cluster.iterate(leader, |replica, now| replica.admit(now, newcomer))?;
             }
             "disk" => {
                 let (id, obstacle) = (id(args)?, args.next_pos().ok_or("how is it?")?);

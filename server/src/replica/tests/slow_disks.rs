@@ -3,7 +3,7 @@
 use quorate_protocol::peer::{PeerMessage, Position, RequestVote, Vote};
 use quorate_protocol::response::Obstacle;
 
-use super::super::{LogCommand, Message, Promise, ProposeError};
+use super::super::{HardState, LogCommand, Message, ProposeError};
 use super::cluster::{Cluster, LONG};
 use super::*;
 use crate::mutant::{Mutant, shows};
@@ -104,7 +104,7 @@ fn a_new_leader_takes_writes_with_a_follower_that_lacks_an_entry_and_whose_disk_
     assert_eq!(cluster.replica(2).commit(), index);
 }
 
-/// Replicas whose event loops wait while their disks store a promise: a new term or vote.
+/// Replicas whose event loops wait while their disks store a hard state: a new term or vote.
 struct Waiting {
     now: Time,
     nodes: Vec<Node>,
@@ -140,8 +140,8 @@ impl Waiting {
         Self { now: Time::ZERO, nodes: nodes.collect(), sync }
     }
 
-    /// Runs a turn of a node, unless it waits for its disk.
-    fn turn(&mut self, id: u8) {
+    /// Runs an iteration of a node, unless it waits for its disk.
+    fn iterate(&mut self, id: u8) {
         let now = self.now;
         let node = &mut self.nodes[usize::from(id) - 1];
         if node.busy_until > now {
@@ -156,11 +156,11 @@ impl Waiting {
             node.replica.step(now, durable(generation, index, self.sync, self.sync));
         }
         let mut outputs = Vec::new();
-        node.replica.finish_turn(now, &mut outputs);
+        node.replica.finish_iteration(now, &mut outputs);
         let mut at = now;
         for output in outputs {
             match output {
-                Output::Promise(_) => at += 2 * self.sync,
+                Output::HardState(_) => at += 2 * self.sync,
                 Output::Log(LogCommand::Append { generation, last, .. }) => {
                     self.nodes[usize::from(id) - 1].syncing.push((at + self.sync, generation, last));
                 }
@@ -177,7 +177,7 @@ impl Waiting {
     fn elects(mut self) -> bool {
         while self.now < Duration::from_secs(60) {
             self.now += TICK;
-            (1..=self.nodes.len() as u8).for_each(|id| self.turn(id));
+            (1..=self.nodes.len() as u8).for_each(|id| self.iterate(id));
             if self.nodes.iter().any(|node| node.replica.is_leader() && node.replica.commit() > 0) {
                 return true;
             }
@@ -194,17 +194,17 @@ fn without_a_leader(disks: &[Recovered]) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn a_leader_is_elected_however_long_a_healthy_disk_takes_for_a_promise() {
+fn a_leader_is_elected_however_long_a_healthy_disk_takes_for_a_hard_state() {
     shows(Mutant::ElectionsWithoutPatience, || {
         assert_eq!(without_a_leader(&[fresh(3), fresh(3), fresh(3)]), []);
     });
 }
 
 #[test]
-fn a_damaged_log_is_repaired_however_long_a_healthy_disk_takes_for_a_promise() {
-    let promise = Promise { term: 1, voted_for: None };
-    let damaged = Recovered { promise, held: Some((1, Index::MAX)), ..fresh(2) };
-    let mut whole = Recovered { promise, ..fresh(2) };
+fn a_damaged_log_is_repaired_however_long_a_healthy_disk_takes_for_a_hard_state() {
+    let hard_state = HardState { term: 1, voted_for: None };
+    let damaged = Recovered { hard_state, held: Some((1, Index::MAX)), ..fresh(2) };
+    let mut whole = Recovered { hard_state, ..fresh(2) };
     whole.terms.push(1, 1);
     whole.tail.push(1, 1, entry(1, 1, b"value").into());
     shows(Mutant::ElectionsWithoutPatience, || {
@@ -217,11 +217,11 @@ fn a_damaged_log_is_repaired_however_long_a_healthy_disk_takes_for_a_promise() {
 fn candidate_with_disk(disk: Duration) -> (Replica, Time) {
     let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
     let mut replica = Replica::new(settings, fresh(3));
-    turn(&mut replica, Time::ZERO, Input::Tick);
+    iterate(&mut replica, Time::ZERO, Input::Tick);
     let now = 2 * ELECTION_TIMEOUT;
-    turn(&mut replica, now, Input::Tick);
+    iterate(&mut replica, now, Input::Tick);
     let would_vote = PeerMessage::Vote(Vote { term: 0, pre_vote: true, granted: true });
-    turn(&mut replica, now, Input::Message { from: member(2), message: &would_vote });
+    iterate(&mut replica, now, Input::Message { from: member(2), message: &would_vote });
     assert_eq!(replica.term(), 1);
     replica.was_held_up(disk);
     (replica, now + disk)
@@ -232,9 +232,9 @@ fn a_candidate_gives_the_voters_as_long_as_its_own_disk_took() {
     let disk = 10 * ELECTION_TIMEOUT;
     shows(Mutant::ElectionsWithoutPatience, || {
         let (mut replica, now) = candidate_with_disk(disk);
-        turn(&mut replica, now + disk, Input::Tick);
+        iterate(&mut replica, now + disk, Input::Tick);
         let vote = PeerMessage::Vote(Vote { term: 1, pre_vote: false, granted: true });
-        turn(&mut replica, now + disk, Input::Message { from: member(2), message: &vote });
+        iterate(&mut replica, now + disk, Input::Message { from: member(2), message: &vote });
         assert!(replica.is_leader());
     });
 }
@@ -242,7 +242,7 @@ fn a_candidate_gives_the_voters_as_long_as_its_own_disk_took() {
 #[test]
 fn a_candidate_whose_machine_slept_while_it_stored_its_vote_soon_asks_again() {
     let (mut replica, now) = candidate_with_disk(Duration::from_secs(3600));
-    turn(&mut replica, now + Duration::from_secs(20), Input::Tick);
+    iterate(&mut replica, now + Duration::from_secs(20), Input::Tick);
     assert_eq!(replica.elections().pre_votes, 2);
 }
 
@@ -250,13 +250,13 @@ fn a_candidate_whose_machine_slept_while_it_stored_its_vote_soon_asks_again() {
 fn a_disk_that_hangs_is_given_no_vote_to_store() {
     for pre_vote in [false, true] {
         let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
-        let promise = Promise { term: 5, voted_for: None };
-        let mut replica = Replica::new(settings, Recovered { promise, ..fresh(3) });
+        let hard_state = HardState { term: 5, voted_for: None };
+        let mut replica = Replica::new(settings, Recovered { hard_state, ..fresh(3) });
         replica.set_obstacle(Some(Obstacle::DiskStalled));
         let term = if pre_vote { 6 } else { 5 };
         let request = RequestVote { term, pre_vote, hand_over: false, last_index: 9, last_term: 4 };
         let message = PeerMessage::RequestVote(request);
-        let said = turn(&mut replica, Time::ZERO, Input::Message { from: member(2), message: &message });
+        let said = iterate(&mut replica, Time::ZERO, Input::Message { from: member(2), message: &message });
         let refusal = PeerMessage::Vote(Vote { term: 5, pre_vote, granted: false });
         assert_eq!(
             said,
@@ -266,21 +266,21 @@ fn a_disk_that_hangs_is_given_no_vote_to_store() {
 }
 
 #[test]
-fn a_disk_that_hangs_is_given_no_promise_to_store_for_a_question_about_logs() {
+fn a_disk_that_hangs_is_given_no_hard_state_to_store_for_a_question_about_logs() {
     for obstacle in [None, Some(Obstacle::DiskStalled)] {
         let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 2) };
         let mut replica = Replica::new(settings, Recovered { held: Some((4, 9)), ..fresh(3) });
-        turn(&mut replica, Time::ZERO, Input::Tick);
+        iterate(&mut replica, Time::ZERO, Input::Tick);
         let now = 2 * ELECTION_TIMEOUT;
-        turn(&mut replica, now, Input::Tick);
+        iterate(&mut replica, now, Input::Tick);
         // The disk stalls after the node has asked whether the others would tell where their logs end.
         replica.set_obstacle(obstacle);
         let position = Position { term: 0, pre_vote: true, question: 0, last_index: 0, last_term: 0 };
-        let promises = [2, 3].into_iter().flat_map(|id| {
+        let hard_states = [2, 3].into_iter().flat_map(|id| {
             let message = PeerMessage::Position(position);
-            turn(&mut replica, now, Input::Message { from: member(id), message: &message })
+            iterate(&mut replica, now, Input::Message { from: member(id), message: &message })
         });
-        let promises = promises.filter(|output| matches!(output, Output::Promise(_))).count();
-        assert_eq!(promises, usize::from(obstacle.is_none()), "{obstacle:?}");
+        let hard_states = hard_states.filter(|output| matches!(output, Output::HardState(_))).count();
+        assert_eq!(hard_states, usize::from(obstacle.is_none()), "{obstacle:?}");
     }
 }

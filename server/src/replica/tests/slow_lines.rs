@@ -64,7 +64,7 @@ impl Lines {
         }
         if let Some(UnderWay { began, .. }) = line.front() {
             let part = Input::Receiving { from: node(from), began: *began };
-            self.cluster.turn(to, |replica, now| replica.step(now, part));
+            self.cluster.iterate(to, |replica, now| replica.step(now, part));
         }
     }
 }

@@ -5,7 +5,7 @@ use quorate_protocol::peer::{Append, PeerMessage, RequestVote, TimeoutNow, Vote}
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::vitals::Vitals;
 
-use super::super::{AdmitError, HandOverError, Message, Promise, ProposeError};
+use super::super::{AdmitError, HandOverError, HardState, Message, ProposeError};
 use super::cluster::Cluster;
 use super::*;
 use crate::mutant::{Mutant, shows};
@@ -31,7 +31,7 @@ fn a_leader_that_too_few_could_replace_does_not_hand_over() {
     for (m, n, gone) in [(3, 1, &[3][..]), (5, 2, &[4, 5])] {
         shows(Mutant::HandOverWithoutVoters, || {
             let mut cluster = without(m, n, gone);
-            let handed_over = cluster.turn(1, |replica, now| replica.hand_over(now, None));
+            let handed_over = cluster.iterate(1, |replica, now| replica.hand_over(now, None));
             pass(&mut cluster, 20);
             cluster.propose(b"value").expect("a node leads");
             let (have, need) = (m - gone.len() as u8, m - n + 1);
@@ -44,7 +44,7 @@ fn a_leader_that_too_few_could_replace_does_not_hand_over() {
 fn a_hand_over_whose_voters_go_is_given_up() {
     let mut cluster = Cluster::elected(3, 1, |_| {});
     cluster.propose(b"value").unwrap();
-    cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+    cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
     cluster.isolate(3);
     pass(&mut cluster, 40);
     assert!(cluster.replica(1).is_leader());
@@ -57,7 +57,7 @@ fn a_hand_over_ends_although_it_is_asked_for_again_and_again() {
     cluster.disconnect(2, 3);
     cluster.disconnect(3, 2);
     let is_taken = |cluster: &mut Cluster| {
-        cluster.turn(1, |replica, now| replica.hand_over(now, None)).unwrap();
+        cluster.iterate(1, |replica, now| replica.hand_over(now, None)).unwrap();
         pass(cluster, 1);
         cluster.propose_to(1, b"value").is_ok()
     };
@@ -125,7 +125,7 @@ fn a_leader_that_was_silent_goes_on_where_n_are_left_and_fewer_than_e() {
         let mut cluster = without(5, 2, &[4, 5]);
         cluster.propose(b"before").unwrap();
         cluster.settle();
-        let ticket = cluster.turn(1, |replica, now| replica.request_read(now)).unwrap();
+        let ticket = cluster.iterate(1, |replica, now| replica.request_read(now)).unwrap();
         cluster.isolate(1);
         for _ in 0..30 {
             cluster.advance(HEARTBEAT);
@@ -160,14 +160,14 @@ fn a_leader_that_was_silent_does_not_go_on_once_another_was_elected() {
 
 #[test]
 fn a_node_that_goes_on_alone_stores_its_term_and_that_it_leads_in_one_write() {
-    let promise = Promise { term: 4, voted_for: Some(node(1)) };
+    let hard_state = HardState { term: 4, voted_for: Some(node(1)) };
     let settings = Settings { leadership: Leadership::Elected, ..settings(1, 3, 1) };
-    let mut replica = Replica::new(settings, Recovered { promise, led: 4, ..fresh(3) });
+    let mut replica = Replica::new(settings, Recovered { hard_state, led: 4, ..fresh(3) });
     let stored: Vec<Output> = finish(&mut replica, Time::ZERO)
         .into_iter()
-        .filter(|output| matches!(output, Output::Promise(_) | Output::Lead(_)))
+        .filter(|output| matches!(output, Output::HardState(_) | Output::Lead(_)))
         .collect();
-    assert_eq!(stored, [Output::Lead(Promise { term: 5, ..promise })]);
+    assert_eq!(stored, [Output::Lead(HardState { term: 5, ..hard_state })]);
 }
 
 #[test]
@@ -176,14 +176,14 @@ fn a_replica_whose_log_has_its_replacement_votes_but_does_not_campaign() {
     for replacement in [None, Some(newcomer)] {
         let mut bytes = Vec::new();
         entry::encode(1, 1, &replacement.map_or(Payload::Noop, Payload::Admit), &mut bytes);
-        let mut found = Recovered { promise: Promise { term: 1, voted_for: None }, ..fresh(3) };
+        let mut found = Recovered { hard_state: HardState { term: 1, voted_for: None }, ..fresh(3) };
         found.terms.push(1, 1);
         found.members.set(1, replacement.map(MembershipChange::Admit));
         found.tail.push(1, 1, bytes.into());
         let settings = Settings { leadership: Leadership::Elected, ..settings(3, 3, 2) };
         let mut replica = Replica::new(settings, found);
-        turn(&mut replica, Time::ZERO, Input::Tick);
-        let asked = turn(&mut replica, 2 * ELECTION_TIMEOUT, Input::Tick);
+        iterate(&mut replica, Time::ZERO, Input::Tick);
+        let asked = iterate(&mut replica, 2 * ELECTION_TIMEOUT, Input::Tick);
         assert!(replica.is_voting(), "the admission may be truncated");
         assert_eq!(asked.is_empty(), replacement.is_some(), "{asked:?}");
     }
@@ -206,7 +206,7 @@ fn a_replica_that_the_leader_asked_to_campaign_does_not_once_its_log_has_its_rep
         let settings = Settings { leadership: Leadership::Elected, ..settings(3, 3, 2) };
         let mut replica = Replica::new(settings, fresh(3));
         for message in &messages {
-            turn(&mut replica, Time::ZERO, Input::Message { from: member(1), message });
+            iterate(&mut replica, Time::ZERO, Input::Message { from: member(1), message });
         }
         assert_eq!(replica.is_candidate(), campaigns);
     }
@@ -216,15 +216,15 @@ fn a_replica_that_the_leader_asked_to_campaign_does_not_once_its_log_has_its_rep
 fn a_vote_is_sent_to_no_other_incarnation_than_the_one_that_asked() {
     let settings = Settings { leadership: Leadership::Elected, ..settings(2, 3, 2) };
     let mut replica = Replica::new(settings, fresh(3));
-    turn(&mut replica, Time::ZERO, Input::Connected(member(3)));
+    iterate(&mut replica, Time::ZERO, Input::Connected(member(3)));
     let newcomer = Member { incarnation: Incarnation(103), ..member(3) };
     let request = RequestVote { term: 1, pre_vote: false, hand_over: false, last_index: 9, last_term: 1 };
     let message = PeerMessage::RequestVote(request);
-    let said = turn(&mut replica, Time::ZERO, Input::Message { from: newcomer, message: &message });
+    let said = iterate(&mut replica, Time::ZERO, Input::Message { from: newcomer, message: &message });
     assert!(said.is_empty(), "the link leads to the earlier incarnation: {said:?}");
 
-    turn(&mut replica, Time::ZERO, Input::Connected(newcomer));
-    let said = turn(&mut replica, Time::ZERO, Input::Message { from: newcomer, message: &message });
+    iterate(&mut replica, Time::ZERO, Input::Connected(newcomer));
+    let said = iterate(&mut replica, Time::ZERO, Input::Message { from: newcomer, message: &message });
     let vote = PeerMessage::Vote(Vote { term: 1, pre_vote: false, granted: true });
     assert!(
         said.contains(&Output::Send {
@@ -242,9 +242,9 @@ fn nobody_is_admitted_while_leadership_is_handed_over() {
         cluster.wipe(3);
         cluster.connect_all();
         pass(&mut cluster, 2);
-        cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+        cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
         assert_eq!(cluster.propose_to(1, b"value"), Err(ProposeError::HandingOver));
-        let admitted = cluster.turn(1, |replica, now| replica.admit(now, node(3)));
+        let admitted = cluster.iterate(1, |replica, now| replica.admit(now, node(3)));
         assert_eq!(admitted, Err(AdmitError::Busy));
     });
 }
@@ -274,7 +274,7 @@ fn a_leader_counts_on_no_vote_of_a_disk_that_hangs() {
     let mut cluster = Cluster::elected(3, 1, |_| {});
     cluster.set_obstacle(3, Some(Obstacle::DiskStalled));
     pass(&mut cluster, 2);
-    let handed_over = cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2))));
+    let handed_over = cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2))));
     pass(&mut cluster, 40);
     cluster.propose(b"value").expect("a node leads");
     assert_eq!(handed_over, Err(HandOverError::TooFewVoters { have: 2, need: 3 }));
@@ -298,7 +298,7 @@ fn a_leader_counts_on_no_vote_of_a_damaged_log() {
         cluster.pairs().into_iter().for_each(|(from, to)| cluster.deliver(from, to));
     }
     assert!(cluster.replica(3).held().is_some());
-    let handed_over = cluster.turn(1, |replica, now| replica.hand_over(now, None));
+    let handed_over = cluster.iterate(1, |replica, now| replica.hand_over(now, None));
     for _ in 0..10 {
         cluster.pairs().into_iter().for_each(|(from, to)| cluster.deliver(from, to));
     }
@@ -306,7 +306,7 @@ fn a_leader_counts_on_no_vote_of_a_damaged_log() {
     cluster.propose(b"afterwards").expect("a node leads");
     assert_eq!(handed_over, Err(HandOverError::TooFewVoters { have: 2, need: 3 }));
     assert_eq!(cluster.replica(3).held(), None);
-    cluster.turn(1, |replica, now| replica.hand_over(now, None)).expect("its log is whole again");
+    cluster.iterate(1, |replica, now| replica.hand_over(now, None)).expect("its log is whole again");
 }
 
 #[test]
@@ -473,7 +473,7 @@ fn a_hand_over_just_after_a_voter_was_lost_does_not_cost_the_cluster_its_leader(
             let mut cluster = without(m, n, gone);
             // The leader still counts on the vote of a node that was just lost. The other nodes are enough
             // for writes, and one too few for an election.
-            cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+            cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
             pass_among(&mut cluster, left, 60);
             assert_eq!(cluster.leader(), Some(1), "no other node can be elected");
             cluster.propose_to(1, b"afterwards").unwrap();
@@ -485,7 +485,7 @@ fn a_hand_over_just_after_a_voter_was_lost_does_not_cost_the_cluster_its_leader(
 fn a_request_to_campaign_that_arrives_late_does_not_cost_the_cluster_its_leader() {
     shows(Mutant::HandOverWithoutVoters, || {
         let mut cluster = without(3, 1, &[]);
-        cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+        cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
         // Node 2 is paused before it reads the leader's request to campaign. The leader gives up the
         // transfer, and goes on leading.
         pass_among(&mut cluster, &[1, 3], 60);
@@ -516,7 +516,7 @@ fn no_node_campaigns_while_it_grants_a_lease_that_is_longer_than_its_election_ti
         [2, 3].into_iter().for_each(|id| cluster.tick(id));
         cluster.settle();
     }
-    let ticket = cluster.turn(1, |replica, now| replica.request_read(now)).unwrap();
+    let ticket = cluster.iterate(1, |replica, now| replica.request_read(now)).unwrap();
     let answers = cluster.replica(1).read_state(&ticket) == ReadState::Ready;
     assert!(!answers || !cluster.replica(2).is_leader(), "node 2 leads during the lease of node 1");
 }
@@ -547,7 +547,7 @@ fn a_leader_with_a_full_disk_first_asks_the_follower_that_has_all_entries() {
 fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
     let check = |is_tested: bool| {
         let mut cluster = without(3, 2, &[]);
-        cluster.turn(2, |replica, _| {
+        cluster.iterate(2, |replica, _| {
             let survey = replica.survey();
             (survey.clogged, survey.silent) = (node(1).into(), node(1).into());
             survey.reports.entry(node(3)).or_default().clogged_leader = Some(node(1));
@@ -565,7 +565,7 @@ fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links
 #[test]
 fn in_an_overload_a_leader_gives_way_only_for_a_stall_that_lasts() {
     let mut cluster = without(3, 2, &[]);
-    cluster.turn(1, |replica, _| replica.survey().is_strained = true);
+    cluster.iterate(1, |replica, _| replica.survey().is_strained = true);
     cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
     pass(&mut cluster, 10);
     assert_eq!(cluster.replica(2).leader(), Some(node(1)));
@@ -584,7 +584,7 @@ fn a_transfer_that_failed_long_ago_does_not_make_a_short_stall_cost_the_leadersh
         cluster.set_obstacle(1, None);
     }
     pass(&mut cluster, 1);
-    cluster.turn(1, |replica, _| replica.survey().is_strained = true);
+    cluster.iterate(1, |replica, _| replica.survey().is_strained = true);
     cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
     pass(&mut cluster, 3);
     assert!(cluster.replica(1).is_leader());
@@ -595,7 +595,7 @@ fn overload(cluster: &mut Cluster, load: u64, heartbeats: usize) -> Option<u8> {
     for _ in 0..heartbeats {
         let reports = [1, 2, 3].map(|id| (node(id), cluster.replica(id).vitals_of(cluster.now, node(id))));
         for id in 1..=3 {
-            cluster.turn(id, |replica, _| {
+            cluster.iterate(id, |replica, _| {
                 let (others, is_overloaded) = (replica.nodes().without(node(id).into()), replica.is_leader());
                 let survey = replica.survey();
                 survey.reports = reports.into_iter().filter(|(from, _)| others.contains(*from)).collect();
@@ -625,10 +625,10 @@ fn values_that_grow_and_shrink_in_an_overload_do_not_send_the_leadership_round()
 fn a_chosen_leader_stays_in_an_overload_although_writes_need_its_predecessor() {
     let mut cluster = without(3, 3, &[]);
     overload(&mut cluster, 1_000, 5);
-    cluster.turn(2, |replica, now| {
+    cluster.iterate(2, |replica, now| {
         replica.survey().own.tested.remove(node(1));
         replica.note_chosen(now);
     });
-    cluster.turn(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+    cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
     assert_eq!(overload(&mut cluster, 1_000, 200), Some(2));
 }

@@ -4,7 +4,7 @@ use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, Pe
 use quorate_protocol::response::Obstacle;
 
 use super::super::{
-    Flow, Message, PieceCommand, PieceEvent, Progress, Promise, ProposeError, Recovered, Tail, Terms,
+    Flow, HardState, Message, PieceCommand, PieceEvent, Progress, ProposeError, Recovered, Tail, Terms,
 };
 use super::cluster::Cluster;
 use super::*;
@@ -68,7 +68,7 @@ fn heal(cluster: &mut Cluster) {
     cluster.settle();
 }
 
-fn assert_whole(cluster: &mut Cluster) {
+fn assert_intact(cluster: &mut Cluster) {
     assert_eq!(progress(cluster).flow, Flow::Streaming);
     assert_eq!(progress(cluster).transfer, None);
     assert_eq!(cluster.replica(3).applied(), cluster.replica(1).applied());
@@ -85,7 +85,7 @@ fn a_follower_that_lacks_what_was_dropped_catches_up_by_a_checkpoint_and_goes_on
         cluster.settle();
     }
     heal(&mut cluster);
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
     let index = cluster.propose(b"from memory").unwrap();
     cluster.settle();
     assert_eq!(cluster.commits(), [index; 3]);
@@ -103,7 +103,7 @@ fn a_follower_that_is_sent_a_checkpoint_is_heard_and_does_not_count_as_reachable
     assert!(progress(&cluster).is_heard(cluster.now, ELECTION_TIMEOUT));
     assert_eq!(cluster.propose(b"value"), Err(ProposeError::NoQuorum { have: 1, need: 2 }));
     heal(&mut cluster);
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_transfer_goes_on_after_a_broken_link_where_it_was() {
         assert!(cluster.member(3).disk.part.1.len() as u64 >= had);
     }
     heal(&mut cluster);
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_transfer_goes_on_after_a_restart_of_either_side() {
                 "node {victim}: it was not started again"
             );
         });
-        assert_whole(&mut cluster);
+        assert_intact(&mut cluster);
     }
 }
 
@@ -160,7 +160,7 @@ fn what_was_received_damaged_is_asked_for_again() {
     heal(&mut cluster);
     let reports = std::mem::take(&mut cluster.member(1).reports);
     assert!(reports.len() == 1 && reports[0].contains("damaged"), "{reports:?}");
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn a_transfer_begins_anew_with_a_newer_checkpoint_when_the_log_no_longer_reaches
     send_half(&mut cluster);
     assert_eq!(progress(&cluster).transfer.unwrap().checkpoint.unwrap().index, 22);
     heal(&mut cluster);
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn lost_pieces_and_answers_are_noticed_and_sent_again() {
         }
         assert!(lost > 0);
         heal(&mut cluster);
-        assert_whole(&mut cluster);
+        assert_intact(&mut cluster);
     }
 }
 
@@ -248,7 +248,7 @@ fn a_follower_without_room_says_so_and_goes_on_when_there_is_some() {
     cluster.set_obstacle(3, None);
     heal(&mut cluster);
     assert_eq!(progress(&cluster).obstacle, None);
-    assert_whole(&mut cluster);
+    assert_intact(&mut cluster);
 }
 
 /// Node 2 of 3. Its log has entries of these terms, all durable, and none known to be committed.
@@ -261,10 +261,10 @@ fn follower(log: &[Term]) -> Replica {
     if !log.is_empty() {
         tail.push(1, log.len() as Index, bytes.into());
     }
-    let promise = Promise { term: log.last().copied().unwrap_or(0), voted_for: None };
+    let hard_state = HardState { term: log.last().copied().unwrap_or(0), voted_for: None };
     Replica::new(
         settings(2, 3, 2),
-        Recovered { promise, terms, members: founders(3), tail, ..Recovered::default() },
+        Recovered { hard_state, terms, members: founders(3), tail, ..Recovered::default() },
     )
 }
 
@@ -279,7 +279,7 @@ fn chunk(term: Term, index: Index, offset: u64, round: u64, bytes: &[u8]) -> Pee
 }
 
 fn receive(replica: &mut Replica, from: u8, message: &PeerMessage<'_>) -> Vec<Output> {
-    turn(replica, NOW, Input::Message { from: member(from), message })
+    iterate(replica, NOW, Input::Message { from: member(from), message })
 }
 
 fn answers(outputs: &[Output]) -> Vec<CheckpointState> {
@@ -294,14 +294,14 @@ fn answers(outputs: &[Output]) -> Vec<CheckpointState> {
 fn a_log_that_differs_from_the_checkpoint_goes_and_its_syncs_no_longer_count() {
     let mut replica = follower(&[1, 1, 2, 2]);
     let outputs =
-        turn(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 3]), members: founders(3) });
+        iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 3]), members: founders(3) });
     assert!(outputs.contains(&Output::Restore { index: 3, generation: Some(1) }), "{outputs:?}");
     let indexes =
         |replica: &Replica| [replica.last(), replica.durable(), replica.commit(), replica.applied()];
     assert_eq!(indexes(&replica), [3; 4]);
     assert_eq!(replica.terms(), &terms(&[1, 1, 3]));
     let (disk, sync) = (Duration::ZERO, Duration::ZERO);
-    turn(&mut replica, NOW, durable(0, 4, disk, sync));
+    iterate(&mut replica, NOW, durable(0, 4, disk, sync));
     assert_eq!(indexes(&replica), [3; 4], "R12");
 }
 
@@ -309,7 +309,7 @@ fn a_log_that_differs_from_the_checkpoint_goes_and_its_syncs_no_longer_count() {
 fn a_log_that_goes_on_behind_the_checkpoint_stays_as_it_may_have_been_acknowledged() {
     let mut replica = follower(&[1, 1, 2, 2]);
     let outputs =
-        turn(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 2]), members: founders(3) });
+        iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 2]), members: founders(3) });
     assert!(outputs.contains(&Output::Restore { index: 3, generation: None }), "{outputs:?}");
     assert_eq!((replica.last(), replica.durable(), replica.commit(), replica.applied()), (4, 4, 3, 3));
 }
@@ -317,9 +317,9 @@ fn a_log_that_goes_on_behind_the_checkpoint_stays_as_it_may_have_been_acknowledg
 #[test]
 fn a_checkpoint_that_is_not_needed_any_more_changes_nothing() {
     let mut replica = follower(&[1, 1, 2, 2]);
-    turn(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 2]), members: founders(3) });
+    iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 2]), members: founders(3) });
     let outputs =
-        turn(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1]), members: founders(3) });
+        iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1]), members: founders(3) });
     assert_eq!(outputs, []);
     assert_eq!((replica.last(), replica.commit()), (4, 3));
     let outputs = receive(&mut replica, 1, &chunk(2, 3, 0, 7, &[]));
@@ -341,7 +341,7 @@ fn pieces_are_taken_in_order_from_the_leader_of_the_promised_term_alone() {
     assert_eq!(outputs, [Output::Piece(PieceCommand::OpenPart { index: 9, total_bytes: 10 })]);
     let outputs = receive(&mut replica, 1, &chunk(2, 9, 0, 0, b"early"));
     assert_eq!(outputs, [], "what is there is not known yet");
-    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
+    let outputs = iterate(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(4)]);
     for (offset, bytes) in [(3, &b"12345"[..]), (5, b"12345"), (4, b"1234567")] {
         let outputs = receive(&mut replica, 1, &chunk(2, 9, offset, 0, bytes));
@@ -352,7 +352,7 @@ fn pieces_are_taken_in_order_from_the_leader_of_the_promised_term_alone() {
         panic!("{outputs:?}")
     };
     assert_eq!(&bytes[..], b"123456");
-    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 10 }));
+    let outputs = iterate(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 10 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(10)]);
     assert!(outputs.contains(&Output::InstallPart { index: 9 }), "{outputs:?}");
 }
@@ -361,11 +361,11 @@ fn pieces_are_taken_in_order_from_the_leader_of_the_promised_term_alone() {
 fn a_piece_is_taken_also_while_the_disk_writes_the_one_before() {
     let mut replica = follower(&[1, 1, 2]);
     receive(&mut replica, 1, &chunk(2, 9, 0, 1, &[]));
-    turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 0 }));
+    iterate(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 0 }));
     receive(&mut replica, 1, &chunk(2, 9, 0, 0, b"1234"));
     assert_eq!(receive(&mut replica, 1, &chunk(2, 9, 4, 0, b"56")), []);
     assert_eq!(receive(&mut replica, 1, &chunk(2, 9, 6, 0, b"7")), []);
-    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
+    let outputs = iterate(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 4 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(4)]);
     assert!(outputs.contains(&Output::Piece(PieceCommand::StorePart {
         index: 9,
@@ -373,7 +373,7 @@ fn a_piece_is_taken_also_while_the_disk_writes_the_one_before() {
         bytes: b"567"[..].into()
     })));
     receive(&mut replica, 1, &chunk(2, 9, 7, 0, b"890"));
-    let outputs = turn(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 5 }));
+    let outputs = iterate(&mut replica, NOW, Input::Piece(PieceEvent::Stored { index: 9, bytes: 5 }));
     assert_eq!(answers(&outputs), [CheckpointState::Received(5)], "what follows does not fit any more");
     assert_eq!(outputs.len(), 1);
 }
@@ -382,10 +382,10 @@ fn a_piece_is_taken_also_while_the_disk_writes_the_one_before() {
 fn a_chunk_of_a_newer_leader_is_promised_first() {
     let mut replica = follower(&[1, 1, 2]);
     let outputs = receive(&mut replica, 1, &chunk(5, 9, 0, 1, &[]));
-    let promise = Promise { term: 5, voted_for: None };
+    let hard_state = HardState { term: 5, voted_for: None };
     assert_eq!(
         outputs,
-        [Output::Promise(promise), Output::Piece(PieceCommand::OpenPart { index: 9, total_bytes: 10 })]
+        [Output::HardState(hard_state), Output::Piece(PieceCommand::OpenPart { index: 9, total_bytes: 10 })]
     );
 }
 

@@ -4,7 +4,7 @@ use quorate_protocol::{Leadership, Term};
 
 use super::Cluster;
 use super::machine::Machine;
-use super::schedule::{MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Host, MILLISECOND, Moment, SECOND};
 
 /// Longer than the longest election timeout.
 pub(super) const SETTLING: Moment = 700 * MILLISECOND;
@@ -14,15 +14,15 @@ impl Cluster {
     pub(super) fn miss_one(&mut self) {
         // On slow disks, a leader sends no heartbeats while it stores new members, and may lose its
         // leadership for this reason.
-        let is_silent_at_times = self.plan.disk.promise_sync > 0;
+        let is_silent_at_times = self.plan.disk.hard_state_sync > 0;
         let m = self.oracle.configurations.newest().quorums().replicas();
         if m == 1 || self.plan.leadership != Leadership::Elected || is_silent_at_times {
             return;
         }
         let (leader, term) = self.lasting_leadership();
         let members = self.oracle.configurations.newest();
-        let others: Vec<Place> = members.places().filter(|place| *place != leader).collect();
-        if others.iter().any(|place| self.members[*place].harm.is_some()) {
+        let others: Vec<Host> = members.hosts().filter(|host| *host != leader).collect();
+        if others.iter().any(|host| self.members[*host].harm.is_some()) {
             return; // A node is not admitted or repaired yet, so the leader may need all others.
         }
         let missed = self.random.of(&others);
@@ -43,18 +43,18 @@ impl Cluster {
 
     /// Waits until all members follow one leader. Then waits a little longer, because an election may already
     /// have begun.
-    pub(super) fn lasting_leadership(&mut self) -> (Place, Term) {
+    pub(super) fn lasting_leadership(&mut self) -> (Host, Term) {
         let until = self.schedule.now + self.liveness_bound();
         loop {
             let before = self.leadership();
             self.run_until(self.schedule.now + SETTLING);
             let members = self.oracle.configurations.newest();
             let follow = |(_, term)| {
-                let mut replicas = self.replicas().filter(|(place, _)| members.has_place(*place));
+                let mut replicas = self.replicas().filter(|(host, _)| members.has_host(*host));
                 replicas.all(|(_, replica)| replica.term() == term)
             };
             let lasts =
-                |leadership: &(Place, Term)| self.leadership() == Some(*leadership) && follow(*leadership);
+                |leadership: &(Host, Term)| self.leadership() == Some(*leadership) && follow(*leadership);
             if let Some(leadership) = before.filter(lasts).filter(|_| self.disks_answer() && self.all_stay())
             {
                 return leadership;
@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     /// The leader and its term.
-    fn leadership(&self) -> Option<(Place, Term)> {
+    fn leadership(&self) -> Option<(Host, Term)> {
         let leader = self.leader()?;
         Some((leader, self.members[leader].life.as_ref()?.term))
     }

@@ -9,7 +9,7 @@ use quorate_protocol::response::{self, Outcome, Receipt, Versioned};
 
 use super::Cluster;
 use super::deeds::{Deed, OperationKind, PREFIX};
-use super::machine::place_of;
+use super::machine::host_of;
 use super::oracle::Came;
 use super::text::{Text, shown_items};
 use super::trace::Happened;
@@ -113,7 +113,7 @@ impl Cluster {
         assert_eq!(Came::To(result), entry.came, "what entry {index} did");
         let mark = self.oracle.mark(index);
         for holder in receipt.holders.iter() {
-            let held = self.members[place_of(holder)].has_ever_held(index, mark);
+            let held = self.members[host_of(holder)].has_ever_held(index, mark);
             assert!(held, "node {holder} is said to hold entry {index}");
         }
         if let Some(found) = found {

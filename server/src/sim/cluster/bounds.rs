@@ -1,4 +1,4 @@
-//! Checks after every turn that the queues and the memory of a node stay within its settings.
+//! Checks after every iteration that the queues and the memory of a node stay within its settings.
 //!
 //! Two limits are out of reach of a run and not checked here: the 65,536 sessions, and the buffers of
 //! sockets.
@@ -6,7 +6,7 @@
 use quorate_protocol::limits::APPEND_BYTES_MAX;
 
 use super::Cluster;
-use super::schedule::Place;
+use super::schedule::Host;
 use crate::replica::Replica;
 
 /// Bytes by which a queue may exceed its limit: the last accepted entry, and the entries that leaders append
@@ -14,20 +14,20 @@ use crate::replica::Replica;
 const OVER_BYTES_MAX: usize = 3 << 10;
 
 impl Cluster {
-    pub(super) fn check_bounds(&self, place: Place) {
-        let Some(replica) = self.members[place].life.as_ref().and_then(|life| life.process.node.replica())
+    pub(super) fn check_bounds(&self, host: Host) {
+        let Some(replica) = self.members[host].life.as_ref().and_then(|life| life.process.node.replica())
         else {
             return;
         };
         match replica.is_leader() {
-            true => self.check_leader(place, replica),
-            false => self.check_follower(place, replica),
+            true => self.check_leader(host, replica),
+            false => self.check_follower(host, replica),
         }
     }
 
-    fn check_leader(&self, place: Place, replica: &Replica) {
-        let (id, settings) = (place + 1, &self.plan.settings);
-        let inherited = self.members[place].life.as_ref().map_or(0, |life| life.inherited_bytes);
+    fn check_leader(&self, host: Host, replica: &Replica) {
+        let (id, settings) = (host + 1, &self.plan.settings);
+        let inherited = self.members[host].life.as_ref().map_or(0, |life| life.inherited_bytes);
         let bytes_max = settings.uncommitted_bytes_max + inherited + OVER_BYTES_MAX;
         let uncommitted = replica.bytes_above(replica.commit());
         assert!(
@@ -47,14 +47,14 @@ impl Cluster {
 
     /// Checks the number of bytes that a follower has received, but not applied. A leader limits both the
     /// uncommitted entries and the entries that it sends without an acknowledgement.
-    fn check_follower(&self, place: Place, replica: &Replica) {
+    fn check_follower(&self, host: Host, replica: &Replica) {
         let settings = &self.plan.settings;
         let bytes_max = settings.uncommitted_bytes_max + settings.window_bytes_max + APPEND_BYTES_MAX;
         let waiting = replica.bytes_above(replica.applied());
         assert!(
             waiting <= bytes_max,
             "node {} has received {waiting} bytes that it has not applied",
-            place + 1
+            host + 1
         );
     }
 }

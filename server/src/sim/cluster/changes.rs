@@ -14,9 +14,9 @@ use quorate_protocol::{ConfigurationChange, Leadership, Member, Members, NodeId,
 
 use super::Cluster;
 use super::configurations::Roster;
-use super::machine::{Arrived, place_of};
+use super::machine::{Arrived, host_of};
 use super::plan::address;
-use super::schedule::{Happening, LifeNumber, MILLISECOND, Place, SECOND};
+use super::schedule::{Happening, Host, LifeNumber, MILLISECOND, SECOND};
 use super::trace::Happened;
 use crate::sim::Random;
 use crate::sim::node::node_id;
@@ -25,7 +25,7 @@ use crate::sim::node::node_id;
 pub(super) const CHANGER: usize = 998;
 
 /// How long a node may take to answer this client.
-const DEADLINE_MS: u32 = 1_000;
+const TIMEOUT_MS: u32 = 1_000;
 
 /// The state of the client.
 pub(super) struct Changes {
@@ -45,7 +45,7 @@ struct Asked {
     change: ConfigurationChange,
     /// The node that was asked for the change, and the number of its process. If the node has restarted
     /// since, it does not know the request.
-    node: Place,
+    node: Host,
     life: LifeNumber,
     /// The number of configurations that leaders had appended before the request.
     appended: usize,
@@ -85,7 +85,7 @@ impl Cluster {
 
     /// The members after a change. There are several possibilities while an earlier change has not settled.
     fn members_after(&self, change: &ConfigurationChange) -> Vec<Roster> {
-        let disk = |node: NodeId| self.members[place_of(node)].incarnation;
+        let disk = |node: NodeId| self.members[host_of(node)].incarnation;
         self.oracle.counting().into_iter().filter_map(|members| members.after(change, disk)).collect()
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
             return;
         }
         let asked = match self.changes.random.below(10) {
-            0 => self.changes.random.below(self.plan.members() as u64) as Place,
+            0 => self.changes.random.below(self.plan.members() as u64) as Host,
             _ => leader,
         };
         // The previous release does not know such requests.
@@ -109,7 +109,7 @@ impl Cluster {
         self.changes.requests += 1;
         let request = self.changes.requests;
         let operation = Operation::Configure(change.clone());
-        let message = postcard::to_stdvec(&Request { id: request, deadline_ms: DEADLINE_MS, operation });
+        let message = postcard::to_stdvec(&Request { id: request, deadline_ms: TIMEOUT_MS, operation });
         let appended = self.oracle.configurations.appended_at().count();
         self.changes.open = Some(Asked { request, change, node: asked, life, appended });
         self.request_arrives(CHANGER, asked, message.unwrap().into());
@@ -119,24 +119,22 @@ impl Cluster {
     /// was replaced. If it raises n then, it cannot commit this change, and admits no disk until an operator
     /// takes the change back.
     fn has_disks_for_writes(&self, members: &Roster) -> bool {
-        let is_in_place = |member: &Member| self.members[place_of(member.node)].member() == *member;
+        let is_in_place = |member: &Member| self.members[host_of(member.node)].member() == *member;
         members.voters().filter(is_in_place).count() >= usize::from(members.quorums().quorum())
     }
 
-    fn choose_change(&mut self, leader: Place) -> ConfigurationChange {
+    fn choose_change(&mut self, leader: Host) -> ConfigurationChange {
         let members = self.oracle.configurations.newest();
         let Changes { random, leaving, .. } = &mut self.changes;
-        if let Some(node) = leaving.take_if(|node| place_of(*node) != leader) {
+        if let Some(node) = leaving.take_if(|node| host_of(*node) != leader) {
             return ConfigurationChange::Remove { node };
         }
-        let place = random.below(self.plan.alias() as u64 + 1) as Place;
-        let node = node_id(place as u8 + 1);
+        let host = random.below(self.plan.alias() as u64 + 1) as Host;
+        let node = node_id(host as u8 + 1);
         match random.below(2) {
-            _ if !members.has_place(place) => {
-                ConfigurationChange::SetAddress { node, address: address(node) }
-            }
-            _ if place == self.plan.alias() => ConfigurationChange::Remove { node },
-            _ if !members.votes(place) => ConfigurationChange::Promote { node },
+            _ if !members.has_host(host) => ConfigurationChange::SetAddress { node, address: address(node) },
+            _ if host == self.plan.alias() => ConfigurationChange::Remove { node },
+            _ if !members.votes(host) => ConfigurationChange::Promote { node },
             0 => ConfigurationChange::Remove { node },
             _ => {
                 let replicas = u64::from(members.quorums().replicas());
@@ -146,7 +144,7 @@ impl Cluster {
     }
 
     /// Handles the answer to a request for a change.
-    pub(super) fn change_answered(&mut self, from: Place, message: &[u8]) {
+    pub(super) fn change_answered(&mut self, from: Host, message: &[u8]) {
         let response: Response<'_> = parse(message).expect("what a node answers can be read");
         let open = &mut self.changes.open;
         let Some(asked) = open.take_if(|asked| asked.request == response.id) else { return };
@@ -156,7 +154,7 @@ impl Cluster {
                 self.counts.add(Happened::ConfigurationsRefused);
                 if let (ConfigurationChange::Remove { node }, Refusal::BadRequest(_)) =
                     (asked.change, refusal)
-                    && place_of(node) == from
+                    && host_of(node) == from
                 {
                     self.changes.leaving = Some(node);
                     self.ask_to_hand_over(from, None);
@@ -169,7 +167,7 @@ impl Cluster {
     /// Checks the answer that a change is done, when it is sent: a committed `Settle` entry must confirm the
     /// change. Operators rely on this answer when they stop removed nodes. A request that changes nothing and
     /// removes no node needs only a committed configuration.
-    pub(super) fn check_done(&self, from: Place, message: &[u8]) {
+    pub(super) fn check_done(&self, from: Host, message: &[u8]) {
         let Response { id, outcome } = parse(message).expect("what a node answers can be read");
         let Outcome::Members(answer) = outcome else { return };
         let Members { index, settled, configuration, .. } = *answer;
@@ -203,8 +201,8 @@ impl Cluster {
 
     /// Whether a node has committed a `Settle` that no node has applied, and n of `members` really hold it. The oracle
     /// learns of a commit only by its apply, which a checkpoint can hold back.
-    fn has_settled_unapplied(&self, place: Place, members: &Roster) -> bool {
-        let Some(replica) = self.members[place].replica() else { return false };
+    fn has_settled_unapplied(&self, host: Host, members: &Roster) -> bool {
+        let Some(replica) = self.members[host].replica() else { return false };
         let (commit, needed) = (replica.commit(), usize::from(members.quorums().quorum()));
         replica.members().is_settled(commit)
             && !replica.members().is_settled(self.oracle.last())
@@ -236,7 +234,7 @@ impl Cluster {
         // A node is silent while it stores the new members. On slow disks this costs many leaders their
         // leadership, so the change needs several terms. A cluster that cannot make the change at all is
         // still found, only later.
-        let terms = if self.plan.disk.promise_sync > 0 { 3 } else { 1 };
+        let terms = if self.plan.disk.hard_state_sync > 0 { 3 } else { 1 };
         let bound = terms * self.liveness_bound();
         let until = self.schedule.now + bound;
         let is_done = |cluster: &Self| {

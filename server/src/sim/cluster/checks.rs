@@ -2,7 +2,7 @@
 //! gives them the right to say it.
 //!
 //! - Enough disks of members hold each committed entry, and every acknowledgement is true.
-//! - A term has one leader, which has all committed entries and the votes of e members. No promise goes back.
+//! - A term has one leader, which has all committed entries and the votes of e members. No hard state goes back.
 
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::{Ack, Append, PeerMessage, RequestVote, Vote};
@@ -11,8 +11,8 @@ use quorate_protocol::{Index, Leadership, Member, NodeSet, Term};
 use super::Cluster;
 use super::configurations::{Configurations, Roster};
 use super::holdings::Mark;
-use super::machine::{Machine, place_of};
-use super::schedule::Place;
+use super::machine::{Machine, host_of};
+use super::schedule::Host;
 use super::trace::Happened;
 use crate::checkpoint;
 use crate::sim::node::node_id;
@@ -28,20 +28,20 @@ impl Cluster {
         assert!(
             self.has_copies(index),
             "entry {index} is committed, but of those that count only the disks of {:?} have it",
-            self.holders(index, members).iter().map(|place| place + 1).collect::<Vec<_>>()
+            self.holders(index, members).iter().map(|host| host + 1).collect::<Vec<_>>()
         );
         let term = self.oracle.term(index);
         if members.quorums().quorum() == 1 || self.plan.configured_leader().is_some() {
-            let (leader, mark) = (self.oracle.leader(term).map(place_of), self.oracle.mark(index));
+            let (leader, mark) = (self.oracle.leader(term).map(host_of), self.oracle.mark(index));
             assert!(
                 leader.is_some_and(|leader| self.members[leader].has_ever_held(index, mark)),
                 "entry {index} is committed without its leader's disk"
             ); // R13
         }
-        for (place, replica) in self.replicas() {
+        for (host, replica) in self.replicas() {
             if replica.is_leader() && replica.term() >= term {
                 let held = replica.terms().term(index).filter(|_| replica.last() >= index);
-                let (leader, leads) = (place + 1, replica.term());
+                let (leader, leads) = (host + 1, replica.term());
                 assert_eq!(held, Some(term), "node {leader} leads term {leads} without entry {index}");
             }
         }
@@ -53,7 +53,7 @@ impl Cluster {
     fn has_copies(&self, index: Index) -> bool {
         let is_on_quorum =
             |members: &Roster| self.holders(index, members).len() >= usize::from(members.quorums().quorum());
-        let mut later = self.members.iter().filter_map(|member| self.known_change(member.place, index));
+        let mut later = self.members.iter().filter_map(|member| self.known_change(member.host, index));
         is_on_quorum(self.oracle.configurations.at(index)) || later.any(|(_, members)| is_on_quorum(&members))
     }
 
@@ -69,8 +69,8 @@ impl Cluster {
     /// this also checks that a read quorum of the old members holds the change, and also a read quorum of the
     /// new members. Then every election needs the vote of a node that holds the change, so no node that lacks
     /// the change can be elected (R27).
-    pub(super) fn known_change(&self, place: Place, index: Index) -> Option<(Index, Roster)> {
-        let members = self.members[place].replica()?.members();
+    pub(super) fn known_change(&self, host: Host, index: Index) -> Option<(Index, Roster)> {
+        let members = self.members[host].replica()?.members();
         let change = members.last_committed(0);
         if change <= index {
             return None;
@@ -94,16 +94,16 @@ impl Cluster {
 
     /// The voting members whose disks hold a committed entry, or held the entry before the disks were harmed.
     /// Of each node, only the disk with the incarnation in `members` counts.
-    fn holders(&self, index: Index, members: &Roster) -> Vec<Place> {
+    fn holders(&self, index: Index, members: &Roster) -> Vec<Host> {
         self.holders_of(index, self.oracle.mark(index), members)
     }
 
-    pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &Roster) -> Vec<Place> {
+    pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &Roster) -> Vec<Host> {
         let holds = |member: &&Machine| {
             let counts = members.incarnation(member.id());
             counts.is_some_and(|incarnation| member.has_held(incarnation, index, mark))
         };
-        self.members.iter().filter(holds).map(|member| member.place).collect()
+        self.members.iter().filter(holds).map(|member| member.host).collect()
     }
 
     /// Checks a change of the members that has just been committed: a read quorum of the old voting members
@@ -111,12 +111,12 @@ impl Cluster {
     pub(super) fn check_change(&mut self, index: Index, change: &MembershipChange) {
         let newcomer = match change {
             MembershipChange::Settle => return self.counts.add(Happened::ConfigurationsSettled),
-            MembershipChange::Admit(member) => Some(place_of(member.node)),
+            MembershipChange::Admit(member) => Some(host_of(member.node)),
             MembershipChange::Configure(_) => None,
         };
         let [old, new] = [index - 1, index].map(|index| self.oracle.configurations.at(index));
         let mut of_old = self.holders(index, old);
-        of_old.retain(|place| Some(*place) != newcomer);
+        of_old.retain(|host| Some(*host) != newcomer);
         let (of_new, r) = (self.holders(index, new), old.quorums().read_quorum());
         // Two changes may be committed at the same time. Then only the later one must be on a quorum of the
         // new members. For the earlier one, a read quorum is enough.
@@ -134,16 +134,20 @@ impl Cluster {
     }
 
     /// Checks that a message is true when it is sent.
-    pub(super) fn check_said(&mut self, place: Place, to: Place, said: &PeerMessage<'_>) {
-        let machine = &self.members[place];
-        let (id, member, promise, held) = (machine.id(), machine.member(), machine.promise, machine.held);
+    pub(super) fn check_said(&mut self, host: Host, to: Host, said: &PeerMessage<'_>) {
+        let machine = &self.members[host];
+        let (id, member, hard_state, held) =
+            (machine.id(), machine.member(), machine.hard_state, machine.held);
         match *said {
             PeerMessage::Append(Append { term, .. }) => {
-                assert_eq!(promise.term, term, "node {id} appends in a term that it has not promised");
+                assert_eq!(hard_state.term, term, "node {id} appends in a term that it has not promised");
                 self.oracle.leads(term, member);
             }
             PeerMessage::Ack(Ack { term, durable, .. }) => {
-                assert_eq!(promise.term, term, "node {id} acknowledges in a term that it has not promised"); // R12
+                assert_eq!(
+                    hard_state.term, term,
+                    "node {id} acknowledges in a term that it has not promised"
+                ); // R12
                 let held = machine.holdings.last();
                 assert!(durable <= held, "node {id} acknowledges entry {durable}, but holds {held}");
                 let leads = self
@@ -158,15 +162,19 @@ impl Cluster {
             PeerMessage::RequestVote(RequestVote {
                 term, last_term, last_index, pre_vote: false, ..
             }) => {
-                self.check_right(place, "asks for votes", Configurations::may_campaign);
+                self.check_permission(host, "asks for votes", Configurations::may_campaign);
                 self.oracle.stands(term, id, (last_term, last_index));
-                assert_eq!((promise.term, promise.voted_for), (term, Some(id)), "node {id} asks for votes");
+                assert_eq!(
+                    (hard_state.term, hard_state.voted_for),
+                    (term, Some(id)),
+                    "node {id} asks for votes"
+                );
             }
             PeerMessage::Vote(Vote { term, granted: true, pre_vote: false }) => {
                 let candidate = node_id(to as u8 + 1);
                 let wanted = (term, Some(candidate));
-                assert_eq!((promise.term, promise.voted_for), wanted, "node {id} votes"); // R5
-                self.check_right(place, "votes", Configurations::may_vote);
+                assert_eq!((hard_state.term, hard_state.voted_for), wanted, "node {id} votes"); // R5
+                self.check_permission(host, "votes", Configurations::may_vote);
                 let has = self.oracle.log_of_candidate(term, candidate);
                 assert!(
                     has >= held,
@@ -175,7 +183,7 @@ impl Cluster {
                 self.oracle.voted(member, term, candidate);
             }
             PeerMessage::Position(position) if !position.pre_vote => {
-                self.check_right(place, "says what it does not have", Configurations::may_vote);
+                self.check_permission(host, "says what it does not have", Configurations::may_vote);
                 assert!(
                     held.is_none(),
                     "node {id} says what it does not have, but its log is damaged: it held {held:?}"
@@ -189,8 +197,8 @@ impl Cluster {
     /// Checks that a node may vote, become a candidate or say that it lacks entries, as far as it knows the
     /// members. A disk that was admitted may do so once its node knows that the admission is committed (R26,
     /// R27).
-    fn check_right(&self, place: Place, does: &str, may: fn(&Configurations, Member, Index) -> bool) {
-        let machine = &self.members[place];
+    fn check_permission(&self, host: Host, does: &str, may: fn(&Configurations, Member, Index) -> bool) {
+        let machine = &self.members[host];
         let life = machine.life.as_ref();
         let replica = life.and_then(|life| life.process.node.replica());
         let commit = replica.map_or(0, |replica| replica.commit());
@@ -208,22 +216,22 @@ impl Cluster {
                 || may(applied, member, commit)
                 || may(applied, member, known)
                 || machine.has_noted_admission(0)
-                || self.known_change(place, self.oracle.last()).is_some_and(may_after),
+                || self.known_change(host, self.oracle.last()).is_some_and(may_after),
             "node {} {does}, but the entries up to {commit}, which it has committed, do not allow this to {}",
-            place + 1,
+            host + 1,
             machine.incarnation
         );
     }
 
-    /// Checks the rules that hold after every turn.
-    pub(super) fn check_state(&mut self, place: Place) {
-        let Some(life) = &mut self.members[place].life else { return };
+    /// Checks the rules that hold after every iteration.
+    pub(super) fn check_state(&mut self, host: Host) {
+        let Some(life) = &mut self.members[host].life else { return };
         let Some(replica) = life.process.node.replica() else { return };
         let (term, commit, is_leader) = (replica.term(), replica.commit(), replica.is_leader());
         assert!(commit >= life.commit, "the commit index goes back from {} to {commit}", life.commit); // R16
         assert!(term >= life.term, "the term goes back from {} to {term}", life.term);
         assert_eq!(replica.applied(), life.applied, "what is applied");
-        assert_eq!(life.process.node.divergence(), None, "node {} finds replicas that differ", place + 1); // R31
+        assert_eq!(life.process.node.divergence(), None, "node {} finds replicas that differ", host + 1); // R31
         let becomes_leader = is_leader && (!life.is_leader || term > life.term);
         let steps_down = !is_leader && life.is_leader;
         if becomes_leader {
@@ -231,28 +239,28 @@ impl Cluster {
         }
         (life.commit, life.term, life.is_leader) = (commit, term, is_leader);
         if becomes_leader {
-            self.becomes_leader(place);
+            self.becomes_leader(host);
         }
         if is_leader {
-            self.check_beliefs(place);
+            self.check_beliefs(host);
         }
-        self.check_bounds(place);
-        self.check_time(place);
-        self.shut_out_older(place);
-        self.notice_whole(place);
+        self.check_bounds(host);
+        self.check_time(host);
+        self.shut_out_older(host);
+        self.notice_intact(host);
         if steps_down {
             self.counts.add(Happened::StepDowns);
-            self.node_note(place, || "leads no longer".to_owned());
+            self.node_note(host, || "leads no longer".to_owned());
         }
     }
 
     /// Checks the entries that a leader believes to be durable on the followers of its term. These entries
     /// must be on the followers' disks, or have been there before the disks were harmed (R12).
-    fn check_beliefs(&self, place: Place) {
-        let Some(leader) = self.members[place].replica() else { return };
+    fn check_beliefs(&self, host: Host) {
+        let Some(leader) = self.members[host].replica() else { return };
         for (node, progress) in leader.followers() {
-            let Some(follower) = self.members.get(place_of(node)) else { continue };
-            let is_of_term = follower.promise.term == leader.term();
+            let Some(follower) = self.members.get(host_of(node)) else { continue };
+            let is_of_term = follower.hard_state.term == leader.term();
             let is_this_disk = progress.incarnation == Some(follower.incarnation);
             if progress.durable == 0 || !is_of_term || !is_this_disk {
                 continue;
@@ -260,7 +268,7 @@ impl Cluster {
             assert!(
                 follower.has_had(progress.durable, leader.terms().term(progress.durable)),
                 "node {} leads term {} and counts entry {} as held by node {node}, which has another or none",
-                place + 1,
+                host + 1,
                 leader.term(),
                 progress.durable
             );
@@ -270,62 +278,62 @@ impl Cluster {
     /// Checks that a new leader has everything that was committed in earlier terms. Entries that were
     /// committed in later terms do not count: a slow node may begin to lead when another node already leads a
     /// later term.
-    fn becomes_leader(&mut self, place: Place) {
-        let Some(replica) = self.members[place].replica() else { return };
+    fn becomes_leader(&mut self, host: Host) {
+        let Some(replica) = self.members[host].replica() else { return };
         let term = replica.term();
         let is_earlier = |index: &Index| self.oracle.committed(*index).is_some_and(|entry| entry.by < term);
         let earlier = (1..=self.oracle.last()).rev().find(is_earlier);
         let last = earlier.unwrap_or(0);
-        assert!(replica.last() >= last, "node {} leads term {term} without entry {last}", place + 1);
+        assert!(replica.last() >= last, "node {} leads term {term} without entry {last}", host + 1);
         for index in replica.applied() + 1..=last {
             let held = replica.terms().term(index);
             let wanted = Some(self.oracle.term(index));
-            assert_eq!(held, wanted, "node {} leads term {term} with another entry {index}", place + 1);
+            assert_eq!(held, wanted, "node {} leads term {term} with another entry {index}", host + 1);
         }
-        self.oracle.leads(term, self.members[place].member());
+        self.oracle.leads(term, self.members[host].member());
         if self.oracle.wins(term) {
             self.counts.add(Happened::LeaderChanges);
             // A leader that leads again in its term needs no votes (R10a), and the members may have changed.
-            self.check_votes(place, term, last);
+            self.check_votes(host, term, last);
         }
-        self.node_note(place, || format!("leads term {term}"));
+        self.node_note(host, || format!("leads term {term}"));
     }
 
     /// Checks that an elected leader has the votes of an election quorum of the voting members after entry
     /// `last` (R2, R26). If an election needs the votes of all members, a restarted leader may continue
     /// without votes (docs/internals/replication.md#at-n--1). A vote counts only if its disk is among these members, or has
     /// replaced one of them for good.
-    fn check_votes(&self, place: Place, term: Term, last: Index) {
-        let later = self.known_change(place, last).map(|(_, members)| members);
+    fn check_votes(&self, host: Host, term: Term, last: Index) {
+        let later = self.known_change(host, last).map(|(_, members)| members);
         let members = later.as_ref().unwrap_or_else(|| self.oracle.configurations.at(last));
         let counts =
             |voter: &Member| members.has(*voter) || self.oracle.configurations.has_after(last, *voter);
-        let voters = self.oracle.voters(term, node_id(place as u8 + 1));
+        let voters = self.oracle.voters(term, node_id(host as u8 + 1));
         let voters: NodeSet = voters.filter(counts).map(|voter| voter.node).collect();
         let needed = members.quorums().election_quorum();
         let is_elected = self.plan.leadership == Leadership::Elected && needed < members.quorums().replicas();
         assert!(
             !is_elected || members.among(voters) >= usize::from(needed),
             "node {} leads term {term} with the votes of {voters:?}, and needs {needed} of {members:?}",
-            place + 1
+            host + 1
         );
     }
 
     /// Checks the content of a checkpoint that a node has just written.
-    pub(super) fn check_checkpoint(&self, place: Place, index: Index) {
+    pub(super) fn check_checkpoint(&self, host: Host, index: Index) {
         let (path, mut store) = (checkpoint::path(CHECKPOINTS.as_ref(), index), Store::default());
-        checkpoint::read_intact(&self.members[place].disk, &path, index, |item| {
+        checkpoint::read_intact(&self.members[host].disk, &path, index, |item| {
             item.expect("a new checkpoint can be read").restore(&mut store);
         });
         store.restored(index);
-        self.oracle.check_store(index, &store, &format!("the checkpoint of node {}", place + 1));
+        self.oracle.check_store(index, &store, &format!("the checkpoint of node {}", host + 1));
     }
 
-    pub(super) fn check_store(&self, place: Place, applied: Index) {
-        let Some(life) = self.members[place].life.as_ref().filter(|life| life.process.node.has_keys()) else {
+    pub(super) fn check_store(&self, host: Host, applied: Index) {
+        let Some(life) = self.members[host].life.as_ref().filter(|life| life.process.node.has_keys()) else {
             return;
         };
-        let what = format!("the store of node {}", place + 1);
+        let what = format!("the store of node {}", host + 1);
         self.oracle.check_store(applied, life.process.node.store(), &what);
     }
 }

@@ -19,11 +19,11 @@ use super::Cluster;
 use super::answers::{Answer, Read, Written};
 use super::changes::CHANGER;
 use super::deeds::{Deed, OperationKind, Paging};
-use super::machine::place_of;
+use super::machine::host_of;
 use super::oracle::{count_of, value_of, value_of_count};
 use super::plan::key;
 use super::repeats::OTHER_PAYLOAD;
-use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
 use super::trace::{Happened, Line};
 use crate::sim::effects::encoded;
 
@@ -47,9 +47,9 @@ pub(super) struct Client {
     /// The token of the newest state that the client has seen, and the replica that has answered the client's
     /// last session read.
     token: Token,
-    read_from: Place,
+    read_from: Host,
     /// The replica that the client considers the leader.
-    pub(super) leader: Place,
+    pub(super) leader: Host,
     /// For each key that the client has read or written: the key's revision at that time, and the count in
     /// its value if the key is a counter.
     revisions: BTreeMap<Vec<u8>, (Index, u64)>,
@@ -67,7 +67,7 @@ struct Call {
     /// Number of attempts so far, and whether the client still waits for the answer to the last one.
     tries: u64,
     is_under_way: bool,
-    node: Place,
+    node: Host,
     /// The index of the last committed entry when the first attempt began (`floor`), and when the last
     /// attempt began (`tried`).
     floor: Index,
@@ -154,7 +154,7 @@ impl Cluster {
     fn try_call(&mut self, client: usize, number: u64) {
         let (plan, members) = (self.plan.clients, self.plan.members() as u64);
         let goes_to_leader = self.random.below(10) > 0;
-        let somebody = self.random.below(members) as Place;
+        let somebody = self.random.below(members) as Host;
         let (tried, now) = (self.oracle.last(), self.schedule.now);
         let Client { calls, leader, sequences, .. } = &mut self.clients[client];
         let Some(call) = calls.get_mut(&number) else { return };
@@ -311,7 +311,7 @@ impl Cluster {
         let Some(call) = calls.get(&number).filter(|call| call.waits_for(request)) else { return };
         // In half of the cases, the client now takes a random node for the leader.
         if self.random.below(2) == 0 {
-            *leader = self.random.below(members) as Place;
+            *leader = self.random.below(members) as Host;
         }
         if call.deed.slot.is_some() && matches!(failed, TryFailure::Late) {
             self.count_sent_again(client, number);
@@ -371,7 +371,7 @@ impl Cluster {
     }
 
     /// Breaks the connections of all clients to a node.
-    pub(super) fn break_clients(&mut self, node: Place) {
+    pub(super) fn break_clients(&mut self, node: Host) {
         for client in 0..self.clients.len() {
             let calls = self.clients[client].calls.values();
             let broken = calls.filter(|call| call.node == node && call.is_under_way).map(Call::id);
@@ -383,7 +383,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn answered(&mut self, client: usize, from: Place, message: &[u8]) {
+    pub(super) fn answered(&mut self, client: usize, from: Host, message: &[u8]) {
         match client {
             OPERATOR => return,
             CHANGER => return self.change_answered(from, message),
@@ -486,7 +486,7 @@ impl Cluster {
         }
     }
 
-    fn has_read(&mut self, client: usize, deed: &Deed, floor: Index, from: Place, token: Token) {
+    fn has_read(&mut self, client: usize, deed: &Deed, floor: Index, from: Host, token: Token) {
         let consistency = deed.consistency().expect("what was written is not answered as a read");
         self.oracle.check_token(token);
         match consistency {
@@ -520,7 +520,7 @@ impl Cluster {
             // This number of copies is impossible with the present members, or with those that a leader was
             // about to append to its log.
             Refusal::BadRequest(_) if has_copies && self.plan.changes.is_some() => {}
-            Refusal::NotLeader { leader: Some(hint) } => self.clients[client].leader = place_of(hint.node),
+            Refusal::NotLeader { leader: Some(hint) } => self.clients[client].leader = host_of(hint.node),
             Refusal::TokenLost => panic!("what client {client} has seen is lost"),
             // A leader knows of an upgrade only when that node has connected again.
             Refusal::Unsupported(_) if deed.is_extension && self.older.has_run => {
@@ -532,7 +532,7 @@ impl Cluster {
             Refusal::Session(error) => self.session_refused(client, deed, *error),
             Refusal::Blocked(Obstacle::MemoryFull) => self.counts.add(Happened::FullMemory),
             Refusal::Behind { .. } => self.counts.add(Happened::Behind),
-            _ => self.clients[client].leader = self.random.below(members) as Place,
+            _ => self.clients[client].leader = self.random.below(members) as Host,
         }
         self.counts.add(Happened::Refusals);
         self.failed(client, deed.number, TryFailure::Refused(refusal.clone()));
@@ -547,7 +547,7 @@ impl Cluster {
         self.counts.add(Happened::ExpiredWrites);
     }
 
-    pub(super) fn request_arrives(&mut self, client: usize, to: Place, message: std::rc::Rc<[u8]>) {
+    pub(super) fn request_arrives(&mut self, client: usize, to: Host, message: std::rc::Rc<[u8]>) {
         let request = parse_prefix::<u64>(&message).expect("a request begins with its id");
         let Some(life) = &mut self.members[to].life else {
             // A node that is down refuses the connection.
@@ -568,7 +568,7 @@ impl Cluster {
         let arrived = super::machine::Arrived::Request { client: client as u64, message: message.clone() };
         life.inbox.push_back(arrived);
         self.trace.note(self.schedule.now, Line::Asked { client, to, message });
-        self.want_turn(to);
+        self.want_iteration(to);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The wall clocks. Each machine has its own, which is a little wrong, and may jump an hour forward or back.
 //!
-//! Only deadlines of keys depend on them. Timeouts follow the clock of a process (`machine`). The checks are those
+//! Only expiries of keys depend on them. Timeouts follow the clock of a process (`machine`). The checks are those
 //! of R40:
 //!
 //! - Where all clocks are right, no fault makes a node report a difference.
@@ -11,7 +11,7 @@
 use quorate_protocol::extension::Timestamp;
 
 use super::Cluster;
-use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
 use super::trace::Happened;
 
 pub(super) const HOUR_MS: i64 = 3_600_000;
@@ -35,7 +35,7 @@ impl WallClock {
     }
 }
 
-/// The times that a machine's nodes have gone by: when each turn began, and after each event in it.
+/// The times that a machine's nodes have gone by: when each iteration began, and after each event in it.
 #[derive(Default)]
 pub(super) struct Times(Vec<(Moment, Timestamp)>);
 
@@ -51,8 +51,8 @@ impl Times {
         self.0.iter().rev().take_while(move |(at, _)| *at >= moment).map(|(_, time)| *time)
     }
 
-    /// The last turn before `moment`.
-    pub(super) fn turn_before(&self, moment: Moment) -> Moment {
+    /// The last iteration before `moment`.
+    pub(super) fn iteration_before(&self, moment: Moment) -> Moment {
         self.0.iter().rfind(|(at, _)| *at < moment).map_or(0, |(at, _)| *at)
     }
 }
@@ -61,7 +61,7 @@ impl Cluster {
     /// Gives each clock its first error.
     pub(super) fn start_clocks(&mut self) {
         if let Some(plan) = self.plan.steps {
-            (0..self.plan.members()).for_each(|place| self.set_clock(place, 0));
+            (0..self.plan.members()).for_each(|host| self.set_clock(host, 0));
             self.schedule.after(plan.jump_pause, Happening::ClockJump);
         }
     }
@@ -69,19 +69,19 @@ impl Cluster {
     /// Lets a clock jump, often that of the leader.
     pub(super) fn jump_clock(&mut self) {
         let Some(plan) = self.plan.steps.filter(|_| self.is_faulty) else { return };
-        let somebody = self.step_random.below(self.plan.members() as u64) as Place;
-        let place = self.leader().filter(|_| self.step_random.below(2) == 0).unwrap_or(somebody);
+        let somebody = self.step_random.below(self.plan.members() as u64) as Host;
+        let host = self.leader().filter(|_| self.step_random.below(2) == 0).unwrap_or(somebody);
         self.schedule.after(1 + self.step_random.below(2 * plan.jump_pause), Happening::ClockJump);
-        let place = plan.only_jumping.unwrap_or(place);
+        let host = plan.only_jumping.unwrap_or(host);
         if plan.only_jumping.is_some()
-            && !self.members[place].life.as_ref().is_some_and(|life| life.has_read_clock)
+            && !self.members[host].life.as_ref().is_some_and(|life| life.has_read_clock)
         {
             return;
         }
         let (now, hours) = (self.schedule.now, self.step_random.of(&[-1, 0, 0, 1]));
-        let before = self.members[place].clock.at(now);
-        self.set_clock(place, hours);
-        match self.members[place].clock.at(now) as i64 - before as i64 {
+        let before = self.members[host].clock.at(now);
+        self.set_clock(host, hours);
+        match self.members[host].clock.at(now) as i64 - before as i64 {
             jump if jump > HOUR_MS / 2 => self.counts.add(Happened::ClockJumpsForward),
             jump if jump < -HOUR_MS / 2 => self.counts.add(Happened::ClockJumpsBack),
             _ => {}
@@ -89,19 +89,19 @@ impl Cluster {
     }
 
     /// Sets the only clock that jumps, as its node starts. A node that starts alone cannot know better than its clock.
-    pub(super) fn set_clock_for_start(&mut self, place: Place) {
-        if self.plan.steps.is_some_and(|plan| plan.only_jumping == Some(place)) {
-            self.set_clock(place, 0);
+    pub(super) fn set_clock_for_start(&mut self, host: Host) {
+        if self.plan.steps.is_some_and(|plan| plan.only_jumping == Some(host)) {
+            self.set_clock(host, 0);
         }
     }
 
     /// Checks a node's time after its turn.
-    pub(super) fn check_time(&self, place: Place) {
-        let (now, node) = (self.schedule.now, place + 1);
+    pub(super) fn check_time(&self, host: Host) {
+        let (now, node) = (self.schedule.now, host + 1);
         match self.plan.steps {
-            None => assert!(!self.reports_clock(place), "node {node} reports a clock, but all are right"),
+            None => assert!(!self.reports_clock(host), "node {node} reports a clock, but all are right"),
             Some(plan) if plan.only_jumping.is_some() && !self.is_quiet => {
-                for time in self.members[place].times.since(now) {
+                for time in self.members[host].times.since(now) {
                     let error = time.abs_diff(WallClock::default().at(now));
                     assert!(
                         error < NEAR_MS,
@@ -119,12 +119,11 @@ impl Cluster {
             return;
         }
         let (members, now) = (self.oracle.configurations.newest(), self.schedule.now);
-        let voters: Vec<Place> = members.places().filter(|place| members.votes(*place)).collect();
+        let voters: Vec<Host> = members.hosts().filter(|host| members.votes(*host)).collect();
         let clocks: Vec<_> = self.members.iter().map(|member| member.clock.at(now)).collect();
-        let like = |place: Place| {
-            voters.iter().filter(|its| clocks[**its].abs_diff(clocks[place]) < NEAR_MS).count()
-        };
-        let is_reported = |cluster: &Self| voters.iter().any(|place| cluster.reports_clock(*place));
+        let like =
+            |host: Host| voters.iter().filter(|its| clocks[**its].abs_diff(clocks[host]) < NEAR_MS).count();
+        let is_reported = |cluster: &Self| voters.iter().any(|host| cluster.reports_clock(*host));
         // A node may still start again, which sets its clock.
         let settings = |cluster: &Self| cluster.members.iter().map(|its| its.clock.0.len()).sum::<usize>();
         let settings_before = settings(self);
@@ -134,7 +133,7 @@ impl Cluster {
                 is_reported(cluster) || is_set(cluster)
             });
         }
-        let is_of_majority = |place| like(place) > voters.len() / 2;
+        let is_of_majority = |host| like(host) > voters.len() / 2;
         if self.plan.configured_leader().is_none() && voters.iter().copied().any(is_of_majority) {
             // Transfers may have failed during the faults, so the leader may be in its longest pause.
             let bound = self.liveness_bound() + 64 * SECOND;
@@ -151,15 +150,15 @@ impl Cluster {
         self.wait("a node still reports a clock that was set", |cluster| !is_reported(cluster));
     }
 
-    fn reports_clock(&self, place: Place) -> bool {
-        self.members[place].life.as_ref().is_some_and(|life| life.process.node.clock_problem().is_some())
+    fn reports_clock(&self, host: Host) -> bool {
+        self.members[host].life.as_ref().is_some_and(|life| life.process.node.clock_problem().is_some())
     }
 
     /// Sets a clock so that it is about this many hours ahead of the true time.
-    pub(super) fn set_clock(&mut self, place: Place, hours: i64) {
+    pub(super) fn set_clock(&mut self, host: Host, hours: i64) {
         let skew_max = self.plan.steps.map_or(0, |plan| plan.skew_ms_max);
         let ahead = hours * HOUR_MS + self.step_random.below(2 * skew_max + 1) as i64 - skew_max as i64;
-        self.members[place].clock.0.push((self.schedule.now, ahead));
-        self.node_note(place, || format!("has a wall clock that is {ahead} ms ahead"));
+        self.members[host].clock.0.push((self.schedule.now, ahead));
+        self.node_note(host, || format!("has a wall clock that is {ahead} ms ahead"));
     }
 }

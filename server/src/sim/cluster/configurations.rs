@@ -12,8 +12,8 @@ use quorate_protocol::{
     NodeSet, Quorums,
 };
 
-use super::machine::{founder, place_of};
-use super::schedule::Place;
+use super::machine::{founder, host_of};
+use super::schedule::Host;
 use crate::sim::node::node_id;
 
 /// The members of the cluster at one index of the log.
@@ -28,7 +28,7 @@ pub(super) struct Roster {
 impl Roster {
     /// The replicas that form the cluster.
     fn founding(quorums: Quorums) -> Self {
-        let voters = (0..usize::from(quorums.replicas())).map(|place| (id(place), founder(place))).collect();
+        let voters = (0..usize::from(quorums.replicas())).map(|host| (id(host), founder(host))).collect();
         Self { voters, learners: NodeSet::default(), quorums }
     }
 
@@ -93,9 +93,9 @@ impl Roster {
         self.voters.iter().map(|(node, incarnation)| Member { node: *node, incarnation: *incarnation })
     }
 
-    /// The places of the voting members, in ascending order.
-    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
-        self.voters.keys().map(|node| place_of(*node))
+    /// The hosts of the voting members, in ascending order.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = Host> {
+        self.voters.keys().map(|node| host_of(*node))
     }
 
     /// How many of these nodes are voting members.
@@ -104,18 +104,18 @@ impl Roster {
     }
 
     /// Whether a node is a voting member.
-    pub(super) fn votes(&self, place: Place) -> bool {
-        self.voters.contains_key(&id(place))
+    pub(super) fn votes(&self, host: Host) -> bool {
+        self.voters.contains_key(&id(host))
     }
 
     /// Whether a node is a member. Learners are members, too.
-    pub(super) fn has_place(&self, place: Place) -> bool {
-        self.votes(place) || self.learners.contains(id(place))
+    pub(super) fn has_host(&self, host: Host) -> bool {
+        self.votes(host) || self.learners.contains(id(host))
     }
 }
 
-fn id(place: Place) -> NodeId {
-    node_id(place as u8 + 1)
+fn id(host: Host) -> NodeId {
+    node_id(host as u8 + 1)
 }
 
 /// The members at each index of the log.
@@ -311,10 +311,10 @@ impl Configurations {
     }
 }
 
-fn configuration(quorum: u8, voters: Range<Place>) -> Configuration {
-    let voter = |place: Place| ConfiguredMember {
-        node: id(place),
-        role: MemberRole::Voter(founder(place)),
+fn configuration(quorum: u8, voters: Range<Host>) -> Configuration {
+    let voter = |host: Host| ConfiguredMember {
+        node: id(host),
+        role: MemberRole::Voter(founder(host)),
         address: String::new(),
     };
     Configuration::new(quorum, voters.map(voter).collect()).unwrap()
@@ -323,7 +323,7 @@ fn configuration(quorum: u8, voters: Range<Place>) -> Configuration {
 #[test]
 fn a_damaged_node_hears_of_every_entry_unless_it_missed_a_much_lower_quorum() {
     let member = Member { node: id(4), incarnation: founder(4) };
-    let hears_after = |quorum: u8, voters: Range<Place>| {
+    let hears_after = |quorum: u8, voters: Range<Host>| {
         let mut known = Configurations::new(Quorums::new(5, 5).unwrap());
         known.configure(7, &configuration(quorum, voters));
         known.hears_of_all(member, 0)
@@ -337,8 +337,8 @@ fn a_damaged_node_hears_of_every_entry_unless_it_missed_a_much_lower_quorum() {
 fn the_members_before_a_change_count_until_it_has_settled() {
     let changed = configuration(2, 0..2);
     let mut known = Configurations::new(Quorums::new(3, 2).unwrap());
-    let counting = |known: &Configurations, last: Index| -> Vec<Vec<Place>> {
-        known.counting(last).iter().map(|members| members.places().collect()).collect()
+    let counting = |known: &Configurations, last: Index| -> Vec<Vec<Host>> {
+        known.counting(last).iter().map(|members| members.hosts().collect()).collect()
     };
     known.append(5, &changed);
     assert_eq!(counting(&known, 4), [vec![0, 1, 2], vec![0, 1]], "it may be committed");

@@ -17,13 +17,13 @@ use quorate_protocol::{Member, NodeSet};
 
 use super::Cluster;
 use super::machine::Arrived;
-use super::schedule::{Doing, Happening, LifeNumber, Moment, Place};
+use super::schedule::{Doing, Happening, Host, LifeNumber, Moment};
 use super::trace::{Happened, Line};
 use crate::node::{LinkFault, LinkState};
 use crate::sim::node::node_id;
 
 impl Cluster {
-    pub(super) fn dial(&mut self, from: Place, wanted: Place) {
+    pub(super) fn dial(&mut self, from: Host, wanted: Host) {
         let (now, to) = (self.schedule.now, self.behind_address(wanted));
         let other = &self.members[to];
         let answers = to != from && other.life.is_some() && other.paused_until <= now;
@@ -48,14 +48,14 @@ impl Cluster {
     }
 
     /// Tells a node why it has no connection to another one.
-    fn note_down(&mut self, from: Place, to: Place, fault: LinkFault) {
+    fn note_down(&mut self, from: Host, to: Host, fault: LinkFault) {
         let Some(life) = &mut self.members[from].life else { return };
         let state = LinkState::Down { address: String::new(), fault, why: format!("{fault:?}") };
         life.process.node.note_link(node_id(to as u8 + 1), Some(state));
     }
 
     /// The node to which the address of `wanted` leads now.
-    fn behind_address(&self, wanted: Place) -> Place {
+    fn behind_address(&self, wanted: Host) -> Host {
         match self.wrong_addresses.get(&wanted) {
             Some((reached, until)) if self.is_faulty && self.schedule.now < *until => *reached,
             _ if wanted == self.plan.alias() => self.plan.behind_alias(),
@@ -64,23 +64,23 @@ impl Cluster {
     }
 
     /// Lets the address of `wanted` lead to the node `reached` for a while, and ends the connections to it.
-    pub(super) fn mislead(&mut self, wanted: Place, reached: Place, until: Moment) {
+    pub(super) fn mislead(&mut self, wanted: Host, reached: Host, until: Moment) {
         self.node_note(wanted, || format!("has an address that leads to node {}", reached + 1));
         self.wrong_addresses.insert(wanted, (reached, until));
         (0..self.plan.members()).for_each(|from| self.hang_up(from, wanted));
     }
 
-    fn redial(&mut self, from: Place, to: Place) {
+    fn redial(&mut self, from: Host, to: Host) {
         let pause = self.network.redial_after(from, to);
         self.later(from, pause, Doing::Dial(to));
     }
 
     pub(super) fn hello(
         &mut self,
-        from: Place,
+        from: Host,
         (life, answering): (LifeNumber, LifeNumber),
-        wanted: Place,
-        to: Place,
+        wanted: Host,
+        to: Host,
         identity: &ReplicaIdentity,
     ) {
         if self.members[from].life.as_ref().is_none_or(|dialling| dialling.number != life) {
@@ -102,7 +102,7 @@ impl Cluster {
     }
 
     /// Lets the node `to` handle a hello that was sent for `wanted`. Returns whether it accepts the connection.
-    fn accepts(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) -> bool {
+    fn accepts(&mut self, from: Host, wanted: Host, to: Host, identity: &ReplicaIdentity) -> bool {
         let version = self.version(from).min(self.version(to));
         let named = (version >= POSTSCRIPT_VERSION).then(|| node_id(wanted as u8 + 1));
         let is_wanted = self.members[to].life.as_ref().is_some_and(|life| life.process.node.is_wanted(named));
@@ -111,7 +111,7 @@ impl Cluster {
         }
         let Some(effects) = self.members[to].meet(self.schedule.now, identity, true) else { return false };
         self.carry_out(to, effects);
-        self.want_turn(to);
+        self.want_iteration(to);
         let Some(answering) = &mut self.members[to].life else { return false };
         answering.peers.insert(identity.node);
         // A real node knows from the open connection that the caller is not gone.
@@ -122,7 +122,7 @@ impl Cluster {
 
     /// Handles a hello that has reached another node than the wanted one. If that node accepts it, it closes
     /// the caller's earlier connection. The caller sees who has answered, and hangs up in any case.
-    fn hello_at_wrong_node(&mut self, from: Place, wanted: Place, to: Place, identity: &ReplicaIdentity) {
+    fn hello_at_wrong_node(&mut self, from: Host, wanted: Host, to: Host, identity: &ReplicaIdentity) {
         let is_alias = wanted == self.plan.alias();
         self.counts.add(if is_alias { Happened::HellosForAliases } else { Happened::HellosAtWrongAddresses });
         let good = self.network.link(from, to).connection;
@@ -142,8 +142,8 @@ impl Cluster {
 
     pub(super) fn welcome(
         &mut self,
-        from: Place,
-        to: Place,
+        from: Host,
+        to: Host,
         answering: LifeNumber,
         identity: &ReplicaIdentity,
     ) {
@@ -154,7 +154,7 @@ impl Cluster {
             return self.redial(from, to);
         };
         self.carry_out(from, effects);
-        self.want_turn(from);
+        self.want_iteration(from);
         if self.members[to].life.as_ref().is_none_or(|life| life.number != answering) {
             return self.redial(from, to);
         }
@@ -169,7 +169,7 @@ impl Cluster {
         self.arrives(from, Arrived::Connected(answerer));
     }
 
-    pub(super) fn break_connection(&mut self, from: Place, to: Place, connection: u64) {
+    pub(super) fn break_connection(&mut self, from: Host, to: Host, connection: u64) {
         if self.network.link(from, to).connection != Some(connection) {
             return;
         }
@@ -186,22 +186,22 @@ impl Cluster {
     /// Lets a node connect to exactly these members. If the node's log has a configuration now, this also
     /// ends its connections with a node that runs the previous release, because that release cannot read
     /// configurations.
-    pub(super) fn connects_to(&mut self, place: Place, members: NodeSet) {
-        let Some(life) = &mut self.members[place].life else { return };
+    pub(super) fn connects_to(&mut self, host: Host, members: NodeSet) {
+        let Some(life) = &mut self.members[host].life else { return };
         let before = std::mem::replace(&mut life.peers, members);
-        for other in (0..self.plan.members()).filter(|other| *other != place) {
-            let (is_too_old, node) = (self.is_too_old(place, other), node_id(other as u8 + 1));
+        for other in (0..self.plan.members()).filter(|other| *other != host) {
+            let (is_too_old, node) = (self.is_too_old(host, other), node_id(other as u8 + 1));
             if is_too_old || !members.contains(node) {
-                self.hang_up(place, other);
+                self.hang_up(host, other);
             }
             // A former member connects again, and this node then decides again whether to accept it.
             if is_too_old || before.contains(node) && !members.contains(node) {
-                self.hang_up(other, place);
+                self.hang_up(other, host);
             }
         }
     }
 
-    pub(super) fn hang_up(&mut self, from: Place, to: Place) {
+    pub(super) fn hang_up(&mut self, from: Host, to: Host) {
         let connection = self.network.link(from, to).connection;
         if let Some(connection) = connection {
             self.break_connection(from, to, connection);

@@ -7,8 +7,8 @@ use quorate_protocol::response::{Outcome, Receipt};
 
 use super::Cluster;
 use super::answers::Answer;
-use super::machine::place_of;
-use super::schedule::{Moment, Place};
+use super::machine::host_of;
+use super::schedule::{Host, Moment};
 use super::trace::Happened;
 use crate::sim::Random;
 
@@ -52,8 +52,8 @@ impl Cluster {
         };
         let Receipt { term, index, survives_failover, survivable_losses, .. } = receipt;
         for holder in receipt.holders.iter() {
-            let member = &self.members[place_of(holder)];
-            let holds = member.promise.term > term || member.has_ever_had(index, term);
+            let member = &self.members[host_of(holder)];
+            let holds = member.hard_state.term > term || member.has_ever_had(index, term);
             assert!(holds, "node {holder} is said to hold entry {index} of term {term}");
         }
         let is_committed = self.oracle.committed(index).is_some_and(|entry| entry.term == term);
@@ -81,13 +81,7 @@ impl Cluster {
 
     /// Checks that a receipt names as many replicas that hold the write as the client has asked for. There
     /// may be fewer only at the deadline, or if the node is stopping or no longer leads.
-    pub(super) fn check_wish(
-        &mut self,
-        options: WriteOptions,
-        began: Moment,
-        from: Place,
-        receipt: &Receipt,
-    ) {
+    pub(super) fn check_wish(&mut self, options: WriteOptions, began: Moment, from: Host, receipt: &Receipt) {
         let quorums = self.oracle.configurations.newest().quorums();
         let wanted = wanted(options, quorums);
         if wanted <= quorums.quorum() {

@@ -28,7 +28,7 @@ pub(super) struct Deed {
     pub(super) other: Vec<u8>,
     /// The value. For steps, it is the whole encoded write.
     pub(super) value: Vec<u8>,
-    /// The call's place in the client's session.
+    /// The call's position in the client's session.
     pub(super) slot: Option<WriteId>,
 }
 

@@ -15,10 +15,10 @@ use super::clients::OPERATOR;
 use super::faults::{Fault, Repair};
 use super::holdings::Holdings;
 use super::machine::{Machine, founder};
-use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
 use super::trace::Happened;
 use crate::disk::simulated::SimDisk;
-use crate::replica::{Promise, Replica};
+use crate::replica::{HardState, Replica};
 
 /// The difference between the incarnations of two successive directories of a node.
 const NEXT_DIRECTORY: u64 = 100;
@@ -41,8 +41,8 @@ pub(super) struct Unused {
     incarnation: Incarnation,
     disk: SimDisk,
     holdings: Holdings,
-    promise: Promise,
-    promising: Option<Promise>,
+    hard_state: HardState,
+    promising: Option<HardState>,
     held: Option<(Term, Index)>,
     has_formed: bool,
     has_rotted: bool,
@@ -61,14 +61,14 @@ pub(super) enum Next {
 /// A follower that gets one directory after the other, each as soon as the leader has appended the admission
 /// of the last one.
 pub(super) struct Shuffle {
-    leader: Place,
-    follower: Place,
+    leader: Host,
+    follower: Host,
     /// The directories that are still to come.
     left: &'static [Next],
     /// Whether the disks of the other followers do not answer, so that no admission is committed.
     stalls_others: bool,
     /// The links that were cut to silence the leader.
-    cut: Vec<(Place, Place)>,
+    cut: Vec<(Host, Host)>,
     /// The time at which the shuffle goes on without an admission.
     until: Moment,
 }
@@ -78,10 +78,10 @@ impl Machine {
     fn empty_directory(&self) -> Unused {
         let number = self.unused.len() as u64 + 1;
         Unused {
-            incarnation: Incarnation(founder(self.place).0 + number * NEXT_DIRECTORY),
+            incarnation: Incarnation(founder(self.host).0 + number * NEXT_DIRECTORY),
             disk: SimDisk::default(),
             holdings: Holdings::default(),
-            promise: Promise::default(),
+            hard_state: HardState::default(),
             promising: None,
             held: None,
             has_formed: false,
@@ -96,7 +96,7 @@ impl Machine {
             incarnation: replace(&mut self.incarnation, next.incarnation),
             disk: replace(&mut self.disk, next.disk),
             holdings: replace(&mut self.holdings, next.holdings),
-            promise: replace(&mut self.promise, next.promise),
+            hard_state: replace(&mut self.hard_state, next.hard_state),
             promising: replace(&mut self.promising, next.promising),
             held: replace(&mut self.held, next.held),
             has_formed: replace(&mut self.has_formed, next.has_formed),
@@ -110,12 +110,12 @@ impl Machine {
 impl Cluster {
     /// Gives a node another directory, if the cluster survives that. A node without earlier ones gets an empty
     /// one.
-    pub(super) fn exchange_directory(&mut self, place: Place, next: Next) {
-        if !self.bears_harm(place, true) {
+    pub(super) fn exchange_directory(&mut self, host: Host, next: Next) {
+        if !self.bears_harm(host, true) {
             return;
         }
-        self.crash_to_rot(place);
-        let member = &mut self.members[place];
+        self.crash_to_rot(host);
+        let member = &mut self.members[host];
         let (happened, next) = match (next, member.unused.len()) {
             (Next::Empty, _) | (_, 0) => (Happened::ReplacedDisks, member.empty_directory()),
             (Next::Previous, count) => (Happened::ReturnedDisks, member.unused.remove(count - 1)),
@@ -126,22 +126,22 @@ impl Cluster {
         let incarnation = next.incarnation;
         member.use_directory(next);
         self.counts.add(happened);
-        self.node_note(place, || format!("has another disk: {incarnation} ({happened:?})"));
+        self.node_note(host, || format!("has another disk: {incarnation} ({happened:?})"));
     }
 
     /// Lets the operator ask a leader to admit a directory that is no member.
     pub(super) fn operator_looks(&mut self) {
         let pause = 50 * MILLISECOND + self.random.below(300 * MILLISECOND);
         self.schedule.after(pause, Happening::Operator);
-        let waits = |place: &Place| self.is_mute(*place) && !self.members[*place].unused.is_empty();
-        let waiting = self.oracle.configurations.newest().places().find(waits);
-        if let Some((place, leader)) = waiting.zip(self.leader()) {
-            self.ask_to_admit(leader, place);
+        let waits = |host: &Host| self.is_mute(*host) && !self.members[*host].unused.is_empty();
+        let waiting = self.oracle.configurations.newest().hosts().find(waits);
+        if let Some((host, leader)) = waiting.zip(self.leader()) {
+            self.ask_to_admit(leader, host);
         }
     }
 
-    fn ask_to_admit(&mut self, leader: Place, place: Place) {
-        let operation = Operation::Admit { node: self.members[place].id() };
+    fn ask_to_admit(&mut self, leader: Host, host: Host) {
+        let operation = Operation::Admit { node: self.members[host].id() };
         let message = postcard::to_stdvec(&Request { id: 0, deadline_ms: 0, operation }).unwrap().into();
         self.request_arrives(OPERATOR, leader, message);
     }
@@ -149,8 +149,8 @@ impl Cluster {
     /// Begins a shuffle with any follower that may lose its directory.
     pub(super) fn shuffle_directories(&mut self) {
         let Some(leader) = self.leader().filter(|_| self.shuffle.is_none()) else { return };
-        let may_lose = |place: &Place| *place != leader && self.bears_harm(*place, true);
-        let followers: Vec<Place> = (0..self.plan.members()).filter(may_lose).collect();
+        let may_lose = |host: &Host| *host != leader && self.bears_harm(*host, true);
+        let followers: Vec<Host> = (0..self.plan.members()).filter(may_lose).collect();
         if followers.is_empty() {
             return;
         }
@@ -177,8 +177,8 @@ impl Cluster {
         } else {
             return self.end_shuffle(shuffle);
         }
-        let is_stalled = |place| shuffle.stalls_others && ![leader, follower].contains(&place);
-        for other in self.members.iter_mut().filter(|its| is_stalled(its.place)) {
+        let is_stalled = |host| shuffle.stalls_others && ![leader, follower].contains(&host);
+        for other in self.members.iter_mut().filter(|its| is_stalled(its.host)) {
             other.stalled_until = other.stalled_until.max(now + 2 * STEP);
         }
         self.shuffle = Some(shuffle);
@@ -187,7 +187,7 @@ impl Cluster {
 
     /// Silences the leader at the first acknowledgement of the last directory of a shuffle. So that directory learns
     /// nothing new, and only the leader can have its admission.
-    pub(super) fn hears_shuffled(&mut self, from: Member, to: Place, message: &[u8]) {
+    pub(super) fn hears_shuffled(&mut self, from: Member, to: Host, message: &[u8]) {
         if let Some(shuffle) = &mut self.shuffle
             && shuffle.left.is_empty()
             && shuffle.leader == to
@@ -209,10 +209,10 @@ impl Cluster {
         self.end_life(leader, None, "is killed after a shuffle");
         self.mend_links(cut);
         let members = self.oracle.configurations.newest();
-        let others = members.places().filter(|place| ![leader, follower].contains(place));
+        let others = members.hosts().filter(|host| ![leader, follower].contains(host));
         let reached = usize::from(members.quorums().election_quorum()).saturating_sub(2);
-        let side: Vec<Place> = others.take(reached).chain([leader, follower]).collect();
-        let links = self.links_across(|place| side.contains(&place));
+        let side: Vec<Host> = others.take(reached).chain([leader, follower]).collect();
+        let links = self.links_across(|host| side.contains(&host));
         self.cut_links(Fault::Shuffle, links, SECOND);
         self.start(leader);
     }

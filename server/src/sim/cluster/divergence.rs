@@ -10,7 +10,7 @@ use quorate_protocol::{Leadership, NodeSet};
 use super::Cluster;
 use super::machine::Machine;
 use super::plan::Plan;
-use super::schedule::{Doing, Happening, Place, SECOND};
+use super::schedule::{Doing, Happening, Host, SECOND};
 use super::trace::Happened;
 use crate::sim::effects::Effect;
 use crate::sim::sample;
@@ -24,19 +24,19 @@ impl Cluster {
         }
     }
 
-    /// Runs a turn, and hides its entries from the oracle, which would notice a difference first.
-    fn turn_unseen(&mut self, place: Place) {
+    /// Runs an iteration, and hides its entries from the oracle, which would notice a difference first.
+    fn iterate_unseen(&mut self, host: Host) {
         let now = self.schedule.now;
-        let (effects, done) = self.members[place].turn(now);
+        let (effects, done) = self.members[host].iterate(now);
         done.unwrap();
         for (delay, effect) in effects {
             match effect {
-                Effect::Log(command) => self.members[place].ask_log(now + delay, command),
+                Effect::Log(command) => self.members[host].ask_log(now + delay, command),
                 Effect::Applied { .. } => {}
-                effect => self.carry_out(place, vec![(delay, effect)]),
+                effect => self.carry_out(host, vec![(delay, effect)]),
             }
         }
-        self.drive_log(place);
+        self.drive_log(host);
     }
 }
 
@@ -52,13 +52,13 @@ fn falsified(message: &[u8]) -> Option<Rc<[u8]>> {
 #[test]
 fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
     // On slow disks the leader changes, and the odd replica may pass its entry on to others.
-    let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.promise_sync == 0;
+    let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.hard_state_sync == 0;
     let is_fit = |plan: &Plan| plan.m > 2 && plan.leadership == Leadership::Elected && is_calm(plan);
     for plan in sample((0..24).map(Plan::new).filter(is_fit), 2) {
         let (seed, members) = (plan.seed, plan.members());
         let mut cluster = Cluster::new(plan, false);
         (cluster.is_faulty, cluster.network.is_faulty) = (false, false);
-        (0..members).for_each(|place| cluster.start(place));
+        (0..members).for_each(|host| cluster.start(host));
         let (mut odd, mut until) = (None, 60 * SECOND);
         while let Some(mut happening) = cluster.schedule.next(until) {
             if let Happening::Arrival { to, message, .. } = &mut happening
@@ -68,14 +68,14 @@ fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
                 (*message, until) = (other, until.min(cluster.schedule.now + 10 * SECOND));
             }
             match happening {
-                Happening::Node(place, _, Doing::Turn) => cluster.turn_unseen(place),
+                Happening::Node(host, _, Doing::Iteration) => cluster.iterate_unseen(host),
                 happening => cluster.happens(happening),
             }
         }
         let odd = odd.expect("a leader sends its first entry");
         for member in &cluster.members {
-            let is_odd = member.place == odd;
-            let differing = cluster.members.iter().filter(|other| (other.place == odd) != is_odd);
+            let is_odd = member.host == odd;
+            let differing = cluster.members.iter().filter(|other| (other.host == odd) != is_odd);
             let found = member.life.as_ref().and_then(|life| life.process.node.divergence());
             assert_eq!(
                 found.map(|its| (its.nodes, its.is_outvoted)),

@@ -4,7 +4,7 @@
 //! - The time in an entry or an answer is the one that its node goes by (`clocks`).
 //! - A linearizable read shows no key that was due when the read arrived.
 //! - A version of a key that a client has found gone never comes back.
-//! - No key expires before its deadline, and a healed cluster leaves none after it.
+//! - No key expires early, and a healed cluster leaves no expired key.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use quorate_protocol::{Index, parse};
 use super::Cluster;
 use super::answers::Answer;
 use super::oracle::time_of;
-use super::schedule::{Moment, Place};
+use super::schedule::{Host, Moment};
 use super::text::Text;
 use super::trace::Happened;
 use crate::sim::keys::has_passed;
@@ -27,18 +27,18 @@ use crate::sim::keys::has_passed;
 #[derive(Default)]
 pub(super) struct Gone(BTreeMap<Vec<u8>, Vec<(Moment, Index)>>);
 
-/// The deadlines that a watcher knows from an unbroken series of changes.
+/// The expiries that a watcher knows from an unbroken series of changes.
 #[derive(Default)]
-pub(super) struct WatchedDeadlines(BTreeMap<Vec<u8>, Option<Timestamp>>);
+pub(super) struct WatchedExpiries(BTreeMap<Vec<u8>, Option<Timestamp>>);
 
 impl Cluster {
-    /// Checks the time in an entry that a leader has just given to its log. A write has the time of this turn. An
-    /// entry for a read may be from the end of the last turn, and have the earlier time at which the read was
+    /// Checks the time in an entry that a leader has just given to its log. A write has the time of this iteration. An
+    /// entry for a read may be from the end of the last iteration, and have the earlier time at which the read was
     /// confirmed. But it must not have a later time, from before the clock jumped back.
-    pub(super) fn check_time_of_entry(&self, place: Place, entry: &Entry<'_>) {
+    pub(super) fn check_time_of_entry(&self, host: Host, entry: &Entry<'_>) {
         let Some(time) = time_of(entry) else { return };
-        let (times, now) = (&self.members[place].times, self.schedule.now);
-        let last: Vec<_> = times.since(times.turn_before(now)).collect();
+        let (times, now) = (&self.members[host].times, self.schedule.now);
+        let last: Vec<_> = times.since(times.iteration_before(now)).collect();
         let is_right = match entry.any_write() {
             Some(_) => times.since(now).any(|shown| shown == time),
             None => last.iter().any(|last| time <= *last) && times.since(0).any(|shown| shown == time),
@@ -51,10 +51,10 @@ impl Cluster {
     }
 
     /// Checks the time in an answer, when the answer is sent.
-    pub(super) fn check_time_of_answer(&self, place: Place, answer: &Answer<'_>) {
+    pub(super) fn check_time_of_answer(&self, host: Host, answer: &Answer<'_>) {
         if let Answer::Extension(Outcome::Records { now, .. } | Outcome::Page { now, .. }) = answer {
-            let mut times = self.members[place].times.since(self.schedule.now);
-            assert!(times.any(|time| time == *now), "{now} is not the time of node {}", place + 1);
+            let mut times = self.members[host].times.since(self.schedule.now);
+            assert!(times.any(|time| time == *now), "{now} is not the time of node {}", host + 1);
         }
     }
 
@@ -63,13 +63,13 @@ impl Cluster {
     pub(super) fn check_linearizable(
         &mut self,
         (began, arrived): (Moment, Moment),
-        (from, index): (Place, Index),
+        (from, index): (Host, Index),
         covers: &[Vec<u8>],
         found: &[Item<'_>],
     ) {
         let time = self.members[from].times.since(arrived).min().expect("it has answered in a turn");
         for Item { key, record } in found {
-            // The older form of an answer has no deadlines.
+            // The older form of an answer has no expiries.
             let deadline = record.deadline.or_else(|| self.oracle.keys.get(key, record.revision)?.deadline);
             assert!(
                 !has_passed(deadline, time),
@@ -129,12 +129,12 @@ impl Cluster {
         }
     }
 
-    /// Checks that a watcher is told of no expiry before the deadline that it was told.
+    /// Checks that a watcher is told of no expiry before the time that it was told.
     pub(super) fn check_watched(&mut self, watcher: usize, Change { index, key, event }: Change<'_>) {
-        let WatchedDeadlines(deadlines) = &mut self.watchers[watcher].deadlines;
+        let WatchedExpiries(expiries) = &mut self.watchers[watcher].expiries;
         let deadline = match event {
-            Event::Set { deadline, .. } => deadlines.insert(key.to_vec(), deadline),
-            _ => deadlines.remove(key),
+            Event::Set { deadline, .. } => expiries.insert(key.to_vec(), deadline),
+            _ => expiries.remove(key),
         };
         let (Event::Expired, Some(deadline)) = (event, deadline) else { return };
         self.counts.add(Happened::WatchedExpiries);
@@ -154,7 +154,7 @@ impl Cluster {
         );
     }
 
-    /// Checks that a healed cluster removes the due keys although no client asks for them. Then all deadlines pass,
+    /// Checks that a healed cluster removes the due keys although no client asks for them. Then all expiries pass,
     /// and it must do so again.
     pub(super) fn check_sweeps(&mut self) {
         if self.plan.steps.is_none() {
@@ -165,7 +165,7 @@ impl Cluster {
             cluster.is_swept(cluster.members[leader].clock.at(cluster.schedule.now))
         };
         self.wait("a due key is not removed", is_swept);
-        (0..self.plan.members()).for_each(|place| self.set_clock(place, 2));
+        (0..self.plan.members()).for_each(|host| self.set_clock(host, 2));
         self.wait("a key outlasts its deadline", is_swept);
     }
 
@@ -174,8 +174,8 @@ impl Cluster {
         self.oracle.keys.items(self.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
     }
 
-    /// Counts an event if a key has a deadline after the entry `index`.
-    pub(super) fn count_deadlines(&mut self, index: Index, what: Happened) {
+    /// Counts an event if a key has an expiry after the entry `index`.
+    pub(super) fn count_if_expiring(&mut self, index: Index, what: Happened) {
         if self.oracle.keys.items(index).any(|item| item.record.deadline.is_some()) {
             self.counts.add(what);
         }

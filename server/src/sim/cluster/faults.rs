@@ -10,7 +10,7 @@ use quorate_protocol::request::{Operation, Request};
 use super::Cluster;
 use super::clients::OPERATOR;
 use super::directories::Next;
-use super::schedule::{Happening, LifeNumber, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, LifeNumber, MILLISECOND, Moment, SECOND};
 use super::trace::{Happened, Line};
 use crate::disk::simulated::Kept;
 use crate::sim::Random;
@@ -26,7 +26,7 @@ pub(super) enum Fault {
     /// All machines lose power.
     PowerLossOfAll,
     /// A machine loses power while its node stores a term and vote, or an identity.
-    TearPromise,
+    TearHardState,
     /// A process is paused for a while.
     Pause,
     /// A process is paused for longer than an election takes, and receives no message when it continues. If
@@ -80,26 +80,26 @@ pub(super) enum Fault {
 /// What ends a fault. A fault that lasts for a fixed time ends by itself, and needs no repair.
 #[derive(Debug)]
 pub(super) enum Repair {
-    Restart(Place),
-    Mend(Vec<(Place, Place)>),
+    Restart(Host),
+    Mend(Vec<(Host, Host)>),
     /// A connection without answers is closed.
     GiveUp {
-        from: Place,
-        to: Place,
+        from: Host,
+        to: Host,
         connection: u64,
     },
     /// Waits until an isolated leader has a successor, but no longer than until this time.
-    Succeed(Place, Vec<(Place, Place)>, Moment),
+    Succeed(Host, Vec<(Host, Host)>, Moment),
     /// A leader that has lost its leadership gets it back.
     Return,
     /// A shuffle does its next step.
     Shuffle,
     /// A node that was told to stop has had enough time.
-    End(Place, LifeNumber),
+    End(Host, LifeNumber),
     /// The present leader is asked to transfer its leadership.
     HandOver,
     /// The node with the slow disk loses power.
-    Crash(Place, LifeNumber),
+    Crash(Host, LifeNumber),
 }
 
 impl Fault {
@@ -107,7 +107,7 @@ impl Fault {
         Self::Kill,
         Self::PowerLoss,
         Self::PowerLossOfAll,
-        Self::TearPromise,
+        Self::TearHardState,
         Self::Pause,
         Self::Freeze,
         Self::CutLink,
@@ -161,10 +161,10 @@ impl Cluster {
     }
 
     /// The node that a fault hits. The leader is hit more often than others.
-    fn victim(&mut self) -> Place {
+    fn victim(&mut self) -> Host {
         match self.leader() {
             Some(leader) if self.random.below(2) == 0 => leader,
-            _ => self.random.below(self.plan.members() as u64) as Place,
+            _ => self.random.below(self.plan.members() as u64) as Host,
         }
     }
 
@@ -180,14 +180,14 @@ impl Cluster {
                 if self.members.iter().filter(|member| member.life.is_some()).count() > 1 {
                     self.counts.add(Happened::PowerLossesOfAll);
                 }
-                for place in 0..self.plan.members() {
+                for host in 0..self.plan.members() {
                     let kept = self.kept();
-                    self.crash(place, Some(kept), "loses power, as all do");
+                    self.crash(host, Some(kept), "loses power, as all do");
                 }
             }
-            Fault::TearPromise => {
+            Fault::TearHardState => {
                 let changes = self.random.below(5);
-                self.members[victim].tear_next_promise(changes);
+                self.members[victim].tear_next_hard_state(changes);
             }
             Fault::Pause => {
                 // The pause is often long enough for another node to be elected.
@@ -241,7 +241,7 @@ impl Cluster {
                 self.node_note(victim, || "is told to stop".to_owned());
                 let after = self.random.below(SECOND);
                 self.schedule.after(after, Happening::Repair(end));
-                self.want_turn(victim);
+                self.want_iteration(victim);
             }
             Fault::CrashAheadOfDisk => self.members[victim].crashes_ahead_of_disk = true,
             Fault::RotLog => self.rot_log(victim),
@@ -249,9 +249,9 @@ impl Cluster {
             Fault::ReplaceDisk => self.exchange_directory(victim, Next::Empty),
             Fault::ReturnDisk => {
                 let replaced = self.members.iter().filter(|member| !member.unused.is_empty());
-                let places: Vec<Place> = replaced.map(|member| member.place).chain([victim]).collect();
-                let place = self.random.of(&places);
-                self.exchange_directory(place, Next::Earlier);
+                let hosts: Vec<Host> = replaced.map(|member| member.host).chain([victim]).collect();
+                let host = self.random.of(&hosts);
+                self.exchange_directory(host, Next::Earlier);
             }
             Fault::Shuffle => self.shuffle_directories(),
             Fault::WrongAddress => {
@@ -266,7 +266,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn ask_to_hand_over(&mut self, leader: Place, to: Option<NodeId>) {
+    pub(super) fn ask_to_hand_over(&mut self, leader: Host, to: Option<NodeId>) {
         let request = Request { id: 0, deadline_ms: 0, operation: Operation::HandOver { to } };
         let message = postcard::to_stdvec(&request).unwrap().into();
         self.request_arrives(OPERATOR, leader, message);
@@ -282,12 +282,12 @@ impl Cluster {
 
     /// A link between this node and a random one, in a random direction. The random node may be this node
     /// itself.
-    fn any_link(&mut self, victim: Place) -> (Place, Place) {
-        let other = self.random.below(self.plan.members() as u64) as Place;
+    fn any_link(&mut self, victim: Host) -> (Host, Host) {
+        let other = self.random.below(self.plan.members() as u64) as Host;
         if self.random.below(2) == 0 { (victim, other) } else { (other, victim) }
     }
 
-    fn cut(&mut self, fault: Fault, victim: Place) {
+    fn cut(&mut self, fault: Fault, victim: Host) {
         let (happened, links) = self.links_of(fault, victim);
         if links.is_empty() {
             return;
@@ -298,7 +298,7 @@ impl Cluster {
     }
 
     /// Isolates a node in one or both directions.
-    fn cut_off(&mut self, fault: Fault, victim: Place, length: Moment) {
+    fn cut_off(&mut self, fault: Fault, victim: Host, length: Moment) {
         let others = (0..self.plan.members()).filter(|other| *other != victim);
         let links = others.flat_map(|other| [(victim, other), (other, victim)]).collect();
         self.cut_links(fault, links, length);
@@ -316,7 +316,7 @@ impl Cluster {
 
     /// Waits until another node leads. Then the old leader gets its connections back, and soon afterwards its
     /// disk answers again.
-    fn await_successor(&mut self, leader: Place, links: Vec<(Place, Place)>, until: Moment) {
+    fn await_successor(&mut self, leader: Host, links: Vec<(Host, Host)>, until: Moment) {
         let now = self.schedule.now;
         let is_over = now >= until || self.leader().is_some_and(|other| other != leader);
         let longer = if is_over { self.random.below(60 * MILLISECOND) } else { 20 * MILLISECOND };
@@ -329,7 +329,7 @@ impl Cluster {
         self.schedule.after(after, Happening::Repair(next));
     }
 
-    pub(super) fn cut_links(&mut self, fault: Fault, links: Vec<(Place, Place)>, length: Moment) {
+    pub(super) fn cut_links(&mut self, fault: Fault, links: Vec<(Host, Host)>, length: Moment) {
         let now = self.schedule.now;
         let shown: Vec<_> = links.iter().map(|(from, to)| format!("{}→{}", from + 1, to + 1)).collect();
         self.trace.note(now, Line::World(format!("{fault:?}: {}", shown.join(" "))));
@@ -347,17 +347,17 @@ impl Cluster {
         self.schedule.after(length, Happening::Repair(Repair::Mend(links)));
     }
 
-    fn links_of(&mut self, fault: Fault, victim: Place) -> (Happened, Vec<(Place, Place)>) {
+    fn links_of(&mut self, fault: Fault, victim: Host) -> (Happened, Vec<(Host, Host)>) {
         let members = self.plan.members();
         let (one, other) = self.any_link(victim);
-        let others = || (0..members).filter(move |place| *place != victim);
+        let others = || (0..members).filter(move |host| *host != victim);
         match fault {
             _ if members == 1 => (Happened::LinkCuts, Vec::new()),
             Fault::CutLink if one != other => (Happened::LinkCuts, vec![(one, other), (other, one)]),
             Fault::OneWay if one != other => (Happened::OneWayCuts, vec![(one, other)]),
             Fault::Split => {
                 let side = self.random.below(1 << members);
-                (Happened::Splits, self.links_across(|place| side & 1 << place != 0))
+                (Happened::Splits, self.links_across(|host| side & 1 << host != 0))
             }
             Fault::Isolate => {
                 let (inward, outward) = self.random.of(&[(true, true), (true, false), (false, true)]);
@@ -370,55 +370,55 @@ impl Cluster {
     }
 
     /// The links between the nodes of one side and all others.
-    pub(super) fn links_across(&self, is_on_side: impl Fn(Place) -> bool) -> Vec<(Place, Place)> {
+    pub(super) fn links_across(&self, is_on_side: impl Fn(Host) -> bool) -> Vec<(Host, Host)> {
         let members = self.plan.members();
         let pairs = (0..members).flat_map(|from| (0..members).map(move |to| (from, to)));
         pairs.filter(|(from, to)| is_on_side(*from) != is_on_side(*to)).collect()
     }
 
-    pub(super) fn restart_later(&mut self, place: Place) {
+    pub(super) fn restart_later(&mut self, host: Host) {
         let after = self.fault_length();
-        self.schedule.after(after, Happening::Repair(Repair::Restart(place)));
+        self.schedule.after(after, Happening::Repair(Repair::Restart(host)));
     }
 
     /// Ends a node's process, and schedules its restart.
-    fn crash(&mut self, place: Place, kept: Option<Kept>, why: &str) {
-        if self.members[place].life.is_none() {
+    fn crash(&mut self, host: Host, kept: Option<Kept>, why: &str) {
+        if self.members[host].life.is_none() {
             return;
         }
         self.counts.add(if kept.is_some() { Happened::PowerLosses } else { Happened::Kills });
-        self.end_life(place, kept, why);
-        self.restart_later(place);
+        self.end_life(host, kept, why);
+        self.restart_later(host);
     }
 
     /// Cuts the power of a machine, even if it runs no process. Afterwards everything on its disk is durable,
     /// so that the disk can be damaged.
-    pub(super) fn crash_to_rot(&mut self, place: Place) {
+    pub(super) fn crash_to_rot(&mut self, host: Host) {
         let kept = self.kept();
-        match self.members[place].life.is_some() {
-            true => self.crash(place, Some(kept), "loses power, and its disk suffers"),
-            false => self.members[place].loses_power(kept),
+        match self.members[host].life.is_some() {
+            true => self.crash(host, Some(kept), "loses power, and its disk suffers"),
+            false => self.members[host].loses_power(kept),
         }
     }
 
     /// Handles a node that has stopped by itself. Its process is restarted, after a power loss if
     /// `is_power_lost`.
-    pub(super) fn stopped(&mut self, place: Place, why: &str, is_power_lost: bool) {
+    pub(super) fn stopped(&mut self, host: Host, why: &str, is_power_lost: bool) {
         let kept = is_power_lost.then(|| Kept::Random(self.random.next()));
-        self.end_life(place, kept, why);
-        self.restart_later(place);
+        self.end_life(host, kept, why);
+        self.restart_later(host);
     }
 
     pub(super) fn repair(&mut self, repair: Repair) {
         match repair {
-            Repair::Restart(place) => {
-                if self.may_live(place) {
-                    self.start(place);
+            Repair::Restart(host) => {
+                if self.may_live(host) {
+                    self.start(host);
                 }
             }
-            Repair::End(place, life) => {
-                if self.members[place].life.as_ref().is_some_and(|living| living.number == life) {
-                    self.stopped(place, "has stopped", false);
+            Repair::End(host, life) => {
+                if self.members[host].life.as_ref().is_some_and(|living| living.number == life) {
+                    self.stopped(host, "has stopped", false);
                 }
             }
             Repair::Crash(..) | Repair::Succeed(..) | Repair::HandOver | Repair::Return | Repair::Shuffle
@@ -431,13 +431,13 @@ impl Cluster {
                 }
             }
             Repair::Succeed(leader, links, until) => self.await_successor(leader, links, until),
-            Repair::Crash(place, life) => {
-                if self.members[place].life.as_ref().is_some_and(|living| living.number == life) {
+            Repair::Crash(host, life) => {
+                if self.members[host].life.as_ref().is_some_and(|living| living.number == life) {
                     self.counts.add(Happened::CrashesAheadOfTheDisk);
                     let kept = self.kept();
-                    self.end_life(place, Some(kept), "loses power while others have what it was writing");
+                    self.end_life(host, Some(kept), "loses power while others have what it was writing");
                     let after = self.random.below(20 * MILLISECOND);
-                    self.schedule.after(after, Happening::Repair(Repair::Restart(place)));
+                    self.schedule.after(after, Happening::Repair(Repair::Restart(host)));
                 }
             }
             Repair::Mend(links) => self.mend_links(links),
@@ -450,7 +450,7 @@ impl Cluster {
     }
 
     /// Removes one cut from each link. Does nothing after the end of the faults, because no link is cut then.
-    pub(super) fn mend_links(&mut self, links: Vec<(Place, Place)>) {
+    pub(super) fn mend_links(&mut self, links: Vec<(Host, Host)>) {
         if self.is_faulty {
             for (from, to) in links {
                 self.network.mend(from, to, &mut self.schedule, &mut self.random);

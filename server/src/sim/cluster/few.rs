@@ -10,7 +10,7 @@ use quorate_protocol::Leadership;
 
 use super::Cluster;
 use super::absence::SETTLING;
-use super::schedule::{MILLISECOND, Moment, Place};
+use super::schedule::{Host, MILLISECOND, Moment};
 
 /// Length of the disturbance, which is close to the time of an election.
 const LENGTH: Range<Moment> = 250 * MILLISECOND..900 * MILLISECOND;
@@ -40,9 +40,9 @@ impl Cluster {
         }
         let (leader, _) = self.lasting_leadership();
         let count = n + self.random.below(u64::from(e - n)) as u8;
-        let is_whole = |place: &Place| *place != leader && self.members[*place].harm.is_none();
-        let others = self.oracle.configurations.newest().places().filter(is_whole);
-        let mut few: Vec<Place> = others.take(usize::from(count) - 1).chain([leader]).collect();
+        let is_intact = |host: &Host| *host != leader && self.members[*host].harm.is_none();
+        let others = self.oracle.configurations.newest().hosts().filter(is_intact);
+        let mut few: Vec<Host> = others.take(usize::from(count) - 1).chain([leader]).collect();
         if few.len() < usize::from(count) {
             return; // Some nodes are not admitted yet.
         }
@@ -67,7 +67,7 @@ impl Cluster {
         self.heal_these(few);
     }
 
-    fn pass(&mut self, blip: Blip, leader: Place, length: Moment) {
+    fn pass(&mut self, blip: Blip, leader: Host, length: Moment) {
         let until = self.schedule.now + length;
         match blip {
             Blip::Silence => {

@@ -1,6 +1,6 @@
 //! Faults that destroy data: logs that rot, and disks that are replaced by empty or earlier ones.
 //!
-//! This module limits the damage to what a cluster can survive, so that the promises that a run checks stay
+//! This module limits the damage to what a cluster can survive, so that the hard states that a run checks stay
 //! true: no acknowledged write is lost, and a healed cluster continues to work. After such a fault, a node
 //! counts as *harmed* until it is whole again: it votes and would do so after a restart, it considers its log
 //! undamaged, and its disk holds everything that was committed by then.
@@ -41,7 +41,7 @@ use super::configurations::Roster;
 use super::holdings::Mark;
 use super::machine::{Machine, founder};
 use super::oracle::Oracle;
-use super::schedule::Place;
+use super::schedule::Host;
 use super::trace::Happened;
 use crate::directory;
 use crate::disk::simulated::{Images, SimDisk};
@@ -58,7 +58,7 @@ pub(super) struct Harm {
     lost: Vec<(Incarnation, Vec<Mark>)>,
     /// The last committed entry when the node became a voting member again, with a log that it considers
     /// undamaged.
-    whole_at: Option<Index>,
+    intact_at: Option<Index>,
 }
 
 impl Machine {
@@ -101,8 +101,8 @@ impl Machine {
     }
 
     fn harmed(&mut self) -> &mut Harm {
-        let harm = self.harm.get_or_insert(Harm { lost: Vec::new(), whole_at: None });
-        harm.whole_at = None;
+        let harm = self.harm.get_or_insert(Harm { lost: Vec::new(), intact_at: None });
+        harm.intact_at = None;
         harm
     }
 
@@ -241,19 +241,19 @@ fn rot(images: &mut Images, path: &Path, takes_sector: bool, random: &mut Random
 impl Cluster {
     /// Whether a harmed node may be unable to vote, or to tell which replicas' answers count. The log entry
     /// that names the members may be in the log that the node has lost.
-    pub(super) fn is_mute(&self, place: Place) -> bool {
-        self.members[place].harm.is_some() && !self.knows_members(place)
+    pub(super) fn is_mute(&self, host: Host) -> bool {
+        self.members[host].harm.is_some() && !self.knows_members(host)
     }
 
-    fn knows_members(&self, place: Place) -> bool {
-        self.admitted_by(place).is_some_and(|index| self.members[place].knows_members(index, &self.oracle))
+    fn knows_members(&self, host: Host) -> bool {
+        self.admitted_by(host).is_some_and(|index| self.members[host].knows_members(index, &self.oracle))
     }
 
     /// The entry that has made a node's present disk a member. `None` if there is none, or if another disk of
     /// the node may still take its place: a log has that admission, or a leader may append it.
-    fn admitted_by(&self, place: Place) -> Option<Index> {
-        let (member, configurations) = (self.members[place].member(), &self.oracle.configurations);
-        let sees_another = |(_, replica): (Place, &Replica)| {
+    fn admitted_by(&self, host: Host) -> Option<Index> {
+        let (member, configurations) = (self.members[host].member(), &self.oracle.configurations);
+        let sees_another = |(_, replica): (Host, &Replica)| {
             let seen = replica.follower(member.node).and_then(|progress| progress.incarnation);
             seen.is_some_and(|seen| seen != member.incarnation)
         };
@@ -263,30 +263,29 @@ impl Cluster {
     }
 
     /// Whether the cluster survives if this node is harmed now.
-    pub(super) fn bears_harm(&self, place: Place, is_replaced: bool) -> bool {
-        let mut others = self.members.iter().filter(|member| member.place != place);
-        let has_formed =
-            others.all(|member| member.has_formed || member.incarnation != founder(member.place));
-        if !has_formed || !self.members[place].has_formed {
+    pub(super) fn bears_harm(&self, host: Host, is_replaced: bool) -> bool {
+        let mut others = self.members.iter().filter(|member| member.host != host);
+        let has_formed = others.all(|member| member.has_formed || member.incarnation != founder(member.host));
+        if !has_formed || !self.members[host].has_formed {
             return false;
         }
         let counting = self.may_count();
         let is_changing = counting.len() > 1;
-        let bears = |roster: &Roster| self.bears_harm_with(roster, place, is_replaced);
+        let bears = |roster: &Roster| self.bears_harm_with(roster, host, is_replaced);
         !(is_replaced && is_changing) && counting.iter().all(bears)
     }
 
     /// Whether the cluster survives if this node is harmed now, and the members in `roster` count for
     /// quorums.
-    fn bears_harm_with(&self, roster: &Roster, place: Place, is_replaced: bool) -> bool {
-        let is_other = |member: &&Machine| member.place != place && roster.votes(member.place);
+    fn bears_harm_with(&self, roster: &Roster, host: Host, is_replaced: bool) -> bool {
+        let is_other = |member: &&Machine| member.host != host && roster.votes(member.host);
         let others = || self.members.iter().filter(is_other);
         let harmed = 1 + others().filter(|other| other.harm.is_some()).count();
         let (n, m) = (roster.quorums().quorum(), roster.quorums().replicas());
-        let own = &self.members[place];
+        let own = &self.members[host];
         // A mute node (see `is_mute`) is no member, or possibly does not know that it is a member.
-        let becomes_mute = is_replaced || !self.knows_members(place);
-        let is_alone = !others().any(|other| self.is_mute(other.place));
+        let becomes_mute = is_replaced || !self.knows_members(host);
+        let is_alone = !others().any(|other| self.is_mute(other.host));
         let bears_mute = is_alone && others().all(|other| other.has_formed);
         // If a write needs every replica (n = m), the other nodes must know the members, even after a
         // restart. They do when an admission is answered.
@@ -295,13 +294,13 @@ impl Cluster {
             other.has_formed && other.noted().is_some_and(|its| its.last_committed(0) >= last_change)
         };
         let is_known = || others().all(|other| has_noted(other) || other.newest_checkpoint() >= last_change);
-        if !roster.votes(place) || is_replaced && n == m && !is_known() {
+        if !roster.votes(host) || is_replaced && n == m && !is_known() {
             return false;
         }
         // A node repairs its log only if more than one replica holds each write, as far as the node knows.
         let is_repaired = own.known_quorum().unwrap_or(self.plan.n) > 1;
         let needs_all_others =
-            |member: &Machine| (member.place == place || member.harm.is_some()) && member.may_have_one_copy();
+            |member: &Machine| (member.host == host || member.harm.is_some()) && member.may_have_one_copy();
         if harmed > 1 && self.members.iter().any(needs_all_others) {
             return false;
         }
@@ -317,9 +316,9 @@ impl Cluster {
 
     /// Whether the cluster survives the present damage if the members in `roster` count for quorums.
     pub(super) fn bears_present_harm(&self, roster: &Roster) -> bool {
-        let is_harmed = |member: &&Machine| member.harm.is_some() && roster.votes(member.place);
+        let is_harmed = |member: &&Machine| member.harm.is_some() && roster.votes(member.host);
         let harmed = || self.members.iter().filter(is_harmed);
-        let mute = harmed().filter(|member| self.is_mute(member.place)).count();
+        let mute = harmed().filter(|member| self.is_mute(member.host)).count();
         let (n, m) = (roster.quorums().quorum(), roster.quorums().replicas());
         match harmed().count() {
             0 => true,
@@ -328,53 +327,53 @@ impl Cluster {
     }
 
     /// Crashes a node and lets its log rot.
-    pub(super) fn rot_log(&mut self, place: Place) {
-        self.crash_to_rot(place);
-        if self.members[place].life.is_some() || !self.bears_harm(place, false) {
+    pub(super) fn rot_log(&mut self, host: Host) {
+        self.crash_to_rot(host);
+        if self.members[host].life.is_some() || !self.bears_harm(host, false) {
             return;
         }
         self.counts.add(Happened::RottenLogs);
-        self.members[place].harmed();
-        self.members[place].rot_log(&mut self.random);
-        self.node_note(place, || "has a log that rots".to_owned());
+        self.members[host].harmed();
+        self.members[host].rot_log(&mut self.random);
+        self.node_note(host, || "has a log that rots".to_owned());
     }
 
     /// Crashes a node and lets one copy of its vote rot.
-    pub(super) fn rot_vote(&mut self, place: Place) {
-        self.crash_to_rot(place);
-        if self.members[place].life.is_none() && self.members[place].rot_vote(&mut self.random) {
+    pub(super) fn rot_vote(&mut self, host: Host) {
+        self.crash_to_rot(host);
+        if self.members[host].life.is_none() && self.members[host].rot_vote(&mut self.random) {
             self.counts.add(Happened::RottenVotes);
-            self.node_note(place, || "has a vote of which one copy rots".to_owned());
+            self.node_note(host, || "has a vote of which one copy rots".to_owned());
         }
     }
 
     /// Checks whether a harmed node is whole again. It must vote and consider its log undamaged, and hold all
     /// entries that were committed when it first did both.
-    pub(super) fn notice_whole(&mut self, place: Place) {
-        if self.members[place].harm.is_none() {
+    pub(super) fn notice_intact(&mut self, host: Host) {
+        if self.members[host].harm.is_none() {
             return;
         }
-        let (committed, admitted) = (self.oracle.last(), self.admitted_by(place));
-        let member = &mut self.members[place];
+        let (committed, admitted) = (self.oracle.last(), self.admitted_by(host));
+        let member = &mut self.members[host];
         let Some(replica) = member.replica() else { return };
         let knows = |admitted| replica.commit() >= admitted || member.has_noted_admission(admitted);
         let is_member = member.held.is_none() && admitted.is_some_and(knows);
         let Some(harm) = member.harm.as_mut().filter(|_| is_member) else { return };
-        let wanted = *harm.whole_at.get_or_insert(committed);
+        let wanted = *harm.intact_at.get_or_insert(committed);
         if wanted == 0 || self.oracle.mark(wanted) == member.holdings.get(wanted) {
             member.harm = None;
-            self.counts.add(Happened::WholeAgain);
-            self.node_note(place, || format!("is whole again, and holds entry {wanted}"));
+            self.counts.add(Happened::IntactAgain);
+            self.node_note(host, || format!("is whole again, and holds entry {wanted}"));
         }
     }
 
     /// Records the last entry that a damaged log may have had; `None` once the log counts as whole.
-    pub(super) fn held(&mut self, place: Place, held: Option<(Term, Index)>) {
-        let member = &self.members[place];
+    pub(super) fn held(&mut self, host: Host, held: Option<(Term, Index)>) {
+        let member = &self.members[host];
         let committed = (1..=self.oracle.last()).rev();
         let last = committed
             .map(|index| (self.oracle.term(index), index))
-            .find(|(term, _)| *term < member.promise.term);
+            .find(|(term, _)| *term < member.hard_state.term);
         let last = last.unwrap_or_default();
         let id = member.id();
         match held {
@@ -396,16 +395,16 @@ impl Cluster {
                 ); // R19
                 self.counts.add(Happened::DeniedEntries);
             }
-            None => self.check_needs_no_lost_copy(place),
+            None => self.check_needs_no_lost_copy(host),
         }
-        self.members[place].held = held;
-        self.node_note(place, || format!("counts as having held {held:?}"));
+        self.members[host].held = held;
+        self.node_note(host, || format!("counts as having held {held:?}"));
     }
 
     /// Checks a damaged log that now counts as whole. Every committed entry that it lacks must be on n other
     /// disks. Disks count, too, that had the entry before they were damaged or replaced.
-    fn check_needs_no_lost_copy(&self, place: Place) {
-        let member = &self.members[place];
+    fn check_needs_no_lost_copy(&self, host: Host) {
+        let member = &self.members[host];
         let quorums = self.oracle.configurations.quorums();
         let needed = quorums.iter().map(|quorums| quorums.quorum()).min().map_or(1, usize::from);
         for index in 1..=self.oracle.last() {
@@ -416,7 +415,7 @@ impl Cluster {
             let counts = |other: &&Machine| {
                 let is_missed = other.held.is_some() && other.has_held(other.incarnation, index, mark);
                 let has_or_had = other.holdings.get(index) == mark || other.has_lost_with_disk(index, mark);
-                other.place != place && (is_missed || has_or_had)
+                other.host != host && (is_missed || has_or_had)
             };
             let copies = self.members.iter().filter(counts).count();
             assert!(

@@ -5,7 +5,7 @@ use quorate_protocol::Leadership;
 use super::Cluster;
 use super::configurations::Roster;
 use super::machine::Machine;
-use super::schedule::{MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Host, MILLISECOND, Moment, SECOND};
 use super::trace::Line;
 
 /// Limit of simulated time until a healed cluster works again.
@@ -18,7 +18,7 @@ impl Cluster {
         self.upgrade();
         self.stop_changes();
         (self.is_faulty, self.network.is_faulty) = (false, false);
-        (0..self.plan.members()).for_each(|place| self.ask_and_depart(place));
+        (0..self.plan.members()).for_each(|host| self.ask_and_depart(host));
         // A cluster that has not formed needs all its nodes.
         let knows = |member: &Machine| member.has_formed || member.harm.is_some();
         let has_formed = self.members.iter().all(knows) || self.plan.m == 1;
@@ -45,53 +45,53 @@ impl Cluster {
     /// come first: a node that has lost data may need the help of a node outside of this group, and a
     /// replaced disk that is not admitted does not count. While a change of the members has not settled, the
     /// group has enough of the old and of the new ones.
-    fn some_to_heal(&mut self) -> Vec<Place> {
-        let mut ranked: Vec<(u8, u64, Place)> = (0..self.plan.members())
-            .map(|place| {
-                let rank = match &self.members[place].harm {
-                    _ if self.plan.configured_leader() == Some(place) => 0,
+    fn some_to_heal(&mut self) -> Vec<Host> {
+        let mut ranked: Vec<(u8, u64, Host)> = (0..self.plan.members())
+            .map(|host| {
+                let rank = match &self.members[host].harm {
+                    _ if self.plan.configured_leader() == Some(host) => 0,
                     None => 1,
-                    Some(_) => 2 + u8::from(self.is_mute(place)),
+                    Some(_) => 2 + u8::from(self.is_mute(host)),
                 };
-                (rank, self.random.next(), place)
+                (rank, self.random.next(), host)
             })
             .collect();
         ranked.sort_unstable();
         let counting = self.oracle.counting();
-        let mut places: Vec<Place> = Vec::new();
-        for (.., place) in ranked {
+        let mut hosts: Vec<Host> = Vec::new();
+        for (.., host) in ranked {
             let lacks = |members: &&Roster| {
-                let (quorums, voters) = (members.quorums(), places.iter().filter(|its| members.votes(**its)));
+                let (quorums, voters) = (members.quorums(), hosts.iter().filter(|its| members.votes(**its)));
                 let needed = match self.plan.leadership {
                     Leadership::Configured(_) => quorums.quorum(),
                     Leadership::Elected => quorums.quorum().max(quorums.election_quorum()),
                 };
-                members.votes(place) && voters.count() < usize::from(needed)
+                members.votes(host) && voters.count() < usize::from(needed)
             };
             if counting.iter().any(lacks) {
-                places.push(place);
+                hosts.push(host);
             }
         }
-        places.sort_unstable();
-        places
+        hosts.sort_unstable();
+        hosts
     }
 
     /// Heals these nodes, isolates the others, and waits until all healed nodes have applied a new write.
-    pub(super) fn heal_these(&mut self, healed: Vec<Place>) -> Moment {
+    pub(super) fn heal_these(&mut self, healed: Vec<Host>) -> Moment {
         let began = self.schedule.now;
-        let shown: Vec<Place> = healed.iter().map(|place| place + 1).collect();
+        let shown: Vec<Host> = healed.iter().map(|host| host + 1).collect();
         self.trace.note(began, Line::World(format!("healed: {shown:?}")));
         self.healed = healed;
         (self.healed_at, self.written_since_healed) = (began, None);
-        for place in 0..self.plan.members() {
-            let is_healed = self.healed.contains(&place);
-            let member = &mut self.members[place];
+        for host in 0..self.plan.members() {
+            let is_healed = self.healed.contains(&host);
+            let member = &mut self.members[host];
             (member.paused_until, member.stalled_until, member.full_until) = (0, 0, 0);
             (member.fails_sync, member.crashes_ahead_of_disk) = (false, false);
             if is_healed {
-                self.start(place);
+                self.start(host);
             } else if self.random.below(2) == 0 {
-                self.end_life(place, None, "stays away");
+                self.end_life(host, None, "stays away");
             }
         }
         for from in 0..self.plan.members() {
@@ -104,10 +104,10 @@ impl Cluster {
         }
         self.wait("the healed nodes do not apply a new write", |cluster| {
             let members = cluster.oracle.configurations.newest();
-            let mut healed = cluster.healed.iter().filter(|place| members.has_place(**place));
+            let mut healed = cluster.healed.iter().filter(|host| members.has_host(**host));
             cluster
                 .written_since_healed
-                .is_some_and(|index| healed.all(|place| cluster.applied(*place) >= index))
+                .is_some_and(|index| healed.all(|host| cluster.applied(*host) >= index))
         });
         self.schedule.now - began
     }
@@ -120,17 +120,17 @@ impl Cluster {
         let is_at_rest = |cluster: &Self| {
             let last = cluster.oracle.last();
             let members = cluster.oracle.configurations.newest();
-            cluster.replicas().all(|(place, replica)| {
+            cluster.replicas().all(|(host, replica)| {
                 let is_complete = replica.applied() == last && replica.durable() == last;
-                match members.has_place(place) {
-                    true => is_complete && (replica.is_voting() || !members.votes(place)),
+                match members.has_host(host) {
+                    true => is_complete && (replica.is_voting() || !members.votes(host)),
                     false => !replica.is_leader(),
                 }
             })
         };
         self.wait("the nodes do not come to rest, or one does not vote", is_at_rest);
-        for place in 0..self.plan.members() {
-            self.check_store(place, self.applied(place));
+        for host in 0..self.plan.members() {
+            self.check_store(host, self.applied(host));
         }
         self.check_counters();
         self.wait("a node has requests of clients that have gone", Self::nobody_is_busy);
@@ -139,7 +139,7 @@ impl Cluster {
 
     /// The longest time that healing may take. It is longer if nodes need longer to store their votes.
     pub(super) fn liveness_bound(&self) -> Moment {
-        LIVENESS_BOUND + 100 * self.plan.disk.promise_sync
+        LIVENESS_BOUND + 100 * self.plan.disk.hard_state_sync
     }
 
     pub(super) fn wait(&mut self, what: &str, done: impl Fn(&Self) -> bool) {

@@ -16,23 +16,23 @@ use super::directories::Unused;
 use super::harm::Harm;
 use super::holdings::{Holdings, Mark};
 use super::plan::{DiskPlan, Plan};
-use super::schedule::{LifeNumber, MICROSECOND, MILLISECOND, Moment, Place};
+use super::schedule::{Host, LifeNumber, MICROSECOND, MILLISECOND, Moment};
 use crate::checkpoint::CheckpointEvent;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, Room, SimDisk};
 use crate::log::{LogCommand, LogEvent};
 use crate::node::{ClientId, Event, NodeError, RecoveryError, Request, TransferEvent};
-use crate::replica::{LogRead, Promise, ReadFor, Replica, Time};
+use crate::replica::{HardState, LogRead, ReadFor, Replica, Time};
 use crate::sim::Random;
 use crate::sim::effects::{Effect, Stored};
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process, marks_of};
 
-/// An event that waits for the node's next turn.
+/// An event that waits for the node's next iteration.
 #[derive(Debug)]
 pub(super) enum Arrived {
     Tick,
     Connected(Member),
-    Disconnected(Place),
+    Disconnected(Host),
     Message { from: Member, message: Rc<[u8]> },
     Request { client: ClientId, message: Rc<[u8]> },
     ClientClosed(ClientId),
@@ -43,11 +43,11 @@ pub(super) enum Arrived {
 }
 
 /// The incarnation of the directory with which a node has formed the cluster.
-pub(super) fn founder(place: Place) -> Incarnation {
-    Incarnation(place as u64 + 1)
+pub(super) fn founder(host: Host) -> Incarnation {
+    Incarnation(host as u64 + 1)
 }
 
-pub(super) fn place_of(node: NodeId) -> Place {
+pub(super) fn host_of(node: NodeId) -> Host {
     usize::from(node.get()) - 1
 }
 
@@ -59,11 +59,11 @@ pub(super) struct Life {
     pub(super) version: u16,
     /// The nodes to which this one connects. The set may contain this node, too.
     pub(super) peers: NodeSet,
-    /// The speed of the disk, and the random part of it, for the small files that a turn waits for.
+    /// The speed of the disk, and the random part of it, for the small files that an iteration waits for.
     disk: DiskPlan,
     random: Random,
     /// The term and vote that the node has failed to store. They may be on the disk nevertheless.
-    promising: Option<Promise>,
+    promising: Option<HardState>,
     /// The index of the checkpoint that was installed last.
     pub(super) installed: Index,
     began: Moment,
@@ -71,12 +71,12 @@ pub(super) struct Life {
     drift: i64,
     /// Whether the replica has had a tick, so that the node would notice a jump of its wall clock.
     pub(super) has_read_clock: bool,
-    /// The node's last turn of the event loop lasts until this time.
+    /// The node's last iteration of the event loop lasts until this time.
     pub(super) busy_until: Moment,
     /// Until this time of its own clock, no tick wakes the node.
     pub(super) rests_until: Time,
     pub(super) inbox: VecDeque<Arrived>,
-    pub(super) is_turn_due: bool,
+    pub(super) is_iteration_due: bool,
     /// Commands that the log has not taken yet.
     asked: Vec<(Instant, LogCommand)>,
     /// When the log began its present task, such as a write with its sync; `None` if it has none.
@@ -117,7 +117,7 @@ impl Life {
 
 /// The state that a start has found.
 pub(super) struct Found {
-    pub(super) promise: Promise,
+    pub(super) hard_state: HardState,
     pub(super) applied: Index,
     pub(super) first: Index,
     pub(super) log: Vec<Mark>,
@@ -126,7 +126,7 @@ pub(super) struct Found {
 
 /// A node of the cluster, with its disk.
 pub(super) struct Machine {
-    pub(super) place: Place,
+    pub(super) host: Host,
     pub(super) disk: SimDisk,
     pub(super) holdings: Holdings,
     pub(super) clock: WallClock,
@@ -134,8 +134,8 @@ pub(super) struct Machine {
     pub(super) lives: LifeNumber,
     pub(super) life: Option<Life>,
     /// The term and vote on the node's disk, and those that the node was storing when its process ended.
-    pub(super) promise: Promise,
-    pub(super) promising: Option<Promise>,
+    pub(super) hard_state: HardState,
+    pub(super) promising: Option<HardState>,
     pub(super) has_formed: bool,
     /// The incarnation of the node's disk.
     pub(super) incarnation: Incarnation,
@@ -163,19 +163,19 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    pub(super) fn new(place: Place, epoch: Instant) -> Self {
+    pub(super) fn new(host: Host, epoch: Instant) -> Self {
         Self {
-            place,
+            host,
             disk: SimDisk::default(),
             holdings: Holdings::default(),
             clock: WallClock::default(),
             times: Times::default(),
             lives: 0,
             life: None,
-            promise: Promise::default(),
+            hard_state: HardState::default(),
             promising: None,
             has_formed: false,
-            incarnation: founder(place),
+            incarnation: founder(host),
             held: None,
             has_rotted: false,
             harm: None,
@@ -192,7 +192,7 @@ impl Machine {
     }
 
     pub(super) fn id(&self) -> NodeId {
-        node_id(self.place as u8 + 1)
+        node_id(self.host as u8 + 1)
     }
 
     /// The node's identity with its present disk.
@@ -207,7 +207,7 @@ impl Machine {
 
     /// Whether a start has moved the log to the directory `damaged`, because the log was damaged.
     pub(super) fn is_set_aside(&self, found: &Found) -> bool {
-        let everything = (found.promise.term, Index::MAX);
+        let everything = (found.hard_state.term, Index::MAX);
         self.has_rotted && found.held == Some(everything) && found.log.is_empty()
     }
 
@@ -219,15 +219,15 @@ impl Machine {
         random: &mut Random,
     ) -> Result<Found, RecoveryError> {
         self.find_room(now);
-        if self.place.is_multiple_of(2) {
+        if self.host.is_multiple_of(2) {
             self.disk.allow_direct_writes();
         }
-        let settings = plan.node(self.place, random);
-        let (directory, log) = (plan.directory(self.place), plan.log(random));
+        let settings = plan.node(self.host, random);
+        let (directory, log) = (plan.directory(self.host), plan.log(random));
         let opened = process::open(&self.disk, &directory, self.incarnation, log, &settings)?;
         let (recovered, reader) = (&opened.state.recovered, &opened.state.reader);
         let found = Found {
-            promise: recovered.promise,
+            hard_state: recovered.hard_state,
             applied: recovered.applied,
             first: reader.first(),
             log: marks_of(reader)?,
@@ -235,12 +235,12 @@ impl Machine {
         };
         let process = Process::new(&self.disk, opened, settings, plan.batch_bytes_max);
         self.lives += 1;
-        let lacks_vitals = self.lives == 1 && plan.without_vitals == Some(self.place);
+        let lacks_vitals = self.lives == 1 && plan.without_vitals == Some(self.host);
         self.life = Some(Life {
             number: self.lives,
             version: plan
                 .older
-                .filter(|its| its.place == self.place)
+                .filter(|its| its.host == self.host)
                 .map_or(if lacks_vitals { VITALS_VERSION - 1 } else { REPLICA_VERSION }, |its| its.version),
             peers: process.node.member_addresses().keys().copied().collect(),
             process,
@@ -254,7 +254,7 @@ impl Machine {
             busy_until: now,
             rests_until: Time::ZERO,
             inbox: VecDeque::new(),
-            is_turn_due: false,
+            is_iteration_due: false,
             asked: Vec::new(),
             step_began: None,
             log_wakes: false,
@@ -262,7 +262,7 @@ impl Machine {
             checkpoint_goes_on: false,
             applied: found.applied,
             commit: found.applied,
-            term: found.promise.term,
+            term: found.hard_state.term,
             is_leader: false,
             inherited_bytes: 0,
         });
@@ -308,11 +308,11 @@ impl Machine {
         });
     }
 
-    /// Runs a turn with all waiting events. Returns its effects and their times.
-    pub(super) fn turn(&mut self, now: Moment) -> (Vec<(Moment, Effect)>, Result<(), NodeError>) {
+    /// Runs an iteration with all waiting events. Returns its effects and their times.
+    pub(super) fn iterate(&mut self, now: Moment) -> (Vec<(Moment, Effect)>, Result<(), NodeError>) {
         self.find_room(now);
         let Some(life) = &mut self.life else { return (Vec::new(), Ok(())) };
-        life.is_turn_due = false;
+        life.is_iteration_due = false;
         life.process.effects.wall_clock = self.clock.at(now);
         let time = life.time(now);
         let mut note_time =
@@ -323,7 +323,7 @@ impl Machine {
             life.take(time, arrived);
             note_time(&life.process);
         }
-        let done = life.process.finish_turn(time);
+        let done = life.process.finish_iteration(time);
         life.rests_until = time + life.process.node.rest(time, &life.process.effects).unwrap_or_default();
         let effects = life.take_effects();
         life.busy_until = now + effects.last().map_or(0, |(waited, _)| *waited);
@@ -338,7 +338,7 @@ impl Machine {
         peer: &ReplicaIdentity,
         is_called: bool,
     ) -> Option<Vec<(Moment, Effect)>> {
-        let must_join = is_called && !self.has_formed && self.incarnation != founder(self.place);
+        let must_join = is_called && !self.has_formed && self.incarnation != founder(self.host);
         self.find_room(now);
         let Some(life) = &mut self.life else { return Some(Vec::new()) };
         let meet = if is_called { Process::meet_caller } else { Process::meet };
@@ -346,7 +346,7 @@ impl Machine {
             Ok(()) => Some(life.take_effects()),
             Err(HelloRefusal::NodeTaken { .. } | HelloRefusal::UnknownNode(_)) => None,
             Err(HelloRefusal::OtherSettings(_)) if must_join => None,
-            Err(refusal) => panic!("node {} refuses node {}: {refusal}", self.place + 1, peer.node),
+            Err(refusal) => panic!("node {} refuses node {}: {refusal}", self.host + 1, peer.node),
         }
     }
 
@@ -369,7 +369,7 @@ impl Machine {
 
     /// Lets the power fail when the node next stores its term and vote, or its identity: after `changes`
     /// changes to the disk.
-    pub(super) fn tear_next_promise(&mut self, changes: u64) {
+    pub(super) fn tear_next_hard_state(&mut self, changes: u64) {
         if let Some(life) = &mut self.life {
             life.process.effects.torn_after = Some(changes);
             self.may_die = true;
@@ -561,14 +561,14 @@ impl Life {
 
     /// The effects since the last call, each with the time that the node had waited for its disk by then.
     fn take_effects(&mut self) -> Vec<(Moment, Effect)> {
-        let DiskPlan { delay, promise_sync, .. } = self.disk;
+        let DiskPlan { delay, hard_state_sync, .. } = self.disk;
         let mut waited = 0;
         let effects = self.process.effects.take().into_iter().map(|effect| {
             if let Effect::Store { what, is_durable, .. } = &effect {
                 // A term and a vote are stored in two copies.
-                waited += delay + self.random.below(delay + 1) + 2 * promise_sync;
-                if let Stored::Promise(promise) = what {
-                    self.promising = (!is_durable).then_some(*promise);
+                waited += delay + self.random.below(delay + 1) + 2 * hard_state_sync;
+                if let Stored::HardState(hard_state) = what {
+                    self.promising = (!is_durable).then_some(*hard_state);
                 }
             }
             (waited, effect)

@@ -1,7 +1,7 @@
 //! Runs a whole cluster in one thread, from one seed: real nodes over a simulated network, disks and clocks.
 //!
 //! Every node runs production code: the replication core, the store, the log, checkpoints, promises, the
-//! identity, and the turns that join them. Everything else is simulated: time, links, disks, threads,
+//! identity, and the iterations that join them. Everything else is simulated: time, links, disks, threads,
 //! processes and clients. The seed determines a run completely, because no code reads a clock or iterates
 //! over a hash table. The trace has a hash that shows this down to the last message.
 //!
@@ -14,7 +14,7 @@
 //! - `network`, `connections`, `clients` (with `copies` for acknowledgements, and `repeats` for repeated
 //!   writes), `watchers`, `departed` (clients that disconnect at once), `changes` (a client that changes the
 //!   members and the quorum), `reads` (the work of other threads) and `faults`: everything around the nodes.
-//! - `deeds`: what a call asks for. `steps`: the choice of deadlines, conditions and increments. `answers`: what
+//! - `deeds`: what a call asks for. `steps`: the choice of expiries, conditions and increments. `answers`: what
 //!   the result of a call must be. `expiry` and `increments`: what these two promise.
 //! - `oracle`: the committed entries, the rules, and the reason why the checks prove linearizability.
 //!   `configurations`: the members at each index. `checks`: the rules for nodes and their messages. `rounds`
@@ -109,7 +109,7 @@ use deeds::Deed;
 use directories::Shuffle;
 use expiry::Gone;
 use faults::Repair;
-use machine::{Arrived, Machine, place_of};
+use machine::{Arrived, Machine, host_of};
 use network::Network;
 use older::Older;
 use oracle::Oracle;
@@ -117,7 +117,7 @@ use plan::{Plan, random_of};
 use repeats::Counters;
 use returns::Return;
 use rounds::Rounds;
-use schedule::{Doing, Happening, LifeNumber, MICROSECOND, MILLISECOND, Moment, Place, Schedule};
+use schedule::{Doing, Happening, Host, LifeNumber, MICROSECOND, MILLISECOND, Moment, Schedule};
 use trace::{Counts, Happened, Line, Trace};
 use watchers::{FIRST_CONNECTION, Watcher};
 
@@ -143,7 +143,7 @@ struct Cluster {
     returning: Option<Return>,
     shuffle: Option<Shuffle>,
     /// The nodes whose addresses lead to another node, each with that node and the end of the fault.
-    wrong_addresses: BTreeMap<Place, (Place, Moment)>,
+    wrong_addresses: BTreeMap<Host, (Host, Moment)>,
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
     /// Number of connections that the watchers have had.
@@ -167,7 +167,7 @@ struct Cluster {
     /// Whether the clients make no new requests.
     is_quiet: bool,
     /// The nodes that must run, once the faults are over.
-    healed: Vec<Place>,
+    healed: Vec<Host>,
     healed_at: Moment,
     written_since_healed: Option<Index>,
 }
@@ -180,7 +180,7 @@ impl Cluster {
             random: Random::new(plan.seed ^ 0x5eed),
             step_random: random_of(plan.seed ^ 0xc10c),
             schedule: Schedule::default(),
-            members: (0..members).map(|place| Machine::new(place, epoch)).collect(),
+            members: (0..members).map(|host| Machine::new(host, epoch)).collect(),
             network: Network::new(plan.network, plan.alias() + 1),
             returning: None,
             shuffle: None,
@@ -210,8 +210,8 @@ impl Cluster {
 
     /// Runs the cluster with faults until `faulty`, and then heals it.
     fn run(&mut self, faulty: Moment) -> Ran {
-        for place in 0..self.plan.members() {
-            self.start(place);
+        for host in 0..self.plan.members() {
+            self.start(host);
         }
         self.start_clocks();
         self.add_clients();
@@ -243,7 +243,7 @@ impl Cluster {
 
     fn happens(&mut self, happening: Happening) {
         match happening {
-            Happening::Node(place, life, doing) => self.node_does(place, life, doing),
+            Happening::Node(host, life, doing) => self.node_does(host, life, doing),
             Happening::Hello { from, lives, wanted, to, identity } => {
                 self.hello(from, lives, wanted, to, &identity)
             }
@@ -252,7 +252,7 @@ impl Cluster {
             Happening::Arrival { connection: None, .. } if !self.is_faulty => {}
             Happening::Arrival { from, to, connection, message } => {
                 let Some(life) = &mut self.members[to].life else { return };
-                let sender = place_of(from.node);
+                let sender = host_of(from.node);
                 let reaches = |connection| self.network.reaches(sender, to, connection, life.number);
                 if !connection.is_none_or(reaches) {
                     return;
@@ -264,7 +264,7 @@ impl Cluster {
                 self.count_comparison(&message);
                 let is_late_copy = connection.is_none();
                 self.trace.note(self.schedule.now, Line::Arrived { from: sender, to, message, is_late_copy });
-                self.want_turn(to);
+                self.want_iteration(to);
             }
             Happening::Break { from, to, connection } => self.break_connection(from, to, connection),
             Happening::Client(client) => self.client_acts(client),
@@ -296,47 +296,47 @@ impl Cluster {
         }
     }
 
-    fn node_does(&mut self, place: Place, number: LifeNumber, doing: Doing) {
+    fn node_does(&mut self, host: Host, number: LifeNumber, doing: Doing) {
         let now = self.schedule.now;
-        let member = &mut self.members[place];
+        let member = &mut self.members[host];
         let Some(life) = member.life.as_mut().filter(|life| life.number == number) else { return };
-        let is_busy = matches!(doing, Doing::Turn) && life.busy_until > now;
+        let is_busy = matches!(doing, Doing::Iteration) && life.busy_until > now;
         let waits_until = if is_busy { life.busy_until } else { member.paused_until };
         if waits_until > now {
-            return self.schedule.at(waits_until, Happening::Node(place, number, doing));
+            return self.schedule.at(waits_until, Happening::Node(host, number, doing));
         }
         match doing {
             Doing::Tick => {
-                // As in the event loop, the tick of a node that rests waits for its next turn.
+                // As in the event loop, the tick of a node that rests waits for its next iteration.
                 let rests = life.time(now) < life.rests_until;
                 if !matches!(life.inbox.back(), Some(Arrived::Tick)) {
                     life.inbox.push_back(Arrived::Tick);
                 }
                 let next = life.tick_after(self.plan.tick);
-                self.schedule.after(next, Happening::Node(place, number, Doing::Tick));
+                self.schedule.after(next, Happening::Node(host, number, Doing::Tick));
                 if !rests {
-                    self.want_turn(place);
+                    self.want_iteration(host);
                 }
             }
-            Doing::Turn => self.turn(place),
+            Doing::Iteration => self.iterate(host),
             Doing::LogDone if member.stalled_until > now => {
                 let until = member.stalled_until;
-                self.schedule.at(until, Happening::Node(place, number, Doing::LogDone));
+                self.schedule.at(until, Happening::Node(host, number, Doing::LogDone));
             }
-            Doing::LogDone => self.log_done(place),
+            Doing::LogDone => self.log_done(host),
             Doing::LogWake => {
                 member.wake_log();
-                self.drive_log(place);
+                self.drive_log(host);
             }
-            Doing::Checkpoint => self.work_checkpoint(place),
+            Doing::Checkpoint => self.work_checkpoint(host),
             Doing::ReadLog { request, answers } => {
                 let (to, read) = (request.to, life.process.read_log(request));
-                self.later(place, answers, Doing::Answer(Box::new(Arrived::LogRead { to, read })));
+                self.later(host, answers, Doing::Answer(Box::new(Arrived::LogRead { to, read })));
             }
             Doing::Transfer { answers } => {
                 let oracle = &self.oracle;
                 if let Some(event) = member.work_transfer(now, &mut self.random, |index| oracle.mark(index)) {
-                    self.later(place, answers, Doing::Answer(Box::new(Arrived::Transfer(event))));
+                    self.later(host, answers, Doing::Answer(Box::new(Arrived::Transfer(event))));
                 }
             }
             Doing::Answer(answer) => {
@@ -347,54 +347,54 @@ impl Cluster {
                     }
                     _ => {}
                 }
-                self.arrives(place, *answer);
+                self.arrives(host, *answer);
             }
-            Doing::Dial(to) => self.dial(place, to),
-            Doing::Welcome(to, life, identity) => self.welcome(place, to, life, &identity),
+            Doing::Dial(to) => self.dial(host, to),
+            Doing::Welcome(to, life, identity) => self.welcome(host, to, life, &identity),
         }
     }
 
     /// Schedules an event for the present process of a node.
-    fn later(&mut self, place: Place, delay: Moment, doing: Doing) {
-        if let Some(life) = &self.members[place].life {
-            self.schedule.after(delay, Happening::Node(place, life.number, doing));
+    fn later(&mut self, host: Host, delay: Moment, doing: Doing) {
+        if let Some(life) = &self.members[host].life {
+            self.schedule.after(delay, Happening::Node(host, life.number, doing));
         }
     }
 
-    fn arrives(&mut self, place: Place, arrived: Arrived) {
-        if let Some(life) = &mut self.members[place].life {
+    fn arrives(&mut self, host: Host, arrived: Arrived) {
+        if let Some(life) = &mut self.members[host].life {
             life.inbox.push_back(arrived);
         }
-        self.want_turn(place);
+        self.want_iteration(host);
     }
 
-    /// Schedules a turn of a node's event loop.
-    fn want_turn(&mut self, place: Place) {
-        let delay = self.random.below(self.plan.turn_delay);
-        let Some(life) = &mut self.members[place].life else { return };
-        if !std::mem::replace(&mut life.is_turn_due, true) {
+    /// Schedules an iteration of a node's event loop.
+    fn want_iteration(&mut self, host: Host) {
+        let delay = self.random.below(self.plan.iteration_delay);
+        let Some(life) = &mut self.members[host].life else { return };
+        if !std::mem::replace(&mut life.is_iteration_due, true) {
             let number = life.number;
-            self.schedule.after(delay, Happening::Node(place, number, Doing::Turn));
+            self.schedule.after(delay, Happening::Node(host, number, Doing::Iteration));
         }
     }
 
-    fn turn(&mut self, place: Place) {
-        let (effects, done) = self.members[place].turn(self.schedule.now);
+    fn iterate(&mut self, host: Host) {
+        let (effects, done) = self.members[host].iterate(self.schedule.now);
         let installs = effects.iter().any(|(_, effect)| matches!(effect, Effect::Discard { .. }));
-        self.carry_out(place, effects);
+        self.carry_out(host, effects);
         if let Err(error) = done {
-            return self.node_stops(place, error);
+            return self.node_stops(host, error);
         }
-        self.check_state(place);
+        self.check_state(host);
         if installs {
-            self.check_store(place, self.applied(place));
+            self.check_store(host, self.applied(host));
         }
-        self.drive_log(place);
+        self.drive_log(host);
     }
 
     /// Handles a node that has stopped. Only a fault may be the reason, never a broken rule.
-    fn node_stops(&mut self, place: Place, error: NodeError) {
-        let member = &self.members[place];
+    fn node_stops(&mut self, host: Host, error: NodeError) {
+        let member = &self.members[host];
         let is_own_fault = match &error {
             NodeError::Rule(_) => true,
             NodeError::Log(LogError::Io { .. } | LogError::Stopped) => !member.may_die,
@@ -404,20 +404,20 @@ impl Cluster {
             NodeError::Checkpoint(_) | NodeError::Directory(_) => !member.may_die,
             NodeError::DiskTimeout(_) => false,
         };
-        assert!(!is_own_fault, "node {} stops by itself: {error}", place + 1);
+        assert!(!is_own_fault, "node {} stops by itself: {error}", host + 1);
         let has_lost_power = member.has_lost_power();
         match error {
             NodeError::DiskTimeout(_) => self.counts.add(Happened::DiskTimeouts),
             NodeError::Log(_) => self.counts.add(Happened::FailedSyncs),
-            _ => self.counts.add(Happened::CrashesInsideAPromise),
+            _ => self.counts.add(Happened::CrashesInsideAHardState),
         }
         // The error contains file names. They follow from the seed, so the trace is the same in each run of a
         // seed.
-        self.stopped(place, &format!("stops: {error}"), has_lost_power);
+        self.stopped(host, &format!("stops: {error}"), has_lost_power);
     }
 
-    /// Carries out the effects of a turn, and checks them.
-    fn carry_out(&mut self, place: Place, effects: Vec<(Moment, Effect)>) {
+    /// Carries out the effects of an iteration, and checks them.
+    fn carry_out(&mut self, host: Host, effects: Vec<(Moment, Effect)>) {
         let now = self.schedule.now;
         let committed = self.oracle.last();
         let mut answers = Vec::new();
@@ -425,13 +425,13 @@ impl Cluster {
             let at = now + delay;
             match effect {
                 Effect::Send { to, message } => {
-                    let (to, message) = (place_of(to), Rc::<[u8]>::from(message));
+                    let (to, message) = (host_of(to), Rc::<[u8]>::from(message));
                     let (said, _) = PeerMessage::parse(&message).expect("what a node sends can be read");
-                    self.check_said(place, to, &said);
-                    self.rounds.said(place, to, &said);
-                    self.trace.note(at, Line::Sent { from: place, to, message: message.clone() });
+                    self.check_said(host, to, &said);
+                    self.rounds.said(host, to, &said);
+                    self.trace.note(at, Line::Sent { from: host, to, message: message.clone() });
                     let fate =
-                        self.network.send((place, to), at, message, &mut self.schedule, &mut self.random);
+                        self.network.send((host, to), at, message, &mut self.schedule, &mut self.random);
                     if fate.is_copied {
                         self.counts.add(Happened::LateCopies);
                     }
@@ -440,37 +440,37 @@ impl Cluster {
                     }
                 }
                 Effect::Respond { client, message } if client >= FIRST_CONNECTION as u64 => {
-                    self.answer_watcher(client as usize, place, at, message.into());
+                    self.answer_watcher(client as usize, host, at, message.into());
                 }
                 Effect::Respond { client, message } => {
                     let message = Rc::<[u8]>::from(message);
                     answers.push((client, message.clone()));
                     let delay = self.plan.network.delay + self.random.below(MILLISECOND);
-                    let response = Happening::Response { client: client as usize, from: place, message };
+                    let response = Happening::Response { client: client as usize, from: host, message };
                     self.schedule.at(at + delay, response);
                 }
-                Effect::Log(command) => self.ask_log(place, at, command),
+                Effect::Log(command) => self.ask_log(host, at, command),
                 Effect::ReadLog(request) => {
-                    self.read_later(place, delay, |answers| Doing::ReadLog { request, answers });
+                    self.read_later(host, delay, |answers| Doing::ReadLog { request, answers });
                 }
                 Effect::Store { is_durable: false, .. } => {}
-                Effect::Store { what: Stored::Promise(promise), .. } => {
-                    let member = &mut self.members[place];
-                    self.oracle.promised(member.member(), member.promise, promise);
+                Effect::Store { what: Stored::HardState(hard_state), .. } => {
+                    let member = &mut self.members[host];
+                    self.oracle.promised(member.member(), member.hard_state, hard_state);
                     self.counts.add(Happened::Terms);
-                    member.promise = promise;
-                    self.node_note(place, || format!("promises {promise:?}"));
+                    member.hard_state = hard_state;
+                    self.node_note(host, || format!("promises {hard_state:?}"));
                 }
-                Effect::Store { what: Stored::Held(held), .. } => self.held(place, held),
-                Effect::ConnectTo(members) => self.connects_to(place, members),
+                Effect::Store { what: Stored::Held(held), .. } => self.held(host, held),
+                Effect::ConnectTo(members) => self.connects_to(host, members),
                 Effect::Store { what: Stored::Identity(identity), .. } if identity.formed => {
-                    self.members[place].has_formed = true;
-                    self.node_note(place, || "knows that the cluster has formed".to_owned());
+                    self.members[host].has_formed = true;
+                    self.node_note(host, || "knows that the cluster has formed".to_owned());
                 }
-                Effect::Applied { index, bytes } => self.apply(place, index, &bytes),
-                Effect::Transfer => self.read_later(place, delay, |answers| Doing::Transfer { answers }),
-                Effect::Discard { .. } => self.restored(place),
-                Effect::CheckpointBegins(_) | Effect::CheckpointBlock { .. } => self.drive_checkpoint(place),
+                Effect::Applied { index, bytes } => self.apply(host, index, &bytes),
+                Effect::Transfer => self.read_later(host, delay, |answers| Doing::Transfer { answers }),
+                Effect::Discard { .. } => self.restored(host),
+                Effect::CheckpointBegins(_) | Effect::CheckpointBlock { .. } => self.drive_checkpoint(host),
                 Effect::Store { .. } | Effect::Checksums(_) => {}
             }
         }
@@ -481,35 +481,35 @@ impl Cluster {
         // entry as applied only after it has answered the client.
         for (client, answer) in answers {
             match client as usize {
-                CHANGER => self.check_done(place, &answer),
+                CHANGER => self.check_done(host, &answer),
                 _ => {
                     let (_, answer) = Answer::parse(&answer);
                     self.check_copies(&answer);
-                    self.check_time_of_answer(place, &answer);
+                    self.check_time_of_answer(host, &answer);
                 }
             }
         }
     }
 
-    fn ask_log(&mut self, place: Place, at: Moment, command: LogCommand) {
+    fn ask_log(&mut self, host: Host, at: Moment, command: LogCommand) {
         if let LogCommand::Append { first, entries, .. } = &command {
-            let previous = self.members[place].holdings.given_term(first - 1);
+            let previous = self.members[host].holdings.given_term(first - 1);
             let mut previous = previous.unwrap_or_else(|| panic!("entry {first} leaves a gap in the log"));
             for entry in entry::iterate(entries).map(|entry| entry.expect("an entry for the log is whole")) {
                 if self.oracle.made(entry.index, (entry.term, checksum_of(entry.bytes)), previous) {
-                    self.check_time_of_entry(place, &entry);
+                    self.check_time_of_entry(host, &entry);
                     self.check_entry_for_older(&entry);
                 }
                 previous = entry.term;
             }
             self.oracle.appended(entries);
         }
-        self.members[place].ask_log(at, command);
+        self.members[host].ask_log(at, command);
     }
 
-    fn apply(&mut self, place: Place, index: Index, bytes: &[u8]) {
-        let life = self.members[place].life.as_mut().expect("it has just run");
-        assert_eq!(index, life.applied + 1, "node {} applies out of order", place + 1);
+    fn apply(&mut self, host: Host, index: Index, bytes: &[u8]) {
+        let life = self.members[host].life.as_mut().expect("it has just run");
+        assert_eq!(index, life.applied + 1, "node {} applies out of order", host + 1);
         life.applied = index;
         let entry = Entry::parse(bytes).expect("an entry that is applied is whole");
         let by = life.process.node.replica().map_or(0, |replica| replica.term());
@@ -521,7 +521,7 @@ impl Cluster {
                 self.check_change(index, &change);
             }
         }
-        self.trace.note(self.schedule.now, Line::Reached(place, "applied", index));
+        self.trace.note(self.schedule.now, Line::Reached(host, "applied", index));
     }
 
     fn count_sessions(&mut self, entry: &Entry<'_>) {
@@ -536,114 +536,114 @@ impl Cluster {
     }
 
     /// Records that a node has installed a checkpoint, or did not need it.
-    fn restored(&mut self, place: Place) {
-        let life = self.members[place].life.as_mut().expect("it has just run");
+    fn restored(&mut self, host: Host) {
+        let life = self.members[host].life.as_mut().expect("it has just run");
         let applied = life.process.node.replica().map_or(0, |replica| replica.applied());
         if life.installed > life.applied && applied >= life.installed {
             life.applied = life.installed;
             let index = life.installed;
             self.counts.add(Happened::Installs);
-            self.count_deadlines(index, Happened::InstallsWithDeadlines);
-            self.node_note(place, || format!("goes on after checkpoint {index}"));
+            self.count_if_expiring(index, Happened::InstallsWithExpiries);
+            self.node_note(host, || format!("goes on after checkpoint {index}"));
         }
     }
 
-    fn replicas(&self) -> impl Iterator<Item = (Place, &crate::replica::Replica)> {
-        self.members.iter().filter_map(|member| Some((member.place, member.replica()?)))
+    fn replicas(&self) -> impl Iterator<Item = (Host, &crate::replica::Replica)> {
+        self.members.iter().filter_map(|member| Some((member.host, member.replica()?)))
     }
 
     /// The leader of the highest term.
-    fn leader(&self) -> Option<Place> {
+    fn leader(&self) -> Option<Host> {
         let leaders = self.replicas().filter(|(_, replica)| replica.is_leader());
-        leaders.max_by_key(|(_, replica)| replica.term()).map(|(place, _)| place)
+        leaders.max_by_key(|(_, replica)| replica.term()).map(|(host, _)| host)
     }
 
-    fn node_note(&mut self, place: Place, text: impl FnOnce() -> String) {
-        self.trace.note(self.schedule.now, Line::Node(place, text()));
+    fn node_note(&mut self, host: Host, text: impl FnOnce() -> String) {
+        self.trace.note(self.schedule.now, Line::Node(host, text()));
     }
 
-    fn drive_log(&mut self, place: Place) {
+    fn drive_log(&mut self, host: Host) {
         let now = self.schedule.now;
         let mut disk = self.plan.disk;
         match self.is_faulty {
-            true if disk.slow_place == place => disk.delay += 30 * MILLISECOND,
+            true if disk.slow_host == host => disk.delay += 30 * MILLISECOND,
             true => {}
             false => disk.slow_max = 50 * MILLISECOND, // Two slow steps in a row must not count as a stall.
         }
-        let member = &mut self.members[place];
+        let member = &mut self.members[host];
         if let Some(mut delay) = member.begin_log_step(now, &disk, &mut self.random) {
             if self.is_faulty && member.holdings.is_at_work() && member.crashes_ahead_of_disk {
                 member.crashes_ahead_of_disk = false;
                 delay += 50 * MILLISECOND;
                 let after = self.random.below(30 * MILLISECOND);
-                let crash = Repair::Crash(place, member.lives);
+                let crash = Repair::Crash(host, member.lives);
                 self.schedule.after(after, Happening::Repair(crash));
             }
-            self.later(place, delay, Doing::LogDone);
-        } else if let Some(delay) = self.members[place].log_rests() {
-            self.later(place, delay, Doing::LogWake);
+            self.later(host, delay, Doing::LogDone);
+        } else if let Some(delay) = self.members[host].log_rests() {
+            self.later(host, delay, Doing::LogWake);
         }
     }
 
-    fn log_done(&mut self, place: Place) {
-        let event = self.members[place].end_log_step(self.schedule.now);
+    fn log_done(&mut self, host: Host) {
+        let event = self.members[host].end_log_step(self.schedule.now);
         if let Some(event) = event {
             let now = self.schedule.now;
             match &event {
                 LogEvent::Durable(Durable { index, .. }) => {
-                    if self.members[place].holdings.is_cut_below(*index) {
+                    if self.members[host].holdings.is_cut_below(*index) {
                         self.counts.add(Happened::SyncsOvertaken);
                     }
-                    self.trace.note(now, Line::Reached(place, "durable", *index));
+                    self.trace.note(now, Line::Reached(host, "durable", *index));
                 }
                 LogEvent::Truncated { after, .. } => {
                     self.counts.add(Happened::Truncations);
-                    self.trace.note(now, Line::Reached(place, "truncated after", *after));
+                    self.trace.note(now, Line::Reached(host, "truncated after", *after));
                 }
                 LogEvent::Dropped { first } => {
                     self.counts.add(Happened::LogDrops);
-                    self.trace.note(now, Line::Reached(place, "log begins at", *first));
+                    self.trace.note(now, Line::Reached(host, "log begins at", *first));
                 }
                 LogEvent::Blocked(_) => self.counts.add(Happened::WritesWithoutRoom),
                 LogEvent::Resumed | LogEvent::Failed(_) => {}
             }
-            self.arrives(place, Arrived::Log(event));
+            self.arrives(host, Arrived::Log(event));
         }
-        self.drive_log(place);
+        self.drive_log(host);
     }
 
-    fn drive_checkpoint(&mut self, place: Place) {
+    fn drive_checkpoint(&mut self, host: Host) {
         let delay = 100 * MICROSECOND + self.random.below(3 * MILLISECOND);
-        let Some(life) = &mut self.members[place].life else { return };
+        let Some(life) = &mut self.members[host].life else { return };
         if !std::mem::replace(&mut life.checkpoint_goes_on, true) {
-            self.later(place, delay, Doing::Checkpoint);
+            self.later(host, delay, Doing::Checkpoint);
         }
     }
 
-    fn work_checkpoint(&mut self, place: Place) {
+    fn work_checkpoint(&mut self, host: Host) {
         let now = self.schedule.now;
-        let event = self.members[place].work_checkpoint(now);
-        if let Some(life) = &mut self.members[place].life {
+        let event = self.members[host].work_checkpoint(now);
+        if let Some(life) = &mut self.members[host].life {
             life.checkpoint_goes_on = false;
         }
         match event {
             None => {
-                if self.members[place].takes_checkpoint() {
-                    self.drive_checkpoint(place);
+                if self.members[host].takes_checkpoint() {
+                    self.drive_checkpoint(host);
                 }
             }
             Some(event) => {
                 if let CheckpointEvent::Written(info) = &event {
                     self.counts.add(Happened::Checkpoints);
-                    if self.oracle.checkpoint(place, info.index, info.hash) {
-                        self.check_checkpoint(place, info.index);
+                    if self.oracle.checkpoint(host, info.index, info.hash) {
+                        self.check_checkpoint(host, info.index);
                     }
-                    self.trace.note(now, Line::Reached(place, "checkpoint at", info.index));
+                    self.trace.note(now, Line::Reached(host, "checkpoint at", info.index));
                 }
                 if matches!(event, CheckpointEvent::GivenUp) {
                     self.counts.add(Happened::CheckpointsGivenUp);
                 }
-                self.arrives(place, Arrived::Checkpoint(event));
+                self.arrives(host, Arrived::Checkpoint(event));
             }
         }
     }
@@ -652,7 +652,7 @@ impl Cluster {
     fn states(&self) -> String {
         let mut text = String::new();
         for member in &self.members {
-            let _ = write!(text, "node {}: holds {}, ", member.place + 1, member.holdings.last());
+            let _ = write!(text, "node {}: holds {}, ", member.host + 1, member.holdings.last());
             let _ = match member.life.as_ref().map(|life| life.process.node.replica()) {
                 None => writeln!(text, "down"),
                 Some(None) => writeln!(text, "not formed"),
@@ -676,7 +676,7 @@ impl Cluster {
         text
     }
 
-    fn applied(&self, place: Place) -> Index {
-        self.members[place].life.as_ref().map_or(0, |life| life.applied)
+    fn applied(&self, host: Host) -> Index {
+        self.members[host].life.as_ref().map_or(0, |life| life.applied)
     }
 }

@@ -52,7 +52,7 @@ const SAMPLE: [(Mutant, u64); 8] = [
     (Mutant::FollowerAppliesAboveCommit, 4),
     (Mutant::TokenIgnored, 4),
     (Mutant::DoneAgain, 1),
-    (Mutant::DeadlinesNotInCheckpoint, 0),
+    (Mutant::ExpiriesNotInCheckpoint, 0),
     (Mutant::BusyKeyNeverExpires, 1),
     (Mutant::VersionsIgnored, 18),
 ];
@@ -99,7 +99,7 @@ const OF_STEPS: [Mutant; 9] = [
     Mutant::AppliedWithOwnClock,
     Mutant::DueKeyShown,
     Mutant::DueKeyOnlyHidden,
-    Mutant::DeadlinesNotInCheckpoint,
+    Mutant::ExpiriesNotInCheckpoint,
     Mutant::BusyKeyNeverExpires,
     Mutant::IncrementNotRemembered,
     Mutant::VersionsIgnored,

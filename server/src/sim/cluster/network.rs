@@ -11,7 +11,7 @@ use std::rc::Rc;
 use quorate_protocol::Member;
 
 use super::plan::NetworkPlan;
-use super::schedule::{Happening, LifeNumber, MILLISECOND, Moment, Place, SECOND, Schedule};
+use super::schedule::{Happening, Host, LifeNumber, MILLISECOND, Moment, SECOND, Schedule};
 use crate::sim::Random;
 
 /// First and longest pause between two connection attempts. The pause doubles each time.
@@ -76,16 +76,16 @@ impl Network {
         Self { plan, members, links, connections: 0, is_faulty: true }
     }
 
-    pub(super) fn link(&mut self, from: Place, to: Place) -> &mut Link {
+    pub(super) fn link(&mut self, from: Host, to: Host) -> &mut Link {
         &mut self.links[from * self.members + to]
     }
 
-    pub(super) fn is_cut(&self, from: Place, to: Place) -> bool {
+    pub(super) fn is_cut(&self, from: Host, to: Host) -> bool {
         self.links[from * self.members + to].cuts > 0
     }
 
     /// The time that a message takes.
-    pub(super) fn delay(&mut self, from: Place, to: Place, now: Moment, random: &mut Random) -> Moment {
+    pub(super) fn delay(&mut self, from: Host, to: Host, now: Moment, random: &mut Random) -> Moment {
         let NetworkPlan { delay, jitter, slow_in_1000, .. } = self.plan;
         let is_slow = self.link(from, to).slow_until > now;
         let mut delay = delay + random.below(jitter + 1);
@@ -98,7 +98,7 @@ impl Network {
     /// Sends a message, if the link is up.
     pub(super) fn send(
         &mut self,
-        (from, to): (Place, Place),
+        (from, to): (Host, Host),
         at: Moment,
         message: Rc<[u8]>,
         schedule: &mut Schedule,
@@ -136,18 +136,18 @@ impl Network {
     }
 
     /// Adds a cut to a link in one direction.
-    pub(super) fn cut(&mut self, from: Place, to: Place) {
+    pub(super) fn cut(&mut self, from: Host, to: Host) {
         self.link(from, to).cuts += 1;
     }
 
     /// Cuts a link, or keeps it cut. Its messages wait until [`mend`](Self::mend) is called once, whatever
     /// number of faults had cut the link before.
-    pub(super) fn keep_cut(&mut self, from: Place, to: Place) {
+    pub(super) fn keep_cut(&mut self, from: Host, to: Host) {
         self.link(from, to).cuts = 1;
     }
 
     /// Removes one cut. If it was the last, the waiting messages are sent.
-    pub(super) fn mend(&mut self, from: Place, to: Place, schedule: &mut Schedule, random: &mut Random) {
+    pub(super) fn mend(&mut self, from: Host, to: Host, schedule: &mut Schedule, random: &mut Random) {
         let link = self.link(from, to);
         link.cuts = link.cuts.saturating_sub(1);
         if link.cuts == 0 {
@@ -158,22 +158,22 @@ impl Network {
     }
 
     /// Removes all cuts of a link.
-    pub(super) fn mend_all(&mut self, from: Place, to: Place, schedule: &mut Schedule, random: &mut Random) {
+    pub(super) fn mend_all(&mut self, from: Host, to: Host, schedule: &mut Schedule, random: &mut Random) {
         let link = self.link(from, to);
         link.cuts = link.cuts.min(1);
         link.slow_until = 0;
         self.mend(from, to, schedule, random);
     }
 
-    pub(super) fn slow(&mut self, from: Place, to: Place, until: Moment) {
+    pub(super) fn slow(&mut self, from: Host, to: Host, until: Moment) {
         self.link(from, to).slow_until = until;
     }
 
     /// Records a new connection.
     pub(super) fn connect(
         &mut self,
-        from: Place,
-        to: Place,
+        from: Host,
+        to: Host,
         dialler: Member,
         lives: (LifeNumber, LifeNumber),
         now: Moment,
@@ -190,7 +190,7 @@ impl Network {
     }
 
     /// Ends a connection. Messages under way are lost, unless `lingers` is true.
-    pub(super) fn disconnect(&mut self, from: Place, to: Place, lingers: bool) {
+    pub(super) fn disconnect(&mut self, from: Host, to: Host, lingers: bool) {
         let link = self.link(from, to);
         let listening = link.lives.1;
         link.lingering = link.connection.take().filter(|_| lingers).map(|connection| (connection, listening));
@@ -198,14 +198,14 @@ impl Network {
     }
 
     /// Whether a message on a connection reaches this process of the listening node.
-    pub(super) fn reaches(&mut self, from: Place, to: Place, connection: u64, life: LifeNumber) -> bool {
+    pub(super) fn reaches(&mut self, from: Host, to: Host, connection: u64, life: LifeNumber) -> bool {
         let link = self.link(from, to);
         link.connection == Some(connection) && link.lives.1 == life
             || link.lingering == Some((connection, life))
     }
 
     /// Notes that a node has lost its connection, and wants to find out why.
-    pub(super) fn notice_loss(&mut self, from: Place, to: Place, now: Moment) {
+    pub(super) fn notice_loss(&mut self, from: Host, to: Host, now: Moment) {
         let link = self.link(from, to);
         if now - link.connected_at >= REDIAL.1 {
             link.redial = REDIAL_AFTER_LOSS;
@@ -213,7 +213,7 @@ impl Network {
     }
 
     /// The pause before the next connection attempt.
-    pub(super) fn redial_after(&mut self, from: Place, to: Place) -> Moment {
+    pub(super) fn redial_after(&mut self, from: Host, to: Host) -> Moment {
         let link = self.link(from, to);
         let pause = link.redial;
         link.redial = (pause * 2).min(REDIAL.1);

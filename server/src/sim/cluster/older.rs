@@ -11,7 +11,7 @@ use quorate_protocol::{CONFIGURATION_VERSION, REPLICA_VERSION, STEPS_VERSION, pa
 use super::Cluster;
 use super::configurations::Roster;
 use super::plan::Plan;
-use super::schedule::Place;
+use super::schedule::Host;
 use super::trace::Happened;
 
 /// What has happened to the older node.
@@ -30,24 +30,24 @@ impl Older {
 
 impl Cluster {
     /// The protocol version that a node speaks with other replicas.
-    pub(super) fn version(&self, place: Place) -> u16 {
-        self.members[place].life.as_ref().map_or(REPLICA_VERSION, |life| life.version)
+    pub(super) fn version(&self, host: Host) -> u16 {
+        self.members[host].life.as_ref().map_or(REPLICA_VERSION, |life| life.version)
     }
 
     /// Whether one of two nodes runs a release that cannot read all entries in the other node's log.
-    pub(super) fn is_too_old(&self, one: Place, other: Place) -> bool {
+    pub(super) fn is_too_old(&self, one: Host, other: Host) -> bool {
         let version = self.version(one).min(self.version(other));
-        let mut lives = [one, other].into_iter().filter_map(|place| self.members[place].life.as_ref());
+        let mut lives = [one, other].into_iter().filter_map(|host| self.members[host].life.as_ref());
         lives.any(|life| life.process.node.replica_version_min() > version)
     }
 
     /// Ends the connections between the older node and one that has become extended, as the event loop does.
-    pub(super) fn shut_out_older(&mut self, place: Place) {
-        let (Some(older), Some(life)) = (self.plan.older, &self.members[place].life) else { return };
+    pub(super) fn shut_out_older(&mut self, host: Host) {
+        let (Some(older), Some(life)) = (self.plan.older, &self.members[host].life) else { return };
         if life.process.node.replica_version_min() >= STEPS_VERSION {
-            assert_ne!(place, older.place, "a node of an older release has entries with a time");
-            self.hang_up(place, older.place);
-            self.hang_up(older.place, place);
+            assert_ne!(host, older.host, "a node of an older release has entries with a time");
+            self.hang_up(host, older.host);
+            self.hang_up(older.host, host);
         }
     }
 
@@ -55,18 +55,18 @@ impl Cluster {
     pub(super) fn check_entry_for_older(&mut self, entry: &Entry<'_>) {
         let Some(older) = self.plan.older else { return };
         if let Some(MembershipChange::Configure(configuration)) = entry.membership_change() {
-            self.older.may_have_left |= !Roster::of(&configuration).has_place(older.place);
+            self.older.may_have_left |= !Roster::of(&configuration).has_host(older.host);
         }
         assert!(
             !entry.is_extension() || self.older.may_have_left,
             "entry {} has a time, although node {} is not upgraded",
             entry.index,
-            older.place + 1
+            older.host + 1
         );
     }
 
     /// Checks that the older node receives nothing that its release cannot read.
-    pub(super) fn check_older(&self, to: Place, message: &[u8]) {
+    pub(super) fn check_older(&self, to: Host, message: &[u8]) {
         let version = self.version(to);
         let message = match version {
             REPLICA_VERSION => return,
@@ -98,8 +98,8 @@ impl Cluster {
     pub(super) fn upgrade(&mut self) {
         let Some(older) = self.plan.older.take() else { return };
         self.counts.add(Happened::Upgrades);
-        if self.members[older.place].life.is_some() {
-            self.stopped(older.place, "is upgraded", false);
+        if self.members[older.host].life.is_some() {
+            self.stopped(older.host, "is upgraded", false);
         }
     }
 }

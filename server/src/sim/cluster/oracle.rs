@@ -29,9 +29,9 @@ use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumb
 use super::configurations::{Configurations, Roster};
 use super::holdings::Mark;
 use super::increments::Increments;
-use super::schedule::{Moment, Place};
+use super::schedule::{Host, Moment};
 use super::text::{shown_items, shown_payload};
-use crate::replica::Promise;
+use crate::replica::HardState;
 use crate::sim::history::checksum_of;
 use crate::sim::keys::Keys;
 use crate::sim::node::node_id;
@@ -186,7 +186,7 @@ impl Oracle {
         if let Some((now, session, write)) = entry.any_write() {
             return match session {
                 None => Came::To(self.execute(index, now, write)),
-                Some(place) => self.apply_in_session(index, now, place, write),
+                Some(host) => self.apply_in_session(index, now, host, write),
             };
         }
         if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
@@ -223,17 +223,17 @@ impl Oracle {
         &mut self,
         index: Index,
         now: Timestamp,
-        place: SessionSequence,
+        host: SessionSequence,
         write: &[u8],
     ) -> Came {
-        if self.sessions.judge(index, place, write) != Verdict::Do {
+        if self.sessions.judge(index, host, write) != Verdict::Do {
             return Came::ToNothing;
         }
-        let SessionSequence { session, sequence, .. } = place;
+        let SessionSequence { session, sequence, .. } = host;
         let first = self.firsts.insert((session, sequence), index);
         assert_eq!(first, None, "number {sequence} of session {session} is done for the second time");
         let result = self.execute(index, now, write);
-        self.sessions.done(place, First { index, write: write.to_vec(), result });
+        self.sessions.done(host, First { index, write: write.to_vec(), result });
         Came::To(result)
     }
 
@@ -362,12 +362,12 @@ impl Oracle {
         self.leaders.get(&term).map(|member| member.node)
     }
 
-    /// Records a promise of a node.
-    pub(super) fn promised(&mut self, member: Member, earlier: Promise, promise: Promise) {
+    /// Records a hard state of a node.
+    pub(super) fn promised(&mut self, member: Member, earlier: HardState, hard_state: HardState) {
         let node = member.node;
-        assert!(promise.may_follow(&earlier), "node {node} promises {promise:?} after {earlier:?}");
-        if let Some(candidate) = promise.voted_for {
-            self.voted(member, promise.term, candidate);
+        assert!(hard_state.may_follow(&earlier), "node {node} promises {hard_state:?} after {earlier:?}");
+        if let Some(candidate) = hard_state.voted_for {
+            self.voted(member, hard_state.term, candidate);
         }
     }
 
@@ -415,13 +415,13 @@ impl Oracle {
     }
 
     /// Records a checkpoint. All checkpoints of the same index must be equal. Returns whether it is the first.
-    pub(super) fn checkpoint(&mut self, place: Place, index: Index, hash: [u8; 32]) -> bool {
+    pub(super) fn checkpoint(&mut self, host: Host, index: Index, hash: [u8; 32]) -> bool {
         let known = self.checkpoints.insert(index, hash);
         assert_eq!(
             known.unwrap_or(hash),
             hash,
             "the checkpoint of node {} at entry {index} is another one",
-            place + 1
+            host + 1
         );
         known.is_none()
     }

@@ -9,7 +9,7 @@ use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums, STEPS_V
 
 use super::deeds::PREFIX;
 use super::faults::Fault;
-use super::schedule::{MICROSECOND, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Host, MICROSECOND, MILLISECOND, Moment, SECOND};
 use crate::directory::DirectorySettings;
 use crate::log::LogSettings;
 use crate::node::NodeSettings;
@@ -47,9 +47,9 @@ pub(super) struct DiskPlan {
     pub(super) slow_in_1000: u64,
     pub(super) slow_max: Moment,
     /// The node whose disk is always slower than the others; none if no node has this number.
-    pub(super) slow_place: Place,
+    pub(super) slow_host: Host,
     /// Additional time for each sync of a node's term and vote.
-    pub(super) promise_sync: Moment,
+    pub(super) hard_state_sync: Moment,
     /// How many of 100 reads from a disk may take some seconds.
     pub(super) late_reads_in_100: u64,
 }
@@ -97,13 +97,13 @@ pub(super) struct StepPlan {
     /// Average time until the next clock jumps.
     pub(super) jump_pause: Moment,
     /// The only machine whose clock jumps; none if all do.
-    pub(super) only_jumping: Option<Place>,
+    pub(super) only_jumping: Option<Host>,
 }
 
 /// A node that begins with an earlier release.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OlderPlan {
-    pub(super) place: Place,
+    pub(super) host: Host,
     /// The protocol version of that release.
     pub(super) version: u16,
     /// The time of the upgrade.
@@ -133,8 +133,8 @@ pub(super) struct Plan {
     /// The time of the first fault.
     pub(super) first_fault: Moment,
     pub(super) batch_bytes_max: usize,
-    /// Longest time between an event and the turn that handles it.
-    pub(super) turn_delay: Moment,
+    /// Longest time between an event and the iteration that handles it.
+    pub(super) iteration_delay: Moment,
     pub(super) tick: Moment,
     segment_bytes: u64,
     pub(super) settings: NodeSettings,
@@ -143,7 +143,7 @@ pub(super) struct Plan {
     /// The node that runs an earlier release; none once it is upgraded.
     pub(super) older: Option<OlderPlan>,
     /// A node that sends and gets no vitals until its first restart.
-    pub(super) without_vitals: Option<Place>,
+    pub(super) without_vitals: Option<Host>,
     pub(super) steps: Option<StepPlan>,
 }
 
@@ -155,8 +155,8 @@ impl Plan {
             return plan;
         }
         // A change may leave a single voting member, which believes its clock.
-        let place = random_of(seed ^ 0x10c5).below(2 * u64::from(plan.m)) as Place;
-        let only_jumping = (place < plan.members() && plan.m > 1 && plan.changes.is_none()).then_some(place);
+        let host = random_of(seed ^ 0x10c5).below(2 * u64::from(plan.m)) as Host;
+        let only_jumping = (host < plan.members() && plan.m > 1 && plan.changes.is_none()).then_some(host);
         plan.steps = Some(StepPlan {
             begins: random.of(&[0, 0, 500, 2000]) * MILLISECOND,
             calls_in_100: random.of(&[30, 60, 80]),
@@ -166,10 +166,10 @@ impl Plan {
             only_jumping,
         });
         if plan.m > 1 && random.below(5) == 0 {
-            let (place, until) = (random.below(plan.m.into()) as Place, random.below(5 * SECOND));
-            plan.older.get_or_insert(OlderPlan { place, version: STEPS_VERSION - 1, until });
+            let (host, until) = (random.below(plan.m.into()) as Host, random.below(5 * SECOND));
+            plan.older.get_or_insert(OlderPlan { host, version: STEPS_VERSION - 1, until });
         } else if plan.older.is_none() && random.below(6) == 0 {
-            plan.without_vitals = Some(random.below(plan.m.into()) as Place);
+            plan.without_vitals = Some(random.below(plan.m.into()) as Host);
         }
         plan
     }
@@ -196,8 +196,8 @@ impl Plan {
                 jitter: random.of(&[50, 200, 2000]) * MICROSECOND,
                 slow_in_1000: random.of(&[0, 5, 50]),
                 slow_max: random.of(&[100, 100, 500, 3000]) * MILLISECOND,
-                slow_place: random.below(2 * u64::from(m)) as Place,
-                promise_sync: random.of(&[0, 0, 0, 0, 100, 300]) * MILLISECOND,
+                slow_host: random.below(2 * u64::from(m)) as Host,
+                hard_state_sync: random.of(&[0, 0, 0, 0, 100, 300]) * MILLISECOND,
                 late_reads_in_100: random.of(&[0, 5, 50]),
             },
             clients: ClientPlan {
@@ -215,7 +215,7 @@ impl Plan {
             fault_length: random.of(&[20, 100, 400, 1000]) * MILLISECOND,
             first_fault: random.of(&[0, 200, 500]) * MILLISECOND,
             batch_bytes_max: random.of(&[1 << 10, 8 << 10, 64 << 10]) as usize,
-            turn_delay: random.of(&[20, 100, 2000]) * MICROSECOND,
+            iteration_delay: random.of(&[20, 100, 2000]) * MICROSECOND,
             tick: random.of(&[5, 10]) * MILLISECOND,
             segment_bytes: random.of(&[16, 16, 32]) << 10,
             settings: settings(random, nodes),
@@ -251,7 +251,7 @@ impl Plan {
     fn only_shuffle(&mut self) {
         self.faults = vec![Fault::Shuffle];
         self.fault_pause = 100 * MILLISECOND;
-        (self.disk.promise_sync, self.disk.slow_in_1000) = (0, 0);
+        (self.disk.hard_state_sync, self.disk.slow_in_1000) = (0, 0);
     }
 
     /// Lets the clients open so many sessions that the memory is full. Deletes and new sessions must still be
@@ -267,14 +267,14 @@ impl Plan {
         usize::from(self.m)
     }
 
-    /// The place of a learner that has no machine. Its address is another name of a member, as after an
+    /// The host of a learner that has no machine. Its address is another name of a member, as after an
     /// operator's mistake.
-    pub(super) fn alias(&self) -> Place {
+    pub(super) fn alias(&self) -> Host {
         self.members()
     }
 
     /// The member to which the address of the [alias](Self::alias) leads.
-    pub(super) fn behind_alias(&self) -> Place {
+    pub(super) fn behind_alias(&self) -> Host {
         (self.seed / PAIRS.len() as u64) as usize % self.members()
     }
 
@@ -283,17 +283,17 @@ impl Plan {
     }
 
     /// The configured leader; none if leaders are elected.
-    pub(super) fn configured_leader(&self) -> Option<Place> {
+    pub(super) fn configured_leader(&self) -> Option<Host> {
         match self.leadership {
             Leadership::Configured(node) => Some(usize::from(node.get()) - 1),
             Leadership::Elected => None,
         }
     }
 
-    pub(super) fn directory(&self, place: Place) -> DirectorySettings {
+    pub(super) fn directory(&self, host: Host) -> DirectorySettings {
         DirectorySettings {
             cluster: "sim".into(),
-            node: node_id(place as u8 + 1),
+            node: node_id(host as u8 + 1),
             quorums: self.quorums(),
             leadership: self.leadership,
             durability: Durability::Fsync,
@@ -309,9 +309,9 @@ impl Plan {
     }
 
     /// The settings with which a node's process starts.
-    pub(super) fn node(&self, place: Place, random: &mut Random) -> NodeSettings {
+    pub(super) fn node(&self, host: Host, random: &mut Random) -> NodeSettings {
         NodeSettings {
-            advertise: format!("{}", place + 1),
+            advertise: format!("{}", host + 1),
             election_seed: random.next(),
             admits_replaced: self.admits_replaced,
             session_timeout: Duration::from_nanos(self.sessions.timeout),
@@ -366,8 +366,8 @@ pub(super) fn address(node: NodeId) -> String {
 fn changes(seed: u64, m: u8) -> (Option<Moment>, Option<OlderPlan>) {
     let mut random = random_of(seed ^ 0xc4a9);
     let pause = random.of(&[50, 200, 600]) * MILLISECOND;
-    let (place, until) = (random.below(u64::from(m)) as Place, random.below(4 * SECOND));
-    let older = OlderPlan { place, version: VERSION, until };
+    let (host, until) = (random.below(u64::from(m)) as Host, random.below(4 * SECOND));
+    let older = OlderPlan { host, version: VERSION, until };
     let changes = Some(pause).filter(|_| m > 1 && random.below(4) == 0);
     (changes, changes.and(Some(older)).filter(|_| random.below(3) == 0))
 }

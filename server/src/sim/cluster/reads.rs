@@ -6,7 +6,7 @@
 
 use super::Cluster;
 use super::faults::Repair;
-use super::schedule::{Doing, Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Doing, Happening, Host, MILLISECOND, Moment, SECOND};
 
 /// If a read takes longer than this, the simulation often changes the leader meanwhile.
 const CHANGES_AFTER: Moment = 300 * MILLISECOND;
@@ -19,13 +19,13 @@ struct Reading {
 
 impl Cluster {
     /// Schedules the work of another thread of a node. The node requests this work after `delay`.
-    pub(super) fn read_later(&mut self, place: Place, delay: Moment, doing: impl FnOnce(Moment) -> Doing) {
+    pub(super) fn read_later(&mut self, host: Host, delay: Moment, doing: impl FnOnce(Moment) -> Doing) {
         let Reading { looks, answers } = self.reading();
         if looks + answers > CHANGES_AFTER && self.random.below(2) == 0 {
             let after = self.random.below(CHANGES_AFTER);
             self.schedule.after(after, Happening::Repair(Repair::HandOver));
         }
-        self.later(place, delay + looks, doing(answers));
+        self.later(host, delay + looks, doing(answers));
     }
 
     fn reading(&mut self) -> Reading {

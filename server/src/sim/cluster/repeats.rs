@@ -22,7 +22,7 @@ use super::answers::{Answer, Written};
 use super::clients::{COPY, TRIES};
 use super::deeds::Deed;
 use super::oracle::{count_of, value_of};
-use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
 use super::trace::Happened;
 
 /// The attempt number of a copy that writes something else.
@@ -64,7 +64,7 @@ impl Cluster {
         let session = deed.slot.map(|slot| self.clients[client].sequences.stamp(slot));
         let message = deed.request(id, self.plan.clients.deadline_ms(), session).into();
         let to = match self.random.below(3) {
-            0 => self.random.below(self.plan.members() as u64) as Place,
+            0 => self.random.below(self.plan.members() as u64) as Host,
             _ => self.clients[client].leader,
         };
         let delay = self.plan.network.delay + self.random.below(delay_max + 1);
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Checks the answer to a copy, for which no client waits.
-    pub(super) fn copy_answered(&mut self, number: u64, is_other: bool, from: Place, answer: &Answer<'_>) {
+    pub(super) fn copy_answered(&mut self, number: u64, is_other: bool, from: Host, answer: &Answer<'_>) {
         let deed = self.repeated.get(&number).cloned().expect("a copy of it was sent");
         let slot = deed.slot.expect("only writes of sessions are copied");
         if let Some(written) = answer.written() {
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Counts an answer to a write that was done before.
-    pub(super) fn count_repeat(&mut self, from: Place, written: Written<'_>) {
+    pub(super) fn count_repeat(&mut self, from: Host, written: Written<'_>) {
         self.counts.add(Happened::Repeats);
         if matches!(written.result, WriteResult::Counted(_)) {
             self.counts.add(Happened::RepeatedIncrements);

@@ -10,7 +10,7 @@ use quorate_protocol::{Leadership, Member};
 
 use super::Cluster;
 use super::faults::Repair;
-use super::schedule::{Happening, MILLISECOND, Moment, Place, SECOND};
+use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
 use super::trace::Happened;
 use crate::sim::node::node_id;
 
@@ -28,11 +28,11 @@ enum Stage {
 
 /// A leader that loses its leadership and gets it back.
 pub(super) struct Return {
-    leader: Place,
-    follower: Place,
+    leader: Host,
+    follower: Host,
     stage: Stage,
     /// The links that are cut.
-    cut: Vec<(Place, Place)>,
+    cut: Vec<(Host, Host)>,
     /// The follower's messages to the old leader since the two were isolated.
     heard: Vec<(Member, Rc<[u8]>)>,
     /// The time at which the attempt is given up.
@@ -43,15 +43,15 @@ impl Cluster {
     /// Isolates a leader with one follower, if the others can elect another leader.
     pub(super) fn lose_leadership(&mut self) {
         let members = self.oracle.configurations.newest();
-        let (quorums, voters) = (members.quorums(), members.places().collect::<Vec<_>>());
+        let (quorums, voters) = (members.quorums(), members.hosts().collect::<Vec<_>>());
         let is_possible = self.plan.leadership == Leadership::Elected
             && usize::from(quorums.election_quorum()) + 2 <= voters.len()
             && quorums.quorum() > 2;
         let Some(leader) = self.leader().filter(|_| is_possible && self.returning.is_none()) else { return };
-        let Some(at) = voters.iter().position(|place| *place == leader) else { return };
+        let Some(at) = voters.iter().position(|host| *host == leader) else { return };
         let next = at + 1 + self.random.below(voters.len() as u64 - 1) as usize;
         let follower = voters[next % voters.len()];
-        let cut = self.links_across(|place| [leader, follower].contains(&place));
+        let cut = self.links_across(|host| [leader, follower].contains(&host));
         cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
         self.node_note(leader, || format!("reaches only node {}", follower + 1));
         let until = self.schedule.now + 3 * SECOND;
@@ -61,7 +61,7 @@ impl Cluster {
     }
 
     /// Records a message from the follower to the old leader.
-    pub(super) fn hears(&mut self, from: Member, to: Place, message: &Rc<[u8]>) {
+    pub(super) fn hears(&mut self, from: Member, to: Host, message: &Rc<[u8]>) {
         if let Some(returning) = &mut self.returning
             && (returning.leader, returning.stage) == (to, Stage::Deposed)
             && from.node == node_id(returning.follower as u8 + 1)
@@ -106,7 +106,7 @@ impl Cluster {
             self.schedule.after(after, Happening::Arrival { from, to: leader, connection: None, message });
         }
         let members = self.oracle.configurations.newest();
-        let others = members.places().filter(|place| ![leader, follower].contains(place));
+        let others = members.hosts().filter(|host| ![leader, follower].contains(host));
         let reached = usize::from(members.quorums().quorum()).saturating_sub(2);
         let cut: Vec<_> = others.skip(reached).chain([follower]).map(|other| (leader, other)).collect();
         cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));

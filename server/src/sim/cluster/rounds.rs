@@ -10,15 +10,15 @@ use std::collections::BTreeMap;
 use quorate_protocol::Term;
 use quorate_protocol::peer::{PeerMessage, RejectReason};
 
-use super::schedule::Place;
+use super::schedule::Host;
 
 /// The last round in which a leader has asked each replica, by term.
 #[derive(Default)]
-pub(super) struct Rounds(BTreeMap<(Term, Place), u64>);
+pub(super) struct Rounds(BTreeMap<(Term, Host), u64>);
 
 impl Rounds {
     /// Checks a message when it is sent.
-    pub(super) fn said(&mut self, from: Place, to: Place, message: &PeerMessage<'_>) {
+    pub(super) fn said(&mut self, from: Host, to: Host, message: &PeerMessage<'_>) {
         match message {
             PeerMessage::Append(append) => self.asked(to, append.term, append.round),
             PeerMessage::CheckpointChunk(chunk) => self.asked(to, chunk.term, chunk.round),
@@ -35,13 +35,13 @@ impl Rounds {
         }
     }
 
-    fn asked(&mut self, place: Place, term: Term, round: u64) {
-        let asked = self.0.entry((term, place)).or_default();
+    fn asked(&mut self, host: Host, term: Term, round: u64) {
+        let asked = self.0.entry((term, host)).or_default();
         *asked = round.max(*asked);
     }
 
-    fn answered(&self, place: Place, term: Term, round: u64) {
-        let (node, asked) = (place + 1, self.0.get(&(term, place)).copied().unwrap_or(0));
+    fn answered(&self, host: Host, term: Term, round: u64) {
+        let (node, asked) = (host + 1, self.0.get(&(term, host)).copied().unwrap_or(0));
         assert!(
             round <= asked,
             "node {node} answers round {round} of term {term}, but was asked in {asked} at most"

@@ -18,8 +18,8 @@ pub(super) const MICROSECOND: Moment = 1_000;
 pub(super) const MILLISECOND: Moment = 1_000_000;
 pub(super) const SECOND: Moment = 1_000_000_000;
 
-/// A node's place among the members, from 0. The node's id is one higher.
-pub(super) type Place = usize;
+/// A node's host among the members, from 0. The node's id is one higher.
+pub(super) type Host = usize;
 
 /// The number of a node's process. Each restart gets the next number.
 pub(super) type LifeNumber = u32;
@@ -29,8 +29,8 @@ pub(super) type LifeNumber = u32;
 pub(super) enum Doing {
     /// The clock ticks.
     Tick,
-    /// The event loop runs a turn.
-    Turn,
+    /// The event loop runs an iteration.
+    Iteration,
     /// The log's present task is complete, such as a write with its sync.
     LogDone,
     /// The log thread wakes up, because there may be room again or it was idle for long enough.
@@ -44,37 +44,37 @@ pub(super) enum Doing {
     /// Another thread reports its result.
     Answer(Box<Arrived>),
     /// The node tries to connect to another one.
-    Dial(Place),
+    Dial(Host),
     /// The answer to the node's hello arrives, from this process of the other node.
-    Welcome(Place, LifeNumber, Box<ReplicaIdentity>),
+    Welcome(Host, LifeNumber, Box<ReplicaIdentity>),
 }
 
 /// Any event.
 #[derive(Debug)]
 pub(super) enum Happening {
     /// An event for a node. It is dropped if the node has restarted since.
-    Node(Place, LifeNumber, Doing),
+    Node(Host, LifeNumber, Doing),
     /// A node's hello arrives at another node. It is meant for the node `wanted`. `lives` are the processes at the
     /// two ends of its connection.
     Hello {
-        from: Place,
+        from: Host,
         lives: (LifeNumber, LifeNumber),
-        wanted: Place,
-        to: Place,
+        wanted: Host,
+        to: Host,
         identity: Box<ReplicaIdentity>,
     },
     /// A message arrives from this member. Without a connection it is a late copy.
-    Arrival { from: Member, to: Place, connection: Option<u64>, message: Rc<[u8]> },
+    Arrival { from: Member, to: Host, connection: Option<u64>, message: Rc<[u8]> },
     /// A connection ends, and the node that has opened it notices.
-    Break { from: Place, to: Place, connection: u64 },
+    Break { from: Host, to: Host, connection: u64 },
     /// A client chooses its next action.
     Client(usize),
     /// A watcher chooses its next action.
     Watcher(usize),
     /// A client's request arrives at a node.
-    Request { client: usize, to: Place, message: Rc<[u8]> },
+    Request { client: usize, to: Host, message: Rc<[u8]> },
     /// An answer arrives at a client.
-    Response { client: usize, from: Place, message: Rc<[u8]> },
+    Response { client: usize, from: Host, message: Rc<[u8]> },
     /// A client stops waiting for the answer to a request.
     GiveUp { client: usize, request: u64 },
     /// A client could not send a request.

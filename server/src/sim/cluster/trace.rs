@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::{self, Display};
 use std::rc::Rc;
 
-use super::schedule::{Moment, Place};
+use super::schedule::{Host, Moment};
 use super::text::{shown_peer_message, shown_request, shown_response};
 
 /// Number of lines that are kept.
@@ -14,32 +14,32 @@ const LINES_MAX: usize = 500;
 #[derive(Debug)]
 pub(super) enum Line {
     Sent {
-        from: Place,
-        to: Place,
+        from: Host,
+        to: Host,
         message: Rc<[u8]>,
     },
     Arrived {
-        from: Place,
-        to: Place,
+        from: Host,
+        to: Host,
         message: Rc<[u8]>,
         is_late_copy: bool,
     },
     Asked {
         client: usize,
-        to: Place,
+        to: Host,
         message: Rc<[u8]>,
     },
     Answered {
         client: usize,
-        from: Place,
+        from: Host,
         message: Rc<[u8]>,
     },
     /// A rare event of a node.
-    Node(Place, String),
+    Node(Host, String),
     /// An event outside the nodes.
     World(String),
     /// A number that a node has reached, such as a term.
-    Reached(Place, &'static str, u64),
+    Reached(Host, &'static str, u64),
 }
 
 /// The last lines, and a hash of all of them.
@@ -150,7 +150,7 @@ happened!(
     Kills,
     PowerLosses,
     PowerLossesOfAll,
-    CrashesInsideAPromise,
+    CrashesInsideAHardState,
     CrashesInsideALogStep,
     CrashesAheadOfTheDisk,
     Restarts,
@@ -218,7 +218,7 @@ happened!(
     Configurations,
     ConfigurationsSettled,
     Upgrades,
-    WholeAgain,
+    IntactAgain,
     StoredBelowN,
     WrittenAboveN,
     WrittenWithFewerCopies,
@@ -244,8 +244,8 @@ happened!(
     ReadsOfMany,
     ReadsWithoutValues,
     ReverseScans,
-    RestartsWithDeadlines,
-    InstallsWithDeadlines,
+    RestartsWithExpiries,
+    InstallsWithExpiries,
 );
 
 /// The number of events of each kind.

@@ -15,9 +15,9 @@ use quorate_protocol::response::{self, NewValue, Outcome, Refusal};
 use super::Cluster;
 use super::answers::Answer;
 use super::deeds::extension_request;
-use super::expiry::WatchedDeadlines;
+use super::expiry::WatchedExpiries;
 use super::machine::Arrived;
-use super::schedule::{Happening, MICROSECOND, MILLISECOND, Moment, Place};
+use super::schedule::{Happening, Host, MICROSECOND, MILLISECOND, Moment};
 use super::text::shown_changes;
 use super::trace::{Happened, Line};
 use crate::sim::effects::encoded;
@@ -35,14 +35,14 @@ pub(super) struct Watcher {
     through: Option<Token>,
     connection: Option<Connection>,
     /// The replica that has answered last.
-    last_told_by: Option<Place>,
-    pub(super) deadlines: WatchedDeadlines,
+    last_told_by: Option<Host>,
+    pub(super) expiries: WatchedExpiries,
 }
 
 struct Connection {
     client: usize,
-    node: Place,
-    /// Whether the watch is told kinds, deadlines and expiries.
+    node: Host,
+    /// Whether the watch is told kinds, TTLs and expiries.
     is_extension: bool,
     /// Whether the watch has been confirmed.
     has_begun: bool,
@@ -72,7 +72,7 @@ impl Cluster {
         match &mut self.watchers[watcher].connection {
             None => self.connect(watcher),
             // A node that was removed learns of no further changes, so the watcher leaves this node.
-            Some(connection) if !self.oracle.configurations.newest().has_place(connection.node) => {
+            Some(connection) if !self.oracle.configurations.newest().has_host(connection.node) => {
                 self.leave(watcher);
             }
             Some(_) if choice == 0 && !self.is_quiet => self.leave(watcher),
@@ -90,11 +90,11 @@ impl Cluster {
     fn connect(&mut self, watcher: usize) {
         self.connections += 1;
         let client = FIRST_CONNECTION + self.connections;
-        let node = self.random.below(self.plan.members() as u64) as Place;
+        let node = self.random.below(self.plan.members() as u64) as Host;
         let range = Range { start: b"", end: RangeEnd::Open };
         let (id, after) = (client as u64, self.watchers[watcher].through);
         // A node that runs this release never goes back to an older one.
-        let is_older = self.plan.older.is_some_and(|older| older.place == node);
+        let is_older = self.plan.older.is_some_and(|older| older.host == node);
         let is_extension = self.plan.steps.is_some() && !is_older && self.step_random.below(3) > 0;
         let message = match is_extension {
             true => extension_request(id, PATIENCE_MS, extension::Operation::Watch { range, after }),
@@ -118,13 +118,13 @@ impl Cluster {
     }
 
     /// Breaks the connections of all watchers to a node.
-    pub(super) fn break_watchers(&mut self, node: Place) {
+    pub(super) fn break_watchers(&mut self, node: Host) {
         for watcher in &mut self.watchers {
             watcher.connection.take_if(|connection| connection.node == node);
         }
     }
 
-    pub(super) fn watch_arrives(&mut self, client: usize, to: Place, message: Rc<[u8]>) {
+    pub(super) fn watch_arrives(&mut self, client: usize, to: Host, message: Rc<[u8]>) {
         // A message on a connection that has ended never arrives.
         let Some((number, _)) = self.watcher_of(client) else { return };
         if self.members[to].life.is_none() {
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     /// Sends a node's answer to a watcher. The answers arrive in order.
-    pub(super) fn answer_watcher(&mut self, client: usize, from: Place, at: Moment, message: Rc<[u8]>) {
+    pub(super) fn answer_watcher(&mut self, client: usize, from: Host, at: Moment, message: Rc<[u8]>) {
         let delay = self.plan.network.delay + self.random.below(MILLISECOND);
         let Some((_, watcher)) = self.watcher_of(client) else { return };
         let Some(connection) = &mut watcher.connection else { return };
@@ -144,7 +144,7 @@ impl Cluster {
         self.schedule.at(arrives, Happening::Response { client, from, message });
     }
 
-    pub(super) fn watcher_is_told(&mut self, client: usize, from: Place, message: &[u8]) {
+    pub(super) fn watcher_is_told(&mut self, client: usize, from: Host, message: &[u8]) {
         let Some((number, watcher)) = self.watcher_of(client) else { return };
         let is_extension = watcher.connection.as_ref().is_some_and(|its| its.is_extension);
         match &Answer::parse(message).1 {
@@ -154,7 +154,7 @@ impl Cluster {
                 self.changed(number, from, *through, changes);
             }
             Answer::Released(Outcome::Changes { through, changes }) if !is_extension => {
-                watcher.deadlines = WatchedDeadlines::default();
+                watcher.expiries = WatchedExpiries::default();
                 self.oracle.check_token(*through);
                 self.changed(number, from, *through, &changes.iter().copied().map(plain).collect::<Vec<_>>());
             }
@@ -166,7 +166,7 @@ impl Cluster {
         }
     }
 
-    fn changed(&mut self, number: usize, from: Place, through: Token, changes: &[Change<'_>]) {
+    fn changed(&mut self, number: usize, from: Host, through: Token, changes: &[Change<'_>]) {
         let watcher = &mut self.watchers[number];
         let Some(connection) = &mut watcher.connection else { return };
         let begins = !std::mem::replace(&mut connection.has_begun, true);
@@ -204,7 +204,7 @@ impl Cluster {
             Refusal::HistoryLost { after, oldest } => {
                 let known = watcher.through.take().map_or(0, |through| through.index);
                 assert!(*after == known && oldest > after, "watcher {number} knows {known}: {refusal}");
-                watcher.deadlines = WatchedDeadlines::default();
+                watcher.expiries = WatchedExpiries::default();
                 self.counts.add(Happened::HistoriesLost);
             }
             Refusal::Behind { applied } => {
@@ -223,7 +223,7 @@ impl Cluster {
     }
 }
 
-/// A change in the older form, which has no kinds and no deadlines, and in which an expiry is a deletion.
+/// A change in the older form, which has no kinds and no expiries, and in which an expiry is a deletion.
 fn plain(response::Change { index, key, value }: response::Change<'_>) -> Change<'_> {
     let set = |NewValue(value)| Event::Set { kind: ValueKind::STRING, deadline: None, value };
     Change { index, key, event: value.map_or(Event::Deleted, set) }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use quorate_client::Error;
-use quorate_client::regions::{Mode, Network, Place, Quorum};
+use quorate_client::regions::{ClusterIndex, Mode, Network, Quorum};
 use quorate_protocol::extension::{Action, Expiry, ValueKind};
 use quorate_protocol::region::{Conditions, Request, Step};
 
@@ -29,7 +29,7 @@ async fn pause() {
 }
 
 /// Sets and deletes shared keys in one region, for ever.
-pub(super) async fn write_in_region(home: Place) {
+pub(super) async fn write_in_region(home: ClusterIndex) {
     let site = Site::new(home);
     loop {
         pause().await;
@@ -50,11 +50,12 @@ pub(super) async fn write_in_region(home: Place) {
 }
 
 /// Creates, renews and deletes sessions in one region, for ever. Each has a new key, and soon leaves a tombstone.
-pub(super) async fn fill_region(home: Place) {
+pub(super) async fn fill_region(home: ClusterIndex) {
     const ROUND: u64 = 150 * MILLISECOND;
     let site = Site::new(home);
-    let session =
-        |of: Place, round: u64, number: usize| [PREFIX, &[of as u8, round as u8, number as u8]].concat();
+    let session = |of: ClusterIndex, round: u64, number: usize| {
+        [PREFIX, &[of as u8, round as u8, number as u8]].concat()
+    };
     loop {
         sleep(ROUND).await;
         if !world(|world| world.oracle.is_region(cluster(home))) {
@@ -76,7 +77,7 @@ pub(super) async fn fill_region(home: Place) {
 }
 
 /// Makes one leaderless call after the other, for ever.
-pub(super) async fn call_members(home: Place, mode: Mode) {
+pub(super) async fn call_members(home: ClusterIndex, mode: Mode) {
     let (keys, quorums) = match mode {
         Mode::TwoRounds => (TWO_ROUNDS_KEYS, world(|world| world.habits.quorums)),
         _ => (ONE_ROUND_KEYS, (1 + among(REGIONS), 1 + among(REGIONS))),

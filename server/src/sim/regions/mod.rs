@@ -1,4 +1,4 @@
-//! Runs three regions in one thread, from one seed: real nodes, and the client's own exchange, membership and
+//! Runs three regions in one thread, from one seed: real nodes, and the client's own replicator, membership and
 //! leaderless calls. Only time, links, disks and the applications are simulated, by [`world`](super::world).
 //!
 //! - `site`: how the client's code reaches the regions. `clients`: what applications do.
@@ -66,7 +66,7 @@ const KEYS: usize = 8;
 struct Regions {
     habits: Habits,
     oracle: Oracle,
-    /// Until then, no parcel reaches each region. Its own exchanges go on.
+    /// Until then, no parcel reaches each region. Its own replicators go on.
     deaf_until: [Moment; REGIONS],
 }
 
@@ -109,24 +109,24 @@ impl Scenario for Regions {
     }
 
     fn notice(world: &mut World, notice: Notice) {
-        let (place, what) = match notice {
-            Notice::Started(place) => (place, "starts of a region's node"),
-            Notice::Installed(place) => (place, "installs in a region"),
-            Notice::Checkpointed(place) => (place, "checkpoints in a region"),
-            Notice::Troubled(place, Trouble::FullDisk) => (place, "full disks during an exchange"),
-            Notice::Troubled(place, Trouble::StalledDisk) => (place, "stalled disks during an exchange"),
-            Notice::Troubled(place, Trouble::MemoryLimit) => {
-                (place, "refusals for lack of memory during an exchange")
+        let (host, what) = match notice {
+            Notice::Started(host) => (host, "starts of a region's node"),
+            Notice::Installed(host) => (host, "installs in a region"),
+            Notice::Checkpointed(host) => (host, "checkpoints in a region"),
+            Notice::Troubled(host, Trouble::FullDisk) => (host, "full disks during an exchange"),
+            Notice::Troubled(host, Trouble::StalledDisk) => (host, "stalled disks during an exchange"),
+            Notice::Troubled(host, Trouble::MemoryLimit) => {
+                (host, "refusals for lack of memory during an exchange")
             }
-            Notice::Troubled(place, Trouble::LeadershipTransfer) => {
-                (place, "leadership transfers during an exchange")
+            Notice::Troubled(host, Trouble::LeadershipTransfer) => {
+                (host, "leadership transfers during an exchange")
             }
-            Notice::Troubled(place, Trouble::ChangeOfMembers) => {
-                (place, "changes of members during an exchange")
+            Notice::Troubled(host, Trouble::ChangeOfMembers) => {
+                (host, "changes of members during an exchange")
             }
             Notice::Struck(_) | Notice::StepSent(_) => return,
         };
-        if world.machines[place].store().and_then(Store::region).is_some() {
+        if world.machines[host].store().and_then(Store::region).is_some() {
             count(what);
         }
     }

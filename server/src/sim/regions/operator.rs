@@ -2,7 +2,7 @@
 //! must be well.
 
 use quorate_client::Error;
-use quorate_client::regions::{self, Mode, Named, Place, Until, exchange};
+use quorate_client::regions::{self, ClusterIndex, Mode, Named, Until, replicate};
 use quorate_protocol::extension::{Action, Expiry, ValueKind};
 use quorate_protocol::region::Roster;
 
@@ -24,7 +24,7 @@ pub(super) async fn run() {
         while site.write(Kind::Read, &[(number, set)]).await.is_err() {}
     }
     for pair in (0..REGIONS).flat_map(|from| others(from).map(move |to| (from, to))) {
-        (0..one_of(&[1, 1, 2])).for_each(|_| _ = spawn(run_exchanges(pair)));
+        (0..one_of(&[1, 1, 2])).for_each(|_| _ = spawn(run_replicators(pair)));
     }
     let adds_during_faults = one_in(4);
     if !adds_during_faults {
@@ -62,19 +62,20 @@ pub(super) async fn run() {
     sleep(end - now()).await;
     world(World::heal);
     wait("the last region is added", |_| changes.has_ended()).await;
-    wait("each region has merged all changes, and no key expires", |world| world.oracle.is_exchanged()).await;
+    wait("each region has merged all changes, and no key expires", |world| world.oracle.is_replicated())
+        .await;
     world(|world| world.oracle.check_end());
     wait("all tombstones are gone", |world| world.oracle.is_tidy() && world.is_applied()).await;
     world(|world| {
         world.oracle.check_end();
-        (0..world.machines.len()).for_each(|place| world.check_store(place));
+        (0..world.machines.len()).for_each(|host| world.check_store(host));
     });
     if one_in(5) {
         copies::put_back().await;
     }
 }
 
-fn others(than: Place) -> impl Iterator<Item = Place> {
+fn others(than: ClusterIndex) -> impl Iterator<Item = ClusterIndex> {
     (0..REGIONS).filter(move |other| *other != than)
 }
 
@@ -85,13 +86,13 @@ pub(super) async fn wait(what: &'static str, has_happened: impl Fn(&World) -> bo
     }
 }
 
-/// Runs one exchange after the other. During the faults they die wherever they wait, and some are replaced late.
-async fn run_exchanges(pair: (Place, Place)) {
+/// Runs one replicator after the other. During the faults they die wherever they wait, and some are replaced late.
+async fn run_replicators(pair: (ClusterIndex, ClusterIndex)) {
     let site = Site::new(pair.0);
     loop {
         let life = below(one_of(&[100, 1000, 8000]) * MILLISECOND);
         let life = if world(|world| world.is_faulty) { life } else { life.max(4 * SECOND) };
-        if let Some(ended) = within(life, exchange(&site, pair, Until::Dropped, &|_| {})).await {
+        if let Some(ended) = within(life, replicate(&site, pair, Until::Dropped, &|_| {})).await {
             note(|| format!("the exchange {pair:?} ends: {ended:?}"));
             sleep(below(200 * MILLISECOND)).await;
         } else if world(|world| world.is_faulty) {
@@ -102,7 +103,7 @@ async fn run_exchanges(pair: (Place, Place)) {
 }
 
 fn named() -> Vec<Named> {
-    (0..REGIONS).map(|place| (format!("r{place}"), vec![format!("nodes-{place}:1")])).collect()
+    (0..REGIONS).map(|host| (format!("r{host}"), vec![format!("nodes-{host}:1")])).collect()
 }
 
 /// Runs a command at some site. During the faults it may be dropped, or give up on a region early.
@@ -123,18 +124,18 @@ async fn command(run: impl AsyncFnOnce(&Site) -> Result<(), Error>) -> Option<Re
 }
 
 /// Adds all regions, or the one that was taken out.
-async fn add(returning: Option<Place>) {
+async fn add(returning: Option<ClusterIndex>) {
     loop {
-        if let Some(place) = returning {
+        if let Some(host) = returning {
             let left = world(|world| {
-                let store = world.oracle.store(cluster(place));
+                let store = world.oracle.store(cluster(host));
                 let left = (0..KEYS).filter(|number| store.get(&key(*number)).is_some());
                 left.filter(|_| store.region().is_none())
                     .map(|number| (number, Action::Delete))
                     .collect::<Vec<_>>()
             });
             if !left.is_empty() {
-                _ = Site::new(place).write(Kind::Read, &left).await;
+                _ = Site::new(host).write(Kind::Read, &left).await;
             }
         }
         let empty = Roster::new(any(), PREFIX.into(), world(|world| world.habits.keep_ms));
@@ -146,38 +147,38 @@ async fn add(returning: Option<Place>) {
 }
 
 /// Takes a region out, and returns once it is an ordinary cluster.
-async fn remove(place: Place, is_forced: bool) {
-    note(|| format!("region {} is removed (by force: {is_forced})", cluster(place)));
-    world(|world| world.oracle.begins_to_leave(cluster(place), is_forced));
-    let remove = async |site: &Site| regions::remove(site, &named(), (place, is_forced), &|_, _, _| {}).await;
-    while command(remove).await != Some(Ok(())) || world(|world| world.oracle.is_region(cluster(place))) {}
-    while world(|world| world.oracle.store(cluster(place)).region().is_some()) {
+async fn remove(host: ClusterIndex, is_forced: bool) {
+    note(|| format!("region {} is removed (by force: {is_forced})", cluster(host)));
+    world(|world| world.oracle.begins_to_leave(cluster(host), is_forced));
+    let remove = async |site: &Site| regions::remove(site, &named(), (host, is_forced), &|_, _, _| {}).await;
+    while command(remove).await != Some(Ok(())) || world(|world| world.oracle.is_region(cluster(host))) {}
+    while world(|world| world.oracle.store(cluster(host)).region().is_some()) {
         sleep(POLL).await;
     }
 }
 
 /// Takes a region out in one of three ways, and adds its cluster again, or a new one in its place.
-async fn replace(place: Place) {
+async fn replace(host: ClusterIndex) {
     match below(4) {
         0 | 1 => {
             count("lost disks");
-            world(|world| world.lose_disks(place));
-            remove(place, true).await;
+            world(|world| world.lose_disks(host));
+            remove(host, true).await;
         }
         2 => {
             count("regions that are removed by force while they run");
-            world(|world| world.cut_off(place, below(SECOND)));
-            remove(place, true).await;
+            world(|world| world.cut_off(host, below(SECOND)));
+            remove(host, true).await;
         }
         _ => {
             count("regions that hand over their writes");
-            remove(place, false).await;
+            remove(host, false).await;
         }
     }
     if one_in(4) {
-        world(|world| world.lose_disks(place));
+        world(|world| world.lose_disks(host));
     }
-    add(Some(place)).await;
+    add(Some(host)).await;
     count("replaced regions");
 }
 
@@ -188,36 +189,36 @@ impl World {
             return;
         }
         self.after(below(self.plan.fault_pause), Self::disturb);
-        let (place, time) = (among(REGIONS), below(one_of(&[200, 1500]) * MILLISECOND));
+        let (host, time) = (among(REGIONS), below(one_of(&[200, 1500]) * MILLISECOND));
         match below(4) {
-            0 => self.cut_off(place, time),
+            0 => self.cut_off(host, time),
             1 => {
                 count("jumps of a clock");
                 let node = among(self.machines.len());
                 self.machines[node].skew_ms = below(self.plan.skew_ms);
             }
-            _ => self.cut(place, (place + 1 + among(REGIONS - 1)) % REGIONS, time),
+            _ => self.cut(host, (host + 1 + among(REGIONS - 1)) % REGIONS, time),
         }
     }
 
-    fn cut_off(&mut self, place: Place, time: Moment) {
-        for other in others(place) {
-            self.cut(place, other, time);
-            self.cut(other, place, time);
+    fn cut_off(&mut self, host: ClusterIndex, time: Moment) {
+        for other in others(host) {
+            self.cut(host, other, time);
+            self.cut(other, host, time);
         }
     }
 
-    fn cut(&mut self, from: Place, to: Place, time: Moment) {
+    fn cut(&mut self, from: ClusterIndex, to: ClusterIndex, time: Moment) {
         note(|| format!("nothing gets from site {} to {} for {time} µs", cluster(from), cluster(to)));
         count("cuts");
         let until = self.network.cuts.entry((cluster(from), cluster(to))).or_default();
         *until = (now() + time).max(*until);
     }
 
-    fn lose_disks(&mut self, place: Place) {
-        note(|| format!("region {} loses its disks", cluster(place)));
-        self.oracle.forget(cluster(place));
-        self.wipe(cluster(place));
+    fn lose_disks(&mut self, host: ClusterIndex) {
+        note(|| format!("region {} loses its disks", cluster(host)));
+        self.oracle.forget(cluster(host));
+        self.wipe(cluster(host));
     }
 
     fn is_applied(&self) -> bool {

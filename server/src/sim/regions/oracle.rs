@@ -41,7 +41,7 @@ pub(super) struct Oracle {
     pub(super) has_ended: bool,
 }
 
-/// The present cluster at one place.
+/// The present cluster at one host.
 #[derive(Default)]
 struct Log {
     store: Store,
@@ -160,7 +160,7 @@ impl Oracle {
         self.logs[at(cluster)].leaves = Some(is_forced);
     }
 
-    /// Notes that a new cluster takes this one's place.
+    /// Notes that a new cluster takes this one's host.
     pub(super) fn forget(&mut self, cluster: Cluster) {
         self.logs[at(cluster)] = Log::default();
     }
@@ -170,8 +170,8 @@ impl Oracle {
         if self.has_ended {
             return;
         }
-        let (place, index) = (at(cluster), entry.index);
-        let log = &mut self.logs[place];
+        let (host, index) = (at(cluster), entry.index);
+        let log = &mut self.logs[host];
         if let Some(known) = log.checksums.get(index as usize - 1) {
             return assert_eq!(*known, entry.checksum(), "entry {index} of region {cluster} differs");
         }
@@ -185,47 +185,47 @@ impl Oracle {
             assert_eq!(log.store.scan(&reserved).count(), 0, "a former region keeps stamps");
         }
         match (stage, log.stage(), entry.extension().transpose().unwrap()) {
-            (None, Some(_), _) => self.joined(place),
-            (Some(_), None, _) => self.left(place),
+            (None, Some(_), _) => self.joined(host),
+            (Some(_), None, _) => self.left(host),
             (Some(stage), _, Some(Payload::Write { now, write, .. })) => {
                 assert_eq!(stage, Stage::Serving, "region {cluster} takes a write");
                 write
                     .steps()
                     .filter(|step| is_followed(step.key))
-                    .for_each(|step| self.written(place, now, &step));
+                    .for_each(|step| self.written(host, now, &step));
             }
             (Some(_), _, Some(Payload::Expire { now, keys })) => {
                 keys.0
                     .iter()
                     .filter(|key| is_followed(key))
-                    .for_each(|key| self.observe(place, number_of(key), now));
+                    .for_each(|key| self.observe(host, number_of(key), now));
             }
-            (Some(_), _, Some(Payload::Region { now, step })) => self.stepped(place, now, &step, applied),
+            (Some(_), _, Some(Payload::Region { now, step })) => self.stepped(host, now, &step, applied),
             _ => {}
         }
     }
 
-    fn joined(&mut self, place: usize) {
-        note(|| format!("region {} joins: {:?}", place + 1, self.logs[place].state().map(|its| its.own)));
-        self.logs[place].leaves = None;
-        self.logs[place].merges.clear();
+    fn joined(&mut self, host: usize) {
+        note(|| format!("region {} joins: {:?}", host + 1, self.logs[host].state().map(|its| its.own)));
+        self.logs[host].leaves = None;
+        self.logs[host].merges.clear();
         for number in 0..KEYS {
-            if let Some(version) = self.logs[place].store.version(&key(number)) {
+            if let Some(version) = self.logs[host].store.version(&key(number)) {
                 count("keys from before the regions");
                 self.keys[number].add(&version, BTreeSet::new());
                 self.keys[number].register.has_written(rank(&version));
-                self.observe(place, number, 0);
+                self.observe(host, number, 0);
             }
         }
     }
 
-    fn left(&mut self, place: usize) {
-        note(|| format!("region {} leaves", place + 1));
-        let log = &mut self.logs[place];
+    fn left(&mut self, host: usize) {
+        note(|| format!("region {} leaves", host + 1));
+        let log = &mut self.logs[host];
         let (held, leaves) = (std::mem::take(&mut log.keys), log.leaves);
         log.conflicts = 0;
         for (number, held) in held.iter().enumerate() {
-            let kept = self.logs[place].store.get(&key(number)).map(|record| record.value);
+            let kept = self.logs[host].store.get(&key(number)).map(|record| record.value);
             let content = held.version.as_ref().and_then(|version| version.content.as_ref());
             assert_eq!(kept, content.map(|its| &its.value[..]), "a former region has another key {number}");
             let is_handed_over = self.highest(number) >= held.written;
@@ -243,14 +243,14 @@ impl Oracle {
     }
 
     /// No version below this may show in a region.
-    fn lowest(&self, place: usize, number: usize) -> Option<Rank> {
-        let log = &self.logs[place];
+    fn lowest(&self, host: usize, number: usize) -> Option<Rank> {
+        let log = &self.logs[host];
         log.keys[number].highest.max(self.keys[number].forgotten.filter(|_| log.leaves.is_none()))
     }
 
-    fn written(&mut self, place: usize, now: Timestamp, step: &extension::Step<'_>) {
-        let (number, lowest) = (number_of(step.key), self.lowest(place, number_of(step.key)));
-        let version = self.logs[place].store.version(step.key).expect("a write leaves a version");
+    fn written(&mut self, host: usize, now: Timestamp, step: &extension::Step<'_>) {
+        let (number, lowest) = (number_of(step.key), self.lowest(host, number_of(step.key)));
+        let version = self.logs[host].store.version(step.key).expect("a write leaves a version");
         let wanted = match step.action {
             Action::Put { value, expiry, .. } => Some((value, expiry != Expiry::Never)),
             _ => None,
@@ -258,41 +258,41 @@ impl Oracle {
         assert_eq!(version.content.as_ref().map(|its| (&its.value[..], its.deadline.is_some())), wanted);
         assert!(Some(rank(&version)) > lowest, "a write of key {number} does not beat {lowest:?} (R36)");
         count_if(version.stamp.time > (now + 1) * 1000, "stamps ahead of their clock");
-        let (held, history) = (&mut self.logs[place].keys[number], &mut self.keys[number]);
+        let (held, history) = (&mut self.logs[host].keys[number], &mut self.keys[number]);
         if let Some(overwritten) = held.highest {
             history.write(overwritten).is_accounted = true;
         }
         history.add(&version, held.seen.clone());
         held.written = Some(rank(&version));
-        self.observe(place, number, now);
+        self.observe(host, number, now);
     }
 
-    fn stepped(&mut self, place: usize, now: Timestamp, step: &Step, applied: Applied) {
+    fn stepped(&mut self, host: usize, now: Timestamp, step: &Step, applied: Applied) {
         count_if(matches!(step, Step::Purge(_)), "purges");
         self.has_purged |= matches!(step, Step::Purge(_));
         let versions = step.versions().iter().filter(|version| is_followed(&version.key));
         match step {
-            Step::Tidy(_) | Step::Purge(_) => (0..KEYS).for_each(|number| self.observe(place, number, 0)),
-            _ => versions.for_each(|version| self.observe(place, number_of(&version.key), now)),
+            Step::Tidy(_) | Step::Purge(_) => (0..KEYS).for_each(|number| self.observe(host, number, 0)),
+            _ => versions.for_each(|version| self.observe(host, number_of(&version.key), now)),
         }
         match (step, applied) {
             (Step::Put(_), Applied::Region(Outcome::BelowFloor)) => count("values below the floor"),
             (Step::Put(version), Applied::Region(Outcome::Done)) if version.content.is_some() => {
-                let held = &mut self.logs[place].keys[number_of(&version.key)];
+                let held = &mut self.logs[host].keys[number_of(&version.key)];
                 held.written = held.written.max(Some(rank(version)));
             }
             (Step::Merge(page), Applied::Region(Outcome::Merged(merged))) => {
                 count("pages of release 0.1.2");
-                self.merged(place, page, merged);
+                self.merged(host, page, merged);
             }
             (Step::Deliver(parcel), Applied::Region(Outcome::Merged(merged))) => {
-                self.merged(place, &parcel.page, merged)
+                self.merged(host, &parcel.page, merged)
             }
             (Step::Deliver(parcel), Applied::Region(Outcome::Swept { through, is_full })) => {
                 note(|| {
                     format!(
                         "region {} has swept seat {} up to {through} (full: {is_full})",
-                        place + 1,
+                        host + 1,
                         parcel.page.from.seat
                     )
                 });
@@ -300,37 +300,37 @@ impl Oracle {
             }
             _ => {}
         }
-        let conflicts = self.logs[place].state().expect("it is a region").conflicts;
-        for number in std::mem::replace(&mut self.logs[place].conflicts, conflicts)..conflicts {
-            let record = self.logs[place].store.get(&[CONFLICTS, &number.to_be_bytes()].concat());
+        let conflicts = self.logs[host].state().expect("it is a region").conflicts;
+        for number in std::mem::replace(&mut self.logs[host].conflicts, conflicts)..conflicts {
+            let record = self.logs[host].store.get(&[CONFLICTS, &number.to_be_bytes()].concat());
             let conflict: Conflict = parse(record.expect("a conflict is kept").value).unwrap();
             if is_followed(&conflict.lost.key) {
-                self.conflict(place, &conflict);
+                self.conflict(host, &conflict);
             }
         }
     }
 
-    fn merged(&mut self, place: usize, &Page { from, after, through, end, .. }: &Page, merged: Position) {
+    fn merged(&mut self, host: usize, &Page { from, after, through, end, .. }: &Page, merged: Position) {
         let end = end.map(|end| end.merged);
         note(|| {
-            format!("region {} gets {after}..{through} of seat {}, {end:?}: {merged}", place + 1, from.seat)
+            format!("region {} gets {after}..{through} of seat {}, {end:?}: {merged}", host + 1, from.seat)
         });
         count_if(merged < after, "pages that come early");
         count_if(merged > through, "pages that come late");
-        self.check_merged(place, from, merged);
-        self.check_confirmed(place, from);
+        self.check_merged(host, from, merged);
+        self.check_confirmed(host, from);
     }
 
     /// Checks what an entry has made of a key. It may have expired if its deadline is before `now`.
-    fn observe(&mut self, place: usize, number: usize, now: Timestamp) {
+    fn observe(&mut self, host: usize, number: usize, now: Timestamp) {
         let (lowest, log, history) =
-            (self.lowest(place, number), &mut self.logs[place], &mut self.keys[number]);
+            (self.lowest(host, number), &mut self.logs[host], &mut self.keys[number]);
         let (held, version) = (&mut log.keys[number], log.store.version(&key(number)));
         if version == held.version {
             return;
         }
         let old = std::mem::replace(&mut held.version, version.clone()).as_ref().map(rank);
-        note(|| format!("region {} has {:?} for key {number}", place + 1, version.as_ref().map(rank)));
+        note(|| format!("region {} has {:?} for key {number}", host + 1, version.as_ref().map(rank)));
         let Some(version) = version else {
             let old = old.filter(|(.., is_tombstone)| *is_tombstone).expect("only tombstones vanish");
             count("removed tombstones");
@@ -354,34 +354,34 @@ impl Oracle {
     }
 
     /// A region that has merged another up to a position has the versions that this has had since then (R37).
-    fn check_merged(&self, place: usize, from: Occupant, merged: Position) {
+    fn check_merged(&self, host: usize, from: Occupant, merged: Position) {
         let is_sender = |log: &&Log| log.state().is_some_and(|state| state.own == from);
         for (number, held) in
             self.logs.iter().find(is_sender).into_iter().flat_map(|log| log.keys.iter().enumerate())
         {
             // A key from before the regions gets its position later.
             let sent = held.version.as_ref().map(rank).filter(|(time, ..)| *time > 0 && held.since <= merged);
-            let has = self.logs[place].keys[number].highest.max(self.keys[number].forgotten);
-            assert!(has >= sent, "region {} has skipped {sent:?} of key {number} (R37)", place + 1);
+            let has = self.logs[host].keys[number].highest.max(self.keys[number].forgotten);
+            assert!(has >= sent, "region {} has skipped {sent:?} of key {number} (R37)", host + 1);
         }
     }
 
     /// A region counts on another having its tombstones only once it has merged all that this had before them (R38).
-    fn check_confirmed(&mut self, place: usize, from: Occupant) {
-        let Some(state) = self.logs[place].state() else { return };
+    fn check_confirmed(&mut self, host: usize, from: Occupant) {
+        let Some(state) = self.logs[host].state() else { return };
         let Some(peer) = state.peer(from) else { return };
-        self.logs[place].merges.push((from, peer.merged, state.last));
+        self.logs[host].merges.push((from, peer.merged, state.last));
         let sender = self.logs.iter().find(|log| log.state().is_some_and(|its| its.own == from));
         let mut merges = sender.filter(|_| peer.confirmed > 0).into_iter().flat_map(|log| &log.merges);
         if let Some((.., last)) = merges.find(|(of, merged, _)| *of == state.own && *merged >= peer.confirmed)
         {
-            assert!(peer.merged >= *last, "region {} may remove tombstones too early (R38)", place + 1);
+            assert!(peer.merged >= *last, "region {} may remove tombstones too early (R38)", host + 1);
         }
     }
 
-    fn conflict(&mut self, place: usize, Conflict { winner, lost, .. }: &Conflict) {
+    fn conflict(&mut self, host: usize, Conflict { winner, lost, .. }: &Conflict) {
         let (number, loser) = (number_of(&lost.key), id(&lost.stamp));
-        note(|| format!("region {} counts a conflict of key {number}: {loser:?} loses", place + 1));
+        note(|| format!("region {} counts a conflict of key {number}: {loser:?} loses", host + 1));
         count("conflicts");
         let history = &mut self.keys[number];
         let is_concurrent = id(winner) > loser && !history.writes[&id(winner)].past.contains(&loser);
@@ -397,7 +397,7 @@ impl Oracle {
             "{lost:?} differs"
         );
         write.is_accounted = true;
-        self.logs[place].keys[number].seen.extend(write.past.iter().chain([&loser]));
+        self.logs[host].keys[number].seen.extend(write.past.iter().chain([&loser]));
     }
 
     pub(super) fn call_begins(&mut self, client: u64, number: usize) {
@@ -474,7 +474,7 @@ impl Oracle {
     }
 
     /// Whether each region has merged all changes of the others, and none will expire a key.
-    pub(super) fn is_exchanged(&self) -> bool {
+    pub(super) fn is_replicated(&self) -> bool {
         let states = self.logs.each_ref().map(|log| log.state().expect("all are regions"));
         let has_all = |to: &State, from: &State| {
             to.own == from.own || to.peer(from.own).is_some_and(|peer| peer.merged == from.last)
@@ -485,10 +485,10 @@ impl Oracle {
     }
 
     pub(super) fn is_tidy(&self) -> bool {
-        self.is_exchanged() && self.logs.iter().filter_map(Log::state).all(|state| state.tombstones == 0)
+        self.is_replicated() && self.logs.iter().filter_map(Log::state).all(|state| state.tombstones == 0)
     }
 
-    /// Checks regions that [have merged all](Self::is_exchanged).
+    /// Checks regions that [have merged all](Self::is_replicated).
     pub(super) fn check_end(&self) {
         for (number, history) in self.keys.iter().enumerate() {
             let highest = self.highest(number);

@@ -264,7 +264,7 @@ fn an_earlier_copy_that_is_the_last_region_is_not_told_to_delete_its_keys() {
 }
 
 #[test]
-fn an_upgraded_region_knows_that_an_older_exchange_sends_to_it() {
+fn an_upgraded_region_knows_that_an_older_replicator_sends_to_it() {
     let [eu, mut us] = upgraded();
     us.step(Step::Merge(eu.page(&us, 0)));
     assert!(us.own().gets_pages(0));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future::{block_on, poll_once};
 use quorate_client::Error;
-use quorate_client::regions::{Mode, Named, Network, Place, Quorum, Until, add, exchange, remove};
+use quorate_client::regions::{ClusterIndex, Mode, Named, Network, Quorum, Until, add, remove, replicate};
 use quorate_client::retry::{Attempts, RetryDecision, RetryPolicy, TryFailure};
 use quorate_client::shards::Boxed;
 use quorate_protocol::extension::ValueKind;
@@ -23,14 +23,14 @@ use crate::sim::world::seed::instant;
 
 const WITHIN: Duration = Duration::from_secs(1);
 
-type Asked = (Place, Request, Sender<Result<Answer, Refusal>>);
+type Asked = (ClusterIndex, Request, Sender<Result<Answer, Refusal>>);
 
 /// A network whose requests wait until the test lets a region answer.
 #[derive(Default)]
 struct Waiting(Mutex<Vec<Asked>>);
 
 impl Network for Waiting {
-    fn ask(&self, to: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, to: ClusterIndex, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
         let (sender, answer) = channel::bounded(1);
         self.0.lock().unwrap().push((to, request, sender));
         Box::pin(async move { answer.recv().await.map_err(|_| Error::Deadline)?.map_err(Error::Refused) })
@@ -55,10 +55,10 @@ impl Waiting {
         &self,
         call: &mut Pin<&mut impl Future<Output = T>>,
         logs: &mut [Log],
-        places: &[Place],
+        sites: &[ClusterIndex],
     ) -> Option<T> {
         block_on(poll_once(&mut *call)).or_else(|| {
-            for (to, request, answer) in self.0.lock().unwrap().extract_if(.., |(to, ..)| places.contains(to))
+            for (to, request, answer) in self.0.lock().unwrap().extract_if(.., |(to, ..)| sites.contains(to))
             {
                 if !answer.is_closed() {
                     answer.try_send(logs[to].answer(request)).unwrap();
@@ -69,8 +69,8 @@ impl Waiting {
     }
 
     /// Lets the requests to a region fail.
-    fn fail(&self, place: Place) {
-        self.0.lock().unwrap().retain(|(to, ..)| *to != place);
+    fn fail(&self, site: ClusterIndex) {
+        self.0.lock().unwrap().retain(|(to, ..)| *to != site);
     }
 
     /// Lets these regions answer until the call ends.
@@ -78,9 +78,9 @@ impl Waiting {
         &self,
         mut call: Pin<&mut impl Future<Output = T>>,
         logs: &mut [Log],
-        places: &[Place],
+        sites: &[ClusterIndex],
     ) -> T {
-        (0..100).find_map(|_| self.answer(&mut call, logs, places)).expect("the call ends")
+        (0..100).find_map(|_| self.answer(&mut call, logs, sites)).expect("the call ends")
     }
 }
 
@@ -93,13 +93,13 @@ fn abd(quorums: (usize, usize)) -> (Quorum, Waiting) {
     (Quorum::new(3, quorums, Mode::TwoRounds, 77).unwrap(), Waiting::default())
 }
 
-fn read(logs: &mut [Log], places: &[Place]) -> Option<Vec<u8>> {
+fn read(logs: &mut [Log], sites: &[ClusterIndex]) -> Option<Vec<u8>> {
     let (quorum, network) = abd((2, 2));
-    network.finish(pin!(quorum.get(&network, KEY, WITHIN)), logs, places).unwrap().value
+    network.finish(pin!(quorum.get(&network, KEY, WITHIN)), logs, sites).unwrap().value
 }
 
 fn two_names() -> [Named; 2] {
-    ["r0", "r1"].map(|name| (name.to_owned(), vec!["host:1".to_owned()]))
+    ["r0", "r1"].map(|name| (name.to_owned(), vec!["site:1".to_owned()]))
 }
 
 /// Removes the first region by force, and lets an empty cluster join in its place.
@@ -277,19 +277,19 @@ fn a_cluster_that_has_left_unknown_to_the_others_does_not_get_its_old_seat() {
 }
 
 #[test]
-fn an_exchange_ends_if_its_sender_is_replaced_as_positions_begin_again() {
+fn a_replicator_ends_if_its_sender_is_replaced_as_positions_begin_again() {
     let (mut logs, network) = (upgraded(), Waiting::default());
-    let mut exchange = pin!(exchange(&network, (0, 1), Until::Dropped, &|_| {}));
-    (0..5).for_each(|_| assert_eq!(network.answer(&mut exchange, &mut logs, &[0, 1]), None));
+    let mut replicator = pin!(replicate(&network, (0, 1), Until::Dropped, &|_| {}));
+    (0..5).for_each(|_| assert_eq!(network.answer(&mut replicator, &mut logs, &[0, 1]), None));
     replace_first(&mut logs);
-    network.finish(exchange, &mut logs, &[0, 1]).unwrap_err();
+    network.finish(replicator, &mut logs, &[0, 1]).unwrap_err();
 }
 
 #[test]
 fn a_new_region_joins_only_once_all_others_keep_their_tombstones_for_it() {
     let ([first, second], network) = (regions(), Waiting::default());
     let mut logs = [Log::new(2), first, second];
-    let named = ["r2", "r0", "r1"].map(|name| (name.to_owned(), vec!["host:1".to_owned()]));
+    let named = ["r2", "r0", "r1"].map(|name| (name.to_owned(), vec!["site:1".to_owned()]));
     let mut addition = pin!(add(&network, &named, None, &|_, _, _| {}));
     while logs[0].store.region().is_none() {
         assert_eq!(network.answer(&mut addition, &mut logs, &[0, 1, 2]), None);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::{Duration, Instant};
 
 use quorate_client::Error;
-use quorate_client::regions::{Network, Place};
+use quorate_client::regions::{ClusterIndex, Network};
 use quorate_client::retry::RetryPolicy;
 use quorate_client::shards::Boxed;
 use quorate_protocol::extension::{self, Action, Operation, Write};
@@ -32,12 +32,12 @@ pub(super) struct Site {
     pub(super) is_reading: AtomicBool,
 }
 
-pub(super) fn cluster(place: Place) -> Cluster {
-    place as Cluster + 1
+pub(super) fn cluster(host: ClusterIndex) -> Cluster {
+    host as Cluster + 1
 }
 
 impl Site {
-    pub(super) fn new(home: Place) -> Self {
+    pub(super) fn new(home: ClusterIndex) -> Self {
         Self {
             home: cluster(home),
             leaders: Default::default(),
@@ -98,7 +98,12 @@ impl Site {
 }
 
 impl Network for Site {
-    fn ask(&self, to: Place, mut request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(
+        &self,
+        to: ClusterIndex,
+        mut request: Request,
+        within: Duration,
+    ) -> Boxed<'_, Result<Answer, Error>> {
         let is_older = now() < world(|world| world.habits.upgrades[to]);
         let is_deaf = now() < world(|world| world.deaf_until[to]);
         let (to, time) = (cluster(to), within.as_micros() as Moment);

@@ -24,7 +24,7 @@ use crate::sim::world::seed::{
 };
 use crate::sim::world::tasks::sleep;
 
-const DEADLINE: Moment = 1500 * MILLISECOND;
+const TIMEOUT: Moment = 1500 * MILLISECOND;
 
 pub(super) struct Client {
     pub(super) caller: Caller,
@@ -139,7 +139,7 @@ impl Client {
     }
 
     async fn write(&self, options: WriteOptions, write: &Write<'_>) -> Result<(), Error> {
-        let (call, until, tag) = (any(), now() + DEADLINE, tag_of(write.steps().next().unwrap().key));
+        let (call, until, tag) = (any(), now() + TIMEOUT, tag_of(write.steps().next().unwrap().key));
         let attempt = |shard| self.caller.write(shard, until, call, options, write);
         let written = match self.is_released {
             true => attempt(HOME).await,
@@ -187,7 +187,7 @@ impl Client {
             Consistency::Session => (self.seen.get(), "session reads"),
             Consistency::Local => (Revisions::default(), "local reads"),
         };
-        let (until, request, was_refused) = (now() + DEADLINE, &request, &Cell::new(false));
+        let (until, request, was_refused) = (now() + TIMEOUT, &request, &Cell::new(false));
         let attempt = |shard, part: Slots, raised| async move {
             let its = if is_on(Mutant::NoProbe) && !was_refused.get() { consistency } else { raised };
             let answer = self.caller.read(shard, its, until, |its| request(&part, its)).await;

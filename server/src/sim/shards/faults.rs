@@ -22,29 +22,29 @@ impl Machine {
 
 impl World {
     pub(super) fn count_or_strike(&mut self, notice: Notice) {
-        let (place, what) = match notice {
+        let (host, what) = match notice {
             Notice::StepSent(shard) => return self.maybe_strike(shard),
-            Notice::Started(place) => (place, "starts during a move"),
-            Notice::Installed(place) => (place, "installs during a move"),
-            Notice::Checkpointed(place) => (place, "checkpoints during a move"),
-            Notice::Troubled(place, Trouble::FullDisk) => (place, "full disks during a move"),
-            Notice::Troubled(place, Trouble::StalledDisk) => (place, "stalled disks during a move"),
-            Notice::Troubled(place, Trouble::MemoryLimit) => {
-                (place, "refusals for lack of memory during a move")
+            Notice::Started(host) => (host, "starts during a move"),
+            Notice::Installed(host) => (host, "installs during a move"),
+            Notice::Checkpointed(host) => (host, "checkpoints during a move"),
+            Notice::Troubled(host, Trouble::FullDisk) => (host, "full disks during a move"),
+            Notice::Troubled(host, Trouble::StalledDisk) => (host, "stalled disks during a move"),
+            Notice::Troubled(host, Trouble::MemoryLimit) => {
+                (host, "refusals for lack of memory during a move")
             }
-            Notice::Troubled(place, Trouble::LeadershipTransfer) => {
-                (place, "leadership transfers during a move")
+            Notice::Troubled(host, Trouble::LeadershipTransfer) => {
+                (host, "leadership transfers during a move")
             }
-            Notice::Troubled(place, Trouble::ChangeOfMembers) => (place, "changes of members during a move"),
-            Notice::Struck(place) => {
-                count_if(self.machines[place].holds_writes(), "faults of a leader during its hold");
-                if self.leader(self.machines[place].cluster) != Some(place) {
+            Notice::Troubled(host, Trouble::ChangeOfMembers) => (host, "changes of members during a move"),
+            Notice::Struck(host) => {
+                count_if(self.machines[host].holds_writes(), "faults of a leader during its hold");
+                if self.leader(self.machines[host].cluster) != Some(host) {
                     return;
                 }
-                (place, "faults of a leader during a move")
+                (host, "faults of a leader during a move")
             }
         };
-        count_if(self.machines[place].is_in_move(), what);
+        count_if(self.machines[host].is_in_move(), what);
     }
 
     /// Sometimes lets a leader fail around the time at which a shard handles a request of a move.

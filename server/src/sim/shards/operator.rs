@@ -201,7 +201,7 @@ async fn check_end(watchers: &[Task]) {
         sleep(20 * MILLISECOND).await;
     }
     world(|world| {
-        (0..world.machines.len()).for_each(|place| world.check_store(place));
+        (0..world.machines.len()).for_each(|host| world.check_store(host));
         let owned: usize = shards.map(|shard| world.oracle.owned(shard).len()).sum();
         assert_eq!(owned, usize::from(SLOTS), "not every slot has an owner");
         world.oracle.check_receipts();

@@ -120,8 +120,8 @@ impl Oracle {
         }
         assert_eq!(index, self.last(shard) + 1, "shard {shard} skips an entry");
         let (mut change, mut call) = (None, None);
-        if let Some((now, Some(place), write)) = entry.any_write() {
-            call = Some(self.write(shard, index, now, place, write));
+        if let Some((now, Some(host), write)) = entry.any_write() {
+            call = Some(self.write(shard, index, now, host, write));
         } else if let Some(step) = entry.shard_step() {
             change = self.step(shard, index, step);
         } else if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
@@ -150,13 +150,13 @@ impl Oracle {
         shard: ShardId,
         index: Index,
         now: Timestamp,
-        place: SessionSequence,
+        host: SessionSequence,
         bytes: &[u8],
     ) -> Call {
-        let call = self.calls[&(shard, place.session, place.sequence)];
-        let (lowest, done) = self.log(shard).sessions.entry(place.session).or_default();
-        *lowest = place.lowest_open.max(*lowest);
-        if place.sequence < *lowest || !done.insert(place.sequence) {
+        let call = self.calls[&(shard, host.session, host.sequence)];
+        let (lowest, done) = self.log(shard).sessions.entry(host.session).or_default();
+        *lowest = host.lowest_open.max(*lowest);
+        if host.sequence < *lowest || !done.insert(host.sequence) {
             return call;
         }
         let (write, revision) = (parse::<Write<'_>>(bytes).unwrap(), index + self.logs[&shard].offset);

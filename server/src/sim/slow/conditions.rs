@@ -3,7 +3,7 @@
 
 use super::load::TIMEOUT;
 use super::plan::{Direction, Fault, Plan};
-use crate::sim::world::nodes::Place;
+use crate::sim::world::nodes::Host;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
 
 /// Writes that begin this long after the last fault must succeed.
@@ -24,7 +24,7 @@ pub(super) struct Condition {
     pub(super) burst: Moment,
     pub(super) distance: Moment,
     pub(super) loss_percent: u64,
-    cut_from: Vec<Place>,
+    cut_from: Vec<Host>,
     pub(super) sync: Moment,
     pub(super) is_hung: bool,
     pub(super) is_full: bool,
@@ -47,8 +47,8 @@ impl<'a> Conditions<'a> {
         Self { plan, of: vec![healthy; plan.m] }
     }
 
-    pub(super) fn add(&mut self, place: Place, fault: Fault) {
-        let its = &mut self.of[place];
+    pub(super) fn add(&mut self, host: Host, fault: Fault) {
+        let its = &mut self.of[host];
         its.has_fault = true;
         match fault {
             Fault::Bandwidth(direction, percent) => {
@@ -62,19 +62,19 @@ impl<'a> Conditions<'a> {
             Fault::BurstMs(time) => its.burst = time * MILLISECOND,
             Fault::DistanceMs(more) => its.distance += more * MILLISECOND,
             Fault::LossPercent(percent) => its.loss_percent = percent,
-            Fault::Cut(further) => its.cut_from.push((place + further) % self.plan.m),
+            Fault::Cut(further) => its.cut_from.push((host + further) % self.plan.m),
             Fault::SyncMs(time) => its.sync = time * MILLISECOND,
             Fault::HungDisk => its.is_hung = true,
             Fault::FullDisk => its.is_full = true,
         }
     }
 
-    pub(super) fn is_cut(&self, one: Place, other: Place) -> bool {
+    pub(super) fn is_cut(&self, one: Host, other: Host) -> bool {
         self.of[one].cut_from.contains(&other) || self.of[other].cut_from.contains(&one)
     }
 
     /// The time after which writes must succeed; none if no node could be elected and commit in time.
-    pub(super) fn bound(&self, leader: Option<Place>) -> Option<Moment> {
+    pub(super) fn bound(&self, leader: Option<Host>) -> Option<Moment> {
         // A lossy leader gets most of the load through, and a successor must carry 2.5 times that (R44).
         if self.plan.headroom < 3 && self.of.iter().any(|its| its.loss_percent > 0) {
             return None;
@@ -85,11 +85,11 @@ impl<'a> Conditions<'a> {
     }
 
     /// How long the links that a node needs may take to drain, and the disks to store a vote; none if it could not lead.
-    fn could_lead(&self, node: Place, leads: bool) -> Option<Moment> {
+    fn could_lead(&self, node: Host, leads: bool) -> Option<Moment> {
         if 2 * self.of[node].incoming < 3 * self.plan.load() {
             return None; // The clients would not get through.
         }
-        let votes = |other: Place| {
+        let votes = |other: Host| {
             let its = &self.of[other];
             let is_out = its.is_hung
                 || its.is_full
@@ -98,8 +98,8 @@ impl<'a> Conditions<'a> {
             !is_out && !self.is_cut(node, other)
         };
         let stores =
-            |other: Place| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
-        let wait_for = |count: usize, helps: &dyn Fn(Place) -> bool| {
+            |other: Host| votes(other) && self.of[other].sync <= QUICK_SYNC && self.drain(node, other) == 0;
+        let wait_for = |count: usize, helps: &dyn Fn(Host) -> bool| {
             let helpers = (0..self.plan.m).filter(|other| helps(node) && helps(*other));
             let mut drains: Vec<_> = helpers
                 .map(|its| self.drain(node, its).max(self.drain(its, node)) + 2 * self.of[its].sync)
@@ -112,7 +112,7 @@ impl<'a> Conditions<'a> {
     }
 
     /// How long a link takes for the writes of one timeout; zero if it carries the load with half as much to spare.
-    fn drain(&self, from: Place, to: Place) -> Moment {
+    fn drain(&self, from: Host, to: Host) -> Moment {
         let rate = (self.of[from].outgoing / self.plan.sharers()).min(self.of[to].incoming);
         if from == to || 2 * rate >= 3 * self.plan.load() { 0 } else { TIMEOUT * self.plan.load() / rate }
     }

@@ -8,7 +8,7 @@ use quorate_protocol::{Index, parse};
 
 use super::machine::Machine;
 use crate::sim::effects::encoded;
-use crate::sim::world::nodes::Place;
+use crate::sim::world::nodes::Host;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, now};
 
 pub(super) const WRITES_PER_SECOND: u64 = 20;
@@ -18,7 +18,7 @@ pub(super) const TIMEOUT: Moment = 2 * SECOND;
 #[derive(Default)]
 pub(super) struct Load {
     /// The writes without a result, and the node that has each.
-    open: BTreeMap<Moment, Option<Place>>,
+    open: BTreeMap<Moment, Option<Host>>,
     pub(super) acknowledged: Vec<(Moment, Index)>,
     /// The newest write that has failed.
     pub(super) failed: Moment,
@@ -28,7 +28,7 @@ pub(super) struct Load {
 
 impl Load {
     /// Begins a write, and sends all that the leader does not have.
-    pub(super) fn write(&mut self, value_bytes: u64, leader: Option<Place>, machines: &mut [Machine]) {
+    pub(super) fn write(&mut self, value_bytes: u64, leader: Option<Host>, machines: &mut [Machine]) {
         self.open.insert(now(), None);
         if let Some(began) = now().checked_sub(TIMEOUT) {
             self.fail(began);
@@ -45,7 +45,7 @@ impl Load {
         }
     }
 
-    pub(super) fn hear(&mut self, from: Place, answer: &[u8]) {
+    pub(super) fn hear(&mut self, from: Host, answer: &[u8]) {
         let Response { id, outcome } = parse(answer).unwrap();
         match outcome {
             Outcome::Written { receipt, .. } => {

@@ -16,14 +16,14 @@ use crate::replica::Time;
 use crate::sim::effects::Effect;
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process};
-use crate::sim::world::nodes::Place;
+use crate::sim::world::nodes::Host;
 use crate::sim::world::seed::{MILLISECOND, Moment, any, below, instant, now, wall_clock};
 
 /// Production ticks more often, which would make the runs expensive.
 const TICK: Moment = 25 * MILLISECOND;
 
 pub(super) struct Machine {
-    place: Place,
+    host: Host,
     pub(super) process: Process,
     pub(super) requests: Vec<Vec<u8>>,
     events: Vec<Event<'static>>,
@@ -36,14 +36,14 @@ pub(super) struct Machine {
     asked: Vec<(Moment, LogCommand)>,
 }
 
-pub(super) fn member(place: Place) -> Member {
-    Member { node: node_id(place as u8 + 1), incarnation: Incarnation(place as u64 + 1) }
+pub(super) fn member(host: Host) -> Member {
+    Member { node: node_id(host as u8 + 1), incarnation: Incarnation(host as u64 + 1) }
 }
 
 impl Machine {
     /// Starts all nodes, and connects them.
     pub(super) fn all(plan: &Plan) -> Vec<Self> {
-        let mut all: Vec<_> = (0..plan.m).map(|place| Self::start(plan, place)).collect();
+        let mut all: Vec<_> = (0..plan.m).map(|host| Self::start(plan, host)).collect();
         for (from, to) in (0..plan.m).flat_map(|from| (0..plan.m).map(move |to| (from, to))) {
             let Ok([caller, called]) = all.get_disjoint_mut([from, to]) else { continue };
             called.process.meet_caller(&caller.process.node.introduction()).unwrap();
@@ -57,8 +57,8 @@ impl Machine {
         all
     }
 
-    fn start(plan: &Plan, place: Place) -> Self {
-        let (disk, Member { node, incarnation }) = (SimDisk::default(), member(place));
+    fn start(plan: &Plan, host: Host) -> Self {
+        let (disk, Member { node, incarnation }) = (SimDisk::default(), member(host));
         let directory = DirectorySettings {
             cluster: "sim".into(),
             node,
@@ -72,19 +72,19 @@ impl Machine {
         let opened = process::open(&disk, &directory, incarnation, log, &settings).unwrap();
         let process = Process::new(&disk, opened, settings, usize::MAX);
         let (requests, events, blocked_until, effects, sync, asked) = Default::default();
-        Self { place, process, requests, events, next_tick: below(TICK), blocked_until, effects, sync, asked }
+        Self { host, process, requests, events, next_tick: below(TICK), blocked_until, effects, sync, asked }
     }
 
     pub(super) fn step(&mut self, condition: &Condition, network: &mut Network, load: &mut Load) {
         if self.blocked_until <= now() && self.effects.is_empty() {
-            self.maybe_turn(network);
+            self.maybe_iterate(network);
         }
         while self.blocked_until <= now()
             && let Some(effect) = self.effects.pop_front()
         {
             match effect {
-                Effect::Send { to, message } => network.send(self.place, usize::from(to.get()) - 1, message),
-                Effect::Respond { message, .. } => load.hear(self.place, &message),
+                Effect::Send { to, message } => network.send(self.host, usize::from(to.get()) - 1, message),
+                Effect::Respond { message, .. } => load.hear(self.host, &message),
                 Effect::Log(command) => self.asked.push((now(), command)),
                 Effect::ReadLog(its) => {
                     self.events.push(Event::LogRead { to: its.to, read: self.process.read_log(its) })
@@ -99,12 +99,12 @@ impl Machine {
         }
     }
 
-    fn maybe_turn(&mut self, network: &mut Network) {
+    fn maybe_iterate(&mut self, network: &mut Network) {
         if now() >= self.next_tick {
             self.next_tick = now() + TICK - (now() - self.next_tick) % TICK;
             self.events.push(Event::Tick);
         }
-        let (process, first) = (&mut self.process, network.receive(self.place));
+        let (process, first) = (&mut self.process, network.receive(self.host));
         if first.is_none()
             && self.events.is_empty()
             && self.requests.is_empty()
@@ -113,9 +113,9 @@ impl Machine {
             return;
         }
         let time = Time::from_micros(now());
-        let _span = tracing::info_span!("node", id = self.place + 1, ?time).entered();
+        let _span = tracing::info_span!("node", id = self.host + 1, ?time).entered();
         process.effects.wall_clock = wall_clock(0);
-        for (from, arrival) in std::iter::successors(first, |_| network.receive(self.place)) {
+        for (from, arrival) in std::iter::successors(first, |_| network.receive(self.host)) {
             let event = match &arrival {
                 Arrival::Frame(bytes) => Event::message(member(from), bytes).unwrap(),
                 Arrival::Part(began) => {
@@ -128,7 +128,7 @@ impl Machine {
         for bytes in self.requests.drain(..) {
             process.handle(time, Event::Request { client: 1, request: Request::parse(&bytes).unwrap() });
         }
-        match process.finish_turn(time) {
+        match process.finish_iteration(time) {
             Err(NodeError::DiskTimeout(_)) => self.blocked_until = Moment::MAX,
             other => other.unwrap(),
         }

@@ -19,7 +19,7 @@ mod plan;
 
 use quorate_protocol::health::{Problem, ProblemKind};
 
-use super::world::nodes::Place;
+use super::world::nodes::Host;
 use super::world::seed::{MILLISECOND, Moment, SECOND, advance_to, below, note, now};
 use crate::replica::Time;
 use conditions::{Conditions, RECOVERY_MAX};
@@ -43,7 +43,7 @@ struct Run<'a> {
     network: Network,
     load: Load,
     /// The last node that has led, and how often that has changed since the last fault.
-    leader: Place,
+    leader: Host,
     changes: u32,
     /// When a problem was first due and missing. The run goes on, so that this hides no worse failure.
     unreported: Option<Moment>,
@@ -92,9 +92,9 @@ impl Run<'_> {
     fn add(&mut self, faults: &Faults) {
         self.changes = 0;
         for (further, fault) in faults {
-            let place = (self.leader + further) % self.plan.m;
-            note(|| format!("node {} gets {fault:?}", place + 1));
-            self.conditions.add(place, *fault);
+            let host = (self.leader + further) % self.plan.m;
+            note(|| format!("node {} gets {fault:?}", host + 1));
+            self.conditions.add(host, *fault);
         }
     }
 
@@ -147,21 +147,21 @@ impl Run<'_> {
         }
     }
 
-    fn newest_leader(&self) -> Option<Place> {
-        let term = |place: Place| {
-            let replica = self.machines[place].process.node.replica()?;
-            replica.is_leader().then(|| (replica.term(), place))
+    fn newest_leader(&self) -> Option<Host> {
+        let term = |host: Host| {
+            let replica = self.machines[host].process.node.replica()?;
+            replica.is_leader().then(|| (replica.term(), host))
         };
-        (0..self.plan.m).filter_map(term).max().map(|(_, place)| place)
+        (0..self.plan.m).filter_map(term).max().map(|(_, host)| host)
     }
 
     /// Whether `quorate status` would learn of a real problem. It also notices a node that does not answer.
     fn is_reported(&self) -> bool {
-        let faulty = || (0..self.plan.m).filter(|place| self.conditions.of[*place].has_fault);
-        self.machines.iter().enumerate().any(|(place, machine)| {
+        let faulty = || (0..self.plan.m).filter(|host| self.conditions.of[*host].has_fault);
+        self.machines.iter().enumerate().any(|(host, machine)| {
             let is_real = |problem: &Problem| {
                 problem.kind == ProblemKind::SlowWrites
-                    || faulty().any(|its| its == place || problem.nodes.contains(member(its).node))
+                    || faulty().any(|its| its == host || problem.nodes.contains(member(its).node))
             };
             machine.blocked_until > now() + TIMEOUT
                 || machine.process.node.health().problems.iter().any(is_real)

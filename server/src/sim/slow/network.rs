@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use super::STEP;
 use super::conditions::Conditions;
-use crate::sim::world::nodes::Place;
+use crate::sim::world::nodes::Host;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, now};
 
 /// Packets are small, as the links are thin.
@@ -31,11 +31,11 @@ struct Link {
 pub(super) struct Network {
     links: Vec<Vec<Link>>,
     /// The links that have frames, in the order in which they get to send.
-    waiting: Vec<(Place, Place)>,
+    waiting: Vec<(Host, Host)>,
     /// Until when each node's outgoing and incoming bandwidth is used up, for each of its links.
     used_until: Vec<Vec<[Moment; 2]>>,
     /// The packets on their way to each node, with their senders, by their time of arrival.
-    packets: Vec<VecDeque<(Moment, Place, Arrival)>>,
+    packets: Vec<VecDeque<(Moment, Host, Arrival)>>,
 }
 
 impl Network {
@@ -48,7 +48,7 @@ impl Network {
         }
     }
 
-    pub(super) fn send(&mut self, from: Place, to: Place, frame: Vec<u8>) {
+    pub(super) fn send(&mut self, from: Host, to: Host, frame: Vec<u8>) {
         let frames = &mut self.links[from][to].frames;
         if frames.is_empty() {
             self.waiting.push((from, to));
@@ -56,7 +56,7 @@ impl Network {
         frames.push_back(frame);
     }
 
-    pub(super) fn receive(&mut self, to: Place) -> Option<(Place, Arrival)> {
+    pub(super) fn receive(&mut self, to: Host) -> Option<(Host, Arrival)> {
         self.packets[to].front().filter(|(at, ..)| *at <= now())?;
         self.packets[to].pop_front().map(|(_, from, arrival)| (from, arrival))
     }
@@ -75,7 +75,7 @@ impl Network {
         }
     }
 
-    fn maybe_send_packet(&mut self, from: Place, to: Place, conditions: &Conditions<'_>) -> bool {
+    fn maybe_send_packet(&mut self, from: Host, to: Host, conditions: &Conditions<'_>) -> bool {
         let (link, sender, receiver) = (&mut self.links[from][to], &conditions.of[from], &conditions.of[to]);
         let share = |other| if conditions.plan.is_shared { 0 } else { other };
         let ends = [(from, share(to), 0, sender.outgoing), (to, share(from), 1, receiver.incoming)];

@@ -31,7 +31,7 @@ pub(super) enum Fault {
     BurstMs(u64),
     DistanceMs(u64),
     LossPercent(u64),
-    /// Nothing passes between it and the node that is this many places further.
+    /// Nothing passes between it and the node that is this many hosts further.
     Cut(usize),
     SyncMs(u64),
     HungDisk,

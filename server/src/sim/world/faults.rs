@@ -1,6 +1,6 @@
 //! Kills, pauses and isolates nodes, fills and stalls their disks, and limits their memory.
 
-use super::nodes::{Machine, Place};
+use super::nodes::{Host, Machine};
 use super::seed::{MILLISECOND, SECOND, among, any, below, count, note, now, one_in, one_of};
 use super::tasks::spawn;
 use super::{Cluster, Notice, Scenario, World, members};
@@ -23,12 +23,12 @@ impl<S: Scenario> World<S> {
     pub(crate) fn heal(&mut self) {
         self.is_faulty = false;
         self.network.cuts.clear();
-        for place in 0..self.machines.len() {
-            let machine = &mut self.machines[place];
+        for host in 0..self.machines.len() {
+            let machine = &mut self.machines[host];
             (machine.paused_until, machine.full_until, machine.stalled_until) = (0, 0, 0);
-            self.limit_memory(place, None);
-            self.end_isolation(place);
-            self.start(place);
+            self.limit_memory(host, None);
+            self.end_isolation(host);
+            self.start(host);
         }
     }
 
@@ -37,52 +37,52 @@ impl<S: Scenario> World<S> {
             return;
         }
         self.after(below(self.plan.fault_pause), Self::fault);
-        let place = among(self.machines.len());
-        let cluster = self.machines[place].cluster;
+        let host = among(self.machines.len());
+        let cluster = self.machines[host].cluster;
         match below(10) {
             0 => {
                 count("power cuts of a whole cluster");
-                self.places(cluster).for_each(|place| self.crash(place, Some(Kept::Random(any()))));
+                self.hosts(cluster).for_each(|host| self.crash(host, Some(Kept::Random(any()))));
             }
             // A follower that stays behind for long, while its cluster goes on.
-            1..4 if self.places(cluster).len() == 3 && self.leader(cluster) != Some(place) => {
+            1..4 if self.hosts(cluster).len() == 3 && self.leader(cluster) != Some(host) => {
                 count("stale followers");
-                self.isolate(place, below(3 * SECOND));
+                self.isolate(host, below(3 * SECOND));
             }
             4 => self.fill_memory(cluster),
-            _ => self.strike(place),
+            _ => self.strike(host),
         }
     }
 
-    pub(crate) fn strike(&mut self, place: Place) {
-        let (machine, cluster) = (&self.machines[place], self.machines[place].cluster);
-        let is_cluster_well = self.places(cluster).all(|its| self.machines[its].is_well());
+    pub(crate) fn strike(&mut self, host: Host) {
+        let (machine, cluster) = (&self.machines[host], self.machines[host].cluster);
+        let is_cluster_well = self.hosts(cluster).all(|its| self.machines[its].is_well());
         if !self.is_faulty || !machine.is_well() || !(is_cluster_well || one_in(4)) {
             return;
         }
-        S::notice(self, Notice::Struck(place));
+        S::notice(self, Notice::Struck(host));
         let time = below(800 * MILLISECOND);
         match below(9) {
-            0 => self.crash(place, None),
-            1 => self.crash(place, Some(one_of(&[Kept::Nothing, Kept::Random(any())]))),
-            2 => self.isolate(place, time),
+            0 => self.crash(host, None),
+            1 => self.crash(host, Some(one_of(&[Kept::Nothing, Kept::Random(any())]))),
+            2 => self.isolate(host, time),
             3 => {
-                note(|| format!("node {place} of cluster {cluster} has a full disk for {time} µs"));
+                note(|| format!("node {host} of cluster {cluster} has a full disk for {time} µs"));
                 // A node needs room to form its cluster, and stops without it.
-                if self.machines[place].applied().is_some() {
-                    self.machines[place].full_until = now() + time;
+                if self.machines[host].applied().is_some() {
+                    self.machines[host].full_until = now() + time;
                 }
             }
             4 => {
-                note(|| format!("the disk of node {place} of cluster {cluster} stalls for {time} µs"));
-                self.machines[place].stalled_until = now() + time;
+                note(|| format!("the disk of node {host} of cluster {cluster} stalls for {time} µs"));
+                self.machines[host].stalled_until = now() + time;
             }
             5 => _ = spawn(members::transfer_leadership::<S>(cluster)),
             6 | 7 => _ = spawn(members::change::<S>(cluster)),
             _ => {
-                note(|| format!("node {place} of cluster {cluster} pauses for {time} µs"));
+                note(|| format!("node {host} of cluster {cluster} pauses for {time} µs"));
                 count("pauses");
-                self.machines[place].paused_until = now() + time;
+                self.machines[host].paused_until = now() + time;
             }
         }
     }
@@ -94,44 +94,42 @@ impl<S: Scenario> World<S> {
         };
         let bytes_max = store.memory_bytes() + below(one_of(&[256, 4096]));
         note(|| format!("cluster {cluster} gets a memory limit of {bytes_max} bytes"));
-        self.places(cluster).for_each(|place| self.limit_memory(place, Some(bytes_max)));
+        self.hosts(cluster).for_each(|host| self.limit_memory(host, Some(bytes_max)));
         self.after(SECOND + below(2 * SECOND), move |world| {
-            world.places(cluster).for_each(|place| world.limit_memory(place, None));
+            world.hosts(cluster).for_each(|host| world.limit_memory(host, None));
         });
     }
 
     /// Another limit takes a restart.
-    fn limit_memory(&mut self, place: Place, bytes_max: Option<u64>) {
-        if std::mem::replace(&mut self.machines[place].memory_bytes_max, bytes_max) != bytes_max {
-            self.kill(place, None);
-            self.start(place);
+    fn limit_memory(&mut self, host: Host, bytes_max: Option<u64>) {
+        if std::mem::replace(&mut self.machines[host].memory_bytes_max, bytes_max) != bytes_max {
+            self.kill(host, None);
+            self.start(host);
         }
     }
 
-    fn crash(&mut self, place: Place, kept: Option<Kept>) {
-        note(|| format!("node {place} of cluster {} dies ({kept:?})", self.machines[place].cluster));
+    fn crash(&mut self, host: Host, kept: Option<Kept>) {
+        note(|| format!("node {host} of cluster {} dies ({kept:?})", self.machines[host].cluster));
         count(if kept.is_some() { "power cuts" } else { "kills" });
-        self.kill(place, kept);
-        self.after(below(one_of(&[20, 500]) * MILLISECOND), move |world| world.start(place));
+        self.kill(host, kept);
+        self.after(below(one_of(&[20, 500]) * MILLISECOND), move |world| world.start(host));
     }
 
-    fn isolate(&mut self, place: Place, time: u64) {
-        note(|| {
-            format!("node {place} of cluster {} is isolated for {time} µs", self.machines[place].cluster)
-        });
+    fn isolate(&mut self, host: Host, time: u64) {
+        note(|| format!("node {host} of cluster {} is isolated for {time} µs", self.machines[host].cluster));
         count("isolations");
-        self.machines[place].isolated_until = now() + time;
+        self.machines[host].isolated_until = now() + time;
         self.after(time, move |world| {
-            if world.machines[place].isolated_until <= now() {
-                world.end_isolation(place);
+            if world.machines[host].isolated_until <= now() {
+                world.end_isolation(host);
             }
         });
     }
 
     /// Messages were lost, so the node needs new connections.
-    fn end_isolation(&mut self, place: Place) {
-        if std::mem::take(&mut self.machines[place].isolated_until) > 0 {
-            self.disconnect(place);
+    fn end_isolation(&mut self, host: Host) {
+        if std::mem::take(&mut self.machines[host].isolated_until) > 0 {
+            self.disconnect(host);
         }
     }
 }

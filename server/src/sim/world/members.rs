@@ -18,7 +18,7 @@ pub(super) async fn transfer_leadership<S: Scenario>(cluster: Cluster) {
 }
 
 pub(super) async fn change<S: Scenario>(cluster: Cluster) {
-    let replicas = with(|world: &mut World<S>| world.places(cluster).len());
+    let replicas = with(|world: &mut World<S>| world.hosts(cluster).len());
     if replicas == 1 || !with(|world: &mut World<S>| world.changing.insert(cluster)) {
         return;
     }
@@ -51,7 +51,7 @@ async fn configure<S: Scenario>(cluster: Cluster, change: ConfigurationChange) -
 async fn ask<S: Scenario>(cluster: Cluster, operation: Operation<'_>, trouble: Trouble) -> bool {
     let send = |world: &mut World<S>| {
         let leader = world.leader(cluster)?;
-        let replica = leader - world.places(cluster).start;
+        let replica = leader - world.hosts(cluster).start;
         Some((leader, world.request((cluster, cluster), replica, Kind::Read, &plain(operation.clone()))?))
     };
     let Some((leader, answers)) = with(send) else { return false };

@@ -25,7 +25,7 @@ use quorate_protocol::{Index, Quorums};
 
 use crate::store::Store;
 use network::Network;
-use nodes::{Link, Machine, Place};
+use nodes::{Host, Link, Machine};
 use seed::{Moment, SECOND, below, now, one_in};
 use tasks::Tasks;
 
@@ -57,13 +57,13 @@ pub(crate) trait Scenario: Sized + 'static {
 /// What a scenario may count, or answer with a fault.
 #[derive(Clone, Copy)]
 pub(crate) enum Notice {
-    Started(Place),
-    Installed(Place),
-    Checkpointed(Place),
+    Started(Host),
+    Installed(Host),
+    Checkpointed(Host),
     /// The node is about to fail.
-    Struck(Place),
+    Struck(Host),
     /// This has had an effect on the node.
-    Troubled(Place, Trouble),
+    Troubled(Host, Trouble),
     StepSent(Cluster),
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct World<S> {
     pub(crate) plan: Plan,
     pub(crate) machines: Vec<Machine>,
     /// The connections between nodes, by sender and receiver.
-    links: BTreeMap<(Place, Place), Link>,
+    links: BTreeMap<(Host, Host), Link>,
     pub(crate) network: Network,
     /// The clusters whose members an operator is changing.
     changing: BTreeSet<Cluster>,
@@ -154,7 +154,7 @@ impl<S: Scenario> World<S> {
             scenario,
         })));
         let mut tasks = Tasks::new();
-        with(|world: &mut Self| (0..world.machines.len()).for_each(|place| world.start(place)));
+        with(|world: &mut Self| (0..world.machines.len()).for_each(|host| world.start(host)));
         let operator = tasks::spawn(operator);
         loop {
             tasks.run_ready();

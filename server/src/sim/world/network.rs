@@ -8,7 +8,7 @@ use quorate_protocol::response::{Obstacle, Outcome};
 use smol::channel::{self, Receiver, Sender};
 
 use super::calls::outcome;
-use super::nodes::{Arrived, Place};
+use super::nodes::{Arrived, Host};
 use super::seed::{self, MILLISECOND, Moment, SECOND, among, below, count, now, one_in, one_of};
 use super::{Cluster, Notice, Scenario, Trouble, World};
 use crate::node::{ClientId, Event};
@@ -40,14 +40,14 @@ pub(crate) struct Network {
 struct Connection {
     /// The cluster at whose site the client runs.
     site: Cluster,
-    to: Place,
+    to: Host,
     answers: Sender<Vec<u8>>,
     /// When its last answer arrives.
     busy_until: Moment,
 }
 
 impl Network {
-    pub(crate) fn close_all(&mut self, to: Place) {
+    pub(crate) fn close_all(&mut self, to: Host) {
         self.connections.retain(|_, connection| connection.to != to);
     }
 
@@ -71,8 +71,8 @@ impl<S: Scenario> World<S> {
         kind: Kind,
         request: &[u8],
     ) -> Option<Answers> {
-        let places = self.places(cluster);
-        let to = places.start + replica % places.len();
+        let hosts = self.hosts(cluster);
+        let to = hosts.start + replica % hosts.len();
         self.machines[to].life.as_ref()?;
         let (client, request) = (self.network.next(), Rc::<[u8]>::from(request));
         let (sender, answers) = channel::unbounded();
@@ -104,7 +104,7 @@ impl<S: Scenario> World<S> {
         Some(answers)
     }
 
-    pub(crate) fn respond(&mut self, from: Place, client: ClientId, answer: Vec<u8>) {
+    pub(crate) fn respond(&mut self, from: Host, client: ClientId, answer: Vec<u8>) {
         seed::hash(&answer);
         if self.machines[from].memory_bytes_max.is_some()
             && matches!(outcome(&answer), Some(Outcome::Refused(refusal)) if refusal == Obstacle::MemoryFull.into())

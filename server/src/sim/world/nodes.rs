@@ -22,8 +22,8 @@ use crate::store::Store;
 
 const TICK: Moment = 25 * MILLISECOND;
 
-/// A node's place among those of all clusters.
-pub(crate) type Place = usize;
+/// A node's host among those of all clusters.
+pub(crate) type Host = usize;
 
 pub(crate) struct Machine {
     pub(crate) cluster: Cluster,
@@ -55,7 +55,7 @@ pub(crate) struct Life {
     peers: NodeSet,
 }
 
-/// What waits for a node's next turn.
+/// What waits for a node's next iteration.
 pub(crate) enum Arrived {
     Event(Event<'static>),
     Message(Member, Vec<u8>),
@@ -113,18 +113,18 @@ pub(super) fn address(node: NodeId) -> String {
 }
 
 impl<S: Scenario> World<S> {
-    pub(crate) fn places(&self, cluster: Cluster) -> std::ops::Range<Place> {
+    pub(crate) fn hosts(&self, cluster: Cluster) -> std::ops::Range<Host> {
         let first = self.machines.partition_point(|machine| machine.cluster < cluster);
         first..first + usize::from(self.plan.quorums[usize::from(cluster) - 1].replicas())
     }
 
     /// The leader of the highest term.
-    pub(crate) fn leader(&self, cluster: Cluster) -> Option<Place> {
-        let term = |place: Place| {
-            let replica = self.machines[place].life.as_ref()?.process.node.replica()?;
-            replica.is_leader().then(|| (replica.term(), place))
+    pub(crate) fn leader(&self, cluster: Cluster) -> Option<Host> {
+        let term = |host: Host| {
+            let replica = self.machines[host].life.as_ref()?.process.node.replica()?;
+            replica.is_leader().then(|| (replica.term(), host))
         };
-        self.places(cluster).filter_map(term).max().map(|(_, place)| place)
+        self.hosts(cluster).filter_map(term).max().map(|(_, host)| host)
     }
 
     /// The n and m with which a cluster is led now.
@@ -133,12 +133,12 @@ impl<S: Scenario> World<S> {
         Some((quorums.quorum(), quorums.replicas()))
     }
 
-    pub(crate) fn start(&mut self, place: Place) {
-        let Machine { cluster, member, ref disk, memory_bytes_max, life: None, .. } = self.machines[place]
+    pub(crate) fn start(&mut self, host: Host) {
+        let Machine { cluster, member, ref disk, memory_bytes_max, life: None, .. } = self.machines[host]
         else {
             return;
         };
-        let replicas = self.places(cluster).len() as u8;
+        let replicas = self.hosts(cluster).len() as u8;
         let directory = DirectorySettings {
             cluster: "sim".into(),
             node: member.node,
@@ -179,58 +179,58 @@ impl<S: Scenario> World<S> {
             is_checkpoint_due: false,
             peers,
         };
-        self.machines[place].life = Some(life);
-        S::notice(self, Notice::Started(place));
-        self.check_store(place);
-        self.tick(place);
-        self.places(cluster).for_each(|its| self.connect(its));
+        self.machines[host].life = Some(life);
+        S::notice(self, Notice::Started(host));
+        self.check_store(host);
+        self.tick(host);
+        self.hosts(cluster).for_each(|its| self.connect(its));
     }
 
     /// Ends a node's process. If `kept` is given, its machine loses power, too.
-    pub(crate) fn kill(&mut self, place: Place, kept: Option<Kept>) {
-        let machine = &mut self.machines[place];
+    pub(crate) fn kill(&mut self, host: Host, kept: Option<Kept>) {
+        let machine = &mut self.machines[host];
         (machine.life, machine.paused_until, machine.lives) = (None, 0, machine.lives + 1);
         let images = machine.disk.images();
         machine.disk = SimDisk::with(match kept {
             Some(kept) => images.crashed(kept),
             None => images,
         });
-        self.network.close_all(place);
-        self.disconnect(place);
+        self.network.close_all(host);
+        self.disconnect(host);
     }
 
     /// Replaces the disks of all nodes of a cluster by empty ones. They form a new cluster.
     pub(crate) fn wipe(&mut self, cluster: Cluster) {
-        for place in self.places(cluster) {
-            self.kill(place, None);
-            (self.machines[place].disk, self.machines[place].full_until) = (SimDisk::default(), 0);
-            self.machines[place].member.incarnation = Incarnation(any());
+        for host in self.hosts(cluster) {
+            self.kill(host, None);
+            (self.machines[host].disk, self.machines[host].full_until) = (SimDisk::default(), 0);
+            self.machines[host].member.incarnation = Incarnation(any());
         }
-        self.places(cluster).for_each(|place| self.start(place));
+        self.hosts(cluster).for_each(|host| self.start(host));
     }
 
     /// Copies the disks of a cluster while it runs.
     pub(crate) fn copy_disks(&self, cluster: Cluster) -> Vec<SimDisk> {
-        self.places(cluster).map(|place| SimDisk::with(self.machines[place].disk.images())).collect()
+        self.hosts(cluster).map(|host| SimDisk::with(self.machines[host].disk.images())).collect()
     }
 
     /// Stops a cluster, and starts it with these disks after a `pause`.
     pub(crate) fn put_back(&mut self, cluster: Cluster, disks: Vec<SimDisk>, pause: Moment) {
-        for (place, disk) in self.places(cluster).zip(disks) {
-            self.kill(place, None);
-            self.machines[place].disk = disk;
-            self.after(pause, move |world| world.start(place));
+        for (host, disk) in self.hosts(cluster).zip(disks) {
+            self.kill(host, None);
+            self.machines[host].disk = disk;
+            self.after(pause, move |world| world.start(host));
         }
     }
 
-    pub(crate) fn disconnect(&mut self, place: Place) {
-        for other in self.places(self.machines[place].cluster) {
-            self.hang_up(place, other);
-            self.hang_up(other, place);
+    pub(crate) fn disconnect(&mut self, host: Host) {
+        for other in self.hosts(self.machines[host].cluster) {
+            self.hang_up(host, other);
+            self.hang_up(other, host);
         }
     }
 
-    fn hang_up(&mut self, from: Place, to: Place) {
+    fn hang_up(&mut self, from: Host, to: Host) {
         let node = self.machines[to].member.node;
         if self.links.remove(&(from, to)).is_some()
             && let Some(life) = &mut self.machines[from].life
@@ -239,13 +239,13 @@ impl<S: Scenario> World<S> {
                 LinkState::Down { address: address(node), fault: LinkFault::NotReached, why: String::new() };
             life.process.node.note_link(node, Some(down));
             life.inbox.push(Arrived::Event(Event::Disconnected(node)));
-            self.later(from, 0, Self::turn);
+            self.later(from, 0, Self::iterate);
         }
     }
 
     /// Connects a node to those of its peers that accept it.
-    fn connect(&mut self, from: Place) {
-        for to in self.places(self.machines[from].cluster) {
+    fn connect(&mut self, from: Host) {
+        for to in self.hosts(self.machines[from].cluster) {
             let (Some(caller), Some(called)) = (&self.machines[from].life, &self.machines[to].life) else {
                 continue;
             };
@@ -269,62 +269,62 @@ impl<S: Scenario> World<S> {
     }
 
     /// Ends the connections with the nodes that are no members any more.
-    fn set_peers(&mut self, place: Place, members: NodeSet) {
-        let before = std::mem::replace(&mut self.life(place).peers, members);
-        for other in self.places(self.machines[place].cluster) {
+    fn set_peers(&mut self, host: Host, members: NodeSet) {
+        let before = std::mem::replace(&mut self.life(host).peers, members);
+        for other in self.hosts(self.machines[host].cluster) {
             let node = self.machines[other].member.node;
             if before.contains(node) && !members.contains(node) {
-                self.hang_up(place, other);
-                self.hang_up(other, place);
+                self.hang_up(host, other);
+                self.hang_up(other, host);
             }
         }
     }
 
-    pub(crate) fn tell(&mut self, place: Place, event: Event<'static>) {
-        self.arrives(place, Arrived::Event(event));
+    pub(crate) fn tell(&mut self, host: Host, event: Event<'static>) {
+        self.arrives(host, Arrived::Event(event));
     }
 
-    pub(crate) fn arrives(&mut self, place: Place, arrived: Arrived) {
-        if let Some(life) = &mut self.machines[place].life {
+    pub(crate) fn arrives(&mut self, host: Host, arrived: Arrived) {
+        if let Some(life) = &mut self.machines[host].life {
             life.inbox.push(arrived);
-            self.turn(place);
+            self.iterate(host);
         }
     }
 
-    pub(crate) fn check_store(&self, place: Place) {
-        let machine = &self.machines[place];
+    pub(crate) fn check_store(&self, host: Host) {
+        let machine = &self.machines[host];
         if let Some((applied, store)) = machine.applied().zip(machine.store()) {
             self.scenario.check_store(machine.cluster, applied, store);
         }
     }
 
-    fn life(&mut self, place: Place) -> &mut Life {
-        self.machines[place].life.as_mut().expect("it runs")
+    fn life(&mut self, host: Host) -> &mut Life {
+        self.machines[host].life.as_mut().expect("it runs")
     }
 
     /// Schedules work for the present process of a node.
-    fn later(&mut self, place: Place, delay: Moment, work: impl FnOnce(&mut Self, Place) + 'static) {
-        let lives = self.machines[place].lives;
+    fn later(&mut self, host: Host, delay: Moment, work: impl FnOnce(&mut Self, Host) + 'static) {
+        let lives = self.machines[host].lives;
         self.after(delay, move |world| {
-            if world.machines[place].lives == lives {
-                work(world, place);
+            if world.machines[host].lives == lives {
+                work(world, host);
             }
         });
     }
 
-    fn tick(&mut self, place: Place) {
-        self.later(place, TICK - below(MILLISECOND), Self::tick);
-        if self.machines[place].paused_until <= now() {
-            self.connect(place);
-            if self.life(place).process.log.is_blocked() {
-                self.work_log(place);
+    fn tick(&mut self, host: Host) {
+        self.later(host, TICK - below(MILLISECOND), Self::tick);
+        if self.machines[host].paused_until <= now() {
+            self.connect(host);
+            if self.life(host).process.log.is_blocked() {
+                self.work_log(host);
             }
-            self.tell(place, Event::Tick);
+            self.tell(host, Event::Tick);
         }
     }
 
-    fn turn(&mut self, place: Place) {
-        let machine = &mut self.machines[place];
+    fn iterate(&mut self, host: Host) {
+        let machine = &mut self.machines[host];
         machine.find_room();
         let Some(life) = machine.life.as_mut().filter(|_| machine.paused_until <= now()) else { return };
         let (process, time) = (&mut life.process, Duration::from_micros(now() - life.began));
@@ -338,49 +338,49 @@ impl<S: Scenario> World<S> {
                 }
             }
         }
-        process.finish_turn(time).unwrap();
+        process.finish_iteration(time).unwrap();
         let (effects, has_more_to_do) = (process.effects.take(), process.node.has_more_to_do());
         let mut is_check_due = false;
         for effect in effects {
-            is_check_due |= self.carry_out(place, effect);
+            is_check_due |= self.carry_out(host, effect);
         }
         if is_check_due {
-            self.check_store(place);
+            self.check_store(host);
         }
         if has_more_to_do {
-            self.later(place, 50, Self::turn);
+            self.later(host, 50, Self::iterate);
         }
     }
 
     /// Returns whether the node's store is to be checked.
-    fn carry_out(&mut self, place: Place, effect: Effect) -> bool {
-        let cluster = self.machines[place].cluster;
+    fn carry_out(&mut self, host: Host, effect: Effect) -> bool {
+        let cluster = self.machines[host].cluster;
         match effect {
             Effect::Send { to, message } => {
-                self.send(place, self.places(cluster).start + usize::from(to.get()) - 1, message);
+                self.send(host, self.hosts(cluster).start + usize::from(to.get()) - 1, message);
             }
-            Effect::Respond { client, message } => self.respond(place, client, message),
+            Effect::Respond { client, message } => self.respond(host, client, message),
             Effect::Log(command) => {
-                if self.life(place).asked.is_empty() {
-                    self.later(place, self.delay(), Self::work_log);
+                if self.life(host).asked.is_empty() {
+                    self.later(host, self.delay(), Self::work_log);
                 }
-                self.life(place).asked.push(command);
+                self.life(host).asked.push(command);
             }
-            Effect::ReadLog(request) => self.later(place, self.delay(), move |world, place| {
-                let read = world.life(place).process.read_log(request);
-                world.tell(place, Event::LogRead { to: request.to, read });
+            Effect::ReadLog(request) => self.later(host, self.delay(), move |world, host| {
+                let read = world.life(host).process.read_log(request);
+                world.tell(host, Event::LogRead { to: request.to, read });
             }),
-            Effect::Transfer => self.later(place, self.delay(), Self::work_transfer),
+            Effect::Transfer => self.later(host, self.delay(), Self::work_transfer),
             Effect::CheckpointBegins(_) | Effect::CheckpointBlock { .. } => {
-                if !std::mem::replace(&mut self.life(place).is_checkpoint_due, true) {
-                    self.later(place, 4 * self.delay(), Self::work_checkpoint);
+                if !std::mem::replace(&mut self.life(host).is_checkpoint_due, true) {
+                    self.later(host, 4 * self.delay(), Self::work_checkpoint);
                 }
             }
             Effect::Applied { bytes, .. } => {
                 return S::applied(self, cluster, &Entry::parse(&bytes).unwrap());
             }
             Effect::Discard { .. } => return true,
-            Effect::ConnectTo(members) => self.set_peers(place, members),
+            Effect::ConnectTo(members) => self.set_peers(host, members),
             Effect::Store { .. } | Effect::Checksums(_) => {}
         }
         false
@@ -391,9 +391,9 @@ impl<S: Scenario> World<S> {
         20 + below(self.plan.delay)
     }
 
-    fn send(&mut self, from: Place, to: Place, message: Vec<u8>) {
+    fn send(&mut self, from: Host, to: Host, message: Vec<u8>) {
         let (delay, sender) = (self.delay(), self.machines[from].member);
-        let is_cut = [from, to].iter().any(|place| self.machines[*place].isolated_until > now());
+        let is_cut = [from, to].iter().any(|host| self.machines[*host].isolated_until > now());
         let Some(link) = self.links.get_mut(&(from, to)).filter(|_| !is_cut) else { return };
         link.busy_until = link.busy_until.max(now() + delay);
         let (number, delay) = (link.number, link.busy_until - now());
@@ -404,50 +404,50 @@ impl<S: Scenario> World<S> {
         });
     }
 
-    fn work_log(&mut self, place: Place) {
-        let Machine { ref disk, full_until, stalled_until, .. } = self.machines[place];
+    fn work_log(&mut self, host: Host) {
+        let Machine { ref disk, full_until, stalled_until, .. } = self.machines[host];
         if stalled_until > now() {
-            S::notice(self, Notice::Troubled(place, Trouble::StalledDisk));
-            return self.later(place, stalled_until - now(), Self::work_log);
+            S::notice(self, Notice::Troubled(host, Trouble::StalledDisk));
+            return self.later(host, stalled_until - now(), Self::work_log);
         }
         // The log has its blocks in advance. But some file systems need new ones for each write.
         let full = Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true };
         disk.fill(Room::Any);
         disk.fail((full_until > now()).then_some(full));
-        let Life { process, asked, inbox, .. } = self.life(place);
+        let Life { process, asked, inbox, .. } = self.life(host);
         asked.drain(..).for_each(|command| process.log.push(instant(now()), command));
         while let Some(event) = process.log.step(|| instant(now())).unwrap() {
             inbox.push(Arrived::Event(Event::Log(event)));
         }
         if process.log.is_blocked() {
-            S::notice(self, Notice::Troubled(place, Trouble::FullDisk));
+            S::notice(self, Notice::Troubled(host, Trouble::FullDisk));
         }
-        self.machines[place].disk.fail(None);
-        self.machines[place].find_room();
-        self.turn(place);
+        self.machines[host].disk.fail(None);
+        self.machines[host].find_room();
+        self.iterate(host);
     }
 
-    fn work_transfer(&mut self, place: Place) {
-        let process = &mut self.life(place).process;
+    fn work_transfer(&mut self, host: Host) {
+        let process = &mut self.life(host).process;
         let Some(event) = process.effects.transfers.pop_front().and_then(|command| process.transfer(command))
         else {
             return;
         };
         let installs = matches!(event, TransferEvent::Installed(_));
-        self.tell(place, Event::Transfer(event));
+        self.tell(host, Event::Transfer(event));
         if installs {
-            S::notice(self, Notice::Installed(place));
+            S::notice(self, Notice::Installed(host));
         }
     }
 
-    fn work_checkpoint(&mut self, place: Place) {
-        self.life(place).is_checkpoint_due = false;
-        while self.life(place).process.takes_checkpoint() {
-            if let Some(event) = self.life(place).process.work_checkpoint() {
+    fn work_checkpoint(&mut self, host: Host) {
+        self.life(host).is_checkpoint_due = false;
+        while self.life(host).process.takes_checkpoint() {
+            if let Some(event) = self.life(host).process.work_checkpoint() {
                 if matches!(event, CheckpointEvent::Written(_)) {
-                    S::notice(self, Notice::Checkpointed(place));
+                    S::notice(self, Notice::Checkpointed(host));
                 }
-                return self.tell(place, Event::Checkpoint(event));
+                return self.tell(host, Event::Checkpoint(event));
             }
         }
     }

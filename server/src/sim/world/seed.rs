@@ -71,7 +71,7 @@ pub(crate) fn below(end: u64) -> u64 {
     any() % end
 }
 
-/// A place in a list of this length.
+/// An index into a list of this length.
 pub(crate) fn among(length: usize) -> usize {
     below(length as u64) as usize
 }

@@ -1,7 +1,7 @@
 //! The map from keys to their records.
 //!
-//! A key is stored once, in one record with its value, revision and deadline. Three indexes hold the record's
-//! address of four bytes: a hash table, the order of the keys, and the order of the deadlines. A read or a write of
+//! A key is stored once, in one record with its value, revision and expiry. Three indexes hold the record's
+//! address of four bytes: a hash table, the order of the keys, and the order of the expiries. A read or a write of
 //! an existing key is one look-up in the hash table. Nothing iterates over that table, because its order differs
 //! between processes.
 //!
@@ -13,7 +13,7 @@
 //!
 //! - The hash table and the order of the keys have the address of every record, and no other. Only the last few
 //!   keys of a bulk load may be missing from the table.
-//! - The order of the deadlines has exactly the records with a deadline.
+//! - The order of the expiries has exactly the records with an expiry.
 //! - A call moves at most one other record, and reshapes at most two leaves. So none takes long.
 
 mod leaf;
@@ -40,8 +40,8 @@ use timeline::Timeline;
 pub(super) use order::ORDER_KEY_BYTES;
 pub(super) use page::record_bytes;
 pub(super) use table::{SLOT_BYTES, table_bytes};
-pub(super) use timeline::DEADLINE_BYTES;
-pub use timeline::DuePlace;
+pub(super) use timeline::EXPIRY_BYTES;
+pub use timeline::ExpiryKey;
 
 /// The number of keys to prefetch at once. It is large enough to use all memory accesses that a processor runs
 /// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
@@ -69,7 +69,7 @@ pub(super) struct Map {
     records: Records,
     table: Table,
     order: Order,
-    deadlines: Timeline,
+    expiries: Timeline,
     /// Fewer than [`AHEAD`] records of a bulk load that are not in the table yet, with their hashes.
     loading: Vec<(u64, Address)>,
     /// The size of all keys and values in bytes.
@@ -95,9 +95,9 @@ impl Map {
         self.bytes
     }
 
-    /// The memory of the records and of their deadlines in bytes.
+    /// The memory of the records and of their expiries in bytes.
     pub(super) fn allocated(&self) -> u64 {
-        self.allocated + self.deadlines.len() as u64 * DEADLINE_BYTES
+        self.allocated + self.expiries.len() as u64 * EXPIRY_BYTES
     }
 
     pub(super) fn addresses(&self) -> u64 {
@@ -125,23 +125,23 @@ impl Map {
         self.order.descending(&self.records, end).map(|address| self.records.get(address))
     }
 
-    /// The number of keys that have a deadline.
+    /// The number of keys that have an expiry.
     pub(super) fn expiring(&self) -> usize {
-        self.deadlines.len()
+        self.expiries.len()
     }
 
     #[inline]
-    pub(super) fn earliest_deadline(&self) -> Option<Timestamp> {
-        self.deadlines.earliest()
+    pub(super) fn earliest_expiry(&self) -> Option<Timestamp> {
+        self.expiries.earliest()
     }
 
-    /// The keys whose deadline is before `now`, the earliest first. They begin at the place `from`, if there is one.
+    /// The keys whose expiry is before `now`, the earliest first. They begin at the place `from`, if there is one.
     pub(super) fn due(
         &self,
-        from: Option<DuePlace>,
+        from: Option<ExpiryKey>,
         now: Timestamp,
-    ) -> impl Iterator<Item = (DuePlace, &[u8])> {
-        let due = self.deadlines.ascending(from).take_while(move |place| place.deadline < now);
+    ) -> impl Iterator<Item = (ExpiryKey, &[u8])> {
+        let due = self.expiries.ascending(from).take_while(move |place| place.deadline < now);
         due.map(|place| (place, self.records.key(place.address)))
     }
 
@@ -186,30 +186,30 @@ impl Map {
     #[inline(never)]
     fn replace(&mut self, hash: u64, address: Address, item: &Item<'_>) {
         let old = self.records.get(address).record;
-        let (old_bytes, old_deadline) = (Size::of(&old), old.deadline);
+        let (old_bytes, old_expiry) = (Size::of(&old), old.deadline);
         let new_bytes = Size::of(&item.record);
         if old_bytes != new_bytes {
             self.subtract(item.key, old_bytes);
             self.count(item.key, new_bytes);
         }
-        if old_deadline != item.record.deadline {
-            self.change_deadline(address, old_deadline, item.record.deadline);
+        if old_expiry != item.record.deadline {
+            self.change_expiry(address, old_expiry, item.record.deadline);
         }
         if !self.records.overwrite(address, item) {
             self.relocate(hash, address, item);
         }
     }
 
-    /// Gives a key that exists another revision and deadline. Its value is copied only if its attributes come or go.
+    /// Gives a key that exists another revision and expiry. Its value is copied only if its attributes come or go.
     pub(super) fn retime(&mut self, hash: u64, key: &[u8], revision: Index, deadline: Option<Timestamp>) {
         let address = self.table.find(&self.records, hash, key).expect("the key exists");
         let old = self.records.get(address).record;
-        let (new, old_deadline) = (Record { revision, deadline, kind: old.kind, value: &[] }, old.deadline);
+        let (new, old_expiry) = (Record { revision, deadline, kind: old.kind, value: &[] }, old.deadline);
         self.touched_kib += old.value.len() as u64 >> 10;
         if let Some(attributes) = attributes(&new).filter(|_| !old.is_plain())
             && self.records.relabel(address, revision, attributes)
         {
-            return self.change_deadline(address, old_deadline, deadline);
+            return self.change_expiry(address, old_expiry, deadline);
         }
         let value = &self.records.get(address).record.value.to_vec();
         self.replace(hash, address, &Item { key, record: Record { value, ..new } });
@@ -222,7 +222,7 @@ impl Map {
         let old = self.records.get(address).record;
         let (bytes, deadline) = (Size::of(&old), old.deadline);
         self.subtract(key, bytes);
-        self.change_deadline(address, deadline, None);
+        self.change_expiry(address, deadline, None);
         self.order.remove(&mut self.records, address);
         self.free(address);
         true
@@ -274,7 +274,7 @@ impl Map {
     fn add(&mut self, item: &Item<'_>) -> Address {
         let address = self.records.add(item);
         self.count(item.key, Size::of(&item.record));
-        self.change_deadline(address, None, item.record.deadline);
+        self.change_expiry(address, None, item.record.deadline);
         address
     }
 
@@ -302,16 +302,16 @@ impl Map {
         let deadline = self.records.get(moved.to).record.deadline;
         self.table.follow(hash, moved);
         self.order.follow(self.records.leaf(moved.to), moved);
-        self.change_deadline(moved.from, deadline, None);
-        self.change_deadline(moved.to, None, deadline);
+        self.change_expiry(moved.from, deadline, None);
+        self.change_expiry(moved.to, None, deadline);
     }
 
-    fn change_deadline(&mut self, address: Address, old: Option<Timestamp>, new: Option<Timestamp>) {
+    fn change_expiry(&mut self, address: Address, old: Option<Timestamp>, new: Option<Timestamp>) {
         if let Some(old) = old {
-            self.deadlines.remove(DuePlace { deadline: old, address });
+            self.expiries.remove(ExpiryKey { deadline: old, address });
         }
         if let Some(new) = new {
-            self.deadlines.insert(DuePlace { deadline: new, address });
+            self.expiries.insert(ExpiryKey { deadline: new, address });
         }
     }
 

@@ -1,4 +1,4 @@
-//! The index of deadlines: the addresses of the records that expire, the earliest first.
+//! The index of expiries: the addresses of the records that expire, the earliest first.
 //!
 //! They lie in short sorted runs, and a small tree finds a run by its end.
 //!
@@ -19,25 +19,25 @@ const RUN_MAX: usize = 64;
 const RUN_MIN: usize = 28;
 
 /// The most memory that a key uses in this index.
-pub(in crate::store) const DEADLINE_BYTES: u64 = 30;
+pub(in crate::store) const EXPIRY_BYTES: u64 = 30;
 
-/// A place in the order of the deadlines.
+/// A place in the order of the expiries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(C, packed(4))]
-pub struct DuePlace {
+pub struct ExpiryKey {
     pub(super) deadline: Timestamp,
     pub(super) address: Address,
 }
 
-impl DuePlace {
+impl ExpiryKey {
     const FIRST: Self = Self { deadline: 0, address: Address::MIN };
     const LAST: Self = Self { deadline: Timestamp::MAX, address: Address::MAX };
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Timeline {
-    ends: BTreeMap<DuePlace, u32>,
-    runs: Pool<SmallVec<[DuePlace; RUN_MAX]>>,
+    ends: BTreeMap<ExpiryKey, u32>,
+    runs: Pool<SmallVec<[ExpiryKey; RUN_MAX]>>,
     len: usize,
     /// Every write asks for this.
     earliest: Option<Timestamp>,
@@ -54,16 +54,16 @@ impl Timeline {
     }
 
     /// The places from `start` on, or all without it.
-    pub(super) fn ascending(&self, start: Option<DuePlace>) -> impl Iterator<Item = DuePlace> {
-        let start = start.unwrap_or(DuePlace::FIRST);
+    pub(super) fn ascending(&self, start: Option<ExpiryKey>) -> impl Iterator<Item = ExpiryKey> {
+        let start = start.unwrap_or(ExpiryKey::FIRST);
         let places = self.ends.range(start..).flat_map(|(_, run)| &self.runs[*run]);
         places.copied().skip_while(move |place| *place < start)
     }
 
     /// Adds a place that is new.
-    pub(super) fn insert(&mut self, place: DuePlace) {
+    pub(super) fn insert(&mut self, place: ExpiryKey) {
         if self.ends.is_empty() {
-            self.ends.insert(DuePlace::LAST, self.runs.insert(SmallVec::new()));
+            self.ends.insert(ExpiryKey::LAST, self.runs.insert(SmallVec::new()));
         }
         self.sort_in(place);
         self.len += 1;
@@ -71,14 +71,14 @@ impl Timeline {
     }
 
     /// Removes a place that is there.
-    pub(super) fn remove(&mut self, place: DuePlace) {
+    pub(super) fn remove(&mut self, place: ExpiryKey) {
         let (end, number) = self.run_for(place);
         let is_first = self.ends.first_key_value().is_some_and(|(first, _)| *first == end);
         let run = &mut self.runs[number];
         run.remove(run.binary_search(&place).expect("the index has every deadline"));
         self.len -= 1;
         // The first run is about to expire, and the last one to be filled.
-        if run.is_empty() || run.len() < RUN_MIN && !is_first && end != DuePlace::LAST {
+        if run.is_empty() || run.len() < RUN_MIN && !is_first && end != ExpiryKey::LAST {
             self.dissolve(end, number);
         }
         if is_first {
@@ -87,12 +87,12 @@ impl Timeline {
     }
 
     /// The end and the number of the run to which a place belongs.
-    fn run_for(&self, place: DuePlace) -> (DuePlace, u32) {
+    fn run_for(&self, place: ExpiryKey) -> (ExpiryKey, u32) {
         let (end, number) = self.ends.range(place..).next().expect("the last run ends at the last place");
         (*end, *number)
     }
 
-    fn sort_in(&mut self, place: DuePlace) {
+    fn sort_in(&mut self, place: ExpiryKey) {
         let (_, number) = self.run_for(place);
         let run = &mut self.runs[number];
         run.insert(run.partition_point(|other| *other < place), place);
@@ -103,9 +103,9 @@ impl Timeline {
     }
 
     /// Removes a run, and leaves its places to a neighbour.
-    fn dissolve(&mut self, end: DuePlace, number: u32) {
+    fn dissolve(&mut self, end: ExpiryKey, number: u32) {
         self.ends.remove(&end);
-        if end == DuePlace::LAST
+        if end == ExpiryKey::LAST
             && let Some((_, last)) = self.ends.pop_last()
         {
             self.ends.insert(end, last);

@@ -79,7 +79,7 @@ fn set(value: &[u8], deadline: Option<Timestamp>) -> Event<'_> {
 }
 
 #[test]
-fn a_key_exists_up_to_its_deadline_and_not_after_it() {
+fn a_key_exists_up_to_its_expiry_and_not_after_it() {
     let mut log = Log::new();
     log.step(1000, put(b"v", Expiry::After(100)));
     log.expire(1100);
@@ -90,7 +90,7 @@ fn a_key_exists_up_to_its_deadline_and_not_after_it() {
 }
 
 #[test]
-fn a_deadline_is_kept_renewed_and_removed_and_each_change_is_a_new_revision() {
+fn an_expiry_is_kept_renewed_and_removed_and_each_change_is_a_new_revision() {
     let mut log = Log::new();
     assert_eq!((log.step(1000, Action::Retime(Expiry::After(5))), log.store.keys()), (NEW, 0));
     log.step(1000, Action::Put { value: b"v", kind: ValueKind::HASH, expiry: Expiry::At(2000) });
@@ -125,7 +125,7 @@ fn a_write_finds_its_due_keys_gone_even_if_its_condition_then_fails() {
 }
 
 #[test]
-fn a_deadline_that_has_passed_removes_the_key_at_once() {
+fn an_expiry_that_has_passed_removes_the_key_at_once() {
     let mut log = Log::new();
     assert_eq!((log.step(1000, put(b"v", Expiry::At(999))), log.events()), (NEW, vec![]));
     log.step(1000, put(b"v", Expiry::Never));
@@ -144,7 +144,7 @@ fn keys_expire_after_the_clock_has_jumped_forward_and_back() {
 }
 
 #[test]
-fn a_counter_keeps_its_deadline_and_begins_again_after_it() {
+fn a_counter_keeps_its_expiry_and_begins_again_after_it() {
     let mut log = Log::new();
     let sums = [1000, 1050, 1100, 1101, 1102].map(|now| log.step(now, add(2)));
     assert_eq!(sums, [2, 4, 6, 2, 4].map(WriteResult::Counted));
@@ -153,7 +153,7 @@ fn a_counter_keeps_its_deadline_and_begins_again_after_it() {
 
 #[test]
 fn a_counter_that_never_expires_is_found() {
-    finds(Mutant::BusyKeyNeverExpires, a_counter_keeps_its_deadline_and_begins_again_after_it);
+    finds(Mutant::BusyKeyNeverExpires, a_counter_keeps_its_expiry_and_begins_again_after_it);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_remembered_failure_tells_no_value_to_a_step_that_needs_no_right_to_read() {
 }
 
 #[test]
-fn only_keys_with_a_deadline_pay_for_it_and_never_more_than_the_leader_has_expected() {
+fn only_keys_with_an_expiry_pay_for_it_and_never_more_than_the_leader_has_expected() {
     let (mut log, key, value) = (Log::new(), [7; 40], [0; 104]);
     let mut after = |action| {
         let expected = log.store.memory_bytes_with(growth(&step(&key, action), &log.store));
@@ -250,7 +250,7 @@ fn only_keys_with_a_deadline_pay_for_it_and_never_more_than_the_leader_has_expec
 }
 
 #[test]
-fn a_first_deadline_takes_no_more_than_the_leader_has_expected_whatever_the_size_of_the_record() {
+fn a_first_expiry_takes_no_more_than_the_leader_has_expected_whatever_the_size_of_the_record() {
     let (mut log, bytes) = (Log::new(), [7; 1100]);
     for (key, size) in [1, 17, 500].into_iter().flat_map(|key| (0..bytes.len()).map(move |size| (key, size)))
     {

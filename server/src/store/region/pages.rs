@@ -4,7 +4,7 @@
 //!
 //! Full regions must not wait for each other. So a region that has no room for a parcel *sweeps* it: it merges what
 //! needs no memory, which includes each delete of a key that it has. It *drops* the other tombstones, and only raises
-//! its floor. The exchange goes on to the last page, and later sends the values again.
+//! its floor. The replicator goes on to the last page, and later sends the values again.
 //!
 //! Each parcel says how far its sender had swept each region. It is *stale* if the receiver has dropped or removed
 //! tombstones beyond that. Its values may then be deleted ones, so they are held back like those of a client below

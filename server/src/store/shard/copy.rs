@@ -22,7 +22,7 @@ use quorate_protocol::shard::{Copied, MoveId, Page, Slots};
 use crate::mutant::{Mutant, is_on};
 use crate::store::{Key, Store};
 
-/// A page ends with the key that brings it to this size. Small pages keep the target's turns short.
+/// A page ends with the key that brings it to this size. Small pages keep the target's iterations short.
 const PAGE_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 
 /// The same for a page of noted keys. These pages have to keep up with the writes.
@@ -183,7 +183,7 @@ impl Store {
         self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.is_changed_by(write))
     }
 
-    /// Whether the leader may append an entry now that removes this key for its deadline.
+    /// Whether the leader may append an entry now that removes this key for its expiry.
     pub fn may_expire(&self, key: &[u8]) -> bool {
         let is_held = self.copy.as_ref().is_some_and(|copy| copy.is_held && copy.slots.has_key(key));
         self.owns(key) && (!is_held || is_on(Mutant::ExpiryDuringHold))

@@ -192,7 +192,7 @@ impl Shared {
             (Expected::Write(caller), Reply::Status(_)) => state.unconfirmed.push(caller),
             (Expected::Read(caller), Reply::Bulk(value)) => tell(&caller, Ok(Some(value.into()))),
             (Expected::Read(caller), Reply::Null) => tell(&caller, Ok(None)),
-            // Quorate's face says this of a write that may have happened.
+            // Quorate's proxy says this of a write that may have happened.
             (Expected::Write(caller), Reply::Error(reason)) if reason.starts_with("UNKNOWN") => {
                 tell(&caller, Err(unknown(reason.into_owned())));
             }

@@ -5,7 +5,7 @@
 //! WAIT or WAITAOF whether replicas have the write.
 
 mod connection;
-pub(super) mod face;
+pub(super) mod proxy;
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -93,7 +93,7 @@ impl Cluster {
                  `Program::server`"
             );
         }
-        write_whole(file, text).with_context(|| {
+        write_atomically(file, text).with_context(|| {
             format!("the disk of node {node} cannot be slowed, as {} cannot be written", file.display())
         })
     }
@@ -158,7 +158,7 @@ pub(super) fn start_front(settings: &Settings, reservation: &Reservation) -> any
 }
 
 /// Replaces a file atomically: a reader sees either the old text or the new one.
-fn write_whole(file: &Path, text: &str) -> std::io::Result<()> {
+fn write_atomically(file: &Path, text: &str) -> std::io::Result<()> {
     let new = file.with_extension("new");
     fs::write(&new, text)?;
     fs::rename(&new, file)

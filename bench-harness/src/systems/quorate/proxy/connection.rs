@@ -124,7 +124,7 @@ impl Route {
             future::pending().await
         };
         let carried = async {
-            if !self.wait_until_whole(&there).await {
+            if !self.wait_until_uncut(&there).await {
                 return Ok(());
             }
             let target = self.reach_target().await?;
@@ -139,7 +139,7 @@ impl Route {
 
     /// Waits until neither direction is cut, and returns true. Returns false if the connecting node closes
     /// the connection before that.
-    async fn wait_until_whole(&self, there: &Pipe) -> bool {
+    async fn wait_until_uncut(&self, there: &Pipe) -> bool {
         loop {
             let change = future::or(self.there.change(), self.back.change());
             if !self.there.is_cut() && !self.back.is_cut() {

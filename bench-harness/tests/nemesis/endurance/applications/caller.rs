@@ -17,7 +17,7 @@ use super::redis::Redis;
 use crate::endurance::deployment::{Deployment, connect};
 use crate::endurance::journal::{Journal, Violation};
 use crate::endurance::plan::Plan;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 /// Groups of counts in the journal.
 pub(super) const NATIVE: &str = "calls";
@@ -171,7 +171,7 @@ fn insist<T>(
     let began = Instant::now();
     let mut result = call();
     let Some(first) = result.as_ref().err().map(ToString::to_string) else { return result };
-    while result.is_err() && began.elapsed() < DEADLINE {
+    while result.is_err() && began.elapsed() < WAIT_MAX {
         thread::sleep(RETRY_PAUSE);
         result = call();
     }

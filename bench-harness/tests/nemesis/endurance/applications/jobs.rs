@@ -12,7 +12,7 @@ use super::Application;
 use super::caller::{Caller, NATIVE};
 use super::model::{Record, check_scan};
 use crate::endurance::journal::Violation;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 const PREFIX: &str = "job/";
 const JOBS_MAX: usize = 200;
@@ -34,7 +34,7 @@ impl Jobs {
     fn expect(&mut self, caller: &Caller<'_>, jobs: &[Record]) -> Result<()> {
         let began = Instant::now();
         while self.mirror.len() != jobs.len() {
-            let event = self.events.next().wait_timeout(DEADLINE.saturating_sub(began.elapsed())).flatten();
+            let event = self.events.next().wait_timeout(WAIT_MAX.saturating_sub(began.elapsed())).flatten();
             match event
                 .with_context(|| format!("a watch has {} jobs, not {}", self.mirror.len(), jobs.len()))?
             {

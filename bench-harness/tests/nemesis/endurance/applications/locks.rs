@@ -10,7 +10,7 @@ use quorate_client::{Client, LockGuard};
 use super::Application;
 use super::caller::{Caller, NATIVE};
 use crate::endurance::journal::Violation;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 const NAME: &str = "lock";
 
@@ -63,7 +63,7 @@ impl Application for Locks {
 
     fn step(&mut self, caller: &mut Caller<'_>) -> Result<()> {
         let guard = caller.call("lock", |client| {
-            client.lock(NAME).ttl(TTL).try_for(DEADLINE).wait()?.ok().context("the lock is not free")
+            client.lock(NAME).ttl(TTL).try_for(WAIT_MAX).wait()?.ok().context("the lock is not free")
         })?;
         if guard.token() <= self.token {
             let text = format!("the fencing token {} follows {}", guard.token(), self.token);

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use anyhow::{Result, bail, ensure};
 use quorate_client::redis::resp::{self, Answers, Reply};
 
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 pub(super) struct Redis {
     stream: BufReader<TcpStream>,
@@ -19,8 +19,8 @@ impl Redis {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         // The proxy's own timeout comes first.
-        stream.set_read_timeout(Some(2 * DEADLINE))?;
-        stream.set_write_timeout(Some(2 * DEADLINE))?;
+        stream.set_read_timeout(Some(2 * WAIT_MAX))?;
+        stream.set_write_timeout(Some(2 * WAIT_MAX))?;
         Ok(Self { stream: BufReader::with_capacity(256 << 10, stream), pipeline: Vec::new(), commands: 0 })
     }
 

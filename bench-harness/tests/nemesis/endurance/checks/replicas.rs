@@ -7,7 +7,7 @@ use quorate_client::blocking::Wait;
 use crate::endurance::applications::Application;
 use crate::endurance::deployment::{Deployment, NODES};
 use crate::endurance::journal::Violation;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 /// Waits until each node has applied all writes that are acknowledged by now.
 pub(crate) fn catch_up(deployment: &mut Deployment<'_>) -> Result<()> {
@@ -23,7 +23,7 @@ pub(crate) fn compare(deployment: &mut Deployment<'_>, applications: &[Box<dyn A
     for node in NODES {
         let replica = deployment.cluster.client(node)?.with_consistency(Consistency::Local);
         for application in applications {
-            if let Err(error) = application.audit(&replica.with_deadline(DEADLINE)) {
+            if let Err(error) = application.audit(&replica.with_deadline(WAIT_MAX)) {
                 deployment.journal.violation(Violation::Model, format!("node {node}: {error:#}"));
             }
         }

@@ -8,7 +8,7 @@ use quorate_client::blocking::Wait;
 use super::replicas;
 use crate::endurance::deployment::{Deployment, NODES, quorate};
 use crate::endurance::journal::Violation;
-use crate::support::{DEADLINE, said};
+use crate::support::{WAIT_MAX, said};
 
 /// How long the command waits for a node. If that is too short, it errs towards "not well", which is no violation.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ pub(crate) fn expect_well(deployment: &mut Deployment<'_>) -> Result<()> {
     });
     waited.with_context(|| verdict.clone())?;
     for node in NODES {
-        let status = deployment.cluster.client(node)?.with_deadline(DEADLINE).status(false).wait()?;
+        let status = deployment.cluster.client(node)?.with_deadline(WAIT_MAX).status(false).wait()?;
         let trouble = match status.view() {
             status if !status.voting => "has no vote",
             status if status.last < dropped => "needs a checkpoint",

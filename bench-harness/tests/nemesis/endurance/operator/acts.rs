@@ -13,7 +13,7 @@ use super::shell::{Line, Shell};
 use super::site::Cluster;
 use super::unequal::{self, Difference};
 use super::view::KEYS;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 /// With this many shards, the operator removes one instead of adding one.
 const SHARDS_MAX: usize = 4;
@@ -40,7 +40,7 @@ impl<'a> Operator<'a> {
         let clusters = [shell.site.create(1)?, shell.site.create(2)?];
         let addresses = shell.site.addresses(&clusters);
         let line = |verb, arguments: &str| Line::new(addresses[..1].to_vec(), verb, arguments);
-        let client = Client::builder().servers(addresses[..1].to_vec()).deadline(DEADLINE).connect()?;
+        let client = Client::builder().servers(addresses[..1].to_vec()).deadline(WAIT_MAX).connect()?;
         KEYS.into_iter().try_for_each(|key| client.set(key, "first").ttl(TTL).wait().map(drop))?;
         drop(client);
         shell.site.observe()?;

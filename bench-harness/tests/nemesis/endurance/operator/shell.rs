@@ -10,7 +10,7 @@ use super::super::programs::Process;
 use super::rules::{Ledger, Step, in_sight};
 use super::site::{Cluster, POLL, Site};
 use super::view::Probe;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 
 /// Long enough for a busy machine. Commands need not wait for a closed port.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -141,7 +141,7 @@ impl<'a> Shell<'a> {
         for (line, mut process) in lines.into_iter().zip(processes) {
             while process.child.try_wait()?.is_none() && !kills() {
                 ensure!(
-                    began.elapsed() < 2 * DEADLINE,
+                    began.elapsed() < 2 * WAIT_MAX,
                     "`{}` does not end: {}",
                     line.words(),
                     process.printed()

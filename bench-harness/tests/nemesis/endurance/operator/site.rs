@@ -17,7 +17,7 @@ use quorate_protocol::shard::ShardId;
 use super::super::programs::{Process, Programs};
 use super::unequal::Difference;
 use super::view::{Seal, View};
-use crate::support::{DEADLINE, text};
+use crate::support::{WAIT_MAX, text};
 
 pub(super) const POLL: Duration = Duration::from_millis(5);
 
@@ -313,7 +313,7 @@ impl<'a> Site<'a> {
         let began = Instant::now();
         for node in nodes.iter().cycle() {
             match View::take(&node.address, &self.token) {
-                Err(_) if began.elapsed() < DEADLINE => thread::sleep(4 * POLL),
+                Err(_) if began.elapsed() < WAIT_MAX => thread::sleep(4 * POLL),
                 view => return view,
             }
         }

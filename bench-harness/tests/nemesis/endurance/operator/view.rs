@@ -13,7 +13,7 @@ use quorate_protocol::response::{self, Outcome, Refusal, Response, Status};
 use quorate_protocol::shard::{self, Answer, Location, Report, ShardId, Slots, Standing, State};
 use quorate_protocol::{ClusterId, Configuration, Index, extension, frame, parse, user};
 
-use crate::support::{DEADLINE, text};
+use crate::support::{WAIT_MAX, text};
 
 /// Each eighth of the slots has one of these keys.
 pub(super) const KEYS: [&str; 8] = ["k2", "k12", "k3", "k13", "k0", "k10", "k1", "k11"];
@@ -107,7 +107,7 @@ pub(super) struct Probe {
 impl Probe {
     pub(super) fn connect(address: &str, token: &str) -> Result<Self> {
         let (stream, mut hello) = (TcpStream::connect(address).context(address.to_owned())?, Vec::new());
-        stream.set_read_timeout(Some(DEADLINE))?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
         Hello { cluster: "quorate", authentication: token.as_bytes(), role: Role::Client }.encode(&mut hello);
         let mut probe = Self { stream, body: Vec::new() };
         match parse(probe.exchange(&hello)?)? {

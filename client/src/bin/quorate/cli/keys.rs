@@ -62,7 +62,7 @@ pub(super) async fn delete_prefix(
     }
     let deleted = async {
         client.delete_prefix(prefix).await.map_err(|error| match error {
-            // A missing right is found before the first batch.
+            // A missing permission is found before the first batch.
             Error::Invalid(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
             error => Failure::new(exit_of(&error), format!("{error}; {AGAIN}")),
         })

@@ -1,4 +1,4 @@
-//! `quorate redis`: starts the face, says what is wrong, and stops it at a signal.
+//! `quorate redis`: starts the proxy, says what is wrong, and stops it at a signal.
 //!
 //! The exit code is 0 after a signal, 1 if it cannot listen, and 2 for a wrong setting.
 
@@ -16,12 +16,12 @@ use smol::{LocalExecutor, channel};
 use super::arguments::{Arguments, RedisArguments};
 use super::exit::{Exit, Failure, say};
 use super::signals::StopSignals;
-use crate::redis::face::{Face, Order, Settings};
 use crate::redis::listener::{self, CONNECTIONS_MAX, Listener};
 use crate::redis::metrics;
+use crate::redis::proxy::{Order, Proxy, Settings};
 use crate::redis::tls::Certificate;
 
-/// How many warnings may wait for standard error. Further ones are dropped, so that the face never waits.
+/// How many warnings may wait for standard error. Further ones are dropped, so that the proxy never waits.
 const WARNINGS_MAX: usize = 256;
 
 pub(super) async fn run(
@@ -49,19 +49,19 @@ pub(super) async fn run(
 
     let (executor, mut stop) = (Rc::new(LocalExecutor::new()), StopSignals::new()?);
     let (warn, warnings) = channel::bounded(WARNINGS_MAX);
-    let face = face(&executor, arguments, redis, token, warn.clone())?;
+    let proxy = proxy(&executor, arguments, redis, token, warn.clone())?;
     let (open, refused) = Default::default();
-    let listener = Rc::new(Listener { face: face.clone(), certificate, connections_max, open, refused });
+    let listener = Rc::new(Listener { proxy: proxy.clone(), certificate, connections_max, open, refused });
     let _http = http.map(|socket| executor.spawn(metrics::run(socket, listener.clone())));
     let serve = async {
-        if let Err(error) = face.check_cluster().await {
+        if let Err(error) = proxy.check_cluster().await {
             say(format_args!("commands fail until a node answers: {}", Failure::from(error).message));
         } else if token.is_some() && listener.demands_login() {
             say(
                 "the cluster refuses the token, so all clients must log in: get one with 'quorate users new-token'",
             );
         }
-        // The face serves even if nothing reads this.
+        // The proxy serves even if nothing reads this.
         let _ = io::stdout().write_all(lines.as_bytes());
         // Outside a task, it would try to accept whenever the executor wakes.
         let (listener, warn) = (listener.clone(), warn.clone());
@@ -79,17 +79,17 @@ pub(super) async fn run(
         }
     };
     executor.run(stop.asked().or(serve).or(follow_files).or(tell)).await;
-    executor.run(face.stop()).await;
+    executor.run(proxy.stop()).await;
     Ok(())
 }
 
-fn face(
+fn proxy(
     executor: &Rc<LocalExecutor<'static>>,
     arguments: &Arguments,
     redis: &RedisArguments,
     token: Option<&str>,
     warn: channel::Sender<String>,
-) -> Result<Rc<Face>, Failure> {
+) -> Result<Rc<Proxy>, Failure> {
     let (servers, tls, timeout) = (arguments.servers.clone(), arguments.tls.clone(), arguments.timeout);
     let builder = move |token: Option<&str>| {
         let builder = Client::builder().servers(&servers).deadline(timeout);
@@ -103,7 +103,7 @@ fn face(
         runs_scripts: !redis.no_scripts,
         trusts_network: redis.trust_network,
     };
-    Ok(Face::new(executor.clone(), settings, Box::new(builder), token, warn)?)
+    Ok(Proxy::new(executor.clone(), settings, Box::new(builder), token, warn)?)
 }
 
 fn certificate(redis: &RedisArguments) -> Result<Option<Certificate>, Failure> {
@@ -128,7 +128,7 @@ fn bind(option: &str, address: SocketAddr) -> Result<Async<TcpListener>, Failure
     })
 }
 
-/// A warning if other machines reach the face, and may do either everything or nothing.
+/// A warning if other machines reach the proxy, and may do either everything or nothing.
 fn exposure(redis: &RedisArguments) -> Option<&'static str> {
     match redis {
         _ if redis.listen.ip().to_canonical().is_loopback() => None,
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_face_that_other_machines_reach_warns_if_they_may_do_everything_or_nothing() {
+    fn a_proxy_that_other_machines_reach_warns_if_they_may_do_everything_or_nothing() {
         let warning = |options: &str| {
             let words = format!("quorate redis --listen {options}");
             match parse(words.split(' ').map(Into::into).collect()).unwrap().command {

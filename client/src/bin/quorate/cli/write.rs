@@ -104,7 +104,7 @@ pub(super) async fn run_with_progress(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     // Connect to the leader before the write, so that the printed times do not include connecting. The user
-    // may lack the right to read the key that it writes.
+    // may lack the permission to read the key that it writes.
     if !client.is_sharded() {
         client.get(quorate_protocol::user::RESERVED).await?;
     }

@@ -1,4 +1,4 @@
-//! [`Counts`]: the figures of the face, and the memory that they leave to a connection.
+//! [`Counts`]: the figures of the proxy, and the memory that they leave to a connection.
 
 use std::cell::Cell;
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::resp::Reply;
 
-/// The most cursors that the face remembers for a user. The oldest is forgotten first.
+/// The most cursors that the proxy remembers for a user. The oldest is forgotten first.
 const CURSORS_MAX: usize = 16 << 10;
 
 /// The places at which scans go on. Libraries take a cursor for a number, so it cannot be the key itself.
 #[derive(Default)]
-pub(super) struct Cursors(RefCell<BTreeMap<u64, Place>>);
+pub(super) struct Cursors(RefCell<BTreeMap<u64, Cursor>>);
 
-struct Place {
+struct Cursor {
     after: Vec<u8>,
     /// The cursor of the page before. It stays until this one is used, as its page may be asked for again.
     before: u64,
@@ -22,10 +22,10 @@ impl Cursors {
     /// Returns the cursor for the page that follows that of `before`, whose last key is `after`.
     pub(super) fn add(&self, before: u64, after: Vec<u8>) -> u64 {
         let mut places = self.0.borrow_mut();
-        // Another face, or this one after a restart, does not know the number. JavaScript counts exactly up to 2^53.
+        // Another proxy, or this one after a restart, does not know the number. JavaScript counts exactly up to 2^53.
         let cursor =
             places.last_key_value().map_or_else(|| fastrand::u64(1 << 40..1 << 52), |(last, _)| last + 1);
-        places.insert(cursor, Place { after, before });
+        places.insert(cursor, Cursor { after, before });
         if places.len() > CURSORS_MAX {
             places.pop_first();
         }

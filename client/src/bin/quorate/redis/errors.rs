@@ -1,7 +1,7 @@
 //! The errors that many commands have, and what a failed call to the cluster is called.
 //!
 //! Libraries act on the first word of an error. After `TRYAGAIN`, `NOREPLICAS`, `LOADING`, `READONLY`, `CLUSTERDOWN`
-//! or `MASTERDOWN`, some send a whole pipeline again, with the writes that have succeeded. So the face never says these.
+//! or `MASTERDOWN`, some send a whole pipeline again, with the writes that have succeeded. So the proxy never says these.
 
 use std::borrow::Cow;
 
@@ -69,6 +69,6 @@ pub(super) fn of_call(error: &Error) -> Reply {
 }
 
 /// Whether a call has failed because the client belongs to no user.
-pub(super) fn is_stranger(error: &Error) -> bool {
+pub(super) fn is_unauthenticated(error: &Error) -> bool {
     error.reason() == Reason::Unauthenticated
 }

@@ -1,4 +1,4 @@
-//! Accepts the connections of Redis clients, up to a limit, and gives them to the face.
+//! Accepts the connections of Redis clients, up to a limit, and gives them to the proxy.
 
 use std::cell::Cell;
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use smol::channel::Sender;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::connection;
-use super::face::{Face, Peer};
+use super::proxy::{Peer, Proxy};
 use super::tls::Certificate;
 
 /// As in Redis. A further client gets an error.
@@ -33,10 +33,10 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10));
 
 pub(crate) struct Listener {
-    pub(crate) face: Rc<Face>,
+    pub(crate) proxy: Rc<Proxy>,
     pub(crate) certificate: Option<Certificate>,
     pub(crate) connections_max: u64,
-    /// Unlike the count of the face, this includes connections during their handshake.
+    /// Unlike the count of the proxy, this includes connections during their handshake.
     pub(crate) open: Cell<u64>,
     pub(crate) refused: Cell<u64>,
 }
@@ -61,7 +61,7 @@ impl Listener {
                     let _ = listener.serve(stream).await;
                     listener.open.update(|open| open - 1);
                 };
-                self.face.executor.spawn(served).detach();
+                self.proxy.executor.spawn(served).detach();
                 continue;
             }
             self.refused.update(|refused| refused + 1);
@@ -73,9 +73,9 @@ impl Listener {
         }
     }
 
-    /// Whether the cluster has refused the face's own user.
+    /// Whether the cluster has refused the proxy's own user.
     pub(crate) fn demands_login(&self) -> bool {
-        self.face.users.without_login().is_none()
+        self.proxy.users.without_login().is_none()
     }
 
     async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
@@ -84,14 +84,14 @@ impl Listener {
         SockRef::from(socket).set_tcp_keepalive(&KEEPALIVE)?;
         let (local, remote) = (socket.local_addr()?, socket.peer_addr()?);
         let peer = Peer { local, remote, is_encrypted: self.certificate.is_some() };
-        let (face, stream) = (&self.face, async_net::TcpStream::from(stream));
+        let (proxy, stream) = (&self.proxy, async_net::TcpStream::from(stream));
         // The state of TLS is on the heap, so that the tasks of other connections need no room for it.
         match &self.certificate {
             Some(its) => {
                 let stream = Box::pin(its.accept(stream)).await.map(Box::new)?;
-                connection::serve(face, stream, peer).await;
+                connection::serve(proxy, stream, peer).await;
             }
-            None => connection::serve(face, stream, peer).await,
+            None => connection::serve(proxy, stream, peer).await,
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Metrics and health checks over HTTP. Each connection serves one request.
 //!
-//! The thread of the face answers, so a face that hangs fails every check.
+//! The thread of the proxy answers, so a proxy that hangs fails every check.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,10 +19,10 @@ use super::listener::{Listener, accept};
 const CONNECTIONS_MAX: usize = 16;
 
 /// The longest time that a connection may last.
-const DEADLINE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long `/readyz` waits for a node.
-const PING_DEADLINE: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The bounds of a request's head. A longer one is refused.
 const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -37,8 +37,8 @@ pub(crate) async fn run(socket: Async<TcpListener>, listener: Rc<Listener>) {
         if open.len() == CONNECTIONS_MAX {
             open.pop_front();
         }
-        let answered = within(Timer::after(DEADLINE), answer(stream, listener.clone()));
-        open.push_back(listener.face.executor.spawn(answered));
+        let answered = within(Timer::after(TIMEOUT), answer(stream, listener.clone()));
+        open.push_back(listener.proxy.executor.spawn(answered));
     }
 }
 
@@ -71,7 +71,7 @@ async fn answer(mut stream: Async<TcpStream>, listener: Rc<Listener>) -> io::Res
 async fn page(path: &str, listener: &Listener) -> (&'static str, String) {
     match path {
         "/metrics" => ("200 OK", metrics(listener)),
-        "/readyz" if listener.face.users.own.client.with_deadline(PING_DEADLINE).ping().await.is_err() => {
+        "/readyz" if listener.proxy.users.own.client.with_deadline(PING_TIMEOUT).ping().await.is_err() => {
             ("503 Service Unavailable", "no node answers: 'quorate status' says why\n".into())
         }
         "/livez" | "/readyz" => ("200 OK", "ok\n".into()),
@@ -81,7 +81,7 @@ async fn page(path: &str, listener: &Listener) -> (&'static str, String) {
 
 /// The text format of Prometheus.
 fn metrics(listener: &Listener) -> String {
-    let counts = &listener.face.counts;
+    let counts = &listener.proxy.counts;
     let mut all = vec![
         ("connections", listener.open.get(), "Open connections of Redis clients"),
         ("connections_limit", listener.connections_max, "At this number, further clients are refused"),

@@ -1,4 +1,4 @@
-//! The Redis face: a server that speaks the protocol of Redis, and keeps its keys in a cluster.
+//! The Redis proxy: a server that speaks the protocol of Redis, and keeps its keys in a cluster.
 //!
 //! ```text
 //! listener ─ connection ─ resp      bytes become commands, and replies become bytes
@@ -22,10 +22,10 @@ mod counts;
 mod cursors;
 mod engine;
 mod errors;
-pub(crate) mod face;
 pub(crate) mod listener;
 pub(crate) mod metrics;
 mod overlay;
+pub(crate) mod proxy;
 mod refusals;
 mod scripts;
 pub(crate) mod tls;

@@ -103,7 +103,7 @@ enum Change {
     None,
     /// An absent key was deleted. That is written all the same, as another region may have the key.
     Tombstone,
-    Deadline,
+    Expiry,
     Value,
 }
 
@@ -132,7 +132,7 @@ impl<'a> Overlay<'a> {
         Self { snapshot, slots: IndexMap::new(), missed: None, bytes_written: 0 }
     }
 
-    /// The leader's time, which stands still during a group. The clock of the face never decides anything.
+    /// The leader's time, which stands still during a group. The clock of the proxy never decides anything.
     pub(super) fn now(&mut self) -> Timestamp {
         self.snapshot.now.unwrap_or_else(|| {
             self.missed.get_or_insert(Missed::Time);
@@ -235,7 +235,7 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn retime(&mut self, key: &Bytes, expiry: Expiry) {
         if self.get(key).is_some_and(|item| (item.expiry, expiry) != (Expiry::Never, Expiry::Never)) {
-            self.change(key, Change::Deadline, |item| item.iter_mut().for_each(|item| item.expiry = expiry));
+            self.change(key, Change::Expiry, |item| item.iter_mut().for_each(|item| item.expiry = expiry));
         }
     }
 
@@ -334,7 +334,7 @@ impl<'a> Overlay<'a> {
             let action = match (slot.change, &slot.item) {
                 (Change::None, _) => Action::Check,
                 (Change::Tombstone, _) | (_, None) => Action::Delete,
-                (Change::Deadline, Some(item)) => Action::Retime(item.expiry),
+                (Change::Expiry, Some(item)) => Action::Retime(item.expiry),
                 (Change::Value, Some(Item { value, expiry })) => {
                     let stored = match value {
                         Value::String(bytes) | Value::Encoded(_, bytes) => bytes.into(),

@@ -15,7 +15,7 @@ use quorate_tls::{HostCertificate, TlsError};
 use smol::channel::Sender;
 
 /// A connection whose handshake takes longer is closed.
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause between two looks at the files.
 const RELOAD_PAUSE: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ impl Certificate {
             let acceptor = TlsAcceptor::from(self.loaded.borrow().config.clone());
             acceptor.accept(stream).await
         };
-        let done = within(Timer::after(HANDSHAKE_DEADLINE), handshake).await;
+        let done = within(Timer::after(HANDSHAKE_TIMEOUT), handshake).await;
         let done = done.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()));
         done.inspect_err(|_| self.failed_handshakes.update(|failed| failed + 1))
     }

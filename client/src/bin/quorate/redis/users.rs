@@ -1,4 +1,4 @@
-//! [`Users`]: finds the user of a login. The cluster enforces the rights.
+//! [`Users`]: finds the user of a login. The cluster enforces the permissions.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -11,7 +11,7 @@ use quorate_client::{Builder, Error, ErrorKind};
 use smol::lock::{Semaphore, SemaphoreGuard};
 
 use super::engine::{Common, User};
-use super::errors::is_stranger;
+use super::errors::is_unauthenticated;
 
 /// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
 const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
@@ -90,7 +90,7 @@ impl Users {
             let _try = self.wait_to_try().await?;
             match self.new_user(NOBODY)?.check().await {
                 Ok(()) => {}
-                Err(error) if is_stranger(&error) => self.exist.set(true),
+                Err(error) if is_unauthenticated(&error) => self.exist.set(true),
                 Err(error) => return Err(error),
             }
         }

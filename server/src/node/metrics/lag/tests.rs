@@ -28,7 +28,7 @@ fn applied(durable: Index, applied: Index, applied_ago_us: u32) -> Ack {
 }
 
 impl Lag {
-    /// Appends and sends entries in one turn, as is usual.
+    /// Appends and sends entries in one iteration, as is usual.
     fn append_and_send(&mut self, first: Index, last: Index, now: Time) {
         self.appended(first, last, now);
         self.sent(node(2), first, now);
@@ -61,16 +61,16 @@ fn every_entry_counts_once_in_every_stage_and_the_stages_add_up() {
 fn the_means_of_queue_network_and_disk_add_up_to_the_mean_of_the_lag() {
     let mut lag = lag();
     let mut index = 10;
-    for turn in 1..100 {
-        let now = us(200 * turn);
-        let (first, last) = (index + 1, index + 1 + turn % 7);
+    for iteration in 1..100 {
+        let now = us(200 * iteration);
+        let (first, last) = (index + 1, index + 1 + iteration % 7);
         lag.appended(first, last, now);
-        lag.sent(node(2), first, now + us(turn % 11));
+        lag.sent(node(2), first, now + us(iteration % 11));
         // The follower acknowledges two appends with one message. The disk time in this message is sometimes
         // longer than the whole time from sending to acknowledgement.
-        if turn % 2 == 0 {
-            let told = (turn * 37 % 400) as u32;
-            lag.acknowledged(node(2), &durable(last, told, told / 3), now + us(20 + turn % 30));
+        if iteration % 2 == 0 {
+            let told = (iteration * 37 % 400) as u32;
+            lag.acknowledged(node(2), &durable(last, told, told / 3), now + us(20 + iteration % 30));
         }
         index = last;
     }

@@ -14,7 +14,7 @@
 //!
 //! # How watches share the work
 //!
-//! Watches do not read the history by themselves. At the end of each turn of the event loop, a [`Reader`] reads the
+//! Watches do not read the history by themselves. At the end of each iteration of the event loop, a [`Reader`] reads the
 //! next changes once, and looks their keys up among the prefixes of the ranges. Only the watches that it finds
 //! are visited. The others move with the reader, at no cost.
 //!
@@ -36,7 +36,7 @@
 //!
 //! - A watch receives every change after the position at which it began, exactly once, in log order.
 //! - All changes of an entry are in one page. All changes of a page are from entries of one term.
-//! - In a turn, each reader reads a bounded part of the history, and sends a bounded number of bytes. The watches
+//! - In an iteration, each reader reads a bounded part of the history, and sends a bounded number of bytes. The watches
 //!   that it does not reach are parked, and the earliest of them are served first.
 
 mod prefixes;
@@ -51,7 +51,7 @@ use quorate_protocol::{Index, limits, reason};
 
 use super::freshness::Freshness;
 use super::range;
-use crate::node::base::Turn;
+use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::health::ShardWait;
 use crate::node::operation::Operation;
@@ -91,7 +91,7 @@ impl Watches {
         self.table.len()
     }
 
-    /// Whether a watch needs a turn by this time, even if no entry follows `applied`.
+    /// Whether a watch needs an iteration by this time, even if no entry follows `applied`.
     pub(crate) fn is_due(&self, at: Time, applied: Index) -> bool {
         self.live.through() < applied
             || [Stage::Parked, Stage::CatchingUp]
@@ -114,15 +114,15 @@ impl Watches {
 
     /// Ends the watches of ranges that their users may not read any more, and those that cannot follow a division.
     /// In a replaced shard it ends all, as they would never see another change.
-    pub(crate) fn end_forbidden(&mut self, turn: &mut Turn<'_>, effects: &mut impl Effects) {
-        let replaced = ShardWait::of(turn.base).filter(|wait| *wait == ShardWait::Replaced);
+    pub(crate) fn end_forbidden(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+        let replaced = ShardWait::of(context.base).filter(|wait| *wait == ShardWait::Replaced);
         let serves = || replaced.map_or(Ok(()), |wait| Err(Refusal::NotReady(wait.why().into())));
         for id in self.table.ids(..) {
             let watch = self.table.get(id);
             let operation = Operation::Watch { range: watch.range.borrowed(), after: None, owned: None };
-            if let Err(refusal) = turn
-                .check_rights(id.0, &operation)
-                .and(watch.check_complete(&turn.base.storage.store))
+            if let Err(refusal) = context
+                .check_permissions(id.0, &operation)
+                .and(watch.check_complete(&context.base.storage.store))
                 .and(serves())
             {
                 self.table.end(id, refusal, effects);
@@ -160,7 +160,7 @@ impl Watches {
         Err(Refusal::Overloaded(why))
     }
 
-    /// Registers a watch. Its first answer comes at the end of this turn of the event loop, if the watch can
+    /// Registers a watch. Its first answer comes at the end of this iteration of the event loop, if the watch can
     /// begin then.
     pub(crate) fn begin(
         &mut self,
@@ -193,19 +193,19 @@ impl Watches {
     }
 
     /// Sends every watch the changes that it has not received.
-    pub(super) fn tell(&mut self, turn: &Turn<'_>, freshness: &Freshness, effects: &mut impl Effects) {
-        let Turn { now, replica, base } = turn;
+    pub(super) fn tell(&mut self, context: &Context<'_>, freshness: &Freshness, effects: &mut impl Effects) {
+        let Context { now, replica, base } = context;
         if self.table.len() == 0 {
             self.live = Reader::after(replica.applied());
             return;
         }
         let may_serve = match base.is_stopping || base.members.is_left_behind(replica) {
             true => Err(Refusal::Stopping),
-            false => freshness.check_complete(turn),
+            false => freshness.check_complete(context),
         };
         match may_serve {
             Ok(()) => {
-                self.set_stale(freshness.is_stale(turn), *now);
+                self.set_stale(freshness.is_stale(context), *now);
                 Round { watches: self, now: *now, replica, store: &base.storage.store, effects }.run();
             }
             // The clients must continue at another node.

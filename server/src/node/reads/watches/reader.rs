@@ -98,9 +98,9 @@ impl<'a> Look<'a> {
         let is_wanted = watch.owned.is_some() && !range::includes(range, Departure::KEY);
         let departures = self.departures.iter().copied().filter(move |_| is_wanted);
         let by_key = self.by_key.get_or_init(|| {
-            let mut places: Vec<_> = (0..self.changes.len()).collect();
-            places.sort_unstable_by_key(|at| self.changes[*at].key);
-            places
+            let mut cursors: Vec<_> = (0..self.changes.len()).collect();
+            cursors.sort_unstable_by_key(|at| self.changes[*at].key);
+            cursors
         });
         let bounds = range.borrowed();
         let lowest = bounds.start.max(user::common_prefix(&bounds));
@@ -113,13 +113,13 @@ impl<'a> Look<'a> {
 
     /// The same changes, in log order.
     pub(super) fn page(&self, watch: &Watch, after: Index) -> Vec<Change<'a>> {
-        let mut places: Vec<_> = self.find(watch, after).collect();
-        places.sort_unstable();
-        places.into_iter().map(|at| self.changes[at]).collect()
+        let mut cursors: Vec<_> = self.find(watch, after).collect();
+        cursors.sort_unstable();
+        cursors.into_iter().map(|at| self.changes[at]).collect()
     }
 }
 
-/// What a change counts towards the limits of a turn.
+/// What a change counts towards the limits of an iteration.
 pub(super) fn bytes_of(change: &Change<'_>) -> usize {
     let value = if let Event::Set { value, .. } = change.event { value.len() } else { 0 };
     size_of::<Change<'_>>() + change.key.len() + value

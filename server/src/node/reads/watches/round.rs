@@ -1,4 +1,4 @@
-//! [`Round`]: what the watches are sent at the end of a turn of the event loop.
+//! [`Round`]: what the watches are sent at the end of an iteration of the event loop.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::node::effects::Effects;
 use crate::replica::{Replica, Time};
 use crate::store::Store;
 
-/// The limit of bytes of changes that a reader sends in a turn, and that the first reader reads. The last page and
+/// The limit of bytes of changes that a reader sends in an iteration, and that the first reader reads. The last page and
 /// the last look may go beyond the limit.
-const TURN_BYTES: usize = 1 << 20;
+const ITERATION_BYTES: usize = 1 << 20;
 
 /// How often a client is told the position of its watch while nothing changes in the range.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// The most alarms that a turn handles. The positions of watches that began together are so spread over several
-/// turns, and stay spread.
-const TURN_ALARMS: usize = 1024;
+/// The most alarms that an iteration handles. The positions of watches that began together are so spread over several
+/// iterations, and stay spread.
+const ITERATION_ALARMS: usize = 1024;
 
 pub(super) struct Round<'a, E> {
     pub(super) watches: &'a mut Watches,
@@ -41,8 +41,8 @@ impl<E: Effects> Round<'_, E> {
         }
         // The watches that are behind come first, so that they get the room of their clients.
         self.catch_up();
-        self.read(Stage::Live, self.replica.applied(), TURN_BYTES);
-        for _ in 0..TURN_ALARMS {
+        self.read(Stage::Live, self.replica.applied(), ITERATION_BYTES);
+        for _ in 0..ITERATION_ALARMS {
             let Some(id) = self.watches.table.next_alarm(self.now) else { break };
             self.ring(id);
         }
@@ -58,7 +58,7 @@ impl<E: Effects> Round<'_, E> {
 
     /// The entry up to which the client of a watch that has begun has been sent all changes.
     fn position(&mut self, id: WatchId) -> Index {
-        let (stage, through) = self.watches.table.get(id).place();
+        let (stage, through) = self.watches.table.get(id).cursor();
         self.reader(stage).map_or(through, |reader| through.max(reader.through()))
     }
 
@@ -155,11 +155,11 @@ impl<E: Effects> Round<'_, E> {
             let table = &self.watches.table;
             let mut ids = if look.has_departures() { table.ids(..) } else { table.concerned(look.keys()) };
             if stage == Stage::CatchingUp {
-                // Otherwise the same watches would use up each turn, or the room of their client.
-                ids.sort_by_cached_key(|id| self.watches.table.get(*id).place());
+                // Otherwise the same watches would use up each iteration, or the room of their client.
+                ids.sort_by_cached_key(|id| self.watches.table.get(*id).cursor());
             }
             for id in ids {
-                sent += self.serve(id, stage, &look, sent < TURN_BYTES);
+                sent += self.serve(id, stage, &look, sent < ITERATION_BYTES);
             }
         }
     }
@@ -168,7 +168,7 @@ impl<E: Effects> Round<'_, E> {
     /// cannot be sent now. Returns the number of bytes sent.
     fn serve(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
         let watch = self.watches.table.get(id);
-        let (its_stage, after) = watch.place();
+        let (its_stage, after) = watch.cursor();
         if its_stage != stage || look.find(watch, after).next().is_none() {
             return 0;
         }
@@ -186,7 +186,7 @@ impl<E: Effects> Round<'_, E> {
     /// warns it if this node is stale.
     fn ring(&mut self, id: WatchId) {
         let watch = self.watches.table.get(id);
-        let ((stage, _), (told, told_at)) = (watch.place(), watch.told);
+        let ((stage, _), (told, told_at)) = (watch.cursor(), watch.told);
         if stage == Stage::Waiting {
             return self.maybe_begin(id);
         }

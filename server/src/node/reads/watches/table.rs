@@ -26,7 +26,7 @@ pub(super) struct Watch {
     pub(super) requester: Requester,
     pub(super) range: OwnedRange,
     /// The entry after which the client wants to begin. `None` stands for the last entry that is applied when
-    /// the turn of the request ends.
+    /// the iteration of the request ends.
     pub(super) after: Option<Token>,
     /// The slots that the shard must have owned at that entry. `None` if the client knows nothing of shards.
     pub(super) owned: Option<Slots>,
@@ -34,13 +34,13 @@ pub(super) struct Watch {
     pub(super) told: (Index, Time),
     /// Whether the last page has warned that this node is stale, and the node still is.
     pub(super) is_warned: bool,
-    place: Place,
+    cursor: Cursor,
     /// When the watch is visited next, even if nothing changes in its range.
     alarm: Time,
 }
 
 /// The stage of a watch, with an entry whose meaning depends on the stage.
-pub(super) type Place = (Stage, Index);
+pub(super) type Cursor = (Stage, Index);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Stage {
@@ -61,7 +61,7 @@ pub(super) struct Table {
     /// The sum of [`Watch::bytes`].
     bytes: usize,
     prefixes: Prefixes,
-    places: BTreeSet<(Stage, ClientId, Index, u64)>,
+    cursors: BTreeSet<(Stage, ClientId, Index, u64)>,
     alarms: BTreeSet<(Time, WatchId)>,
 }
 
@@ -79,7 +79,7 @@ impl Watch {
             owned,
             told: (0, Time::ZERO),
             is_warned: false,
-            place: (Stage::Waiting, 0),
+            cursor: (Stage::Waiting, 0),
             alarm: Time::MAX,
         }
     }
@@ -88,8 +88,8 @@ impl Watch {
         (self.requester.client, self.requester.request)
     }
 
-    pub(super) fn place(&self) -> Place {
-        self.place
+    pub(super) fn cursor(&self) -> Cursor {
+        self.cursor
     }
 
     /// The memory that the range and the copy of its prefix take.
@@ -111,7 +111,7 @@ impl Watch {
     }
 
     fn key_in_places(&self) -> (Stage, ClientId, Index, u64) {
-        (self.place.0, self.requester.client, self.place.1, self.requester.request)
+        (self.cursor.0, self.requester.client, self.cursor.1, self.requester.request)
     }
 }
 
@@ -146,7 +146,7 @@ impl Table {
         *self.counts.entry(id.0).or_default() += 1;
         self.bytes += watch.bytes();
         self.prefixes.insert(watch.prefix(), id);
-        self.places.insert(watch.key_in_places());
+        self.cursors.insert(watch.key_in_places());
         self.watches.insert(id, watch);
     }
 
@@ -158,7 +158,7 @@ impl Table {
         };
         self.bytes -= watch.bytes();
         self.prefixes.remove(watch.prefix(), id);
-        self.places.remove(&watch.key_in_places());
+        self.cursors.remove(&watch.key_in_places());
         self.alarms.remove(&(watch.alarm, id));
         Some(watch)
     }
@@ -170,13 +170,13 @@ impl Table {
         }
     }
 
-    pub(super) fn put(&mut self, id: WatchId, place: Place) {
+    pub(super) fn put(&mut self, id: WatchId, cursor: Cursor) {
         let watch = self.get(id);
         let before = watch.key_in_places();
-        watch.place = place;
+        watch.cursor = cursor;
         let after = watch.key_in_places();
-        self.places.remove(&before);
-        self.places.insert(after);
+        self.cursors.remove(&before);
+        self.cursors.insert(after);
     }
 
     pub(super) fn set_alarm(&mut self, id: WatchId, at: Time) {
@@ -198,7 +198,7 @@ impl Table {
     /// The clients that have watches in a stage.
     pub(super) fn clients(&self, stage: Stage) -> impl Iterator<Item = ClientId> {
         let first_from = move |client| {
-            let (found, client, ..) = self.places.range((stage, client, 0, 0)..).next()?;
+            let (found, client, ..) = self.cursors.range((stage, client, 0, 0)..).next()?;
             (*found == stage).then_some(*client)
         };
         std::iter::successors(first_from(0), move |client| first_from(client.checked_add(1)?))
@@ -211,7 +211,7 @@ impl Table {
         clients: impl Iterator<Item = ClientId>,
         through: Index,
     ) -> Vec<(Index, WatchId)> {
-        let of = |client| self.places.range((stage, client, 0, 0)..=(stage, client, through, u64::MAX));
+        let of = |client| self.cursors.range((stage, client, 0, 0)..=(stage, client, through, u64::MAX));
         let found = clients.flat_map(of).inspect(|_| count_work());
         found.map(|(_, client, index, request)| (*index, (*client, *request))).collect()
     }

@@ -116,7 +116,7 @@ impl Base {
 /// the node loads its own checkpoint. Otherwise two stores would be in memory at once, and the node could run
 /// out of memory at every start.
 fn install_received(disk: &dyn Disk, directory: &Path, owner: Owner) -> Result<(), CheckpointError> {
-    match part::install_if_whole(disk, directory, owner) {
+    match part::install_if_intact(disk, directory, owner) {
         Ok(None) => {}
         Ok(Some(index)) => tracing::info!(index, "installed the checkpoint that the leader had sent"),
         Err(error) if error.is_no_room() => {

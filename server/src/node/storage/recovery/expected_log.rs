@@ -46,7 +46,7 @@ pub(crate) struct Evidence<'a> {
 ///   After that it committed only what its disk had, as every leader with a quorum of 1 does.
 pub(crate) fn must_reach_checkpoint(identity: &Identity, evidence: &Evidence<'_>) -> bool {
     let own = Member { node: identity.node, incarnation: identity.incarnation };
-    let was_last_leader = evidence.has_older && evidence.vote.is_some_and(|vote| vote.led_with_whole_log());
+    let was_last_leader = evidence.has_older && evidence.vote.is_some_and(|vote| vote.led_with_intact_log());
     let had_everything = |newest: &CheckpointHeader| {
         let quorums = newest.configuration.as_ref().map_or(identity.quorums, |its| its.quorums());
         members_at(newest, identity).at(newest.index) == [own] || was_last_leader && quorums.quorum() == 1

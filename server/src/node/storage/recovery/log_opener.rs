@@ -49,7 +49,7 @@ impl<'a> LogOpener<'a> {
             durability: identity.durability,
             may_lag_base: !must_reach_checkpoint(identity, &evidence),
             may_be_absent: log.may_be_absent
-                || !must_have_log(&directory.identity, directory.vote.promise().term),
+                || !must_have_log(&directory.identity, directory.vote.hard_state().term),
             ..log
         };
         Ok(Self { disk, directory, settings, base, older })

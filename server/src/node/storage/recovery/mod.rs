@@ -125,14 +125,14 @@ struct Start<'a> {
 impl Start<'_> {
     /// Opens the directory. Reports damaged data only if a second attempt finds the same damage.
     fn open_confirming_damage(&self) -> Result<Opened, RecoveryError> {
-        let first = match self.open_whole() {
+        let first = match self.open_all() {
             Err(error) if error.is_of_the_data() => error.damage(),
             opened => return opened,
         };
         // If a disk was detached for a moment, its files look damaged. If it is still detached, the second
         // attempt fails when it writes the vote, before it reads the log.
         tracing::warn!("{first}: reading everything again, because the error may be temporary");
-        let opened = self.open_whole();
+        let opened = self.open_all();
         if let Err(second) = &opened
             && second.is_of_the_data()
             && second.damage() != first
@@ -167,14 +167,14 @@ impl Start<'_> {
              again: check the disk",
             error.damage()
         );
-        directory::set_log_aside(disk, path, directory.vote.promise().term)?;
+        directory::set_log_aside(disk, path, directory.vote.hard_state().term)?;
         drop(directory);
         let begun_anew = LogSettings { may_be_absent: true, ..self.log };
-        Self { log: begun_anew, ..*self }.open_whole()
+        Self { log: begun_anew, ..*self }.open_all()
     }
 
     /// Makes one attempt to recover everything.
-    fn open_whole(&self) -> Result<Opened, RecoveryError> {
+    fn open_all(&self) -> Result<Opened, RecoveryError> {
         let (disk, path) = (&**self.disk, self.path);
         let began = Instant::now();
         let directory = self.open_directory()?;
@@ -205,7 +205,7 @@ impl Start<'_> {
         let marks = if base.index() > 0 { directory::load_checksum(disk, path) } else { [].into() };
         let checksum = Checksum::resume(base.index(), marks);
         let mut replay = Replay::run(&reader, &recovery, &base, store, members, checksum, checkpoints)?;
-        replay.check_vote(directory.vote.promise().term)?;
+        replay.check_vote(directory.vote.hard_state().term)?;
 
         self.reconcile_members(&mut replay.members, noted.as_ref(), held, recovery.last)?;
 
@@ -215,9 +215,9 @@ impl Start<'_> {
         }
         let Replay { store, terms, members, tail, applied, checksum, checkpoints, last_time, .. } = replay;
         let DataDirectory { vote, lock, .. } = directory;
-        let (promise, led, led_since) = (vote.promise(), vote.led(), vote.led_since());
+        let (hard_state, led, led_since) = (vote.hard_state(), vote.led(), vote.led_since());
         let recovered =
-            Recovered { promise, led, led_since, terms, members, held, applied, tail, has_withdrawn };
+            Recovered { hard_state, led, led_since, terms, members, held, applied, tail, has_withdrawn };
         let versions = directory::load_versions(disk, path);
         let predecessors =
             identity.origin.and_then(|_| directory::load_predecessors(disk, path)).unwrap_or_default();

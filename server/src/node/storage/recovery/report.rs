@@ -49,7 +49,7 @@ pub(super) fn recovered(
     let Recovery { first, last, committed, mark, rewritten_bytes, segments_removed, .. } = recovery;
     // This line mentions no damage, because anything damaged or incomplete was logged earlier.
     tracing::info!(
-        node = %directory.identity.node, term = directory.vote.promise().term, checkpoint = base,
+        node = %directory.identity.node, term = directory.vote.hard_state().term, checkpoint = base,
         log_first = first, log_last = last, rewritten_bytes,
         milliseconds = began.elapsed().as_millis() as u64,
         "this node has recovered its data from the disk, as at every start: {} keys, with all changes up to \

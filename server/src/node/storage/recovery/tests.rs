@@ -17,7 +17,7 @@ use crate::checkpoint::{self, CheckpointHeader, CheckpointWriter};
 use crate::directory::DirectoryErrorKind;
 use crate::disk::simulated::{Call, Failure, Fault, Kept, Replay, SimDisk};
 use crate::offline::{self, Severity};
-use crate::replica::Promise;
+use crate::replica::HardState;
 
 const CHECKPOINTS: &str = "/data/checkpoint";
 
@@ -25,7 +25,7 @@ const CHECKPOINTS: &str = "/data/checkpoint";
 fn follower_with_entries(count: Index) -> (SimDisk, Opened) {
     let disk = SimDisk::default();
     let mut opened = open_follower(&disk).unwrap();
-    opened.vote.store(Promise { term: 2, voted_for: None }).unwrap();
+    opened.vote.store(HardState { term: 2, voted_for: None }).unwrap();
     (1..=count).for_each(|index| append(&mut opened.log, index));
     (disk, opened)
 }
@@ -309,7 +309,7 @@ fn elected_with_entries() -> SimDisk {
 fn formed_with_entries(settings: &DirectorySettings) -> SimDisk {
     let disk = SimDisk::default();
     let mut opened = open_with(&disk, settings, None).unwrap();
-    opened.vote.store(Promise { term: 1, voted_for: None }).unwrap();
+    opened.vote.store(HardState { term: 1, voted_for: None }).unwrap();
     (1..=10).for_each(|index| append(&mut opened.log, index));
     let members = (1..=3).map(|id| (NodeId::try_from(id).unwrap(), Incarnation(id.into()))).collect();
     let formed = Identity { formed: true, members, ..opened.state.identity.clone() };

@@ -12,7 +12,7 @@ use super::*;
 use crate::mutant::{Mutant, shows};
 
 /// A cluster whose node 3 was isolated for three checkpoints of about 20 large entries each. So node 3 lacks
-/// more entries than it can apply in one turn of the event loop.
+/// more entries than it can apply in one iteration of the event loop.
 fn with_a_long_log_missing() -> World {
     with_a_long_log_missing_and_memory(u64::MAX)
 }
@@ -111,7 +111,7 @@ fn a_follower_without_room_for_two_stores_frees_its_keys_first_and_answers_no_re
         assert!(matches!(read(&mut world).refusal(), Refusal::NotReady(_)));
         assert!(matches!(world.ask_without_rest(3, set("a", "")).refusal(), Refusal::NotLeader { .. }));
         catch_up(&mut world);
-        assert_whole(&mut world);
+        assert_intact(&mut world);
         assert!(value(&read(&mut world)).1.is_some());
     }
 }
@@ -164,7 +164,7 @@ fn a_follower_keeps_its_keys_if_it_has_applied_all_of_a_checkpoint_meanwhile() {
     world.transfer(3, install);
     assert_eq!(world.status_without_rest(3).status().keys, 2);
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn a_follower_acknowledges_no_more_entries_while_too_many_wait_to_be_applied() {
     world.work_log(3);
     assert_eq!(world.status_without_rest(3).status().durable, before);
     catch_up(&mut world);
-    assert_whole(&mut world);
+    assert_intact(&mut world);
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn no_older_checkpoint_is_taken_beside_one_that_was_installed_and_not_needed() {
         world.settle();
         world.restart(3);
         catch_up(&mut world);
-        assert_whole(&mut world);
+        assert_intact(&mut world);
     });
 }
 
@@ -225,7 +225,7 @@ fn a_leader_begins_no_older_checkpoint_than_one_that_was_just_installed() {
     let to = ReadFor { node: node_id(other), leadership: 1 };
     let append =
         Append { term: term + 1, previous_index: 0, previous_term: 0, commit: 0, round: 1, entries: &[] };
-    // The leader handles three events in one turn of the event loop. It has loaded a checkpoint that it had
+    // The leader handles three events in one iteration of the event loop. It has loaded a checkpoint that it had
     // received while it was a follower. It finds no checkpoint to send to a follower, which would make it
     // write one of its present store. And it steps down, so that the loaded checkpoint replaces this store.
     let now = world.now;
@@ -268,7 +268,7 @@ fn a_checkpoint_that_is_opened_after_its_transfer_has_ended_is_closed() {
 }
 
 #[test]
-fn what_a_checkpoint_has_put_aside_is_not_freed_in_a_turn_when_it_ends() {
+fn what_a_checkpoint_has_put_aside_is_not_freed_in_an_iteration_when_it_ends() {
     let mut world = with_a_long_log_missing();
     while world.machine(1).checkpoints.is_empty() {
         world.ask(1, set("key", &"v".repeat(10_000))).receipt();

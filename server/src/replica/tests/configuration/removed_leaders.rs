@@ -139,7 +139,7 @@ fn a_leader_that_is_being_removed_gives_way_to_one_that_reaches_more_members() {
 #[test]
 fn a_removed_leader_answers_no_read_that_no_member_has_confirmed() {
     let mut cluster = with_a_removed_leader();
-    let ticket = cluster.turn(2, |replica, now| replica.request_read(now)).unwrap();
+    let ticket = cluster.iterate(2, |replica, now| replica.request_read(now)).unwrap();
     assert_eq!(cluster.replica(2).read_state(&ticket), ReadState::Waiting, "r is 1, and it is no member");
     cluster.settle();
     assert_eq!(cluster.replica(2).read_state(&ticket), ReadState::Ready);
@@ -156,6 +156,6 @@ fn a_removed_leader_has_no_lease() {
     begin_removal(&mut cluster, 3, 2);
     cluster.tick(1);
     cluster.elect(2);
-    let ticket = cluster.turn(2, |replica, now| replica.request_read(now)).unwrap();
+    let ticket = cluster.iterate(2, |replica, now| replica.request_read(now)).unwrap();
     assert_eq!(cluster.replica(2).read_state(&ticket), ReadState::Waiting);
 }

@@ -38,7 +38,7 @@ fn talk(cluster: &mut Cluster, other: u8) {
 }
 
 fn admit(cluster: &mut Cluster) -> Result<Index, AdmitError> {
-    cluster.turn(1, |replica, now| replica.admit(now, node(3)))
+    cluster.iterate(1, |replica, now| replica.admit(now, node(3)))
 }
 
 /// Gives node 3 an empty directory, and begins its admission. Returns A, and the index of the admission.
@@ -339,8 +339,8 @@ fn a_vote_is_not_sent_on_a_connection_that_began_after_the_request() {
     let request = RequestVote { term: 1, pre_vote: false, hand_over: false, last_index: 0, last_term: 0 };
     replica.step(LONG, Input::Message { from: member(3), message: &PeerMessage::RequestVote(request) });
     replica.step(LONG, Input::Connected(Member { incarnation: Incarnation(103), ..member(3) }));
-    replica.finish_turn(LONG, &mut outputs);
-    assert_eq!(replica.promised().voted_for, Some(node(3)));
+    replica.finish_iteration(LONG, &mut outputs);
+    assert_eq!(replica.hard_state().voted_for, Some(node(3)));
     assert!(!outputs.iter().any(|its| matches!(its, Output::Send { message: Message::Ballot { .. }, .. })));
 }
 
@@ -364,7 +364,7 @@ fn a_learner_that_knows_another_entry_to_be_committed_does_not_vote_as_if_it_wer
     cluster.settle();
     link(&mut cluster, 1, 2);
     exchange(&mut cluster, 2, 1);
-    assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(replacement));
+    assert_eq!(cluster.iterate(2, |replica, now| replica.admit(now, node(3))), Ok(replacement));
     cluster.sync(2);
     cluster.crash(2);
 
@@ -425,7 +425,7 @@ fn a_promoted_learner_that_begins_with_a_checkpoint_does_not_vote_as_if_it_were_
         cluster.settle();
         link(&mut cluster, 1, 2);
         exchange(&mut cluster, 2, 1);
-        assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(promotion - writes));
+        assert_eq!(cluster.iterate(2, |replica, now| replica.admit(now, node(3))), Ok(promotion - writes));
         cluster.sync(2);
         cluster.crash(2);
 
@@ -479,7 +479,7 @@ fn an_admission_that_a_crash_has_brought_back_into_the_log_does_not_count_as_com
     cluster.settle();
     link(&mut cluster, 1, 2);
     exchange(&mut cluster, 2, 1);
-    assert_eq!(cluster.turn(2, |replica, now| replica.admit(now, node(3))), Ok(replacement - 1));
+    assert_eq!(cluster.iterate(2, |replica, now| replica.admit(now, node(3))), Ok(replacement - 1));
     cut(&mut cluster, 1, 2);
     cluster.settle();
     cluster.crash(2);

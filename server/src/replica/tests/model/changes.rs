@@ -207,7 +207,7 @@ fn the_whole_space_keeps_the_rules_while_the_configuration_changes() {
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     let mut visit = |model: Small| {
         let found = explore(model, 2, LONG);
-        if !found.is_whole {
+        if !found.is_intact {
             failed.push((model, found.broken.clone()));
         }
         found

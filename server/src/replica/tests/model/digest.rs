@@ -104,11 +104,11 @@ impl Marks {
         let mut own = Digest::default();
         (node.directory(), node.shelf.newest).hash(&mut own);
         for (directory, disk) in &node.shelf.disks {
-            (directory, disk.promise.term, &disk.entries, disk.led, disk.held).hash(&mut own);
+            (directory, disk.hard_state.term, &disk.entries, disk.led, disk.held).hash(&mut own);
             noted_configurations(disk).hash(&mut own);
         }
         let towards = |other: NodeId| {
-            let of = |disk: &Disk| (disk.promise.voted_for == Some(other), noted_admissions(disk, other));
+            let of = |disk: &Disk| (disk.hard_state.voted_for == Some(other), noted_admissions(disk, other));
             hash_of(node.shelf.disks.values().map(of).collect::<Vec<_>>())
         };
         Self { own: own.finish(), towards: node.replica.settings.nodes.iter().map(towards).collect() }
@@ -117,7 +117,7 @@ impl Marks {
 
 fn hash_replica(replica: &Replica, digest: &mut Digest) {
     let indexes = (replica.last, replica.durable, replica.commit, replica.applied);
-    (replica.promise.term, indexes, replica.obstacle.is_some(), replica.held).hash(digest);
+    (replica.hard_state.term, indexes, replica.obstacle.is_some(), replica.held).hash(digest);
     replica.terms.starts(replica.last).hash(digest);
     // The hash includes the boundaries of the batches, because they determine which entries are sent
     // together.
@@ -137,7 +137,7 @@ fn hash_replica(replica: &Replica, digest: &mut Digest) {
         Role::Candidate(candidate) => (2, candidate.pre_vote).hash(digest),
         Role::Inquirer(inquiry) => (3, inquiry.pre_vote, inquiry.highest).hash(digest),
     }
-    replica.silenced.filter(|silenced| silenced.term == replica.promise.term).hash(digest);
+    replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term).hash(digest);
 }
 
 fn hash_disk(disk: &Disk, generation: u64, digest: &mut Digest) {
@@ -178,7 +178,7 @@ fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
         Role::Inquirer(inquiry) => (Vec::new(), sent(&inquiry.answers)),
         Role::Leader(_) | Role::Follower(_) => Default::default(),
     };
-    let is_voted_for = replica.promise.voted_for == Some(node);
+    let is_voted_for = replica.hard_state.voted_for == Some(node);
     let progress = replica.follower(node).map(progress);
     let members = (members(replica, node), noted_admissions(disk, node));
     hash_of((is_voted_for, replica.leader == Some(node), ballots, progress, members))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_protocol::entry::{self, Entry};
 
-use super::super::super::{Membership, Promise, Recovered, Tail, Terms};
+use super::super::super::{HardState, Membership, Recovered, Tail, Terms};
 use super::*;
 
 /// Which data directory of a node is meant: 0 for its first one, 1 for the next, and so on. Unlike an
@@ -29,11 +29,11 @@ pub(super) struct Shelf {
     pub(super) disks: BTreeMap<Directory, Disk>,
 }
 
-/// The data that a node has given to its disk, and the part of it that is durable. A promise (a new term or
+/// The data that a node has given to its disk, and the part of it that is durable. A hard state (a new term or
 /// vote) is durable at once.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
-    pub(super) promise: Promise,
+    pub(super) hard_state: HardState,
     /// The last term for which the node has stored that it led.
     pub(super) led: Term,
     /// Where the log ended before it was damaged.
@@ -127,7 +127,7 @@ impl Disk {
             first = last + 1;
         }
         Recovered {
-            promise: self.promise,
+            hard_state: self.hard_state,
             led: self.led,
             led_since: 0, // Only several restarts during one change of the members need this.
             terms,

@@ -19,7 +19,7 @@
 //!   more than can really happen, so the results hold for timeouts of any length.
 //! - **Closed connections**: a follower may take its leader for gone at any time, also while the leader runs.
 //! - **Disk**: operations become durable in order, as separate steps. With prompt messages, one step covers
-//!   all operations since the last truncation. A crash keeps any prefix of the pending operations. A promise
+//!   all operations since the last truncation. A crash keeps any prefix of the pending operations. A hard state
 //!   is durable at once, as the core's contract requires. After a restart, the node applies the entries that
 //!   its log knows to be committed (none with prompt messages). The other nodes notice the restart at once.
 //! - **Admission** (R26, R27): a disk is replaced by an empty one, and its node returns as another
@@ -122,13 +122,13 @@ use digest::{Parts, hash_of};
 use disk::Operation;
 use limits::Counts;
 use network::Network;
-use node::{Envelope, Event, Manner, Node, Turn, gives_up_alone, is_about_to_settle};
+use node::{Envelope, Event, Manner, Node, Transition, gives_up_alone, is_about_to_settle};
 use rules::{Committed, History, Rule};
 use still::{Cut, Outlook, Still};
 use targets::{TARGETS_MAX, Target};
 
 /// The maximum number of cached turns in each thread. Beyond it, the cache is cleared.
-const TURNS_MAX: usize = 250_000;
+const TRANSITIONS_MAX: usize = 250_000;
 
 /// A cluster, and the limits within which it is explored.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -272,7 +272,7 @@ impl State {
 thread_local! {
     /// The results of single turns, by model, node and event. They are cached, because the same state of one
     /// node occurs in very many states of the cluster.
-    static TURNS: RefCell<HashMap<u64, Option<Arc<Turn>>>> = RefCell::default();
+    static TRANSITIONS: RefCell<HashMap<u64, Option<Arc<Transition>>>> = RefCell::default();
 }
 
 impl Small {
@@ -285,19 +285,19 @@ impl Small {
         }
     }
 
-    fn turn(&self, node: &Node, event: &Event) -> Option<Arc<Turn>> {
+    fn transition(&self, node: &Node, event: &Event) -> Option<Arc<Transition>> {
         let key = hash_of((self, node.identity, event));
-        if let Some(turn) = TURNS.with_borrow(|turns| turns.get(&key).cloned()) {
-            return turn;
+        if let Some(transition) = TRANSITIONS.with_borrow(|transitions| transitions.get(&key).cloned()) {
+            return transition;
         }
-        let turn = self.take_turn(node, event).map(Arc::new);
-        TURNS.with_borrow_mut(|turns| {
-            if turns.len() >= TURNS_MAX {
-                turns.clear();
+        let transition = self.make_transition(node, event).map(Arc::new);
+        TRANSITIONS.with_borrow_mut(|transitions| {
+            if transitions.len() >= TRANSITIONS_MAX {
+                transitions.clear();
             }
-            turns.insert(key, turn.clone());
+            transitions.insert(key, transition.clone());
         });
-        turn
+        transition
     }
 
     fn manner(&self) -> Manner {
@@ -312,12 +312,12 @@ impl Small {
         }
     }
 
-    fn take_turn(&self, node: &Node, event: &Event) -> Option<Turn> {
-        let run = || self.run(|| node.turn(event, self.manner()));
+    fn make_transition(&self, node: &Node, event: &Event) -> Option<Transition> {
+        let run = || self.run(|| node.transition(event, self.manner()));
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             let broken = Some(Rule::NoAssertionFails);
             let (sent, applied) = (Vec::new(), Vec::new());
-            Some(Turn { node: Arc::new(node.clone()), sent, applied, reads_answered: 0, broken })
+            Some(Transition { node: Arc::new(node.clone()), sent, applied, reads_answered: 0, broken })
         })
     }
 
@@ -378,12 +378,12 @@ impl Small {
     /// Applies an event to a node. Returns `None` if the event is impossible.
     fn apply(&self, state: &mut State, at: usize, event: &Event) -> Option<()> {
         let before = state.nodes[at].clone();
-        let turn = self.turn(&before, event)?;
-        state.nodes[at] = turn.node.clone();
-        if turn.node.replica.is_leader() != before.replica.is_leader() {
+        let transition = self.transition(&before, event)?;
+        state.nodes[at] = transition.node.clone();
+        if transition.node.replica.is_leader() != before.replica.is_leader() {
             state.cut.mend(at);
         }
-        for envelope in &turn.sent {
+        for envelope in &transition.sent {
             let is_cut = state.cut.has(at, place(envelope.to)) && !envelope.is_request();
             if !is_cut && (self.network != Network::Unordered || !state.sent.contains(envelope)) {
                 state.sent.push(envelope.clone());
@@ -392,8 +392,8 @@ impl Small {
         let nodes = &state.nodes;
         state.sent.retain(|sent| !self.says_nothing(sent, &nodes[place(sent.to)]));
         state.late.retain(|late| !self.says_nothing(late, &nodes[place(late.to)]));
-        state.reads_answered += turn.reads_answered;
-        let broken = rules::check(nodes, &before, event, &turn, at, &mut state.history).err();
+        state.reads_answered += transition.reads_answered;
+        let broken = rules::check(nodes, &before, event, &transition, at, &mut state.history).err();
         state.broken = state.broken.or(broken);
         Some(())
     }
@@ -547,8 +547,8 @@ impl Model for Small {
             }),
             Property::sometimes("a link is replaced", |_, state: &State| state.used.hellos > 0),
             Property::sometimes("a damaged log is whole again", |_, state: &State| {
-                let is_whole = |node: &Arc<Node>| node.replica.held().is_none();
-                state.used.damages > 0 && state.nodes.iter().all(is_whole)
+                let is_intact = |node: &Arc<Node>| node.replica.held().is_none();
+                state.used.damages > 0 && state.nodes.iter().all(is_intact)
             }),
             Property::sometimes("a change settles", |_, state: &State| {
                 let has_settled = |node: &Arc<Node>| {

@@ -24,7 +24,7 @@
 //!
 //! Prompt messages cannot show a leader that continues to write before an answer arrives. There, a follower
 //! learns of a commit together with an entry that it has not synced. They also cannot show several pending
-//! mismatches. And a node whose disk was replaced forgets its promise. So it may answer the late append of
+//! mismatches. And a node whose disk was replaced forgets its hard state. So it may answer the late append of
 //! one leader after it has voted for the next one. Therefore models with replaced disks also explore one late
 //! message. Tests compare the reachable states of both kinds of network, and the models with lower limits
 //! include late messages. Even with prompt messages, a limited number of appends and answers may be delayed,
@@ -151,21 +151,21 @@ impl Small {
     /// promised a higher term, no longer has the role for which the message is meant, or already has the role
     /// to which the message would lead.
     pub(super) fn says_nothing(&self, envelope: &Envelope, to: &Node) -> bool {
-        let (promise, is_leader) = (to.replica.promised(), to.replica.is_leader());
-        let is_answer_to_old = |term| term < promise.term || term == promise.term && !is_leader;
+        let (hard_state, is_leader) = (to.replica.hard_state(), to.replica.is_leader());
+        let is_answer_to_old = |term| term < hard_state.term || term == hard_state.term && !is_leader;
         match envelope.message.to_wire() {
-            PeerMessage::Append(append) => self.forgets && append.term < promise.term,
+            PeerMessage::Append(append) => self.forgets && append.term < hard_state.term,
             PeerMessage::RequestVote(request) if request.pre_vote => false,
             PeerMessage::RequestVote(request) => {
                 // If another directory of the sender has got the vote, it is up to the core to refuse.
-                let is_for_another = promise.voted_for.is_some_and(|node| node != envelope.from);
-                let has_voted = request.term == promise.term && is_for_another;
-                self.forgets && (request.term < promise.term || has_voted)
+                let is_for_another = hard_state.voted_for.is_some_and(|node| node != envelope.from);
+                let has_voted = request.term == hard_state.term && is_for_another;
+                self.forgets && (request.term < hard_state.term || has_voted)
             }
             PeerMessage::Vote(vote) if vote.pre_vote => false,
             PeerMessage::Vote(vote) => {
                 let counts = vote.granted && to.replica.is_candidate();
-                vote.term < promise.term || vote.term == promise.term && !counts
+                vote.term < hard_state.term || vote.term == hard_state.term && !counts
             }
             PeerMessage::Ack(ack) => {
                 self.mutant != Some(Mutant::AckWithoutTerm) && is_answer_to_old(ack.term)

@@ -134,7 +134,7 @@ impl Envelope {
         matches!(&self.message, Message::Small(PeerMessage::RequestVote(_) | PeerMessage::Inquire(_)))
     }
 
-    /// Whether the message reports a promise.
+    /// Whether the message reports a hard state.
     pub(super) fn is_vote(&self) -> bool {
         matches!(&self.message, Message::Ballot { .. })
     }
@@ -232,7 +232,7 @@ pub(super) struct Node {
 
 /// The result of an event.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct Transition {
     pub(super) node: Arc<Node>,
     pub(super) sent: Vec<Arc<Envelope>>,
     /// The entries that were applied.
@@ -259,14 +259,14 @@ impl Node {
             identity: 0,
         };
         node.connect(others_of(&node.replica.settings));
-        let mut turn = Carried::default();
-        node.finish(&mut turn);
+        let mut transition = Carried::default();
+        node.finish(&mut transition);
         node.mark();
-        (Arc::new(node), turn.sent)
+        (Arc::new(node), transition.sent)
     }
 
     /// Runs one turn with one event. Returns `None` if the event had no effect.
-    pub(super) fn turn(&self, event: &Event, manner: Manner) -> Option<Turn> {
+    pub(super) fn transition(&self, event: &Event, manner: Manner) -> Option<Transition> {
         let mut node = self.clone();
         let mut carried = Carried { manner, ..Carried::default() };
         if !node.happens(event, &mut carried) {
@@ -278,7 +278,7 @@ impl Node {
         if !manner.has_pre_votes {
             carried.sent.retain(|envelope| !envelope.is_pre_vote());
         }
-        Some(Turn {
+        Some(Transition {
             node: Arc::new(node),
             sent: carried.sent,
             applied: carried.applied,
@@ -446,7 +446,7 @@ impl Node {
     fn finish(&mut self, carried: &mut Carried) {
         loop {
             let mut outputs = Vec::new();
-            self.replica.finish_turn(self.clock, &mut outputs);
+            self.replica.finish_iteration(self.clock, &mut outputs);
             let mut log_reads = Vec::new();
             for output in outputs {
                 if let Output::ReadLog { to, from, through, .. } = output {
@@ -473,11 +473,11 @@ impl Node {
 
     fn carry_out(&mut self, output: Output, carried: &mut Carried) {
         match output {
-            Output::Promise(promise) => {
-                if !promise.may_follow(&self.disk.promise) {
+            Output::HardState(hard_state) => {
+                if !hard_state.may_follow(&self.disk.hard_state) {
                     carried.broken = Some(Rule::OneVoteATerm);
                 }
-                self.disk.promise = promise;
+                self.disk.hard_state = hard_state;
             }
             Output::Log(LogCommand::Append { generation, first, commit, entries, .. }) => {
                 self.disk.submitted.push_back(Operation::Append { generation, first, commit, entries });
@@ -492,7 +492,7 @@ impl Node {
             Output::Stop(_) => carried.broken = Some(Rule::NothingCommittedIsCut),
             Output::Held(held) => self.disk.held = held,
             Output::Members(members) => self.disk.members = Some(members),
-            Output::Lead(promise) => (self.disk.promise, self.disk.led) = (promise, promise.term),
+            Output::Lead(hard_state) => (self.disk.hard_state, self.disk.led) = (hard_state, hard_state.term),
             // Nothing else needs an answer: the model has no checkpoints, and `finish` answers log reads.
             _ => {}
         }

@@ -8,7 +8,7 @@ use quorate_protocol::peer::PeerMessage;
 
 use super::super::super::Message;
 use super::disk::Directory;
-use super::node::{Event, Node, Turn};
+use super::node::{Event, Node, Transition};
 use super::*;
 
 /// A rule that must never be broken.
@@ -96,20 +96,20 @@ pub(super) fn check(
     nodes: &[Arc<Node>],
     before: &Node,
     event: &Event,
-    turn: &Turn,
+    transition: &Transition,
     at: usize,
     history: &mut History,
 ) -> Result<(), Rule> {
-    turn.broken.map_or(Ok(()), Err)?;
+    transition.broken.map_or(Ok(()), Err)?;
     let node = &*nodes[at];
     let is_restart = event.is_restart();
     ensure(is_restart || node.replica.commit() >= before.replica.commit(), Rule::CommitNeverGoesBack)?;
     check_leader(node, at, history)?;
-    check_applied(nodes, before, at, turn, is_restart, history)?;
+    check_applied(nodes, before, at, transition, is_restart, history)?;
     let known = node.replica.members().last_committed(0);
     ensure(known <= history.committed.len() as Index, Rule::KnownChangesAreCommitted)?;
     check_leaders_hold_all(nodes, history)?;
-    check_acks(nodes, node, turn)
+    check_acks(nodes, node, transition)
 }
 
 fn ensure(holds: bool, rule: Rule) -> Result<(), Rule> {
@@ -130,14 +130,14 @@ fn check_applied(
     nodes: &[Arc<Node>],
     before: &Node,
     at: usize,
-    turn: &Turn,
+    transition: &Transition,
     is_restart: bool,
     history: &mut History,
 ) -> Result<(), Rule> {
     let node = &*nodes[at];
     let first = if is_restart { 0 } else { before.replica.applied() as usize };
     let known = history.committed.len();
-    for (place, bytes) in (first..).zip(&turn.applied) {
+    for (place, bytes) in (first..).zip(&transition.applied) {
         match history.committed.get(place) {
             Some(committed) => ensure(committed.bytes == *bytes, Rule::CommittedIsTheSameEverywhere)?,
             None => {
@@ -148,8 +148,8 @@ fn check_applied(
         }
     }
     check_holders(nodes, node, history, known)?;
-    let has_counted = node.replica.is_leader() && !turn.applied.is_empty() && !is_restart;
-    let last_term = turn.applied.last().map(|bytes| Entry::parse(bytes).unwrap().term);
+    let has_counted = node.replica.is_leader() && !transition.applied.is_empty() && !is_restart;
+    let last_term = transition.applied.last().map(|bytes| Entry::parse(bytes).unwrap().term);
     ensure(!has_counted || last_term == Some(node.replica.term()), Rule::OwnTermIsCounted)
 }
 
@@ -201,8 +201,8 @@ fn check_leaders_hold_all(nodes: &[Arc<Node>], history: &History) -> Result<(), 
     Ok(())
 }
 
-fn check_acks(nodes: &[Arc<Node>], node: &Node, turn: &Turn) -> Result<(), Rule> {
-    for envelope in &turn.sent {
+fn check_acks(nodes: &[Arc<Node>], node: &Node, transition: &Transition) -> Result<(), Rule> {
+    for envelope in &transition.sent {
         let Message::Small(PeerMessage::Ack(ack)) = &envelope.message else { continue };
         let leader = &*nodes[usize::from(envelope.to.get()) - 1];
         let is_durable = node.disk.entries.len() as Index >= ack.durable;

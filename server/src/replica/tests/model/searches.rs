@@ -61,7 +61,7 @@ pub(super) struct Found {
     pub(super) broken: Vec<&'static str>,
     seen: Vec<&'static str>,
     /// Whether every state was visited.
-    pub(super) is_whole: bool,
+    pub(super) is_intact: bool,
     pub(super) unique_states: usize,
     pub(super) depth: usize,
 }
@@ -88,16 +88,16 @@ pub(super) fn explore(model: Small, threads: usize, at_most: Duration) -> Found 
             path.into_vec().into_iter().for_each(|(_, step)| println!("    {step:?}"));
         }
     }
-    let is_whole = broken.is_empty() && took < at_most;
+    let is_intact = broken.is_empty() && took < at_most;
     let (unique_states, depth) = (checker.unique_state_count(), checker.max_depth());
-    let found = Found { broken, seen, is_whole, unique_states, depth };
+    let found = Found { broken, seen, is_intact, unique_states, depth };
     println!(
         "{model:?}: {} states, {} unique, depth {}, {took:.1?}, peak {} MiB, whole: {}, broken: {:?}, seen: {:?}",
         checker.state_count(),
         found.unique_states,
         found.depth,
         peak_memory_mib(),
-        found.is_whole,
+        found.is_intact,
         found.broken,
         found.seen,
     );
@@ -115,7 +115,7 @@ fn peak_memory_mib() -> u64 {
 pub(super) fn holds(model: Small, must_see: &[&str]) {
     let found = explore(model, 1, SHORT);
     assert_eq!(found.broken, Vec::<&str>::new());
-    assert!(found.is_whole, "not whole within {SHORT:?}");
+    assert!(found.is_intact, "not whole within {SHORT:?}");
     must_see.iter().for_each(|what| assert!(found.seen.contains(what), "never: {what}"));
 }
 
@@ -178,7 +178,7 @@ pub(super) fn keep_the_rules_if_exhaustive(models: impl Iterator<Item = Small>) 
     }
     for model in models {
         let found = explore(model, 2, Duration::from_secs(2 * 3600));
-        assert!(found.broken.is_empty() && found.is_whole);
+        assert!(found.broken.is_empty() && found.is_intact);
     }
 }
 
@@ -268,7 +268,7 @@ fn compare(bound: fn(Cluster) -> Small, late: u8) {
 fn facts_of(model: Small) -> BTreeSet<Fact> {
     facts::take();
     let found = explore(Small { notes: true, ..model }, 1, Duration::from_secs(3600));
-    assert!(found.broken.is_empty() && found.is_whole);
+    assert!(found.broken.is_empty() && found.is_intact);
     facts::take()
 }
 

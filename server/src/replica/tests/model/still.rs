@@ -109,7 +109,7 @@ impl Essence {
         let followed = |node| replica.follower(node).map(Followed::of).unwrap_or_default();
         let indexes = (replica.last, replica.durable, replica.commit);
         // A leader that has stepped down may resume its leadership in the same term.
-        let silenced = replica.silenced.filter(|silenced| silenced.term == replica.promise.term);
+        let silenced = replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term);
         let known = (configurations(replica), silenced.is_some());
         let mut essence = Self {
             kind: node.kind,
@@ -117,8 +117,8 @@ impl Essence {
             noted: noted_configurations(disk),
             led: disk.led,
             reads: hash_of(silenced),
-            term: replica.promise.term,
-            voted_for: replica.promise.voted_for,
+            term: replica.hard_state.term,
+            voted_for: replica.hard_state.voted_for,
             is_leader: replica.is_leader(),
             may_lead: may_lead(replica),
             gives_up: gives_up_alone(replica) && !replica.may_be_irreplaceable(),
@@ -128,7 +128,7 @@ impl Essence {
             commit: replica.commit,
             is_syncing: !disk.submitted.is_empty(),
             directories: Marks::of_directories(node),
-            shelved_term: node.shelf.disks.values().map(|disk| disk.promise.term).min(),
+            shelved_term: node.shelf.disks.values().map(|disk| disk.hard_state.term).min(),
             members: replica.settings.nodes.iter().map(|node| members(replica, node)).collect(),
             followers: replica.settings.nodes.iter().map(followed).collect(),
             ..Self::default()

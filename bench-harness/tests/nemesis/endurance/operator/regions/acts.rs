@@ -88,7 +88,7 @@ fn long_absence(Shell { site, rng, .. }: &mut Shell<'_>, at: usize) -> Result<()
 
 /// The region has writes that only the removal can send.
 fn removal(shell: &mut Shell<'_>, at: usize) -> Result<()> {
-    shell.site.exchanges[at] = None;
+    shell.site.replicators[at] = None;
     shell.site.regions[at].writer.goes_on()?;
     shell.site.regions[at].writer.pause()?;
     let (home, force) = (shell.rng.usize(..NAMES.len()), if shell.rng.bool() { "--force" } else { "" });
@@ -141,7 +141,7 @@ fn lose(Shell { site, .. }: &mut Shell<'_>, at: usize) -> Result<()> {
 }
 
 fn start_with_new_clients(Shell { site, .. }: &mut Shell<'_>, at: usize) -> Result<()> {
-    (site.regions[at].application, site.exchanges[at]) = (site.connect(at)?, None);
+    (site.regions[at].application, site.replicators[at]) = (site.connect(at)?, None);
     site.start_nodes(at)?;
-    site.start_exchanges()
+    site.start_replicators()
 }

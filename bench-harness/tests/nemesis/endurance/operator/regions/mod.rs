@@ -27,7 +27,7 @@ use fastrand::Rng;
 
 use super::super::journal::{Journal, Violation};
 use super::super::programs::Programs;
-use crate::support::DEADLINE;
+use crate::support::WAIT_MAX;
 use shell::Shell;
 use site::Site;
 
@@ -76,7 +76,7 @@ fn work(shell: &mut Shell<'_>, commands: u64) -> Result<()> {
 fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
     let began = Instant::now();
     while !holds()? {
-        ensure!(began.elapsed() < 3 * DEADLINE, "never true: {what}");
+        ensure!(began.elapsed() < 3 * WAIT_MAX, "never true: {what}");
         thread::sleep((began.elapsed() / 4).clamp(Duration::from_millis(5), Duration::from_secs(1)));
     }
     Ok(())

@@ -66,7 +66,7 @@ impl Shell<'_> {
     /// Returns once all clusters are regions, and say that they are well.
     pub(super) fn follow_advice(&mut self) -> Result<()> {
         wait_until("the advice leads back to `well`", || {
-            self.site.start_exchanges()?;
+            self.site.start_replicators()?;
             for at in 0..NAMES.len() {
                 if let Some(problem) = self.problems(at, "")?.first() {
                     return self.mend(at, problem).map(|()| false);

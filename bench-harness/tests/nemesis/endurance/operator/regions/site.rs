@@ -20,7 +20,7 @@ use crate::endurance::deployment::NODES;
 use crate::endurance::journal::Journal;
 use crate::endurance::plan::SAMPLE;
 use crate::endurance::programs::{Process, Programs};
-use crate::support::{DEADLINE, text};
+use crate::support::{WAIT_MAX, text};
 
 pub(super) const NAMES: [&str; 3] = ["eu", "us", "ap"];
 
@@ -31,7 +31,7 @@ pub(super) struct Site<'a> {
     resources: Resources<'a>,
     pub(super) regions: Vec<Region>,
     nodes: [[Option<Process>; NODES.len()]; NAMES.len()],
-    pub(super) exchanges: [Option<Process>; NAMES.len()],
+    pub(super) replicators: [Option<Process>; NAMES.len()],
 }
 
 pub(super) struct Region {
@@ -44,8 +44,8 @@ impl<'a> Site<'a> {
     /// Starts clusters that are no regions yet.
     pub(super) fn start(programs: &'a Programs, directory: &'a Path, journal: &'a Journal) -> Result<Self> {
         let (host, resources) = (reserve_host()?, Resources::new(SAMPLE, journal));
-        let (regions, nodes, exchanges) = Default::default();
-        let mut site = Self { programs, directory, host, resources, regions, nodes, exchanges };
+        let (regions, nodes, replicators) = Default::default();
+        let mut site = Self { programs, directory, host, resources, regions, nodes, replicators };
         for (at, name) in NAMES.into_iter().enumerate() {
             fs::create_dir_all(directory.join(name))?;
             site.tool(&format!("certificates init admin/{name}"))?;
@@ -79,7 +79,7 @@ impl<'a> Site<'a> {
 
     pub(super) fn connect(&self, at: usize) -> Result<Client> {
         let files = self.directory.join("admin").join(NAMES[at]);
-        let builder = Client::builder().servers(self.servers(at).split(',')).deadline(DEADLINE);
+        let builder = Client::builder().servers(self.servers(at).split(',')).deadline(WAIT_MAX);
         Ok(builder.token(fs::read_to_string(files.join("app-token"))?.trim()).tls(files).connect()?)
     }
 
@@ -117,11 +117,11 @@ impl<'a> Site<'a> {
         Ok(())
     }
 
-    /// Starts each exchange that does not run, as a supervisor would.
-    pub(super) fn start_exchanges(&mut self) -> Result<()> {
+    /// Starts each replicator that does not run, as a supervisor would.
+    pub(super) fn start_replicators(&mut self) -> Result<()> {
         for (at, name) in NAMES.into_iter().enumerate() {
-            if !matches!(self.exchanges[at].as_mut().map(|its| its.child.try_wait()), Some(Ok(None))) {
-                self.exchanges[at] =
+            if !matches!(self.replicators[at].as_mut().map(|its| its.child.try_wait()), Some(Ok(None))) {
+                self.replicators[at] =
                     Some(self.spawn(self.quorate(at, "regions exchange"), &format!("{name}-exchange"))?);
             }
         }
@@ -158,7 +158,7 @@ impl<'a> Site<'a> {
         let (mut command, files) =
             (self.command("quorate", arguments), self.directory.join("admin").join(NAMES[at]));
         command
-            .args((!arguments.contains("--timeout")).then(|| format!("--timeout={}s", DEADLINE.as_secs())));
+            .args((!arguments.contains("--timeout")).then(|| format!("--timeout={}s", WAIT_MAX.as_secs())));
         command.envs(fs::read_to_string(files.join("token")).map(|token| ("QUORATE_TOKEN", token)));
         command
             .env("QUORATE_SERVERS", self.servers(at))

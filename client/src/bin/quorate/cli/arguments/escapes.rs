@@ -58,9 +58,9 @@ impl Command {
             // The command refuses this itself.
             Self::Delete { prefix: Some(prefix), .. } if prefix.is_empty() => return Ok(()),
             Self::Users(UsersArguments {
-                change: Some(UsersChange::Add { rights, .. } | UsersChange::Allow { rights, .. }),
+                change: Some(UsersChange::Add { permissions, .. } | UsersChange::Allow { permissions, .. }),
                 ..
-            }) if rights.admin => return Err("cannot limit --admin: leave one out"),
+            }) if permissions.admin => return Err("cannot limit --admin: leave one out"),
             _ => {}
         }
         let keys = self.keys();
@@ -98,10 +98,10 @@ impl Command {
             } => key.iter_mut().collect(),
             Self::Users(users) => match &mut users.change {
                 Some(
-                    UsersChange::Add { rights, .. }
-                    | UsersChange::Allow { rights, .. }
-                    | UsersChange::Deny { rights, .. },
-                ) => rights.read.iter_mut().chain(&mut rights.write).collect(),
+                    UsersChange::Add { permissions, .. }
+                    | UsersChange::Allow { permissions, .. }
+                    | UsersChange::Deny { permissions, .. },
+                ) => permissions.read.iter_mut().chain(&mut permissions.write).collect(),
                 _ => Vec::new(),
             },
             Self::Import { .. }

@@ -74,7 +74,7 @@ pub(in crate::cli) enum RegionsCommand {
     ///
     /// `exchange` is another name of this command.
     #[command(name = "replicate", alias = "exchange")]
-    Exchange,
+    Replicate,
     /// Print the writes that have lost against one in another region, the oldest first
     ///
     /// Each region keeps its latest 1000 conflicts, with 4 KiB of each lost value. The table shows only how a value

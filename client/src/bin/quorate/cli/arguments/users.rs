@@ -30,7 +30,7 @@ pub(in crate::cli) enum UsersChange {
         #[arg(value_parser = user_name)]
         name: String,
         #[command(flatten)]
-        rights: RightsArguments,
+        permissions: PermissionArguments,
         /// Make no token: the clients of this user show a certificate with its name instead
         #[arg(long)]
         no_token: bool,
@@ -41,7 +41,7 @@ pub(in crate::cli) enum UsersChange {
         #[arg(value_parser = user_name)]
         name: String,
         #[command(flatten)]
-        rights: RightsArguments,
+        permissions: PermissionArguments,
     },
     /// Take permissions from a user; write them as `quorate users` shows them
     Deny {
@@ -49,7 +49,7 @@ pub(in crate::cli) enum UsersChange {
         #[arg(value_parser = user_name)]
         name: String,
         #[command(flatten)]
-        rights: RightsArguments,
+        permissions: PermissionArguments,
     },
     /// Print a second access token for a user; the old token stays valid
     ///
@@ -84,7 +84,7 @@ pub(in crate::cli) enum UsersChange {
 
 /// The permissions that a command gives or takes.
 #[derive(Args, Clone, Debug)]
-pub(in crate::cli) struct RightsArguments {
+pub(in crate::cli) struct PermissionArguments {
     /// Read the keys that begin with PREFIX; "" for all keys. Can be given several times
     #[arg(long, value_name = "PREFIX")]
     pub(super) read: Vec<OsString>,
@@ -96,18 +96,18 @@ pub(in crate::cli) struct RightsArguments {
     pub(super) admin: bool,
 }
 
-impl RightsArguments {
-    pub(in crate::cli) fn rights(&self) -> Result<Vec<Right>, Failure> {
+impl PermissionArguments {
+    pub(in crate::cli) fn permissions(&self) -> Result<Vec<Right>, Failure> {
         let bytes = |prefix: &OsString| prefix.as_bytes().to_vec();
         let read = self.read.iter().map(|prefix| Right::Read(bytes(prefix)));
         let write = self.write.iter().map(|prefix| Right::Write(bytes(prefix)));
-        let rights: Vec<_> =
+        let permissions: Vec<_> =
             self.admin.then_some(Right::Administer).into_iter().chain(read).chain(write).collect();
-        match rights.iter().map(|right| right.prefix().len()).max() {
+        match permissions.iter().map(|right| right.prefix().len()).max() {
             Some(length) if length > PREFIX_BYTES_MAX => {
                 Err(Failure::new(Exit::WrongUse, InvalidUser::PrefixTooLong(length).to_string()))
             }
-            _ => Ok(rights),
+            _ => Ok(permissions),
         }
     }
 }

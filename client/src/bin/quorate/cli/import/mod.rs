@@ -13,7 +13,7 @@
 //!   batch with one of its keys is in flight.
 //! - When the import ends, it reports how many lines were written. If it ends early, it also names a line.
 //!   All lines before that line were written or skipped.
-//! - A line whose deadline has passed is skipped. It changes nothing, like a key that an export has left out.
+//! - A line whose expiry has passed is skipped. It changes nothing, like a key that an export has left out.
 //! - If the cluster refuses a batch because of one line, that line is the one that is named.
 //! - At most [`FLIGHTS_MAX`] batches are in flight. While they contain [`FLIGHT_BYTES`] or more, no further
 //!   batch is sent.
@@ -222,7 +222,7 @@ struct Import<'a> {
     written: u64,
     /// The number of lines skipped.
     skipped: u64,
-    /// The number of lines that were skipped because their deadline has passed.
+    /// The number of lines that were skipped because their expiry has passed.
     expired: u64,
     /// The number of lines that were skipped because their key exists.
     existed: u64,

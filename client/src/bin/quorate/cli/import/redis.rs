@@ -1,9 +1,9 @@
-//! `quorate import --from-redis`: copies the strings and hashes of a Redis, with their deadlines.
+//! `quorate import --from-redis`: copies the strings and hashes of a Redis, with their expiries.
 //!
 //! Each page of `SCAN` takes a few pipelines: for the types, the sizes, and the values. The sizes come first, so that
 //! Redis never has to put much more than [`FETCH_BYTES`] into its replies. All commands only read.
 //!
-//! A deadline is the time to live, counted from before the request was sent. So a delay can only shorten it.
+//! An expiry is the time to live, counted from before the request was sent. So a delay can only shorten it.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -63,7 +63,7 @@ pub(in crate::cli) async fn run(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let source = Source::open(url, options, database, client.deadline()).await?;
-    let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_deadlines: true };
+    let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_expiries: true };
     if options.dry_run {
         return copier.compare(format, out).await;
     }
@@ -95,8 +95,8 @@ struct Copier {
     source: Source,
     /// For each reason: how many keys were skipped, and the names of the first.
     skipped: BTreeMap<String, (u64, Vec<String>)>,
-    /// False once the source has shown that it does not know deadlines of fields, as before Redis 7.4.
-    has_field_deadlines: bool,
+    /// False once the source has shown that it does not know expiries of fields, as before Redis 7.4.
+    has_field_expiries: bool,
 }
 
 struct Key {
@@ -241,7 +241,7 @@ impl Copier {
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let command = |key: &Key| if key.is_hash { "HGETALL" } else { "GET" };
         for key in keys {
-            // The key may be written in between, so the earlier of two deadlines counts.
+            // The key may be written in between, so the earlier of two expiries counts.
             ["PTTL", command(key), "PTTL"].iter().for_each(|it| self.source.ask(&[it.as_bytes(), &key.name]));
         }
         let (mut pairs, mut hashes) = (Vec::new(), Vec::new());
@@ -259,7 +259,7 @@ impl Copier {
                     continue;
                 }
             };
-            // PTTL says -1 of a key without a deadline, and -2 of one that is absent.
+            // PTTL says -1 of a key without an expiry, and -2 of one that is absent.
             let ttl_ms = ttls_ms.iter().filter_map(|ms| u64::try_from(*ms).ok()).min();
             let expires_at_ms = ttl_ms.map(|ms| (now_ms + ms).min(DEADLINE_MAX));
             let pair = Pair { key: key.name.to_vec(), value, attributes: Attributes { expires_at_ms, kind } };
@@ -269,7 +269,7 @@ impl Copier {
                 self.skip(TOO_LARGE, &key.name);
             } else if matches!(pair.value[..], [b'H', b'Y', b'L', b'L', 0 | 1, 0, 0, 0, ..]) {
                 self.skip("type hyperloglog", &key.name);
-            } else if key.is_hash && self.has_field_deadlines {
+            } else if key.is_hash && self.has_field_expiries {
                 let number = fields().len().to_string();
                 let start = [b"HPTTL", &key.name[..], b"FIELDS", number.as_bytes()];
                 self.source.ask(&start.into_iter().chain(fields().map(|field| field.0)).collect::<Vec<_>>());
@@ -284,7 +284,7 @@ impl Copier {
                 // A field that is absent by now may just have expired.
                 Reply::Array(_) => _ = self.skip("fields with TTLs", &pair.key),
                 reply if is_error(&reply, "ERR unknown command") => {
-                    self.has_field_deadlines = false;
+                    self.has_field_expiries = false;
                     pairs.push(pair);
                 }
                 other => self.odd("HPTTL", &pair.key, &other)?,

@@ -53,7 +53,7 @@ impl Access {
         Ok(shown.map(fs::DirEntry::path).filter(|path| path.is_dir()).collect())
     }
 
-    /// Returns a client of a region. Its files are read now, so an exchange takes new ones when it tries again.
+    /// Returns a client of a region. Its files are read now, so a replicator takes new ones when it tries again.
     pub(super) fn region(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
         let all = self.directories().map_err(|failure| internal::bad_request(&failure.message))?;
         self.client(all.iter().find(|its| its.file_name() == Some(name.as_ref())), addresses)

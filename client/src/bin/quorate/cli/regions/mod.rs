@@ -49,9 +49,9 @@ pub(super) async fn run(
             check_one_group(client).await?;
             overview::run(&regions, format, out).await
         }
-        Some(RegionsCommand::Exchange) => exchange(client, regions).await,
+        Some(RegionsCommand::Replicate) => replicate(client, regions).await,
         Some(RegionsCommand::Conflicts { key, here, raw }) => {
-            check_right(client).await?;
+            check_permission(client).await?;
             if *here {
                 check_one_cluster(client).await?
             } else {
@@ -68,7 +68,7 @@ pub(super) async fn run(
             change::run((Task::Add(named), change), dry.dry_run, format, out).await
         }
         Some(RegionsCommand::Remove { name, force, dry }) => {
-            check_right(client).await?;
+            check_permission(client).await?;
             let change = RegionsChange::to_remove(&regions, name, *force).await?;
             change::run((Task::Remove(name), change), dry.dry_run, format, out).await
         }
@@ -107,13 +107,13 @@ async fn check_one_group(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Only administrators may read this key, so any other user is told at once which right it lacks.
-async fn check_right(client: &Client) -> Result<(), Error> {
+/// Only administrators may read this key, so any other user is told at once which permission it lacks.
+async fn check_permission(client: &Client) -> Result<(), Error> {
     client.get(key_of(ANONYMOUS)).await.map(drop)
 }
 
 /// Runs until a signal. It speaks only when a link begins to work, or to fail in another way.
-async fn exchange(client: &Client, regions: Regions) -> Result<(), Failure> {
+async fn replicate(client: &Client, regions: Regions) -> Result<(), Failure> {
     let links = Mutex::new(BTreeMap::new());
     let regions = regions.on_progress(move |&Exchanged { from, to, merged, .. }| {
         let state = merged.err().map(Error::kind);
@@ -126,9 +126,9 @@ async fn exchange(client: &Client, regions: Regions) -> Result<(), Failure> {
         }
     });
     let sends = async {
-        // The nodes may start after their exchange.
+        // The nodes may start after their replicator.
         let checked = async {
-            check_right(client).await?;
+            check_permission(client).await?;
             check_one_cluster(client).await
         };
         checked.await.or_else(|its| if its.exit == Exit::Later { Ok(()) } else { Err(its) })?;

@@ -28,7 +28,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     let state = |its: &RegionReport| state(its, &reports, roster.id);
     // These come first, as they cause lag.
     let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
-    problems.extend(reports.iter().filter_map(|its| older_exchange(its, &reports)));
+    problems.extend(reports.iter().filter_map(|its| older_replicator(its, &reports)));
     let (mut judged, mut notes) = (Vec::new(), Vec::new());
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
     let row = |its: &RegionReport| {
@@ -106,8 +106,8 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         .try_for_each(|problem| write!(out, "{}", wrapped("- ", &escaped(problem.as_bytes()))))?)
 }
 
-/// Only the two ends together can tell that their exchange is what keeps them from comparing.
-fn older_exchange(sender: &RegionReport, all: &[RegionReport]) -> Option<String> {
+/// Only the two ends together can tell that their replicator is what keeps them from comparing.
+fn older_replicator(sender: &RegionReport, all: &[RegionReport]) -> Option<String> {
     let mut upgraded = all.iter().filter_map(|its| its.survey.as_ref()).filter(|its| its.is_upgraded);
     let is_older = sender.survey.as_ref()?.is_upgraded
         && upgraded.any(|its| its.gets_pages[usize::from(sender.occupant.seat)]);

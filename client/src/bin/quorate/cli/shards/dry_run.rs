@@ -1,6 +1,6 @@
 //! `--dry-run`: puts a plan into words.
 
-use quorate_client::shards::whole::{Plan, Survey, Task};
+use quorate_client::shards::overview::{Plan, Survey, Task};
 use serde_json::{Value as Json, json};
 
 use super::super::arguments::ShardsCommand;

@@ -1,11 +1,12 @@
 //! `quorate status`: asks each node for its own status and health.
 //!
 //! The output begins with the state of the cluster ([`summary`]). With `--verbose`, all counters of each node
-//! follow ([`details`]). In a sharded cluster it does so for each shard ([`whole`]).
+//! follow ([`details`]). In a sharded cluster it does so for each shard ([`overview`]).
 
 mod details;
 mod goal;
 mod json;
+mod overview;
 mod rows;
 mod slow;
 mod summary;
@@ -13,7 +14,6 @@ mod summary;
 pub(super) mod tests;
 mod times;
 mod wait;
-mod whole;
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::{self, Write};
@@ -33,10 +33,10 @@ use super::arguments::{Arguments, Format};
 use super::builder;
 use super::exit::{Exit, Failure};
 
+use self::overview::Overview;
+pub(super) use self::overview::show_shards;
 pub(super) use self::summary::{checkpoint_words, entries_words, time};
 pub(super) use self::wait::wait;
-use self::whole::Whole;
-pub(super) use self::whole::show_shards;
 
 /// If a node does not answer within this time, the command checks whether its port refuses connections.
 const PATIENCE: Duration = Duration::from_millis(50);
@@ -104,17 +104,18 @@ pub(super) async fn run(
     out: &mut impl Write,
 ) -> Result<(), Failure> {
     let (nodes, refusal) = survey(arguments, token, &arguments.servers, arguments.format).await;
-    let whole = if arguments.shard.is_none() { Whole::of(arguments, token, &nodes).await } else { None };
+    let overview =
+        if arguments.shard.is_none() { Overview::of(arguments, token, &nodes).await } else { None };
     let has_answer = nodes.iter().any(|node| node.answer.is_ok());
     let json = |node: &QueriedServer| {
         let mut json = json::node(node);
-        if let (Some(whole), Ok(answer)) = (&whole, &node.answer) {
-            (json["shard"], json["whole"]) = (whole.shard_of(answer.cluster).into(), whole.json());
+        if let (Some(overview), Ok(answer)) = (&overview, &node.answer) {
+            (json["shard"], json["whole"]) = (overview.shard_of(answer.cluster).into(), overview.json());
         }
         json
     };
-    match (arguments.format, &whole) {
-        (Format::Text, Some(whole)) => write!(out, "{}", whole.status(verbose))?,
+    match (arguments.format, &overview) {
+        (Format::Text, Some(overview)) => write!(out, "{}", overview.status(verbose))?,
         // The refusal says everything. A table would only say that no node was reached, which is wrong.
         (Format::Text, None) if !has_answer && refusal.is_some() => {}
         (Format::Text, None) => {
@@ -128,8 +129,8 @@ pub(super) async fn run(
             nodes => writeln!(out, "{}", Json::from_iter(nodes.iter().map(json)))?,
         },
     }
-    if let Some(whole) = whole {
-        return whole.reached();
+    if let Some(overview) = overview {
+        return overview.reached();
     }
     if let Some(message) = summary::different_clusters(&nodes) {
         return Err(Failure::new(Exit::WrongUse, message));

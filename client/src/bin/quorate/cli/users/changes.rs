@@ -27,7 +27,7 @@ pub(super) struct NamedUser {
 pub(super) enum Changed {
     /// The user has a new token, which must be printed. `None` if the user was added without one.
     Token { name: String, token: Option<String> },
-    /// The user's rights were changed, or tokens of the user were ended.
+    /// The user's permissions were changed, or tokens of the user were ended.
     User(NamedUser),
     /// There is no user with this name any more.
     Removed(String),
@@ -53,17 +53,18 @@ async fn records(client: &Client) -> Result<Vec<KeyValue>, Failure> {
 /// With `is_dry` it stops before the write, and returns what the result would be.
 pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) -> Result<Changed, Failure> {
     match change {
-        UsersChange::Add { name, rights, no_token } => {
+        UsersChange::Add { name, permissions, no_token } => {
             let has_token = !no_token && name != ANONYMOUS;
-            add(client, name, without_tokens(client, rights.rights()?).await?, has_token, is_dry).await
+            add(client, name, without_tokens(client, permissions.permissions()?).await?, has_token, is_dry)
+                .await
         }
-        UsersChange::Allow { name, rights } => {
-            let rights = without_tokens(client, some(rights.rights()?)?).await?;
-            update(client, name, is_dry, |user| allow(user, &rights)).await
+        UsersChange::Allow { name, permissions } => {
+            let permissions = without_tokens(client, some(permissions.permissions()?)?).await?;
+            update(client, name, is_dry, |user| allow(user, &permissions)).await
         }
-        UsersChange::Deny { name, rights } => {
-            let rights = some(rights.rights()?)?;
-            update(client, name, is_dry, |user| deny(name, user, &rights)).await
+        UsersChange::Deny { name, permissions } => {
+            let permissions = some(permissions.permissions()?)?;
+            update(client, name, is_dry, |user| deny(name, user, &permissions)).await
         }
         UsersChange::NewToken { name, .. } if name == ANONYMOUS => {
             refused("the user \"anonymous\" needs no token: it stands for all clients without one")
@@ -90,27 +91,27 @@ pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) ->
     }
 }
 
-/// Refuses rights whose prefix has the token of a user, because the cluster would store it, and show it to
+/// Refuses permissions whose prefix has the token of a user, because the cluster would store it, and show it to
 /// every administrator. A prefix that only looks like a token is allowed.
-async fn without_tokens(client: &Client, rights: Vec<Right>) -> Result<Vec<Right>, Failure> {
-    let prefixes: Vec<_> = rights.iter().map(|right| String::from_utf8_lossy(right.prefix())).collect();
+async fn without_tokens(client: &Client, permissions: Vec<Right>) -> Result<Vec<Right>, Failure> {
+    let prefixes: Vec<_> = permissions.iter().map(|right| String::from_utf8_lossy(right.prefix())).collect();
     let hashes: Vec<_> = prefixes.iter().flat_map(|prefix| tokens_in(prefix)).map(hash).collect();
     let is_revealed = |named: &NamedUser| named.user.tokens.iter().any(|token| hashes.contains(token));
     if !hashes.is_empty() && all(client).await?.iter().any(is_revealed) {
         return Err(Failure::new(Exit::WrongUse, MISPLACED));
     }
-    Ok(rights)
+    Ok(permissions)
 }
 
 async fn add(
     client: &Client,
     name: &str,
-    rights: Vec<Right>,
+    permissions: Vec<Right>,
     has_token: bool,
     is_dry: bool,
 ) -> Result<Changed, Failure> {
     let token = if has_token { Some(new_token(name)?) } else { None };
-    let user = User { tokens: token.iter().map(|token| hash(token)).collect(), rights };
+    let user = User { tokens: token.iter().map(|token| hash(token)).collect(), rights: permissions };
     for _ in 0..TRIES_MAX {
         let users = all(client).await?;
         if users.iter().any(|its| its.name == name) {
@@ -202,17 +203,17 @@ fn read(name: &str, value: &[u8]) -> Result<User, Failure> {
         .map_err(|error| Failure::new(Exit::Refused, format!("user \"{name}\" cannot be read: {error}")))
 }
 
-fn some(rights: Vec<Right>) -> Result<Vec<Right>, Failure> {
-    match rights.is_empty() {
+fn some(permissions: Vec<Right>) -> Result<Vec<Right>, Failure> {
+    match permissions.is_empty() {
         true => {
             Err(Failure::new(Exit::WrongUse, "name a permission: --read PREFIX, --write PREFIX or --admin"))
         }
-        false => Ok(rights),
+        false => Ok(permissions),
     }
 }
 
-fn allow(user: &mut User, rights: &[Right]) -> Result<(), Failure> {
-    for right in rights {
+fn allow(user: &mut User, permissions: &[Right]) -> Result<(), Failure> {
+    for right in permissions {
         if !user.rights.contains(right) {
             user.rights.push(right.clone());
         }
@@ -225,8 +226,8 @@ fn allow(user: &mut User, rights: &[Right]) -> Result<(), Failure> {
     }
 }
 
-fn deny(name: &str, user: &mut User, rights: &[Right]) -> Result<(), Failure> {
-    for right in rights {
+fn deny(name: &str, user: &mut User, permissions: &[Right]) -> Result<(), Failure> {
+    for right in permissions {
         let Some(at) = user.rights.iter().position(|its| its == right) else {
             return refused(format!(
                 "user \"{name}\" does not have exactly this permission: 'quorate users' shows its permissions"
@@ -320,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn rights_are_given_once_and_taken_as_they_are_written() {
+    fn permissions_are_given_once_and_taken_as_they_are_written() {
         let read = |prefix: &str| Right::Read(prefix.into());
         let mut user = User::default();
         for _ in 0..2 {

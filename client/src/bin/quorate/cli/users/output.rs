@@ -22,7 +22,7 @@ pub(super) fn users(out: &mut impl Write, format: Format, users: &[NamedUser]) -
         Format::Text => {
             let mut table = table(["user", "tokens", "may"]);
             for NamedUser { name, user } in users {
-                table.add_row([name.clone(), user.tokens.len().to_string(), rights(user)]);
+                table.add_row([name.clone(), user.tokens.len().to_string(), permissions(user)]);
             }
             writeln!(out, "{table}")
         }
@@ -56,31 +56,31 @@ pub(super) fn step(change: &UsersChange, changed: &Changed) -> String {
             format!(
                 "leave user {name} {}, and these permissions: {}",
                 count(user.tokens.len() as u64, "token"),
-                rights(user)
+                permissions(user)
             )
         }
     }
 }
 
-/// Describes the rights of a user, for example `read a/, read b/, write a/`.
-fn rights(user: &User) -> String {
+/// Describes the permissions of a user, for example `read a/, read b/, write a/`.
+fn permissions(user: &User) -> String {
     let prefix = |prefix: &[u8]| match Database::split(prefix) {
         (database, []) => format!("all keys{}", database.in_words()),
         _ => shown(prefix),
     };
-    let rights = user.rights.iter().map(|right| match right {
+    let permissions = user.rights.iter().map(|right| match right {
         Right::Administer => "do everything".into(),
         Right::Read(its) => format!("read {}", prefix(its)),
         Right::Write(its) => format!("write {}", prefix(its)),
     });
     match user.rights.is_empty() {
         true => "nothing".into(),
-        false => rights.collect::<Vec<String>>().join(", "),
+        false => permissions.collect::<Vec<String>>().join(", "),
     }
 }
 
 fn json_of(NamedUser { name, user }: &NamedUser) -> Json {
-    let rights = user.rights.iter().map(|right| {
+    let permissions = user.rights.iter().map(|right| {
         let mut json = Map::new();
         let (kind, prefix) = match right {
             Right::Administer => ("administer", None),
@@ -93,7 +93,7 @@ fn json_of(NamedUser { name, user }: &NamedUser) -> Json {
         }
         Json::Object(json)
     });
-    json!({ "user": name, "tokens": user.tokens.len(), "rights": rights.collect::<Vec<_>>() })
+    json!({ "user": name, "tokens": user.tokens.len(), "rights": permissions.collect::<Vec<_>>() })
 }
 
 #[cfg(test)]
@@ -108,9 +108,9 @@ mod tests {
     }
 
     #[test]
-    fn users_are_shown_with_their_rights_and_without_their_tokens() {
-        let rights = vec![Right::Read(b"a/".into()), Right::Read(vec![]), Right::Write(b"\xff".into())];
-        let app = NamedUser { name: "app".into(), user: User { tokens: vec![[7; 32]], rights } };
+    fn users_are_shown_with_their_permissions_and_without_their_tokens() {
+        let permissions = vec![Right::Read(b"a/".into()), Right::Read(vec![]), Right::Write(b"\xff".into())];
+        let app = NamedUser { name: "app".into(), user: User { tokens: vec![[7; 32]], rights: permissions } };
         let table = printed(Format::Text, &app);
         assert!(table.contains(r"read a/, read all keys, write \xff"), "{table}");
         assert!(table.lines().all(|line| line.chars().count() <= COLUMNS), "{table}");

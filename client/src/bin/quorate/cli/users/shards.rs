@@ -1,7 +1,7 @@
 //! Each shard stores the users. A change is made in the lowest shard, and then copied to the others.
 
 use quorate_client::internal::{self, Depth};
-use quorate_client::shards::whole::{FlawKind, Survey};
+use quorate_client::shards::overview::{FlawKind, Survey};
 use quorate_client::{Client, Error, Refusal};
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::key_of;

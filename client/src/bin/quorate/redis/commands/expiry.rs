@@ -1,4 +1,4 @@
-//! The commands on deadlines.
+//! The commands on expiries.
 //!
 //! A time to live stays relative until the leader takes the write, so that no lock is shorter than was asked.
 
@@ -22,7 +22,7 @@ fn invalid(command: &Command) -> Reply {
 fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply> {
     let ms =
         time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid(command))?;
-    // Redis refuses a deadline that it cannot count. For that, any clock will do.
+    // Redis refuses an expiry that it cannot count. For that, any clock will do.
     let overflows = || {
         SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| ms > i64::MAX - now.as_millis() as i64)
     };
@@ -47,7 +47,7 @@ pub(in crate::redis) fn plain_expiry(command: &Command) -> Result<Expiry, Reply>
     any_expiry(command.name(), integer(&command[2])?, command)
 }
 
-/// Gives a key a deadline, and removes it if that has come.
+/// Gives a key an expiry, and removes it if that has come.
 pub(super) fn retime(overlay: &mut Overlay<'_>, key: &Bytes, expiry: Expiry) {
     match expiry {
         Expiry::At(deadline) if deadline <= overlay.now() => _ = overlay.remove(key),

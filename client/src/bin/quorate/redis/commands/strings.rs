@@ -15,7 +15,7 @@ struct Options<'a> {
     /// `nx` or `xx`.
     condition: Option<&'static str>,
     gets: bool,
-    /// What becomes of the deadline, and the time that goes with it.
+    /// What becomes of the expiry, and the time that goes with it.
     expiry: Option<(&'static str, Option<&'a Bytes>)>,
 }
 

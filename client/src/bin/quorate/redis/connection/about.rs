@@ -1,4 +1,4 @@
-//! The commands about the connection, the face and its scripts. Libraries send most of them when they connect.
+//! The commands about the connection, the proxy and its scripts. Libraries send most of them when they connect.
 
 use quorate_client::{Client, internal};
 use quorate_command_line::database::Database;
@@ -9,10 +9,10 @@ use crate::redis::commands::pattern::Pattern;
 use crate::redis::commands::{self, Action, Answer, Command, Keys, Spec, TABLE, is, one_of};
 use crate::redis::engine::User;
 use crate::redis::errors::{self, NO_SCRIPTS, quoted};
-use crate::redis::face::Peer;
+use crate::redis::proxy::Peer;
 use crate::redis::resp::{Bytes, Reply};
 
-/// The first release of Redis that has all commands of the face. Libraries choose their commands by this number.
+/// The first release of Redis that has all commands of the proxy. Libraries choose their commands by this number.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
 
 /// The longest name of a connection.
@@ -173,13 +173,13 @@ fn info(
     key_space: Option<String>,
     memory: Option<(u64, u64)>,
 ) -> Reply {
-    let (face, counts) = (session.face, &session.face.counts);
+    let (proxy, counts) = (session.proxy, &session.proxy.counts);
     let server = format!(
         "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nprocess_id:{}\ntcp_port:{}\nuptime_in_seconds:{}\n",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),
         session.peer.local.port(),
-        face.started.elapsed().as_secs(),
+        proxy.started.elapsed().as_secs(),
     );
     let (connections, commands) = (counts.connections_total.get(), counts.commands.get());
     let memory =
@@ -207,7 +207,7 @@ fn info(
     Reply::Text(shown.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"))
 }
 
-/// Names the face itself for all slots. So a client of a Redis Cluster keeps its commands within one slot, and is never
+/// Names the proxy itself for all slots. So a client of a Redis Cluster keeps its commands within one slot, and is never
 /// sent to an address that it may not reach.
 pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> Result<Reply, Failure> {
     if !client.is_sharded() {

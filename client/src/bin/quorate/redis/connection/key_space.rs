@@ -11,18 +11,18 @@ use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
 use crate::redis::engine::User;
 use crate::redis::errors::{REPLY_TOO_LARGE, SYNTAX};
-use crate::redis::face::Face;
 use crate::redis::overlay::type_name;
+use crate::redis::proxy::Proxy;
 use crate::redis::resp::Reply;
 
 /// The first key above those that begin with [`NAMESPACE`].
 const AFTER_NAMESPACE: &[u8] = b"\xffredis0";
 
-pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Result<Reply, Failure> {
+pub(super) async fn answer(proxy: &Proxy, user: &User, command: &Command) -> Result<Reply, Failure> {
     let client = &user.client;
     match command.name() {
         "scan" => scan(user, command).await,
-        "keys" => keys(face, client, command.database, &Pattern::new(&command[1])?).await,
+        "keys" => keys(proxy, client, command.database, &Pattern::new(&command[1])?).await,
         "dbsize" => {
             let mut count = 0;
             for range in ranges(command.database, b"", None) {
@@ -33,7 +33,7 @@ pub(super) async fn answer(face: &Face, user: &User, command: &Command) -> Resul
             }
             Ok(count.into())
         }
-        _ => flush(face, client, command).await,
+        _ => flush(proxy, client, command).await,
     }
 }
 
@@ -92,8 +92,13 @@ async fn scan(user: &User, command: &Command) -> Result<Reply, Failure> {
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(keys)]))
 }
 
-async fn keys(face: &Face, client: &Client, database: Database, pattern: &Pattern) -> Result<Reply, Failure> {
-    let (mut keys, mut bytes, mut held) = (Vec::new(), 0, face.counts.hold());
+async fn keys(
+    proxy: &Proxy,
+    client: &Client,
+    database: Database,
+    pattern: &Pattern,
+) -> Result<Reply, Failure> {
+    let (mut keys, mut bytes, mut held) = (Vec::new(), 0, proxy.counts.hold());
     for range in ranges(database, &pattern.prefix(), None) {
         let mut all = entries(client, range, SCAN_ITEMS_MAX);
         while let Some(page) = all.next_page().await {
@@ -101,7 +106,7 @@ async fn keys(face: &Face, client: &Client, database: Database, pattern: &Patter
                 matching(database, pattern, page?.entries)?.into_iter().inspect(|key| bytes += key.weight()),
             );
             held.set(bytes);
-            if bytes > face.counts.room() {
+            if bytes > proxy.counts.room() {
                 return Err(REPLY_TOO_LARGE.into());
             }
         }
@@ -109,12 +114,12 @@ async fn keys(face: &Face, client: &Client, database: Database, pattern: &Patter
     Ok(Reply::Array(keys))
 }
 
-async fn flush(face: &Face, client: &Client, command: &Command) -> Result<Reply, Failure> {
+async fn flush(proxy: &Proxy, client: &Client, command: &Command) -> Result<Reply, Failure> {
     if command.len() > 2 || command.get(1).is_some_and(|mode| one_of(mode, &["sync", "async"]).is_none()) {
         return Err(SYNTAX.into());
     }
     let is_all = command.name() == "flushall";
-    if (is_all || command.database.number() == 0) && !face.settings.allows_flush {
+    if (is_all || command.database.number() == 0) && !proxy.settings.allows_flush {
         let why = "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
                    another database, or start `quorate redis` with --allow-flush";
         return Err(Reply::error(why).into());

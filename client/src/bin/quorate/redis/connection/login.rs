@@ -5,7 +5,7 @@ use quorate_protocol::user::name_in_token;
 use super::about::{REDIS_VERSION, client_name};
 use super::session::{Failure, Session};
 use crate::redis::commands::{Command, is};
-use crate::redis::errors::{NO_AUTH, SYNTAX, WRONG_PASSWORD, is_stranger, quoted};
+use crate::redis::errors::{NO_AUTH, SYNTAX, WRONG_PASSWORD, is_unauthenticated, quoted};
 use crate::redis::resp::{self, Reply, Version};
 
 const FROM_ELSEWHERE: &str =
@@ -19,13 +19,13 @@ impl Session<'_> {
         self.go_without_login()
     }
 
-    /// Lets the client act as the face itself, if it may.
+    /// Lets the client act as the proxy itself, if it may.
     fn go_without_login(&mut self) -> Result<(), Reply> {
-        if !self.face.trusts(&self.peer) {
+        if !self.proxy.trusts(&self.peer) {
             return Err(Reply::error(format!("NOAUTH Authentication required: {FROM_ELSEWHERE}")));
         }
-        self.face.users.check_again();
-        self.user = Some(self.face.users.without_login().ok_or(NO_AUTH)?);
+        self.proxy.users.check_again();
+        self.user = Some(self.proxy.users.without_login().ok_or(NO_AUTH)?);
         Ok(())
     }
 
@@ -39,22 +39,22 @@ impl Session<'_> {
     }
 
     async fn log_in(&mut self, name: &[u8], password: &[u8]) -> Result<(), Failure> {
-        let (face, is_trusted) = (self.face, self.face.trusts(&self.peer));
+        let (proxy, is_trusted) = (self.proxy, self.proxy.trusts(&self.peer));
         let refused = |reply| {
-            face.counts.failed_logins.update(|count| count + 1);
+            proxy.counts.failed_logins.update(|count| count + 1);
             Failure::Said(reply)
         };
         if !is_trusted && !self.peer.is_encrypted {
             return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));
         }
         let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
-        if !is_trusted && !face.users.exist().await? {
+        if !is_trusted && !proxy.users.exist().await? {
             return Err(refused(Reply::error(
                 "ERR the cluster has no users: add one with 'quorate users add'",
             )));
         }
-        match face.users.log_in(&token).await {
-            Err(error) if is_stranger(&error) => return Err(refused(WRONG_PASSWORD)),
+        match proxy.users.log_in(&token).await {
+            Err(error) if is_unauthenticated(&error) => return Err(refused(WRONG_PASSWORD)),
             user => self.user = Some(user?),
         }
         Ok(())

@@ -23,8 +23,8 @@ use self::pipeline::Pipeline;
 use self::session::{Accepted, Failure, Session};
 use self::wire::Wire;
 use super::commands::Command;
-use super::engine::{Place, UNITS_MAX};
-use super::face::{Face, Peer};
+use super::engine::{Destination, UNITS_MAX};
+use super::proxy::{Peer, Proxy};
 use super::resp::{ProtocolError, Reply};
 
 /// How long a client may take to log in, if it must.
@@ -46,17 +46,17 @@ struct Connection<'a, S> {
 }
 
 /// Serves one connection until it ends.
-pub(super) async fn serve(face: &Face, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
-    face.counts.connections.update(|count| count + 1);
-    face.counts.connections_total.update(|count| count + 1);
-    let (wire, session) = (Wire::new(face, stream), Session::new(face, peer));
+pub(super) async fn serve(proxy: &Proxy, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
+    proxy.counts.connections.update(|count| count + 1);
+    proxy.counts.connections_total.update(|count| count + 1);
+    let (wire, session) = (Wire::new(proxy, stream), Session::new(proxy, peer));
     let mut connection = Connection { wire, session, pipeline: Pipeline::new() };
     // Nobody can be told that a socket has failed.
     if connection.converse().await.is_ok() {
         _ = connection.wire.close().await;
     }
-    face.counts.connections.update(|count| count - 1);
-    face.closed.notify(1);
+    proxy.counts.connections.update(|count| count - 1);
+    proxy.closed.notify(1);
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
@@ -96,14 +96,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     self.wire.send_down_to(self.session.room()).await?;
                     let reply = Box::pin(self.alone(&command)).await;
                     self.catch_up().await;
-                    self.session.face.counts.refusals.note(command.name(), &reply);
+                    self.session.proxy.counts.refusals.note(command.name(), &reply);
                     self.wire.reply(&reply, self.session.version);
                     if command.name() == "quit" {
                         return Ok(());
                     }
                 }
                 Pause::Broken(error) => {
-                    self.session.face.counts.protocol_errors.update(|count| count + 1);
+                    self.session.proxy.counts.protocol_errors.update(|count| count + 1);
                     self.wire.reply(&Reply::error(format!("ERR {error}")), self.session.version);
                     return Ok(());
                 }
@@ -136,13 +136,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         // Without a user, all units have their answers already.
         if let Some(user) = &self.session.user {
             if self.wire.is_late {
-                self.pipeline.refuse_waiting(self.session.face);
+                self.pipeline.refuse_waiting(self.session.proxy);
             }
-            let round = self.pipeline.run_round(self.session.face, user, &mut self.session.copies);
+            let round = self.pipeline.run_round(self.session.proxy, user, &mut self.session.copies);
             future::or(round, self.wire.read_ahead(user.client.deadline())).await;
         }
         while let Some((name, reply)) = self.pipeline.pop() {
-            self.session.face.counts.refusals.note(name, &reply);
+            self.session.proxy.counts.refusals.note(name, &reply);
             self.wire.reply(&reply, self.session.version);
         }
     }
@@ -158,12 +158,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
 
     /// Answers a command that is part of no group.
     async fn alone(&mut self, command: &Command) -> Reply {
-        let (face, room) = (self.session.face, self.session.command_bytes_max());
-        let place = self.session.user.as_ref().and_then(|user| user.layout().common_place(command.keys()));
-        let place = place.unwrap_or(Place::Anywhere);
-        let outage = match place {
-            Place::Anywhere => self.pipeline.outages.any_error(),
-            _ => self.pipeline.outages.error_at(place, false, face.settings.order),
+        let (proxy, room) = (self.session.proxy, self.session.command_bytes_max());
+        let destination =
+            self.session.user.as_ref().and_then(|user| user.layout().common_destination(command.keys()));
+        let destination = destination.unwrap_or(Destination::Anywhere);
+        let outage = match destination {
+            Destination::Anywhere => self.pipeline.outages.any_error(),
+            _ => self.pipeline.outages.error_at(destination, false, proxy.settings.order),
         };
         let answer = self.session.alone(command, outage.clone());
         let gone = async {
@@ -174,9 +175,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         match if command.name().starts_with("wait") { future::or(answer, gone).await } else { answer.await } {
             Ok(reply) | Err(Failure::Said(reply)) => reply,
             Err(Failure::Call(error)) => {
-                let reply = face.counts.failed(&error);
+                let reply = proxy.counts.failed(&error);
                 if outage.is_none() {
-                    self.pipeline.outages.note(place, error);
+                    self.pipeline.outages.note(destination, error);
                 }
                 reply
             }

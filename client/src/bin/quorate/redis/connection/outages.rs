@@ -6,20 +6,20 @@
 use quorate_client::shards::HOME;
 use quorate_client::{Error, ErrorKind};
 
-use crate::redis::engine::Place;
-use crate::redis::face::Order;
+use crate::redis::engine::Destination;
+use crate::redis::proxy::Order;
 
 #[derive(Default)]
 pub(super) struct Outages {
-    known: Vec<(Place, Error)>,
+    known: Vec<(Destination, Error)>,
     /// Whether one was noted since the connection last took its input.
     pub(super) has_news: bool,
 }
 
 impl Outages {
-    pub(super) fn note(&mut self, place: Place, error: Error) {
+    pub(super) fn note(&mut self, destination: Destination, error: Error) {
         if error.kind() != ErrorKind::Refused {
-            self.known.push((place, error));
+            self.known.push((destination, error));
             self.has_news = true;
         }
     }
@@ -30,14 +30,14 @@ impl Outages {
     }
 
     /// The error of a command that must not be tried.
-    pub(super) fn error_at(&self, place: Place, writes: bool, order: Order) -> Option<Error> {
+    pub(super) fn error_at(&self, destination: Destination, writes: bool, order: Order) -> Option<Error> {
         self.known.iter().find_map(|(failed, error)| {
-            let needs_it = [place.shard(), Some(HOME)].contains(&failed.shard());
+            let needs_it = [destination.shard(), Some(HOME)].contains(&failed.shard());
             if error.kind() == ErrorKind::Retryable {
                 return needs_it.then(|| error.clone());
             }
-            let would_overtake =
-                [place, *failed].contains(&Place::Anywhere) || writes && order == Order::Connection;
+            let would_overtake = [destination, *failed].contains(&Destination::Anywhere)
+                || writes && order == Order::Connection;
             (needs_it || would_overtake).then_some(Error::Deadline)
         })
     }

@@ -14,9 +14,9 @@ use quorate_client::internal::join_all;
 use super::outages::Outages;
 use super::split::{self, Seam};
 use super::wait::Copies;
-use crate::redis::engine::{self, Job, Place, UNITS_MAX, Unit, User};
+use crate::redis::engine::{self, Destination, Job, UNITS_MAX, Unit, User};
 use crate::redis::errors::CROSS_SLOT;
-use crate::redis::face::{Face, Order};
+use crate::redis::proxy::{Order, Proxy};
 use crate::redis::resp::Reply;
 
 /// The most jobs of a round.
@@ -97,22 +97,22 @@ impl Pipeline {
     }
 
     /// Refuses the units that have not run, as they have waited too long.
-    pub(super) fn refuse_waiting(&mut self, face: &Face) {
+    pub(super) fn refuse_waiting(&mut self, proxy: &Proxy) {
         while let Some((position, _)) = self.waiting.pop_front() {
-            self.answer(position.own, face.counts.failed(&Error::InFlight));
+            self.answer(position.own, proxy.counts.failed(&Error::InFlight));
         }
     }
 
-    pub(super) async fn run_round(&mut self, face: &Face, user: &Rc<User>, copies: &mut Copies) {
+    pub(super) async fn run_round(&mut self, proxy: &Proxy, user: &Rc<User>, copies: &mut Copies) {
         // All slots may be back in one shard. No call would tell the proxy so, as it refuses such a unit by itself.
-        let is_refused = |(_, unit): &&(_, Unit)| !unit.suits_shards(face.settings.splits_across_slots);
+        let is_refused = |(_, unit): &&(_, Unit)| !unit.suits_shards(proxy.settings.splits_across_slots);
         if mem::take(&mut self.has_new_units)
             && user.layout().is_sharded
             && let Some((_, unit)) = self.waiting.iter().find(is_refused)
         {
             Box::pin(user.update_map(unit)).await;
         }
-        let (mut jobs, positions) = self.plan(face, user);
+        let (mut jobs, positions) = self.plan(proxy, user);
         if jobs.len() == 1 {
             let job = engine::run(user, jobs.remove(0)).await;
             jobs.push(job);
@@ -137,42 +137,42 @@ impl Pipeline {
             self.share =
                 2 * if self.waiting.len() > had_waiting { answered } else { self.share.min(UNITS_MAX / 2) };
         }
-        for Job { place, written, failure, .. } in jobs {
+        for Job { destination, written, failure, .. } in jobs {
             written.into_iter().for_each(|(key, receipt)| copies.note(key, receipt));
-            failure.into_iter().for_each(|error| self.outages.note(place, error));
+            failure.into_iter().for_each(|error| self.outages.note(destination, error));
         }
     }
 
     /// Returns the jobs of the next round, and for each of their units in order its position and the number of its job.
-    fn plan(&mut self, face: &Face, user: &User) -> (Vec<Job>, Vec<(Position, usize)>) {
-        let (layout, order) = (user.layout(), face.settings.order);
-        face.advise(&layout);
-        let has_room = self.bytes_held <= face.counts.room();
+    fn plan(&mut self, proxy: &Proxy, user: &User) -> (Vec<Job>, Vec<(Position, usize)>) {
+        let (layout, order) = (user.layout(), proxy.settings.order);
+        proxy.advise(&layout);
+        let has_room = self.bytes_held <= proxy.counts.room();
         let mut jobs = Vec::<Job>::with_capacity(1);
         let mut positions = Vec::<(Position, usize)>::new();
         while positions.len() < self.share
             && jobs.len() < JOBS_MAX
             && let Some((position, unit)) = self.waiting.pop_front()
         {
-            if layout.is_sharded && !unit.suits_shards(face.settings.splits_across_slots) {
+            if layout.is_sharded && !unit.suits_shards(proxy.settings.splits_across_slots) {
                 self.answer(position.own, CROSS_SLOT);
                 continue;
             }
-            let Some(place) = layout.common_place(unit.keys()) else {
+            let Some(destination) = layout.common_destination(unit.keys()) else {
                 self.replace(position, split::divide(unit, &layout));
                 continue;
             };
-            if let Some(error) = self.outages.error_at(place, unit.may_write(), order) {
-                self.answer(position.own, face.counts.failed(&error));
+            if let Some(error) = self.outages.error_at(destination, unit.may_write(), order) {
+                self.answer(position.own, proxy.counts.failed(&error));
                 continue;
             }
             let is_first = positions.first().is_none_or(|(first, _)| first.whole == position.whole);
-            if !(is_first || has_room && may_join(&jobs, place, order)) {
+            if !(is_first || has_room && may_join(&jobs, destination, order)) {
                 self.waiting.push_front((position, unit));
                 break;
             }
-            let job = jobs.iter().position(|job| job.place == place).unwrap_or_else(|| {
-                jobs.push(Job::new(user, layout.clone(), place));
+            let job = jobs.iter().position(|job| job.destination == destination).unwrap_or_else(|| {
+                jobs.push(Job::new(user, layout.clone(), destination));
                 jobs.len() - 1
             });
             jobs[job].units.push_back(unit);
@@ -217,10 +217,10 @@ impl Pipeline {
 }
 
 /// Whether a unit for this place may be in one round with the earlier ones in these jobs.
-fn may_join(jobs: &[Job], place: Place, order: Order) -> bool {
+fn may_join(jobs: &[Job], destination: Destination, order: Order) -> bool {
     match jobs {
-        [Job { place: Place::Anywhere, .. }] => false,
-        [only] if only.place == place => true,
-        _ => order == Order::Slot && place != Place::Anywhere,
+        [Job { destination: Destination::Anywhere, .. }] => false,
+        [only] if only.destination == destination => true,
+        _ => order == Order::Slot && destination != Destination::Anywhere,
     }
 }

@@ -12,7 +12,7 @@ use super::{about, key_space};
 use crate::redis::commands::{Action, Command, find, is, selected};
 use crate::redis::engine::{self, UNIT_TIME_MAX, Unit, User, Watched};
 use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH, TRANSACTION_TOO_SLOW};
-use crate::redis::face::{Face, Peer};
+use crate::redis::proxy::{Peer, Proxy};
 use crate::redis::resp::{Bytes, Reply, Request, Version};
 use crate::redis::scripts::Scripts;
 
@@ -23,7 +23,7 @@ const COMMAND_BYTES_MAX: usize = 16 << 20;
 const LOCAL_BYTES_MAX: usize = 1 << 20;
 
 /// What a client may hold before it has logged in.
-const STRANGER_BYTES_MAX: usize = 16 << 10;
+const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 
 /// A client that is silent for this long after a failed `WATCH` has seen the error, and given up its transaction.
 const UNGUARDED_IDLE_MAX: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ struct Transaction {
 }
 
 pub(super) struct Session<'a> {
-    pub(super) face: &'a Face,
+    pub(super) proxy: &'a Proxy,
     pub(super) peer: Peer,
     pub(super) id: u64,
     /// None while the client has to log in.
@@ -80,13 +80,13 @@ pub(super) struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    pub(super) fn new(face: &'a Face, peer: Peer) -> Self {
-        let user = face.users.without_login().filter(|_| face.trusts(&peer));
+    pub(super) fn new(proxy: &'a Proxy, peer: Peer) -> Self {
+        let user = proxy.users.without_login().filter(|_| proxy.trusts(&peer));
         let (version, name, copies, database, transaction) = Default::default();
         Self {
-            face,
+            proxy,
             peer,
-            id: face.counts.connections_total.get(),
+            id: proxy.counts.connections_total.get(),
             user,
             version,
             name,
@@ -98,7 +98,7 @@ impl<'a> Session<'a> {
 
     /// How many bytes the connection may hold now.
     pub(super) fn room(&self) -> usize {
-        if self.user.is_some() { self.face.counts.room() } else { STRANGER_BYTES_MAX }
+        if self.user.is_some() { self.proxy.counts.room() } else { UNAUTHENTICATED_BYTES_MAX }
     }
 
     pub(super) fn command_bytes_max(&self) -> usize {
@@ -128,7 +128,7 @@ impl<'a> Session<'a> {
 
     /// Decides what becomes of a request. Also returns the name of its command, which is empty if there is none.
     pub(super) fn accept(&mut self, request: Request) -> (&'static str, Accepted) {
-        self.face.counts.commands.update(|count| count + 1);
+        self.proxy.counts.commands.update(|count| count + 1);
         let is_exec = matches!(&request, Request::Command(words) if is(&words[0], "exec"));
         let mut spec = None;
         let command = match request {
@@ -143,7 +143,7 @@ impl<'a> Session<'a> {
         let accepted = command.and_then(|command| {
             spec = Some(command.spec);
             self.check_login(&command)?;
-            self.place(command)
+            self.route(command)
         });
         let accepted = accepted.unwrap_or_else(|mut refusal| {
             self.transaction.is_spoiled = self.transaction.queued.is_some();
@@ -161,7 +161,7 @@ impl<'a> Session<'a> {
     }
 
     /// Returns an error if the command is refused, which spoils a transaction.
-    fn place(&mut self, command: Command) -> Result<Accepted, Reply> {
+    fn route(&mut self, command: Command) -> Result<Accepted, Reply> {
         let said = |reply| Ok(Accepted::Unit(Unit::Said(reply)));
         let (bytes_max, transaction) = (self.command_bytes_max(), &mut self.transaction);
         match (command.name(), command.spec.action, &mut transaction.queued) {
@@ -248,7 +248,7 @@ impl<'a> Session<'a> {
         match command.name() {
             "quit" => Ok(Reply::OK),
             "reset" => {
-                *self = Self { id: self.id, ..Self::new(self.face, self.peer) };
+                *self = Self { id: self.id, ..Self::new(self.proxy, self.peer) };
                 Ok(Reply::Status("RESET".into()))
             }
             "auth" => self.authenticate(command).await,
@@ -261,7 +261,7 @@ impl<'a> Session<'a> {
             }
             "cluster" => about::cluster(&user?.client, self.peer, command).await,
             "scan" | "keys" | "dbsize" | "flushdb" | "flushall" => {
-                key_space::answer(self.face, &*user?, command).await
+                key_space::answer(self.proxy, &*user?, command).await
             }
             _ => Ok(about::answer(self, command)?),
         }

@@ -1,4 +1,4 @@
-//! Divides a unit that is too large, or whose keys are at several places, and joins the replies of its parts.
+//! Divides a unit that is too large, or whose keys are at several destinations, and joins the replies of its parts.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,19 @@ use quorate_client::shards::HOME;
 use quorate_protocol::shard::{Slots, slot_of};
 
 use crate::redis::commands::{Command, Keys};
-use crate::redis::engine::{Layout, Place, Unit, Watched};
+use crate::redis::engine::{Destination, Layout, Unit, Watched};
 use crate::redis::resp::Reply;
 
 /// How the replies of the parts become that of the whole.
 pub(super) struct Seam {
-    /// The place of each part, in ascending order.
-    places: Vec<Place>,
+    /// The destination of each part, in ascending order.
+    destinations: Vec<Destination>,
     kind: Kind,
 }
 
 enum Kind {
-    /// `MGET`, with the place of each key.
-    Values(Vec<Place>),
+    /// `MGET`, with the destination of each key.
+    Values(Vec<Destination>),
     /// Numbers are added up, and any other reply stands for all.
     Sum { writes: bool },
     /// With the seam of each command.
@@ -27,56 +27,66 @@ enum Kind {
 
 /// Divides a unit that [suits shards](Unit::suits_shards).
 pub(super) fn divide(unit: Unit, layout: &Layout) -> (Seam, Vec<Unit>) {
-    divide_beside(unit, &|key| layout.place(key), Place::Anywhere)
+    divide_beside(unit, &|key| layout.destination(key), Destination::Anywhere)
 }
 
 /// Divides such a unit of several slots in two. Each slot stays in one part, and so stays atomic.
 pub(super) fn halve(unit: Unit) -> (Seam, Vec<Unit>) {
     let slots: Slots = unit.keys().filter_map(|key| slot_of(key)).collect();
     let middle = slots.iter().nth(slots.len() / 2);
-    divide_beside(unit, &|key| Place::Slot(HOME, (slot_of(key) >= middle).into()), Place::Anywhere)
+    divide_beside(
+        unit,
+        &|key| Destination::Slot(HOME, (slot_of(key) >= middle).into()),
+        Destination::Anywhere,
+    )
 }
 
-/// A command without keys goes to the place `beside`.
-fn divide_beside(unit: Unit, place_of: &dyn Fn(&[u8]) -> Place, beside: Place) -> (Seam, Vec<Unit>) {
-    let first = unit.keys().next().map_or(beside, |key| place_of(key));
+/// A command without keys goes to the destination `beside`.
+fn divide_beside(
+    unit: Unit,
+    destination_of: &dyn Fn(&[u8]) -> Destination,
+    beside: Destination,
+) -> (Seam, Vec<Unit>) {
+    let first = unit.keys().next().map_or(beside, |key| destination_of(key));
     match unit {
         Unit::Command(command) if matches!(command.spec.keys, Keys::All | Keys::Pairs) => {
-            divide_keys(&command, place_of)
+            divide_keys(&command, destination_of)
         }
         Unit::Transaction(transaction) => {
             let (mut parts, mut seams) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-            for (seam, pieces) in transaction.1.into_iter().map(|unit| divide_beside(unit, place_of, first)) {
-                seam.places
+            for (seam, pieces) in
+                transaction.1.into_iter().map(|unit| divide_beside(unit, destination_of, first))
+            {
+                seam.destinations
                     .iter()
                     .zip(pieces)
-                    .for_each(|(place, piece)| parts.entry(*place).or_default().push(piece));
+                    .for_each(|(destination, piece)| parts.entry(*destination).or_default().push(piece));
                 seams.push(seam);
             }
-            let seam = Seam { places: parts.keys().copied().collect(), kind: Kind::Transaction(seams) };
+            let seam = Seam { destinations: parts.keys().copied().collect(), kind: Kind::Transaction(seams) };
             (
                 seam,
                 parts.into_values().map(|units| Unit::Transaction((Watched::new(), units).into())).collect(),
             )
         }
-        whole => (Seam { places: vec![first], kind: Kind::Sum { writes: false } }, vec![whole]),
+        whole => (Seam { destinations: vec![first], kind: Kind::Sum { writes: false } }, vec![whole]),
     }
 }
 
-fn divide_keys(command: &Command, place_of: &dyn Fn(&[u8]) -> Place) -> (Seam, Vec<Unit>) {
-    let of_keys: Vec<_> = command.keys().map(|key| place_of(key)).collect();
+fn divide_keys(command: &Command, destination_of: &dyn Fn(&[u8]) -> Destination) -> (Seam, Vec<Unit>) {
+    let of_keys: Vec<_> = command.keys().map(|key| destination_of(key)).collect();
     let mut parts = BTreeMap::<_, Vec<_>>::new();
-    for (place, words) in
+    for (destination, words) in
         of_keys.iter().zip(command[1..].chunks(if command.spec.keys == Keys::Pairs { 2 } else { 1 }))
     {
-        parts.entry(*place).or_default().extend_from_slice(words);
+        parts.entry(*destination).or_default().extend_from_slice(words);
     }
     let kind = if command.name() == "mget" {
         Kind::Values(of_keys)
     } else {
         Kind::Sum { writes: command.may_write() }
     };
-    let seam = Seam { places: parts.keys().copied().collect(), kind };
+    let seam = Seam { destinations: parts.keys().copied().collect(), kind };
     (seam, parts.into_values().map(|words| Unit::Command(command.with(words))).collect())
 }
 
@@ -97,15 +107,15 @@ impl Seam {
             }
         }
         match self.kind {
-            Kind::Values(of_keys) => of_keys.iter().map(items(self.places, replies)).collect(),
+            Kind::Values(of_keys) => of_keys.iter().map(items(self.destinations, replies)).collect(),
             Kind::Sum { .. } => replies.into_iter().fold(Reply::Null, |sum, reply| match (sum, reply) {
                 (Reply::Integer(sum), Reply::Integer(more)) => Reply::Integer(sum + more),
                 (_, reply) => reply,
             }),
             Kind::Transaction(seams) => {
-                let mut next = items(self.places, replies);
+                let mut next = items(self.destinations, replies);
                 let join = |seam: Self| {
-                    let pieces = seam.places.iter().map(&mut next).collect();
+                    let pieces = seam.destinations.iter().map(&mut next).collect();
                     seam.join(pieces)
                 };
                 seams.into_iter().map(join).collect()
@@ -114,13 +124,13 @@ impl Seam {
     }
 }
 
-/// Returns a function that takes the next item from the reply of a place. An error stands for each of its items.
-fn items(places: Vec<Place>, replies: Vec<Reply>) -> impl FnMut(&Place) -> Reply {
+/// Returns a function that takes the next item from the reply of a destination. An error stands for each of its items.
+fn items(destinations: Vec<Destination>, replies: Vec<Reply>) -> impl FnMut(&Destination) -> Reply {
     let lists = replies
         .into_iter()
         .map(|reply| if let Reply::Array(items) = reply { Ok(items.into_iter()) } else { Err(reply) });
-    let mut lists: BTreeMap<_, _> = places.into_iter().zip(lists).collect();
-    move |place| match lists.get_mut(place).expect("each place has a part") {
+    let mut lists: BTreeMap<_, _> = destinations.into_iter().zip(lists).collect();
+    move |destination| match lists.get_mut(destination).expect("each place has a part") {
         Ok(items) => items.next().expect("a part answers all that it was asked"),
         Err(error) => error.clone(),
     }

@@ -13,7 +13,7 @@ use quorate_client::internal::within;
 
 use super::backlog::Backlog;
 use crate::redis::counts::Held;
-use crate::redis::face::Face;
+use crate::redis::proxy::Proxy;
 use crate::redis::resp::{Parser, ProtocolError, Reply, Request, Version};
 
 /// How long a client may stop in the middle of a command, or leave its replies unread.
@@ -50,7 +50,7 @@ impl Buffer {
 }
 
 pub(super) struct Wire<'a, S> {
-    face: &'a Face,
+    proxy: &'a Proxy,
     stream: S,
     parser: Parser,
     input: Buffer,
@@ -65,7 +65,7 @@ pub(super) struct Wire<'a, S> {
     /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
     is_mute: bool,
     stopping: EventListener,
-    /// What the session and the pipeline hold, and what the whole connection has last added to the count of the face.
+    /// What the session and the pipeline hold, and what the whole connection has last added to the count of the proxy.
     pub(super) bytes_beside: usize,
     held: Held<'a>,
     /// When the connection ends, if the client has not logged in by then.
@@ -73,11 +73,11 @@ pub(super) struct Wire<'a, S> {
 }
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
-    pub(super) fn new(face: &'a Face, stream: S) -> Self {
+    pub(super) fn new(proxy: &'a Proxy, stream: S) -> Self {
         let (parser, input, output, needs_flush, bytes_beside, deadline) = Default::default();
-        let stopping = face.stopping.listen();
+        let stopping = proxy.stopping.listen();
         Self {
-            face,
+            proxy,
             stream,
             parser,
             input,
@@ -89,7 +89,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             is_mute: false,
             stopping,
             bytes_beside,
-            held: face.counts.hold(),
+            held: proxy.counts.hold(),
             deadline,
         }
     }
@@ -108,9 +108,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         }
     }
 
-    /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the face stops.
+    /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the proxy stops.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
-        self.wait(|wire, cx| match wire.face.is_stopping.get() || wire.stopping.poll(cx).is_ready() {
+        self.wait(|wire, cx| match wire.proxy.is_stopping.get() || wire.stopping.poll(cx).is_ready() {
             true => Poll::Ready(Ok(false)),
             false => wire.poll_receive(cx),
         })
@@ -127,11 +127,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     /// Fills the backlog while the connection is behind. It never ends: a later read meets the end of the input again.
     pub(super) async fn read_ahead(&mut self, timeout: Duration) {
         self.backlog.timeout = timeout;
-        let face = self.face;
+        let proxy = self.proxy;
         poll_fn(|cx| {
-            let mut scratch = face.scratch.borrow_mut();
+            let mut scratch = proxy.scratch.borrow_mut();
             while self.is_behind
-                && self.backlog.takes_more(face.counts.room())
+                && self.backlog.takes_more(proxy.counts.room())
                 && let Ok(received @ 1..) = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))
             {
                 self.backlog.push(Instant::now(), &scratch[..received], scratch.len());
@@ -222,7 +222,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             (self.is_behind, self.is_late) = (self.backlog.bytes > 0, is_late);
             return Poll::Ready(Ok(true));
         }
-        let mut scratch = self.face.scratch.borrow_mut();
+        let mut scratch = self.proxy.scratch.borrow_mut();
         let received = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))?;
         (self.is_behind, self.is_late) = (received >= BEHIND_BYTES, false);
         self.input.bytes.extend_from_slice(&scratch[..received]);

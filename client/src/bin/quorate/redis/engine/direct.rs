@@ -1,5 +1,5 @@
 //! The commands that the store can carry out by itself, if they come alone. They need one round trip instead of two,
-//! and cannot lose against another face, however hot their key is.
+//! and cannot lose against another proxy, however hot their key is.
 
 use quorate_client::internal::{self, Action, Step};
 use quorate_client::{Client, ErrorKind, ValueKind, Written};
@@ -18,7 +18,7 @@ const PART_KEYS: usize = VALUE_BYTES_MAX / KEY_BYTES_MAX;
 pub(super) enum Direct<'a> {
     Add(&'a Bytes, i64),
     Retime(&'a Bytes, Expiry),
-    /// A new value under the old deadline.
+    /// A new value under the old expiry.
     Replace(&'a Bytes, &'a Bytes),
     Delete(&'a [Bytes]),
 }

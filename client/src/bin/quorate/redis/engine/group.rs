@@ -9,7 +9,7 @@ use quorate_protocol::shard::slot_of;
 
 use super::tickets::Ticket;
 use super::unit::{OverLimit, Runner};
-use super::{Job, Layout, Place, UNITS_MAX, Unit, User, direct, snapshot};
+use super::{Destination, Job, Layout, UNITS_MAX, Unit, User, direct, snapshot};
 use crate::redis::commands::Keys;
 use crate::redis::errors::{REPLY_TOO_LARGE, WRITE_TOO_LARGE};
 use crate::redis::overlay::{Missed, Overlay, Snapshot, Wanted};
@@ -37,7 +37,7 @@ pub(super) struct Answers {
 pub(super) enum Setback {
     /// This key has changed since it was read.
     Conflict(Bytes),
-    /// The keys may be at other places than the layout says.
+    /// The keys may be at other destinations than the layout says.
     Misplaced,
     /// The unit at this place has gone over a limit, and has this answer if it is alone.
     OverLimit(usize, Reply),
@@ -64,7 +64,7 @@ impl From<Error> for Setback {
 pub(super) struct Group<'a> {
     user: &'a User,
     layout: Layout,
-    place: Place,
+    destination: Destination,
     deadline: Instant,
     ticket: Option<Ticket<'a>>,
 }
@@ -83,10 +83,10 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
         .iter_mut()
         .filter(|job| job.replies.is_empty() && !job.is_too_large && job.layout == layout)
         .collect();
-    let place = jobs.first()?.place;
-    jobs.retain(|job| job.place == place);
+    let destination = jobs.first()?.destination;
+    jobs.retain(|job| job.destination == destination);
     let mut group =
-        Group { user, layout, place, deadline: jobs.iter().map(|job| job.deadline).min()?, ticket };
+        Group { user, layout, destination, deadline: jobs.iter().map(|job| job.deadline).min()?, ticket };
     let units: Vec<_> = jobs.iter().flat_map(|job| &job.units).take(UNITS_MAX).collect();
     let (mut count, mut redirects) = (units.len(), 0);
     let ended = loop {
@@ -116,7 +116,7 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
                     Err(error) => break Err(error),
                 }
             }
-            // The group is too large, or a unit lacks a right or memory. The others must not fail with it.
+            // The group is too large, or a unit lacks a permission or memory. The others must not fail with it.
             Err(Setback::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
             Err(Setback::Failed(error)) => break Err(error),
         }
@@ -270,8 +270,10 @@ impl<'a> Group<'a> {
     /// A write that does not suit shards goes as an ordinary batch. The cluster refuses that if it has shards after all.
     pub(super) async fn write(&self, steps: Vec<Step<'_>>, suits_shards: bool) -> Result<Written, Setback> {
         let (user, client) = (self.user, self.client());
-        let shard =
-            self.place.shard().filter(|_| suits_shards && steps.len() > 1 && !self.layout.has_old_nodes);
+        let shard = self
+            .destination
+            .shard()
+            .filter(|_| suits_shards && steps.len() > 1 && !self.layout.has_old_nodes);
         let written = match shard {
             Some(shard) => internal::write_in_shard(&client, steps, shard).await,
             None => internal::write_steps(&client, steps).await,

@@ -2,7 +2,7 @@
 //!
 //! Of 64 clients that read a key and then write it, only one would succeed at a time. In a lane they wait for the group
 //! that is under way, and form the next one together. Lanes only save work: what is safe rests on the conditions of
-//! each write, as other faces and native clients do not know them.
+//! each write, as other proxies and native clients do not know them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -126,7 +126,7 @@ async fn drive(user: Rc<User>, lane: Rc<Lane>) {
             if losses >= 2 * LOSSES_MAX {
                 jobs.iter_mut().for_each(|job| job.cut_at(key));
             }
-            // These cannot lose against another face, so they must not share the fate of those that can.
+            // These cannot lose against another proxy, so they must not share the fate of those that can.
             let blind = jobs.iter_mut().filter(|job| job.is_blind());
             join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;
         }

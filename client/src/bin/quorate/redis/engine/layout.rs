@@ -7,9 +7,9 @@ use quorate_protocol::shard::{Map, ShardId, Slot, slot_of};
 
 use crate::redis::resp::Bytes;
 
-/// All keys of a group are at one place.
+/// All keys of a group are at one destination.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::redis) enum Place {
+pub(in crate::redis) enum Destination {
     /// A cluster without shards is [`HOME`].
     Shard(ShardId),
     Slot(ShardId, Slot),
@@ -17,7 +17,7 @@ pub(in crate::redis) enum Place {
     Anywhere,
 }
 
-impl Place {
+impl Destination {
     pub(in crate::redis) fn shard(self) -> Option<ShardId> {
         match self {
             Self::Shard(shard) | Self::Slot(shard, _) => Some(shard),
@@ -40,22 +40,25 @@ impl Layout {
         self.map.as_ref().map_or(HOME, |map| map.owner(slot).shard)
     }
 
-    pub(in crate::redis) fn place(&self, key: &[u8]) -> Place {
+    pub(in crate::redis) fn destination(&self, key: &[u8]) -> Destination {
         let Some(slot) = self.is_sharded.then(|| slot_of(key)).flatten() else {
-            return Place::Shard(self.owner(0));
+            return Destination::Shard(self.owner(0));
         };
         let shard = self.owner(slot);
-        if self.has_old_nodes { Place::Slot(shard, slot) } else { Place::Shard(shard) }
+        if self.has_old_nodes { Destination::Slot(shard, slot) } else { Destination::Shard(shard) }
     }
 
-    /// The place of all these keys; none if they have several.
-    pub(in crate::redis) fn common_place<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> Option<Place> {
+    /// The destination of all these keys; none if they have several.
+    pub(in crate::redis) fn common_destination<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Option<Destination> {
         if !self.is_sharded {
-            return Some(Place::Shard(self.owner(0)));
+            return Some(Destination::Shard(self.owner(0)));
         }
-        let mut places = keys.map(|key| self.place(key));
-        let first = places.next().unwrap_or(Place::Anywhere);
-        places.all(|place| place == first).then_some(first)
+        let mut destinations = keys.map(|key| self.destination(key));
+        let first = destinations.next().unwrap_or(Destination::Anywhere);
+        destinations.all(|destination| destination == first).then_some(first)
     }
 }
 

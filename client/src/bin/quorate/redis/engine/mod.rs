@@ -23,7 +23,7 @@ use std::time::Instant;
 use quorate_client::{Error, ErrorKind, Receipt};
 use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 
-pub(super) use self::layout::{Layout, Place};
+pub(super) use self::layout::{Destination, Layout};
 pub(super) use self::snapshot::revisions;
 pub(super) use self::unit::{UNIT_TIME_MAX, Unit, Watched};
 pub(super) use self::user::{Common, User};
@@ -33,9 +33,9 @@ use super::resp::{Bytes, Reply};
 /// The most units of a group, and of one connection that wait for their answer.
 pub(super) const UNITS_MAX: usize = BATCH_MUTATIONS_MAX;
 
-/// The work of one connection at one place.
+/// The work of one connection at one destination.
 pub(super) struct Job {
-    pub(super) place: Place,
+    pub(super) destination: Destination,
     pub(super) units: VecDeque<Unit>,
     /// Later units, which go back to the connection without being tried.
     deferred: VecDeque<Unit>,
@@ -49,16 +49,16 @@ pub(super) struct Job {
     pub(super) is_too_large: bool,
     /// How often another writer has come between its read and its write.
     conflicts: u32,
-    /// The layout by which the units belong to the place.
+    /// The layout by which the units belong to the destination.
     layout: Layout,
     deadline: Instant,
 }
 
 impl Job {
-    pub(super) fn new(user: &User, layout: Layout, place: Place) -> Self {
+    pub(super) fn new(user: &User, layout: Layout, destination: Destination) -> Self {
         let (units, replies, written, failure) = Default::default();
         Self {
-            place,
+            destination,
             units,
             deferred: VecDeque::new(),
             replies,

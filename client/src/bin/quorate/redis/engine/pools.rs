@@ -10,14 +10,14 @@ use std::collections::btree_map::Entry;
 use futures_lite::future::yield_now;
 
 use super::mailbox::Mailbox;
-use super::{Job, Place, Unit, User, group};
+use super::{Destination, Job, Unit, User, group};
 
 /// A job that would make a pool larger runs alone. Little would be saved, and small commands would wait for large ones.
 const POOL_BYTES_MAX: usize = 256 << 10;
 
-/// The open pools of one user, by their place and whether they write.
+/// The open pools of one user, by their destination and whether they write.
 #[derive(Default)]
-pub(super) struct Pools(RefCell<BTreeMap<(Place, bool), Pool>>);
+pub(super) struct Pools(RefCell<BTreeMap<(Destination, bool), Pool>>);
 
 struct Pool {
     /// The jobs after the first, each with the way back to its connection.
@@ -31,7 +31,7 @@ pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
     if job.units.iter().flat_map(Unit::commands).any(|command| command.is_script()) {
         return job;
     }
-    let (name, bytes) = ((job.place, writes), job.units.iter().map(Unit::weight).sum());
+    let (name, bytes) = ((job.destination, writes), job.units.iter().map(Unit::weight).sum());
     let joined = match user.pools.0.borrow_mut().entry(name) {
         Entry::Vacant(vacant) => {
             vacant.insert(Pool { joined: Vec::new(), bytes });
@@ -52,7 +52,7 @@ pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
 }
 
 /// The connection that has opened a pool runs its group.
-async fn lead(user: &User, first: Job, name: (Place, bool)) -> Job {
+async fn lead(user: &User, first: Job, name: (Destination, bool)) -> Job {
     yield_now().await;
     let pool = user.pools.0.borrow_mut().remove(&name).expect("only this closes the pool");
     let (mut jobs, backs): (Vec<_>, Vec<_>) = pool.joined.into_iter().unzip();

@@ -38,7 +38,7 @@ const CLAIM: Digits = *b"claim-of-slots--";
 const HOT_TIME: Duration = Duration::from_secs(1);
 
 /// A ticket that is the first for longer is passed over, as its proxy may have died.
-const TURN_TIME_MAX: Duration = Duration::from_millis(100);
+const FIRST_TIME_MAX: Duration = Duration::from_millis(100);
 const TICKET_TTL: Duration = Duration::from_secs(2);
 
 /// How long a user goes without tickets after the cluster has refused them. Each refusal is a line in the log of a node.
@@ -217,7 +217,7 @@ impl Board {
         while let Some(change) = watch.next().await {
             match change {
                 Ok(change) => self.note(&change, patience),
-                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(TURN_TIME_MAX).await,
+                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(FIRST_TIME_MAX).await,
                 Err(error) if error.reason() == Reason::HistoryLost => return,
                 Err(error) => return self.refuse(error.reason()),
             }
@@ -248,18 +248,18 @@ impl Board {
 
     /// Waits until a ticket is the first, or the watch has failed to show it.
     async fn wait(&self, name: Digits, own: Digits) {
-        let shown_by = Instant::now() + TURN_TIME_MAX;
+        let shown_by = Instant::now() + FIRST_TIME_MAX;
         loop {
             let (changed, until) = {
                 let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
                 let queue = queues.entry(name).or_insert_with(Queue::new);
                 let until = match queue.tickets.iter().position(|ticket| *ticket == own) {
                     Some(0) => return,
-                    Some(_) if queue.first_since + TURN_TIME_MAX <= now => {
+                    Some(_) if queue.first_since + FIRST_TIME_MAX <= now => {
                         queue.change(|tickets| _ = tickets.pop_front());
                         continue;
                     }
-                    Some(_) => queue.first_since + TURN_TIME_MAX,
+                    Some(_) => queue.first_since + FIRST_TIME_MAX,
                     None if shown_by <= now => return,
                     None => shown_by,
                 };

@@ -19,7 +19,7 @@ use super::tickets::Tickets;
 use crate::redis::census::Census;
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
-use crate::redis::errors::is_stranger;
+use crate::redis::errors::is_unauthenticated;
 use crate::redis::scripts::Scripts;
 
 /// How long a login waits for the first shard before it also asks the others.
@@ -105,7 +105,7 @@ impl User {
 
     /// Notes how a call has failed.
     pub(super) fn note(&self, error: &Error) {
-        if is_stranger(error) {
+        if is_unauthenticated(error) {
             self.refused.set(Some(Instant::now()));
         }
     }
@@ -128,7 +128,7 @@ impl User {
             let mut checked = Poll::Pending;
             asked.retain_mut(|report| {
                 let Poll::Ready(report) = report.as_mut().poll(cx) else { return true };
-                if report.as_ref().err().is_none_or(is_stranger) {
+                if report.as_ref().err().is_none_or(is_unauthenticated) {
                     checked = Poll::Ready(report.map(drop));
                 }
                 false

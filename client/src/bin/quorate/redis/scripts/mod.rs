@@ -2,7 +2,7 @@
 //!
 //! The interpreter is Luau, which takes the scripts of Lua 5.1 and was made for the code of strangers.
 //! - Only source text is loaded, and a script sees only what `environment.lua` lists.
-//! - All of that is read-only, so nothing survives a run. The face may run a script again.
+//! - All of that is read-only, so nothing survives a run. The proxy may run a script again.
 //! - A run that is over its [`Budget`](budget::Budget) ends, whatever the script catches.
 
 mod budget;

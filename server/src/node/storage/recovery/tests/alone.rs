@@ -14,7 +14,7 @@ fn open_alone(disk: &SimDisk) -> Result<Opened, RecoveryError> {
 fn with_lost_entries() -> SimDisk {
     let disk = SimDisk::default();
     let mut opened = open_alone(&disk).unwrap();
-    opened.vote.store(Promise { term: 1, voted_for: None }).unwrap();
+    opened.vote.store(HardState { term: 1, voted_for: None }).unwrap();
     (1..=10).for_each(|index| append(&mut opened.log, index));
     drop(opened);
     let mut bytes = disk.images().contents(Path::new(SEGMENT)).unwrap().to_vec();

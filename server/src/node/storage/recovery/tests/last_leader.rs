@@ -18,7 +18,7 @@ fn vote(disk: &SimDisk) -> VoteFile {
 /// zeros.
 fn with_lost_entries() -> SimDisk {
     let disk = formed_with_entries(&settings_of_leader());
-    vote(&disk).store_led(Promise { term: 1, voted_for: NodeId::try_from(1).ok() }).unwrap();
+    vote(&disk).store_led(HardState { term: 1, voted_for: NodeId::try_from(1).ok() }).unwrap();
     let log = Path::new("/data/log/00000000000000000001.log");
     let mut bytes = disk.images().contents(log).unwrap().to_vec();
     bytes[4096 + 4 * 4096..].fill(0); // Each entry has its own batch of one block.
@@ -55,7 +55,7 @@ fn a_node_continues_after_a_checkpoint_that_may_have_been_ahead_of_its_disk() {
         ("the leader before may have sent the only checkpoint", |disk| write_checkpoint(disk, 8)),
         ("another node may have led since", |disk| {
             [2, 8].into_iter().for_each(|index| write_checkpoint(disk, index));
-            vote(disk).store(Promise { term: 2, voted_for: None }).unwrap();
+            vote(disk).store(HardState { term: 2, voted_for: None }).unwrap();
         }),
         ("two other nodes may have committed the entries", |disk| {
             write_checkpoint(disk, 2);

@@ -15,7 +15,7 @@ fn a_node_starts_although_the_disk_cannot_read_one_of_its_small_files() {
         disk.lose_sector(&path, 0);
         for _ in 0..2 {
             let opened = open_follower(&disk).unwrap_or_else(|error| panic!("{file}: {error}"));
-            assert_eq!((opened.vote.promise().term, opened.state.reader.last()), (2, 10), "{file}");
+            assert_eq!((opened.vote.hard_state().term, opened.state.reader.last()), (2, 10), "{file}");
         }
         let read = disk.open(&path).and_then(|file| file.read_all(4096));
         assert!(read.is_ok(), "{file} is replaced: {read:?}");
@@ -52,7 +52,7 @@ fn a_vote_outlives_a_power_cut_while_a_copy_that_the_disk_cannot_read_is_replace
                 let opened = open_follower(&SimDisk::with(replay.after(done).crashed(kept)));
                 let how = format!("{copy}, {room:?}, {done} changes, {kept:?}");
                 let opened = opened.unwrap_or_else(|error| panic!("{how}: {error}"));
-                assert_eq!(opened.vote.promise().term, 2, "{how}");
+                assert_eq!(opened.vote.hard_state().term, 2, "{how}");
             }
         }
     }

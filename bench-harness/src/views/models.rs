@@ -1,10 +1,10 @@
-//! The summary of `styles`: one chart, one table, and which style suits what.
+//! The summary of `models`: one chart, one table, and which model suits what.
 
 use super::document::{Block, Document};
 use super::{charts, remarks};
-use crate::analysis::styles::{ALL, CONNECTED, Column};
+use crate::analysis::models::{ALL, CONNECTED, Column};
 use crate::model::floor::link_between;
-use crate::model::plan::{Arrivals, Case, Style};
+use crate::model::plan::{Arrivals, Case, ReplicationModel};
 use crate::model::report::{Percentile, Report};
 use crate::model::units::{
     NOT_MEASURED, count, counted, format_duration, listed, show_share, us, without_writes,
@@ -16,7 +16,7 @@ const WENT_ON: f64 = 0.99;
 pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
     document.add(Block::Lead("Choose a replication model by what you need most.".to_owned()));
     document.list(conclusion(columns));
-    document.add(Block::Picture(vec![charts::styles::svg(columns)], charts::styles::legend()));
+    document.add(Block::Picture(vec![charts::models::svg(columns)], charts::models::legend()));
     let line = |name: &str, cell: &dyn Fn(&Column<'_>) -> String| -> Vec<String> {
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect()
     };
@@ -69,24 +69,26 @@ fn pause(column: &Column<'_>) -> String {
     column.pause_s().map_or(NOT_MEASURED.to_owned(), without_writes)
 }
 
-/// For each need, the styles that have met it. Those with the fastest writes come first.
+/// For each need, the replication models that have met it. Those with the fastest writes come first.
 pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
-    let mut styles: Vec<_> = columns.iter().filter(|its| its.replication.name != Style::Unshared).collect();
+    let mut models: Vec<_> =
+        columns.iter().filter(|its| its.replication.name != ReplicationModel::Unshared).collect();
     let slowest = |its: &Column<'_>| its.slowest_us().unwrap_or(f64::INFINITY);
-    styles.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
+    models.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
     let line = |need: &str, has_met: &dyn Fn(&Column<'_>) -> Option<bool>| {
-        let judged: Vec<_> = styles.iter().filter_map(|its| Some((its, has_met(its)?))).collect();
+        let judged: Vec<_> = models.iter().filter_map(|its| Some((its, has_met(its)?))).collect();
         let named = |its: &Column<'_>| format!("{} ({})", its.replication.name, us(its.slowest_us()));
         let fit: Vec<_> = judged.iter().filter(|(_, has_met)| *has_met).map(|(its, _)| named(its)).collect();
         let fit = if fit.is_empty() { "none".to_owned() } else { fit.join(", ") };
         (!judged.is_empty()).then(|| format!("For {need}: {fit}."))
     };
     let lines = [
-        line("the fastest write in the slowest site", &|its| Some(its.slowest_us()? <= slowest(styles[0]))),
+        line("the fastest write in the slowest site", &|its| Some(its.slowest_us()? <= slowest(models[0]))),
         line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
-        // The other styles may have none in a short run, but do not promise that.
+        // The other replication models may have none in a short run, but do not promise that.
         line("no stale read, lost write or conflict", &|its| {
-            let is_linearizable = matches!(its.replication.name, Style::Leader | Style::Abd);
+            let is_linearizable =
+                matches!(its.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
             Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
         }),
         line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
@@ -97,7 +99,7 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
 
 /// What multi-leader adds to a write of nodes that share nothing.
 fn cost_of_regions(column: &Column<'_>, report: &Report) -> Option<String> {
-    let cost = column.row.cost.filter(|_| column.replication.name == Style::MultiLeader)?;
+    let cost = column.row.cost.filter(|_| column.replication.name == ReplicationModel::MultiLeader)?;
     let baseline = &report.plan.cases.get(cost.baseline)?.system;
     let ratio = cost.p50_us.relative().map(|added| 1.0 + added);
     Some(format!(

@@ -1,28 +1,28 @@
-//! The figures of `styles`: one column for each style of replication, from its turns and from its cut.
+//! The figures of `models`: one column for each replication model, from its slices and from its cut.
 
 use std::ops::Range;
 
 use super::rows::{Row, rows};
-use crate::model::plan::{PLACES, Replication, Style, System};
-use crate::model::report::{Distribution, PlaceCalls, Report, StyleFigures};
+use crate::model::plan::{PLACES, Replication, ReplicationModel, System};
+use crate::model::report::{Distribution, ModelMetrics, Report, SiteCalls};
 
-/// The positions of all places, and of those that stay connected in the cut.
+/// The positions of all sites, and of those that stay connected in the cut.
 pub(crate) const ALL: Range<usize> = 0..PLACES as usize;
 pub(crate) const CONNECTED: Range<usize> = 1..PLACES as usize;
 
-/// A style. Its figures are medians of the repeats.
+/// A replication model. Its figures are medians of the repeats.
 pub(crate) struct Column<'a> {
     pub(crate) replication: Replication,
     pub(crate) row: Row<'a>,
     pub(crate) cut: Option<Row<'a>>,
 }
 
-/// Empty unless the report is only of styles.
+/// Empty unless the report is only of replication models.
 pub(crate) fn columns(report: &Report) -> Vec<Column<'_>> {
     let (whole, cuts): (Vec<_>, Vec<_>) =
         rows(report).into_iter().partition(|row| row.case.faults.is_empty());
     let columns = whole.into_iter().map(|row| {
-        let System::Style(replication) = row.case.system else { return None };
+        let System::ReplicationModel(replication) = row.case.system else { return None };
         let cut = cuts.iter().find(|cut| cut.case.system == row.case.system).cloned();
         Some(Column { replication, row, cut })
     });
@@ -30,25 +30,25 @@ pub(crate) fn columns(report: &Report) -> Vec<Column<'_>> {
 }
 
 impl Column<'_> {
-    pub(crate) fn figure(&self, of: impl Fn(&StyleFigures) -> Option<f64>) -> Option<f64> {
+    pub(crate) fn figure(&self, of: impl Fn(&ModelMetrics) -> Option<f64>) -> Option<f64> {
         self.row.median(|run| of(run.style.as_ref()?))
     }
 
-    pub(crate) fn write_us(&self, place: usize) -> Option<f64> {
-        self.figure(|its| median(&its.places.get(place)?.write_us))
+    pub(crate) fn write_us(&self, site: usize) -> Option<f64> {
+        self.figure(|its| median(&its.places.get(site)?.write_us))
     }
 
-    pub(crate) fn read_us(&self, place: usize) -> Option<f64> {
-        self.figure(|its| median(&its.places.get(place)?.read_us))
+    pub(crate) fn read_us(&self, site: usize) -> Option<f64> {
+        self.figure(|its| median(&its.places.get(site)?.read_us))
     }
 
     pub(crate) fn visible_us(&self) -> Option<f64> {
         self.figure(|its| median(&its.visible_us))
     }
 
-    /// The median write in the slowest place.
+    /// The median write in the slowest site.
     pub(crate) fn slowest_us(&self) -> Option<f64> {
-        ALL.map(|place| self.write_us(place)).try_fold(0.0, |slowest, us| Some(us?.max(slowest)))
+        ALL.map(|site| self.write_us(site)).try_fold(0.0, |slowest, us| Some(us?.max(slowest)))
     }
 
     pub(crate) fn stale_share(&self) -> Option<f64> {
@@ -62,15 +62,15 @@ impl Column<'_> {
     /// None for leaderless writes in one round, whose conflicts no node can see.
     pub(crate) fn conflict_share(&self) -> Option<f64> {
         let share = self.fault_share(|its| share(its.conflicts, writes(&its.places)));
-        share.filter(|_| self.replication.name != Style::Leaderless)
+        share.filter(|_| self.replication.name != ReplicationModel::Leaderless)
     }
 
     /// None for nodes that share nothing, as they are not meant to agree.
-    fn fault_share(&self, of: impl Fn(&StyleFigures) -> Option<f64>) -> Option<f64> {
-        self.figure(of).filter(|_| self.replication.name != Style::Unshared)
+    fn fault_share(&self, of: impl Fn(&ModelMetrics) -> Option<f64>) -> Option<f64> {
+        self.figure(of).filter(|_| self.replication.name != ReplicationModel::Unshared)
     }
 
-    /// The share of the writes of some places that were acknowledged during the cut.
+    /// The share of the writes of some sites that were acknowledged during the cut.
     pub(crate) fn went_on(&self, places: Range<usize>) -> Option<f64> {
         self.cut.as_ref()?.median(|run| {
             let places = run.style.as_ref()?.places.get(places.clone())?;
@@ -78,7 +78,7 @@ impl Column<'_> {
         })
     }
 
-    /// The longest time during the cut in which no place had a write acknowledged.
+    /// The longest time during the cut in which no site had a write acknowledged.
     pub(crate) fn pause_s(&self) -> Option<f64> {
         self.cut.as_ref()?.median(|run| run.without_writes_max_s())
     }
@@ -88,8 +88,8 @@ fn median(times: &Distribution) -> Option<f64> {
     (times.count > 0).then_some(times.p50)
 }
 
-fn writes(places: &[PlaceCalls]) -> u64 {
-    places.iter().map(|place| place.write_us.count).sum()
+fn writes(places: &[SiteCalls]) -> u64 {
+    places.iter().map(|site| site.write_us.count).sum()
 }
 
 fn share(part: u64, all: u64) -> Option<f64> {

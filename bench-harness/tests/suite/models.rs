@@ -1,23 +1,23 @@
-//! Tests of `styles`, with real processes.
+//! Tests of `models`, with real processes.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
-use bench_harness::model::plan::{Style, System};
-use bench_harness::model::report::{Report, Run, StyleFigures};
+use bench_harness::model::plan::{ReplicationModel, System};
+use bench_harness::model::report::{ModelMetrics, Report, Run};
 
 use crate::support::{PROGRAM, nodes_of, saved, text};
 
-fn styles(directory: &Path, arguments: &str) -> Output {
+fn models(directory: &Path, arguments: &str) -> Output {
     let mut command = Command::new(PROGRAM);
     command.arg("styles").args(arguments.split(' '));
     command.arg("--output").arg(directory.join("out")).arg("--data-dir").arg(directory.join("data"));
     command.output().unwrap()
 }
 
-fn run_of(report: &Report, style: Style, is_cut: bool) -> (&Run, &StyleFigures) {
+fn run_of(report: &Report, style: ReplicationModel, is_cut: bool) -> (&Run, &ModelMetrics) {
     let is_it = |run: &&Run| {
-        matches!(run.case.system, System::Style(its) if its.name == style)
+        matches!(run.case.system, System::ReplicationModel(its) if its.name == style)
             && run.case.faults.is_empty() != is_cut
     };
     let run = report.runs.iter().find(is_it).unwrap();
@@ -29,12 +29,12 @@ fn run_of(report: &Report, style: Style, is_cut: bool) -> (&Run, &StyleFigures) 
 fn measure(directory: &Path) -> (Report, Output) {
     let with_skew = |skew_ms: u32| {
         let load = "--keys 2 --rate 100 --duration 1500ms --cut 1s";
-        let output = styles(directory, &format!("--link 2=2ms --link 3=4ms --clock-skew {skew_ms}ms {load}"));
+        let output = models(directory, &format!("--link 2=2ms --link 3=4ms --clock-skew {skew_ms}ms {load}"));
         assert!(output.status.success(), "{}", text(&output.stderr));
         (saved(directory), output)
     };
     let (report, output) = with_skew(100);
-    let is_busy = run_of(&report, Style::Leaderless, false).1.places[0].write_us.p50 > 50_000.0;
+    let is_busy = run_of(&report, ReplicationModel::Leaderless, false).1.places[0].write_us.p50 > 50_000.0;
     if is_busy { with_skew(10_000) } else { (report, output) }
 }
 
@@ -44,16 +44,23 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     let (report, output) = measure(directory.path());
     assert!(nodes_of(directory.path()).is_empty());
 
-    let (_, one_round) = run_of(&report, Style::Leaderless, false);
+    let (_, one_round) = run_of(&report, ReplicationModel::Leaderless, false);
     assert!(one_round.lost_writes > 0, "{one_round:?}");
-    for (style, is_cut) in [Style::Leader, Style::Abd].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+    for (style, is_cut) in
+        [ReplicationModel::Leader, ReplicationModel::Abd].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
         let (_, figures) = run_of(&report, style, is_cut);
         assert_eq!((figures.lost_writes, figures.stale_reads, figures.conflicts), (0, 0, 0), "{style}");
     }
-    let (_, unshared) = run_of(&report, Style::Unshared, false);
+    let (_, unshared) = run_of(&report, ReplicationModel::Unshared, false);
     assert!(unshared.stale_reads > 0 && unshared.visible_us.count == 0, "{unshared:?}");
 
-    for style in [Style::Leader, Style::MultiLeader, Style::Leaderless, Style::Abd] {
+    for style in [
+        ReplicationModel::Leader,
+        ReplicationModel::MultiLeader,
+        ReplicationModel::Leaderless,
+        ReplicationModel::Abd,
+    ] {
         let ((run, figures), (cut_run, cut)) = (run_of(&report, style, false), run_of(&report, style, true));
         for verified in [run, cut_run].map(|run| run.verified.as_ref().unwrap()) {
             assert!(verified.is_clean(), "{style}: {verified:?}");
@@ -63,7 +70,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
             "{style}"
         );
         assert!(figures.visible_us.count > 0, "{style}");
-        let is_local = style == Style::MultiLeader;
+        let is_local = style == ReplicationModel::MultiLeader;
         assert_eq!(figures.copies.unwrap() < 2.0, is_local, "{style}");
         assert_eq!((cut.places[0].write_us.count > 0, cut.conflicts > 0), (is_local, is_local), "{style}");
     }
@@ -87,7 +94,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     assert!(page.contains("<h1>Replication models") && page.contains("one leader: 0 % stale, 0 % lost"));
     assert!(page.contains("one leader, node 1 cut off"), "the details name the cut");
 
-    // A run that happens to see no fault must not recommend a style that has them.
+    // A run that happens to see no fault must not recommend a replication model that has them.
     let mut lucky = report.clone();
     for figures in lucky.runs.iter_mut().filter_map(|run| run.style.as_mut()) {
         (figures.lost_writes, figures.stale_reads, figures.conflicts) = (0, 0, 0);
@@ -98,7 +105,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
 }
 
 #[test]
-fn what_styles_cannot_measure_is_refused_before_anything_starts() {
+fn what_models_cannot_measure_is_refused_before_anything_starts() {
     let directory = tempfile::tempdir().unwrap();
     for (arguments, why) in [
         ("--link 4=1ms", "there is no node 4"),
@@ -107,7 +114,7 @@ fn what_styles_cannot_measure_is_refused_before_anything_starts() {
         ("--duration 10h", "choose a lower --rate"),
         ("--clock-skew 2h", "choose at most 1h"),
     ] {
-        let output = styles(directory.path(), arguments);
+        let output = models(directory.path(), arguments);
         assert!(text(&output.stderr).contains(why), "{arguments}: {}", text(&output.stderr));
         assert_eq!((output.status.code(), directory.path().join("out").exists()), (Some(2), false));
     }

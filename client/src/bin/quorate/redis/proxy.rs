@@ -1,4 +1,4 @@
-//! [`Face`]: what all connections share.
+//! [`Proxy`]: what all connections share.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use super::errors;
 use super::refusals::Refusals;
 use super::users::{MakeBuilder, Users};
 
-/// How long connections may take to answer what they have received, when the face stops.
+/// How long connections may take to answer what they have received, when the proxy stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Within what the commands of a connection keep their order.
@@ -45,7 +45,7 @@ pub(crate) struct Peer {
     pub(crate) is_encrypted: bool,
 }
 
-pub(crate) struct Face {
+pub(crate) struct Proxy {
     pub(crate) counts: Rc<Counts>,
     pub(super) settings: Settings,
     pub(super) executor: Rc<LocalExecutor<'static>>,
@@ -60,7 +60,7 @@ pub(crate) struct Face {
     advice: Cell<Option<Sender<String>>>,
 }
 
-impl Face {
+impl Proxy {
     /// `builder` gives the settings of a client with a token. `own_token` is for the connections that do not log in.
     pub(crate) fn new(
         executor: Rc<LocalExecutor<'static>>,
@@ -100,7 +100,7 @@ impl Face {
                 self.advise(&self.users.own.layout());
                 Ok(())
             }
-            Err(error) if errors::is_stranger(&error) => Ok(()),
+            Err(error) if errors::is_unauthenticated(&error) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -129,7 +129,7 @@ impl Face {
         self.users.close().await;
     }
 
-    /// Whether a client may act as the face itself, and show a token without TLS.
+    /// Whether a client may act as the proxy itself, and show a token without TLS.
     pub(super) fn trusts(&self, peer: &Peer) -> bool {
         self.settings.trusts_network || peer.remote.ip().to_canonical().is_loopback()
     }

@@ -1,4 +1,4 @@
-//! An exchange over a slow link, in simulated time.
+//! A replicator over a slow link, in simulated time.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -66,7 +66,7 @@ impl Slow {
 }
 
 impl Network for Slow {
-    fn ask(&self, _: Place, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
+    fn ask(&self, _: ClusterIndex, request: Request, _: Duration) -> Boxed<'_, Result<Answer, Error>> {
         Box::pin(async move {
             match request {
                 Request::Read { after, .. } => Ok(Answer::Page(self.page(after))),

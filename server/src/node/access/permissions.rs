@@ -11,26 +11,29 @@ use quorate_protocol::{reason, region, shard};
 use crate::node::operation::{Operation, Query};
 use crate::store::mutation::{read_key, written_key};
 
-/// A refusal shows at most this many bytes of a key's prefix. A right for this shorter prefix covers the key,
+/// A refusal shows at most this many bytes of a key's prefix. A permission for this shorter prefix covers the key,
 /// too.
 const SHOWN_BYTES: usize = 64;
 
-/// A right that a request needs, but its user does not have.
+/// A permission that a request needs, but its user does not have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum MissingRight<'a> {
-    /// The client belongs to no user, so it has no rights at all.
+pub(super) enum MissingPermission<'a> {
+    /// The client belongs to no user, so it has no permissions at all.
     Any,
-    /// The right to read the keys that begin with this prefix.
+    /// The permission to read the keys that begin with this prefix.
     Read(&'a [u8]),
-    /// The right to write the keys that begin with this prefix.
+    /// The permission to write the keys that begin with this prefix.
     Write(&'a [u8]),
-    /// The right to write any keys at all.
+    /// The permission to write any keys at all.
     WriteAny,
     Administer,
 }
 
 /// Checks whether a user may carry out an operation. `user` is `None` if the client belongs to no user.
-pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Result<(), MissingRight<'a>> {
+pub(super) fn check<'a>(
+    user: Option<&User>,
+    operation: &'a Operation<'_>,
+) -> Result<(), MissingPermission<'a>> {
     match operation {
         // A node that joins the cluster asks for the members before it belongs to the cluster. Every client
         // learns most of them anyway, when it connects.
@@ -46,8 +49,8 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         Operation::Read { query: Query::Range(range, ..), .. } | Operation::Watch { range, .. } => {
             match known(user)?.may_read_range(range) {
                 true => Ok(()),
-                false if user::begins_reserved(range) => Err(MissingRight::Administer),
-                false => Err(MissingRight::Read(user::common_prefix(range))),
+                false if user::begins_reserved(range) => Err(MissingPermission::Administer),
+                false => Err(MissingPermission::Read(user::common_prefix(range))),
             }
         }
         Operation::Write { write, .. } => {
@@ -84,34 +87,34 @@ pub(super) fn check<'a>(user: Option<&User>, operation: &'a Operation<'_>) -> Re
         | Operation::Region(_)
         | Operation::Shard(_) => match known(user)?.administers() {
             true => Ok(()),
-            false => Err(MissingRight::Administer),
+            false => Err(MissingPermission::Administer),
         },
     }
 }
 
-fn known<'a>(user: Option<&User>) -> Result<&User, MissingRight<'a>> {
-    user.ok_or(MissingRight::Any)
+fn known<'a>(user: Option<&User>) -> Result<&User, MissingPermission<'a>> {
+    user.ok_or(MissingPermission::Any)
 }
 
-fn may_read<'a>(user: &User, key: &'a [u8]) -> Result<(), MissingRight<'a>> {
+fn may_read<'a>(user: &User, key: &'a [u8]) -> Result<(), MissingPermission<'a>> {
     match user.may_read(key) {
         true => Ok(()),
-        false if user::is_reserved(key) => Err(MissingRight::Administer),
-        false => Err(MissingRight::Read(folder(key))),
+        false if user::is_reserved(key) => Err(MissingPermission::Administer),
+        false => Err(MissingPermission::Read(folder(key))),
     }
 }
 
-fn may_write<'a>(user: &User, key: &'a [u8]) -> Result<(), MissingRight<'a>> {
+fn may_write<'a>(user: &User, key: &'a [u8]) -> Result<(), MissingPermission<'a>> {
     match user.may_write(key) {
         true => Ok(()),
-        false if user::is_reserved(key) => Err(MissingRight::Administer),
-        false => Err(MissingRight::Write(folder(key))),
+        false if user::is_reserved(key) => Err(MissingPermission::Administer),
+        false => Err(MissingPermission::Write(folder(key))),
     }
 }
 
-fn may_write_any<'a>(user: &User) -> Result<(), MissingRight<'a>> {
+fn may_write_any<'a>(user: &User) -> Result<(), MissingPermission<'a>> {
     let writes = |right: &Right| matches!(right, Right::Write(_) | Right::Administer);
-    if user.rights.iter().any(writes) { Ok(()) } else { Err(MissingRight::WriteAny) }
+    if user.rights.iter().any(writes) { Ok(()) } else { Err(MissingPermission::WriteAny) }
 }
 
 /// The prefix for which an administrator would probably allow access to a key: everything up to its last
@@ -121,7 +124,7 @@ fn folder(key: &[u8]) -> &[u8] {
     &key[..key.len() - after_slash.unwrap_or(0)]
 }
 
-impl MissingRight<'_> {
+impl MissingPermission<'_> {
     /// Tells a client what its user may not do, and how an administrator can allow it.
     pub(super) fn told_to(self, name: &str) -> Refusal {
         let (act, flag, prefix) = match self {
@@ -202,7 +205,7 @@ mod tests {
             Mutation::Set { key: b"orders/2024/7", value: b"" },
         ]);
         let missing = check(Some(&app()), &set).unwrap_err();
-        assert_eq!(missing, MissingRight::Write(b"orders/2024/"));
+        assert_eq!(missing, MissingPermission::Write(b"orders/2024/"));
         assert_eq!(
             missing.told_to("app").to_string(),
             "user \"app\" may not write keys that begin with \"orders/2024/\": an administrator can allow it with \
@@ -226,7 +229,7 @@ mod tests {
     #[test]
     fn a_refusal_never_suggests_a_command_with_what_a_client_has_made_up() {
         for key in [&b"a b"[..], b"'; rm -rf ~; '", b"$(id)", b"--admin", b"\xff\n", &[b'k'; 4096]] {
-            let told = MissingRight::Write(key).told_to("app").to_string();
+            let told = MissingPermission::Write(key).told_to("app").to_string();
             assert!(!told.contains('\n') && told.len() < 400, "{told}");
             let (_, command) = told.rsplit_once("'quorate users allow app --write ").unwrap();
             assert!(command == "PREFIX'" || command == format!("{}'", "k".repeat(SHOWN_BYTES)), "{told}");
@@ -236,8 +239,8 @@ mod tests {
     #[test]
     fn a_condition_needs_the_right_to_read_because_its_answer_tells_a_revision() {
         let cas = |key| write(vec![Mutation::CompareAndSet { key, expected: Expected::Absent, value: b"" }]);
-        assert_eq!(check(Some(&app()), &cas(b"log/1")), Err(MissingRight::Read(b"log/")));
-        assert_eq!(check(Some(&app()), &cas(b"orders/1")), Err(MissingRight::Write(b"orders/")));
+        assert_eq!(check(Some(&app()), &cas(b"log/1")), Err(MissingPermission::Read(b"log/")));
+        assert_eq!(check(Some(&app()), &cas(b"orders/1")), Err(MissingPermission::Write(b"orders/")));
         assert_eq!(check(Some(&app()), &write(vec![Mutation::Delete { key: b"log/1" }])), Ok(()));
     }
 
@@ -249,8 +252,8 @@ mod tests {
         let delete = write(vec![Mutation::Delete { key: &key }]);
         let watch = Operation::Watch { range: user::USERS_RANGE, after: None, owned: None };
         for operation in [get, delete, watch] {
-            assert_eq!(check(Some(&everything), &operation), Err(MissingRight::Administer));
-            assert_eq!(check(None, &operation), Err(MissingRight::Any));
+            assert_eq!(check(Some(&everything), &operation), Err(MissingPermission::Administer));
+            assert_eq!(check(None, &operation), Err(MissingPermission::Any));
         }
         let probe = Operation::Read { consistency: Consistency::Local, query: Query::Key(user::RESERVED) };
         assert_eq!(check(None, &probe), Ok(()), "no such key exists");

@@ -1,17 +1,17 @@
-//! The keys that expire, in the order of their deadlines.
+//! The keys that expire, in the order of their expiries.
 //!
-//! A key is *due* once its deadline is before the time in an entry. It stays in the store until an entry that
+//! A key is *due* once its expiry is before the time in an entry. It stays in the store until an entry that
 //! names it is applied (R32). The store keeps no time of its own: after a clock that jumped forward and back,
 //! nothing would expire for that long.
 
 use quorate_protocol::Index;
 use quorate_protocol::extension::{Event, Timestamp};
 
-use super::{Change, DuePlace, History, Store};
+use super::{Change, ExpiryKey, History, Store};
 use crate::mutant::{Mutant, is_on};
 
 impl Store {
-    /// The number of keys that have a deadline.
+    /// The number of keys that have an expiry.
     pub fn expiring_keys(&self) -> u64 {
         self.map.expiring() as u64
     }
@@ -21,15 +21,15 @@ impl Store {
         self.expired
     }
 
-    /// The keys whose deadline is before `now`, the earliest first. They begin at the place `from`, if there is one.
-    pub fn due(&self, from: Option<DuePlace>, now: Timestamp) -> impl Iterator<Item = (DuePlace, &[u8])> {
+    /// The keys whose expiry is before `now`, the earliest first. They begin at the place `from`, if there is one.
+    pub fn due(&self, from: Option<ExpiryKey>, now: Timestamp) -> impl Iterator<Item = (ExpiryKey, &[u8])> {
         self.map.due(from, now)
     }
 
-    /// Whether the deadline of any key is before `now`.
+    /// Whether the expiry of any key is before `now`.
     #[inline]
     pub fn has_due(&self, now: Timestamp) -> bool {
-        self.map.earliest_deadline().is_some_and(|deadline| deadline < now)
+        self.map.earliest_expiry().is_some_and(|deadline| deadline < now)
     }
 
     /// Removes those of the keys that are due. `hashes` are those of the keys. The entry `index` may then add
@@ -61,7 +61,7 @@ impl Store {
         }
     }
 
-    /// Removes a key because of its deadline. Returns whether it existed.
+    /// Removes a key because of its expiry. Returns whether it existed.
     pub(super) fn expire(&mut self, index: Index, hash: u64, key: &[u8]) -> bool {
         let existed = self.remove(hash, key);
         if existed {

@@ -12,7 +12,7 @@ use crate::systems::peers::target::Store;
 use crate::systems::peers::{Settings, StartedPeer, survives};
 use crate::systems::quorate::cluster::{self, Cluster, Links, Program};
 
-/// Starts the nodes as for any measurement of Quorate, and then the face.
+/// Starts the nodes as for any measurement of Quorate, and then the proxy.
 pub(in crate::systems::peers) async fn start(
     settings: &Settings,
     installed: &InstalledPeer,
@@ -40,7 +40,7 @@ pub(in crate::systems::peers) async fn start(
     servers.wait_until(async || ask(address, &[b"DBSIZE"]).await.map(drop)).await?;
     let started = StartedPeer {
         servers,
-        // The face answers a write only when the quorum holds it, so WAIT would add nothing.
+        // The proxy answers a write only when the quorum holds it, so WAIT would add nothing.
         store: Store::Redis(Primary { address, confirmation: Confirmation::None }),
         acknowledgement: format!("An acknowledged write survives {}.", survives(quorums, durability)),
         settings: vec!["one process `quorate redis` for all clients".to_owned()],

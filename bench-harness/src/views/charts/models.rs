@@ -1,9 +1,9 @@
-//! The chart of `styles`: how long the calls of each style take, under a line that says what they get wrong.
+//! The chart of `models`: how long the calls of each replication model take, under a line that says what they get wrong.
 
 use super::bars::{self, Bar, BarChart, Group};
 use super::described;
-use crate::analysis::styles::{ALL, Column};
-use crate::model::plan::Style;
+use crate::analysis::models::{ALL, Column};
+use crate::model::plan::ReplicationModel;
 use crate::model::units::{show_share, us};
 
 /// The kinds of bars, each with its CSS class.
@@ -26,7 +26,7 @@ pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
         }
     };
     let groups: Vec<_> =
-        columns.iter().filter(|its| its.replication.name != Style::Unshared).map(group).collect();
+        columns.iter().filter(|its| its.replication.name != ReplicationModel::Unshared).map(group).collect();
     let chart = BarChart {
         title: "Time to write, to read, and until visible".to_owned(),
         description: described(groups.iter().map(|group| group.text.clone())),

@@ -1,4 +1,4 @@
-//! The unbroken run of a case: puts its load on the system, injects its faults, and observes the nodes.
+//! The continuous run of a case: puts its load on the system, injects its faults, and observes the nodes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -34,7 +34,11 @@ pub(super) struct SystemState {
 
 impl Stage {
     /// Warms a case up, and measures it. A run that ends early is kept, too.
-    pub(super) async fn run_unbroken(&mut self, step: Step, context: &RunContext<'_>) -> Result<(), Failure> {
+    pub(super) async fn run_continuous(
+        &mut self,
+        step: Step,
+        context: &RunContext<'_>,
+    ) -> Result<(), Failure> {
         let case = &context.plan.cases[step.case];
         // The backlog of an earlier load drains faster without the emulated limits.
         self.undo_faults()?;

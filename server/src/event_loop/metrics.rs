@@ -9,21 +9,21 @@ use quorate_protocol::vitals::Timings;
 use quorate_protocol::{NodeSet, frame, parse, region};
 
 use super::EventLoop;
-use crate::node::{CallFigures, ShardFigures};
+use crate::node::{CallMetrics, ShardMetrics};
 
 /// The status and the request metrics of a node at one moment.
-pub(crate) struct Figures {
+pub(crate) struct NodeMetrics {
     /// The status in its encoded form. The `Status` itself would borrow from the node.
     status: Vec<u8>,
     pub(crate) health: Health,
     pub(crate) timings: Timings,
     /// The members whose links work only one way, if the node needs them to take over from its leader.
     pub(crate) needed_links: NodeSet,
-    pub(crate) calls: CallFigures,
-    pub(crate) clients: ClientFigures,
+    pub(crate) calls: CallMetrics,
+    pub(crate) clients: ClientMetrics,
     /// The number of keys that have a deadline, and of those that have expired.
     pub(crate) expiry: (u64, u64),
-    pub(crate) shard: Option<ShardFigures>,
+    pub(crate) shard: Option<ShardMetrics>,
     /// The state of the node's region, the node's time, and the milliseconds by which the latest stamp is ahead.
     pub(crate) region: Option<(region::State, Timestamp, u64)>,
     /// How far the node is behind its leader; `None` if it has not caught up since it started.
@@ -34,7 +34,7 @@ pub(crate) struct Figures {
 
 /// The connections of clients at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ClientFigures {
+pub(crate) struct ClientMetrics {
     pub(crate) connections: usize,
     /// The limit for `connections`. When it is reached, further clients are refused.
     pub(crate) connections_max: usize,
@@ -43,13 +43,13 @@ pub(crate) struct ClientFigures {
     pub(crate) certificate_expiry: Option<u64>,
 }
 
-impl Figures {
-    /// Creates figures with the given status and empty request metrics.
+impl NodeMetrics {
+    /// Creates metrics with the given status and empty request metrics.
     #[cfg(test)]
     pub(crate) fn of(status: &Status<'_>, behind: Option<Duration>) -> Self {
         let mut encoded = Vec::new();
         frame::encode(status, &mut encoded);
-        let calls = crate::node::Calls::new(Duration::ZERO).figures().clone();
+        let calls = crate::node::Calls::new(Duration::ZERO).metrics().clone();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
         let (needed_links, clients, expiry, shard, region) = Default::default();
         Self {
@@ -75,22 +75,22 @@ impl Figures {
 impl EventLoop {
     /// Reads the node's status and request metrics. The histograms in the status are empty unless
     /// `histograms` is true.
-    pub(crate) fn figures(&self, histograms: bool) -> Figures {
+    pub(crate) fn metrics(&self, histograms: bool) -> NodeMetrics {
         let (now, node, effects) = (self.now(), self.node.borrow(), self.effects.borrow());
         let mut status = Vec::new();
         node.status(now, histograms, |its| frame::encode(&its, &mut status));
         let (connections, connections_max) = self.guard.clients();
         let certificates = effects.clients.values().filter_map(|link| link.certificate.as_ref());
         let certificate_expiry = certificates.map(|(_, expiry)| *expiry).min();
-        Figures {
+        NodeMetrics {
             status,
             health: node.health(),
             needed_links: node.needed_links(now),
             timings: node.timings(now),
-            calls: effects.calls.figures().clone(),
-            clients: ClientFigures { connections, connections_max, certificate_expiry },
-            expiry: node.expiry_figures(),
-            shard: node.shard_figures(now),
+            calls: effects.calls.metrics().clone(),
+            clients: ClientMetrics { connections, connections_max, certificate_expiry },
+            expiry: node.expiry_metrics(),
+            shard: node.shard_metrics(now),
             region: node
                 .region(now, &*effects)
                 .map(|(own, time)| (own.state(), time, own.stamps_ahead_ms(time))),

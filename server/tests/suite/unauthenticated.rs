@@ -133,15 +133,15 @@ fn the_hello_deadline_closes_silent_connections_and_clients_of_no_user_however_m
     let (mut before_users, mut user) = (node.welcomed(""), node.welcomed(&token("root")));
     let root = node.root();
     add(&root, "root", Right::Administer);
-    let mut strangers = vec![node.welcomed("")];
+    let mut connections = vec![node.welcomed("")];
     for name in ["removed", "without-token"] {
         add(&root, name, Right::Read(Vec::new()));
-        strangers.push(node.welcomed(&token(name)));
+        connections.push(node.welcomed(&token(name)));
     }
     block_on(root.delete(key_of("removed"))).unwrap();
     block_on(root.set(key_of("without-token"), User::default().to_value())).unwrap();
-    for stranger in strangers.iter_mut().chain([&mut before_users]) {
-        wait_for("the end of the connection", || (!pings(stranger)).then_some(()));
+    for unauthenticated in connections.iter_mut().chain([&mut before_users]) {
+        wait_for("the end of the connection", || (!pings(unauthenticated)).then_some(()));
     }
     for mut silent in silent {
         silent.socket.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -161,7 +161,7 @@ fn clients_without_a_token_give_their_places_back_when_anonymous_is_removed() {
 }
 
 #[test]
-fn unfinished_frames_of_strangers_share_one_limit() {
+fn unfinished_frames_of_unauthenticated_clients_share_one_limit() {
     Node::closed("").0.assert_unfinished_frames_are_bounded();
 }
 
@@ -173,15 +173,15 @@ fn unfinished_frames_in_an_open_cluster_share_the_limit_that_is_set() {
 }
 
 #[test]
-fn a_stranger_cannot_fill_the_queue_of_waiting_reads() {
+fn an_unauthenticated_client_cannot_fill_the_queue_of_waiting_reads() {
     let (node, root) = Node::closed("");
     let term = block_on(root.status(false)).unwrap().view().term;
     let consistency = Consistency::Session(Token { term, index: 1 << 40 });
     let reads = (1..100).flat_map(|id| request(id, Operation::Get { consistency, key: RESERVED }));
-    let mut stranger = node.welcomed("");
-    stranger.socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    stranger.send(&reads.chain(request(100, Operation::Ping)).collect::<Vec<_>>());
-    let first = stranger.body().map(|body| parse::<Response<'_>>(&body).unwrap().id);
+    let mut unauthenticated = node.welcomed("");
+    unauthenticated.socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    unauthenticated.send(&reads.chain(request(100, Operation::Ping)).collect::<Vec<_>>());
+    let first = unauthenticated.body().map(|body| parse::<Response<'_>>(&body).unwrap().id);
     assert_ne!(first, Some(100), "the node has taken all its reads at once");
 }
 

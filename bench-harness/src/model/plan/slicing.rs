@@ -1,7 +1,7 @@
 //! Which cases are compared, and in which slices.
 //!
-//! Every figure of a case comes from an unbroken run, as any pause lets a system work off its backlog unseen. But
-//! a machine's speed drifts by more than many differences of latency. So after their unbroken runs, cases that
+//! Every figure of a case comes from a continuous run, as any pause lets a system work off its backlog unseen. But
+//! a machine's speed drifts by more than many differences of latency. So after their continuous runs, cases that
 //! have sustained their load are measured in rounds. In each round every case has one short slice, or turn, in
 //! shuffled order. The drift cancels in the difference between two slices of a round.
 //!
@@ -17,31 +17,31 @@ use crate::model::units::duration_text;
 /// How often a report may show any difference that is only chance, among the cases with one load.
 const ALPHA: f64 = 0.01;
 
-/// The slices of a case last this part of its unbroken run.
+/// The slices of a case last this part of its continuous run.
 const SLICED_PART: u32 = 2;
 
 /// Lowest number of rounds.
 const ROUNDS_MIN: u32 = 5;
 
-/// In an open loop, a turn lasts at least as long as this many calls take to arrive.
+/// In an open loop, a slice lasts at least as long as this many calls take to arrive.
 const CALLS_MIN: f64 = 20.0;
 
-/// In a closed loop, a turn lasts at least this long for each call in flight. The calls begin all at once,
-/// and that should be a small part of the turn.
+/// In a closed loop, a slice lasts at least this long for each call in flight. The calls begin all at once,
+/// and that should be a small part of the slice.
 const TIME_PER_CALL: Duration = Duration::from_micros(50);
 
-/// How cases take turns.
+/// How cases run in slices.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Turns {
-    /// The usual length of a turn. Slow links and disks, low rates and many calls in flight get longer ones.
+pub struct Slicing {
+    /// The usual length of a slice. Slow links and disks, low rates and many calls in flight get longer ones.
     #[serde(with = "duration_text")]
     pub length: Duration,
     /// Deprecated, and without effect. Rounds that end once an interval is narrow make it miss too often.
     pub precision: Option<f64>,
 }
 
-impl Turns {
+impl Slicing {
     /// The longest turn.
     pub const LENGTH_MAX: Duration = Duration::from_secs(1);
 
@@ -70,7 +70,7 @@ impl Case {
         (&self.load, &self.faults, &self.place) == (&other.load, &other.faults, &other.place)
     }
 
-    /// Whether the two cases can take their turns on one cluster, whose quorum is changed while it runs.
+    /// Whether the two cases can take their slices on one cluster, whose quorum is changed while it runs.
     pub fn shares_cluster_with(&self, other: &Self) -> bool {
         // A cluster with a configured leader refuses such a change, and the proxy cannot follow encrypted
         // links through it.
@@ -87,8 +87,8 @@ impl Plan {
     pub(super) fn groups(&self) -> Vec<Vec<usize>> {
         let mut groups: Vec<Vec<usize>> = Vec::new();
         for (number, case) in self.cases.iter().enumerate() {
-            let takes_turns = self.turns.is_some() && case.faults.is_empty();
-            match groups.iter_mut().find(|group| takes_turns && self.cases[group[0]].is_compared_with(case)) {
+            let is_sliced = self.slicing.is_some() && case.faults.is_empty();
+            match groups.iter_mut().find(|group| is_sliced && self.cases[group[0]].is_compared_with(case)) {
                 Some(group) => group.push(number),
                 None => groups.push(vec![number]),
             }
@@ -96,7 +96,7 @@ impl Plan {
         groups
     }
 
-    /// Whether the cases of a group get slices after their unbroken runs.
+    /// Whether the cases of a group get slices after their continuous runs.
     pub(super) fn has_slices(&self, group: impl IntoIterator<Item = usize>) -> bool {
         let is_sliced = |case: &Case| {
             !case.load.saturates() && !matches!(case.system, System::Peer(_) | System::Build(_))
@@ -106,7 +106,7 @@ impl Plan {
 
     /// The position of the case against which case `number` is measured: the one with the quorum before, or
     /// else the first with the same quorum, or else the first. None for the first of those that are compared.
-    /// The face stands in for Redis, and so is measured against it.
+    /// The proxy stands in for Redis, and so is measured against it.
     pub fn baseline(&self, number: usize) -> Option<usize> {
         let case = self.cases.get(number)?;
         let earlier =
@@ -114,7 +114,7 @@ impl Plan {
         let before = earlier().rfind(|(_, its)| Case { quorum: case.quorum, ..(*its).clone() } == *case);
         let alike = earlier().find(|(_, its)| (its.replicas, its.quorum) == (case.replicas, case.quorum));
         let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
-        let redis = earlier().find(|(_, its)| case.system == System::Peer(PeerKind::Face) && **its == redis);
+        let redis = earlier().find(|(_, its)| case.system == System::Peer(PeerKind::Proxy) && **its == redis);
         redis.or(before).or(alike).or(earlier().next()).map(|(number, _)| number)
     }
 
@@ -126,7 +126,7 @@ impl Plan {
         ALPHA / (0..alike.len()).filter(has_baseline).count().max(1) as f64
     }
 
-    /// One case for each cluster that is up during these cases' turns.
+    /// One case for each cluster that is up during these cases' slices.
     pub fn clusters(&self, cases: impl IntoIterator<Item = usize>) -> Vec<&Case> {
         let mut clusters: Vec<&Case> = Vec::new();
         for case in cases.into_iter().map(|number| &self.cases[number]) {
@@ -160,8 +160,8 @@ mod tests {
     use super::super::{NodeLink, Spacing};
     use super::*;
 
-    fn in_turns(cases: Vec<Case>) -> Plan {
-        Plan { turns: Some(Turns::USUAL), ..Plan::new(1, cases) }
+    fn in_slices(cases: Vec<Case>) -> Plan {
+        Plan { slicing: Some(Slicing::USUAL), ..Plan::new(1, cases) }
     }
 
     #[test]
@@ -170,11 +170,11 @@ mod tests {
         (cases[2].place, cases[3].place) = ("far".to_owned(), "far".to_owned());
         cases[4..6].iter_mut().for_each(|case| case.faults.push("1s kill leader".parse().unwrap()));
         cases[6].tls = true;
-        let plan = in_turns(cases.into());
+        let plan = in_slices(cases.into());
         assert_eq!(plan.groups(), [vec![0, 1, 6], vec![2, 3], vec![4], vec![5]]);
         assert_eq!((plan.clusters([0, 1, 6]).len(), plan.nodes_max()), (2, 6));
         assert_eq!(plan.alpha(&plan.cases[1]), 0.01 / 4.0);
-        let one_by_one = Plan { turns: None, ..plan };
+        let one_by_one = Plan { slicing: None, ..plan };
         assert_eq!((one_by_one.groups().len(), one_by_one.nodes_max()), (7, 3));
     }
 
@@ -182,7 +182,7 @@ mod tests {
     fn a_quorum_is_measured_against_the_one_before_and_another_store_against_quorate() {
         let peer = |kind, quorum| Case { system: System::Peer(kind), ..case(quorum) };
         let peers = [peer(PeerKind::Redis, 2), peer(PeerKind::Etcd, 2), peer(PeerKind::Redis, 3)];
-        let plan = in_turns([[1, 2, 3].map(case), peers].concat());
+        let plan = in_slices([[1, 2, 3].map(case), peers].concat());
         let baselines: Vec<_> = (0..7).map(|number| plan.baseline(number)).collect();
         assert_eq!(baselines, [None, Some(0), Some(1), Some(1), Some(1), Some(3), None]);
         assert_eq!(plan.clusters(0..6).len(), 4, "only Quorate changes its quorum while it runs");
@@ -199,7 +199,7 @@ mod tests {
         for cases in
             [[1, 2].map(full), beside(System::Peer(PeerKind::Redis)), beside(System::Build("old".into()))]
         {
-            let plan = Plan { repeats: 3, ..in_turns(cases.into()) };
+            let plan = Plan { repeats: 3, ..in_slices(cases.into()) };
             let order: Vec<_> = plan.steps().iter().map(|steps| steps[0].case).collect();
             assert_eq!((order, plan.nodes_max()), (vec![0, 1, 1, 0, 0, 1], 3));
         }
@@ -210,7 +210,7 @@ mod tests {
         let rounds = |change: fn(&mut Case)| {
             let mut case = case(2);
             change(&mut case);
-            Turns::USUAL.rounds(&[&case]).0
+            Slicing::USUAL.rounds(&[&case]).0
         };
         assert_eq!(rounds(|_| {}), 100);
         assert_eq!(rounds(|case| case.links.push(NodeLink { node: 2, link: "50ms".parse().unwrap() })), 25);

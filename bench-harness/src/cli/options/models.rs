@@ -1,4 +1,4 @@
-//! The command `styles`: measures one leader, multi-leader and leaderless replication side by side.
+//! The command `models`: measures one leader, multi-leader and leaderless replication side by side.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use quorate_protocol::Durability;
 use super::OutputOptions;
 use crate::model::failure::Failure;
 use crate::model::plan::{
-    Arrivals, Case, Distribution, Fault, Load, NodeLink, PLACES, Plan, ReadFrom, Replication, Spacing, Style,
-    System, Turns, ValueBytes,
+    Arrivals, Case, Distribution, Fault, Load, NodeLink, PLACES, Plan, ReadFrom, Replication,
+    ReplicationModel, Slicing, Spacing, System, ValueBytes,
 };
 use crate::model::units::parse_duration;
 
-/// Conflicts and stale reads need calls that overlap, so a turn is long beside a round trip.
-const TURN: Duration = Duration::from_millis(500);
+/// Conflicts and stale reads need calls that overlap, so a slice is long beside a round trip.
+const SLICE: Duration = Duration::from_millis(500);
 
 const HELP: &str = "\
 Each model has a node and a client in each of three sites, and all traffic between sites is delayed. Half of the \
@@ -25,7 +25,7 @@ the leader, is cut off.";
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = HELP)]
 #[command(mut_args = usual(&["link", "clock-skew", "keys", "rate", "duration", "cut", "output"]))]
-pub struct Styles {
+pub struct Models {
     /// The delay between a site and the others, each way; between two such sites the later option counts
     #[arg(long, value_name = "SITE=LINK", default_values = ["2=20ms", "3=40ms"], help_heading = "Cluster")]
     pub link: Vec<NodeLink>,
@@ -59,12 +59,12 @@ pub struct Styles {
     pub output_options: OutputOptions,
 }
 
-impl Styles {
-    /// Makes a plan in which the styles take turns, and each then has a cut.
+impl Models {
+    /// Makes a plan in which the replication models run in slices, and each then has a cut.
     pub fn plan(&self) -> Result<Plan, Failure> {
         // With ABD a call crosses a link four times, and the first one has to connect, too.
         let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();
-        // No call should wait for another, but each open call needs a task, which every turn has to start.
+        // No call should wait for another, but each open call needs a task, which every slice has to start.
         let in_flight =
             |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(PLACES)).clamp(16, 4_096);
         let load = Load {
@@ -79,23 +79,29 @@ impl Styles {
             distribution: Distribution::Uniform,
             deadline: slowest_call.max(Duration::from_secs(10)),
             duration: self.duration,
-            warmup: TURN.min(self.duration / 4),
+            warmup: SLICE.min(self.duration / 4),
         };
         let deadline = slowest_call.max(Duration::from_secs(1));
         let cut = Load { deadline, in_flight: in_flight(deadline), duration: self.cut, ..load.clone() };
-        let case = |name: Style, load: &Load| Case {
-            system: System::Style(Replication { name, clock_skew: self.clock_skew }),
+        let case = |name: ReplicationModel, load: &Load| Case {
+            system: System::ReplicationModel(Replication { name, clock_skew: self.clock_skew }),
             links: self.link.clone(),
             ..Case::new(PLACES, name.quorum(), Durability::Fsync, load.clone())
         };
-        let styles = [Style::Unshared, Style::Leader, Style::MultiLeader, Style::Leaderless, Style::Abd];
-        let mut cases = Vec::from(styles.map(|name| case(name, &load)));
+        let models = [
+            ReplicationModel::Unshared,
+            ReplicationModel::Leader,
+            ReplicationModel::MultiLeader,
+            ReplicationModel::Leaderless,
+            ReplicationModel::Abd,
+        ];
+        let mut cases = Vec::from(models.map(|name| case(name, &load)));
         if !self.cut.is_zero() {
             cases.extend(
-                styles[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
+                models[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
             );
         }
-        let plan = Plan { turns: Some(Turns { length: TURN, precision: None }), ..Plan::new(1, cases) };
+        let plan = Plan { slicing: Some(Slicing { length: SLICE, precision: None }), ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -1,4 +1,4 @@
-//! Places: layouts of a cluster that the harness emulates on one machine. Node 1 leads.
+//! Topologies: layouts of a cluster that the harness emulates on one machine. Node 1 leads.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub struct SlowDisk {
 
 /// Where the followers are, and how fast their disks are.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Place {
+pub struct Topology {
     name: String,
     /// The links of nodes 2, 3 and so on. If there are more followers, the list begins again.
     followers: Vec<LinkSettings>,
@@ -30,11 +30,11 @@ pub struct Place {
     slow_disk: Option<Duration>,
 }
 
-impl Place {
-    /// The names on the command line of the places that the harness knows.
+impl Topology {
+    /// The names on the command line of the topologies that the harness knows.
     pub const KNOWN: &str = "machine,zones,regions,slow-disk";
 
-    /// A case in this place. Fails if the place does not suit its cluster.
+    /// A case in this topology. Fails if the topology does not suit its cluster.
     pub fn of(&self, case: &Case) -> Result<Case, String> {
         if self.followers.len() >= usize::from(case.replicas) {
             return Err(format!(
@@ -55,8 +55,8 @@ impl Place {
     }
 }
 
-/// Parses the name of a known place, or `NAME=DELAY/DELAY…`.
-impl FromStr for Place {
+/// Parses the name of a known topology, or `NAME=DELAY/DELAY…`.
+impl FromStr for Topology {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn a_follower_of_a_place_may_have_a_rate() {
-        let place: Place = "x=80Mb/s/5ms".parse().unwrap();
+        let place: Topology = "x=80Mb/s/5ms".parse().unwrap();
         assert_eq!(place.followers, ["10MB/s", "5ms"].map(|link| link.parse().unwrap()));
     }
 }

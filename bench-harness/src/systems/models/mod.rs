@@ -1,6 +1,6 @@
-//! A style of replication: three places, each with a node and a client, and with an exchange if the nodes are regions.
+//! A replication model: three sites, each with a node and a client, and with a replicator if the nodes are regions.
 //!
-//! Invariant: all traffic between two places passes a proxy with the settings of their link. The addresses that the
+//! Invariant: all traffic between two sites passes a proxy with the settings of their link. The addresses that the
 //! nodes advertise refuse connections, so that no client finds a way round it. Only the harness itself reaches each
 //! node directly, to watch what it applies.
 
@@ -24,7 +24,7 @@ use super::quorate::cluster::{Cluster, Links, Program, Settings};
 use super::quorate::proxy::Proxy;
 use super::{Pending, RunningSystem, launcher};
 use crate::model::floor::link_between;
-use crate::model::plan::{Case, Load, PLACES, Replication, Style};
+use crate::model::plan::{Case, Load, PLACES, Replication, ReplicationModel};
 use crate::model::report::{Environment, Run, Verified};
 use clients::Clients;
 use history::{History, write_id};
@@ -41,39 +41,39 @@ const PREFIX: KeyPrefix = KeyPrefix::DEFAULT;
 type Shared = Arc<Mutex<History>>;
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
-pub(super) struct Placed {
+pub(super) struct Sites {
     replication: Replication,
-    /// The watches and the exchanges.
+    /// The watches and the replicators.
     tasks: Vec<Task<Result<Infallible, Error>>>,
-    /// One cluster for all places, or one for each.
+    /// One cluster for all sites, or one for each.
     clusters: Vec<Cluster>,
-    /// A direct client of the node in each place.
+    /// A direct client of the node in each site.
     nodes: Vec<Client>,
-    /// Carries what clients and exchanges send to other places. A cluster has a proxy of its own for its replicas.
+    /// Carries what clients and exchanges send to other sites. A cluster has a proxy of its own for its replicas.
     proxy: Proxy,
-    /// For each place, the addresses at which it reaches the nodes.
+    /// For each site, the addresses at which it reaches the nodes.
     routes: Vec<Vec<String>>,
     history: Shared,
     cut_at: Option<Instant>,
 }
 
-impl Placed {
+impl Sites {
     pub(super) async fn start(
         replication: Replication,
         case: &Case,
         directory: &Path,
         seed: u64,
     ) -> anyhow::Result<Self> {
-        let is_one = replication.name == Style::Leader;
+        let is_one = replication.name == ReplicationModel::Leader;
         let (mut clusters, mut nodes, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
-        for place in 1..=if is_one { 1 } else { PLACES } {
+        for site in 1..=if is_one { 1 } else { PLACES } {
             clusters.push(Cluster::start(Settings {
                 program: Program::harness(launcher::harness()?).with_front(true),
                 quorums: if is_one { case.quorums()? } else { Quorums::new(1, 1)? },
                 durability: case.durability,
                 leader: None,
                 name: "bench".to_owned(),
-                directory: if is_one { directory.into() } else { directory.join(format!("place-{place}")) },
+                directory: if is_one { directory.into() } else { directory.join(format!("place-{site}")) },
                 links: if is_one { Links::Proxied { seed } } else { Links::Direct },
             })?);
         }
@@ -126,12 +126,12 @@ impl Placed {
         Ok(())
     }
 
-    /// Makes the nodes regions if the style has any, and starts the exchange of each in its own place.
+    /// Makes the nodes regions if the replication model has any, and starts the replicator of each in its own site.
     async fn share(&mut self) -> Result<(), Error> {
-        if matches!(self.replication.name, Style::Unshared | Style::Leader) {
+        if matches!(self.replication.name, ReplicationModel::Unshared | ReplicationModel::Leader) {
             return Ok(());
         }
-        let names = || (1..=PLACES).map(|place| format!("place-{place}"));
+        let names = || (1..=PLACES).map(|site| format!("place-{site}"));
         let named = names().zip(&self.routes[0]).map(|(name, address)| (name, vec![address.clone()]));
         self.nodes[0].regions().add(named.collect(), Some(PREFIX.as_bytes())).await?;
         for (node, route) in self.nodes.iter().zip(&self.routes) {
@@ -168,7 +168,7 @@ impl Placed {
     /// still differ from it after [`PATIENCE`]. None if the nodes share nothing.
     async fn converge(&mut self) -> anyhow::Result<Option<(Contents, Vec<u8>)>> {
         let deadline = Instant::now() + PATIENCE;
-        while self.replication.name != Style::Unshared {
+        while self.replication.name != ReplicationModel::Unshared {
             self.check_running()?;
             let mut all = Vec::new();
             for node in &self.nodes {
@@ -195,7 +195,7 @@ impl Placed {
     }
 }
 
-impl RunningSystem for Placed {
+impl RunningSystem for Sites {
     fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
         let (replication, routes, history) = (self.replication, self.routes.clone(), self.history.clone());
         Generator::start(Clients { replication, routes, deadline: load.deadline, history }, PREFIX)
@@ -214,8 +214,8 @@ impl RunningSystem for Placed {
         Ok(())
     }
 
-    fn isolate(&mut self, place: u8) -> anyhow::Result<()> {
-        let is_cut = |from, to| from == place || to == place;
+    fn isolate(&mut self, site: u8) -> anyhow::Result<()> {
+        let is_cut = |from, to| from == site || to == site;
         self.each_link(|proxy, from, to| if is_cut(from, to) { proxy.cut(from, to) } else { Ok(()) })?;
         self.cut_at = Some(Instant::now());
         Ok(())
@@ -237,7 +237,8 @@ impl RunningSystem for Placed {
         Box::pin(async {
             self.each_link(Proxy::heal)?;
             let Some((contents, differing)) = self.converge().await? else { return Ok(None) };
-            let is_linearizable = matches!(self.replication.name, Style::Leader | Style::Abd);
+            let is_linearizable =
+                matches!(self.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
             let wrong = lock(&self.history).wrong_keys(&contents, is_linearizable);
             let first = wrong.first().map(|key| format!("node 1 lacks a write to {}", key.escape_ascii()));
             Ok(Some(Verified {
@@ -253,7 +254,7 @@ impl RunningSystem for Placed {
     fn describe(&self, run: &mut Run, _: &Environment) {
         let ago = (UNIX_EPOCH + Duration::from_millis(run.began_unix_ms)).elapsed().unwrap_or_default();
         run.style = Some(lock(&self.history).figures(self.cut_at.unwrap_or(Instant::now() - ago)));
-        let has_leader = self.replication.name == Style::Leader && self.cut_at.is_none();
+        let has_leader = self.replication.name == ReplicationModel::Leader && self.cut_at.is_none();
         run.nodes.iter_mut().for_each(|node| node.leader &= has_leader);
     }
 

@@ -91,7 +91,7 @@ impl Survey {
     }
 }
 
-/// The map, if slots may move. They must not move to where other rights guard their keys.
+/// The map, if slots may move. They must not move to where other permissions guard their keys.
 fn sound(survey: &Survey, leaving: Option<ShardId>) -> Result<&Map, Error> {
     survey.check(|flaw| {
         flaw.kind <= FlawKind::Users && (flaw.kind, flaw.shard) != (FlawKind::NotAdded, leaving)

@@ -1,4 +1,4 @@
-//! The styles of replication, and what a case with one needs.
+//! The replication models of replication, and what a case with one needs.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{Action, Arrivals, Case, Fault, FaultTarget, Trigger};
 use crate::model::units::duration_text;
 
-/// The number of places. Each has one node and one client, which have the number of the place.
+/// The number of sites. Each has one node and one client, which have the number of the site.
 pub const PLACES: u8 = 3;
 
 /// The most calls of a run. The harness keeps each in memory.
@@ -17,13 +17,13 @@ const CALLS_MAX: f64 = 2e6;
 /// The most by which a clock can be late.
 const SKEW_MAX: Duration = Duration::from_secs(3600);
 
-/// Nodes in three places, and how they replicate.
+/// Nodes in three sites, and how they replicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Replication {
-    /// The style.
-    pub name: Style,
-    /// By how much the clock of the client in the last place is late. Only leaderless clients use their clocks.
+    /// The replication model.
+    pub name: ReplicationModel,
+    /// By how much the clock of the client in the last site is late. Only leaderless clients use their clocks.
     #[serde(with = "duration_text")]
     pub clock_skew: Duration,
 }
@@ -31,7 +31,7 @@ pub struct Replication {
 /// A way to replicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Style {
+pub enum ReplicationModel {
     /// Three clusters of one node that share nothing: the baseline of regions.
     Unshared,
     /// One cluster.
@@ -44,7 +44,7 @@ pub enum Style {
     Abd,
 }
 
-impl Style {
+impl ReplicationModel {
     /// How many nodes a write waits for.
     pub fn quorum(self) -> u8 {
         match self {
@@ -54,7 +54,7 @@ impl Style {
     }
 }
 
-impl fmt::Display for Style {
+impl fmt::Display for ReplicationModel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unshared => "no regions",
@@ -67,13 +67,13 @@ impl fmt::Display for Style {
 }
 
 impl Fault {
-    /// The only fault of a style: place 1, which has the leader, is cut off for the whole measured time.
+    /// The only fault of a replication model: site 1, which has the leader, is cut off for the whole measured time.
     pub const CUT_OFF: Self =
         Self { trigger: Trigger::At(Duration::ZERO), action: Action::Isolate(FaultTarget::Node(1)) };
 }
 
 impl Case {
-    pub(super) fn check_style(&self, Replication { name, clock_skew }: Replication) -> Result<(), String> {
+    pub(super) fn check_model(&self, Replication { name, clock_skew }: Replication) -> Result<(), String> {
         let (load, quorum) = (&self.load, name.quorum());
         let fits = (self.replicas, self.quorum, load.clients) == (PLACES, quorum, PLACES.into())
             && self.leadership == Default::default()

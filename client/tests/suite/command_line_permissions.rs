@@ -74,14 +74,14 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("operator", "users remove app", "--admin"),
 ];
 
-/// The commands that need no right.
+/// The commands that need no permission.
 const FOR_EVERY_USER: [&[&str]; 6] =
     [&["status"], &["wait"], &["regions"], &["members"], &["shards"], &["shards", "slot", "b/1"]];
 
 /// The commands that connect to no node.
 const WITHOUT_CLUSTER: [&str; 2] = ["completions", "man"];
 
-/// The commands whose clients bring their own users. `redis/users.rs` tries those without their rights.
+/// The commands whose clients bring their own users. `redis/users.rs` tries those without their permissions.
 const FOR_OTHERS: [&str; 1] = ["redis"];
 
 /// Returns every command of `quorate`, such as `members add`, as the help lists them.
@@ -129,7 +129,7 @@ fn each_command_is_documented_and_was_tried_without_its_right() {
 }
 
 #[test]
-fn users_can_do_only_what_their_rights_allow() {
+fn users_can_do_only_what_their_permissions_allow() {
     let cluster = cluster();
     let servers = &servers(&cluster);
     let root = &add("", servers, &["root", "--admin"]);
@@ -144,7 +144,7 @@ fn users_can_do_only_what_their_rights_allow() {
     a_call_of_the_library_without_its_right_fails_and_names_the_right(&cluster, &tokens["app"]);
     a_command_without_its_right_does_nothing_and_names_the_right(servers, root, &tokens);
     an_import_names_the_line_whose_key_the_user_may_not_write(servers, root);
-    a_user_without_rights_sees_the_status_and_a_stranger_only_the_members(&cluster, root);
+    a_user_without_permissions_sees_the_status_and_a_stranger_only_the_members(&cluster, root);
 }
 
 fn a_command_without_its_right_does_nothing_and_names_the_right(
@@ -179,7 +179,10 @@ fn a_command_without_its_right_does_nothing_and_names_the_right(
     quorate_as(&tokens["writer"], servers, &["set", "a/1", "y", "--progress"]).printed();
 }
 
-fn a_user_without_rights_sees_the_status_and_a_stranger_only_the_members(cluster: &TestCluster, root: &str) {
+fn a_user_without_permissions_sees_the_status_and_a_stranger_only_the_members(
+    cluster: &TestCluster,
+    root: &str,
+) {
     let servers = &servers(cluster);
     let idle = &add(root, servers, &["idle"]);
     for command in FOR_EVERY_USER {

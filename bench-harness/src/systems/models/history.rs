@@ -1,4 +1,4 @@
-//! What the clients of a style did and what its nodes applied, and the figures that follow from it. All times are
+//! What the clients of a replication model did and what its nodes applied, and the figures that follow from it. All times are
 //! of one monotonic clock. No two writes have the same value.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use quorate_client::load::VALUE_BYTES_MIN;
 
 use crate::model::plan::PLACES;
-use crate::model::report::{Distribution, PlaceCalls, StyleFigures};
+use crate::model::report::{Distribution, ModelMetrics, SiteCalls};
 
 /// The beginning of a value, which says which write it is from.
 pub(super) type WriteId = [u8; VALUE_BYTES_MIN];
@@ -19,7 +19,7 @@ pub(super) fn write_id(value: &[u8]) -> WriteId {
 
 /// A call that has ended.
 pub(super) struct Call<T> {
-    pub(super) place: u8,
+    pub(super) site: u8,
     pub(super) key: Vec<u8>,
     pub(super) began: Instant,
     pub(super) ended: Instant,
@@ -63,15 +63,15 @@ impl Writes<'_> {
 
 impl History {
     /// The figures of the calls that began at `since` or later.
-    pub(super) fn figures(&self, since: Instant) -> StyleFigures {
+    pub(super) fn figures(&self, since: Instant) -> ModelMetrics {
         let index = self.index();
         let writes = || self.writes.iter().filter(|write| write.began >= since);
         let reads = || self.reads.iter().filter(|read| read.began >= since);
         let failed = || self.failed_writes.iter().filter(|write| write.began >= since);
-        let place = |place| PlaceCalls {
-            write_us: times(writes().filter(|its| its.place == place).map(|its| its.ended - its.began)),
-            read_us: times(reads().filter(|its| its.place == place).map(|its| its.ended - its.began)),
-            failed_writes: failed().filter(|its| its.place == place).count() as u64,
+        let site = |site| SiteCalls {
+            write_us: times(writes().filter(|its| its.site == site).map(|its| its.ended - its.began)),
+            read_us: times(reads().filter(|its| its.site == site).map(|its| its.ended - its.began)),
+            failed_writes: failed().filter(|its| its.site == site).count() as u64,
         };
         let applied = self.applied.each_ref().map(|all| all.iter().copied().collect::<HashMap<_, _>>());
         let visible = |write: &Call<Acknowledged>| {
@@ -81,8 +81,8 @@ impl History {
         let among =
             |ids: &HashSet<WriteId>| writes().filter(|its| ids.contains(&its.result.id)).count() as u64;
         let (copies, count) = (writes().map(|write| write.result.copies).sum::<usize>(), writes().count());
-        StyleFigures {
-            places: (1..=PLACES).map(place).collect(),
+        ModelMetrics {
+            places: (1..=PLACES).map(site).collect(),
             copies: (count > 0).then(|| copies as f64 / count as f64),
             visible_us: times(writes().filter_map(visible)),
             stale_reads: reads().filter(|its| index.is_stale(&its.key, its.began, its.result)).count() as u64,
@@ -147,7 +147,7 @@ mod tests {
     }
 
     fn call<T>(key: &str, (began, ended): (u64, u64), result: T) -> Call<T> {
-        Call { place: 1, key: key.into(), began: at(began), ended: at(ended), result }
+        Call { site: 1, key: key.into(), began: at(began), ended: at(ended), result }
     }
 
     fn id(number: u8) -> WriteId {
@@ -199,14 +199,14 @@ mod tests {
         history.applied[0].push((id(4), at(65)));
         history.conflicts.extend([id(1), id(4)]);
         history.failed_writes = vec![call("k", (5, 90), ()), call("k", (45, 90), ())];
-        let StyleFigures { places, copies, visible_us, conflicts, .. } = history.figures(at(40));
+        let ModelMetrics { places, copies, visible_us, conflicts, .. } = history.figures(at(40));
         assert_eq!((visible_us.count, visible_us.max.round(), copies, conflicts), (1, 50.0, Some(3.5), 1));
         let counts: Vec<_> = places.iter().map(|its| (its.write_us.count, its.failed_writes)).collect();
         assert_eq!(counts, [(2, 1), (0, 0), (0, 0)]);
     }
 
     #[test]
-    fn a_key_that_is_gone_is_wrong_and_an_old_value_only_if_the_style_promises_the_latest() {
+    fn a_key_that_is_gone_is_wrong_and_an_old_value_only_if_the_model_promises_the_latest() {
         let end = BTreeMap::from([(b"k".to_vec(), id(2).to_vec())]);
         assert_eq!(history(None).wrong_keys(&end, false), [b"other"]);
         assert_eq!(history(None).wrong_keys(&end, true), [&b"k"[..], b"other"]);

@@ -9,7 +9,7 @@ use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
 
 use crate::support::{
-    DEADLINE, PROGRAM, answer, harness, nodes_of, saved, signal, text, wait_for, wait_for_progress,
+    PROGRAM, WAIT_MAX, answer, harness, nodes_of, saved, signal, text, wait_for, wait_for_progress,
 };
 
 /// A subcommand, with its directories in `directory`.
@@ -61,8 +61,8 @@ fn quorums_that_sustain_their_load_are_compared_in_slices() {
         assert!(output.status.success(), "{}", text(&output.stderr));
         Some(saved(directory.path()).runs).filter(|runs| runs.iter().all(|run| run.is_sustained()))
     });
-    assert!(runs.iter().all(|run| run.turns.len() == 5));
-    assert!(runs[1].turns.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
+    assert!(runs.iter().all(|run| run.slices.len() == 5));
+    assert!(runs[1].slices.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
     let rows = answer(directory.path())["quorums"].take();
     assert!(rows[0]["adds_us"].is_null() && rows[1]["adds_high_us"].is_f64(), "{rows}");
 }
@@ -91,7 +91,7 @@ fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_togethe
 }
 
 #[test]
-fn another_build_is_measured_in_unbroken_runs_but_no_plan_starts_it() {
+fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
     let directory = tempfile::tempdir().unwrap();
     let short = "--repeats 3 --replicas 1 --quorum 1 --duration 300ms --warmup 0s --clients 32 --keys 100 --durability os --tolerance 100%";
     let output = subcommand(directory.path(), &format!("compare --against {PROGRAM} {short}"));
@@ -102,7 +102,7 @@ fn another_build_is_measured_in_unbroken_runs_but_no_plan_starts_it() {
         text(&output.stderr)
     );
     let order: Vec<_> =
-        saved(directory.path()).runs.iter().map(|run| (run.case_number, run.turns.len())).collect();
+        saved(directory.path()).runs.iter().map(|run| (run.case_number, run.slices.len())).collect();
     assert_eq!(order, [0, 1, 1, 0, 0, 1].map(|case| (case, 0)));
     assert_eq!(answer(directory.path())["costs"][0]["baseline"], 0);
     for (arguments, advice) in [
@@ -117,8 +117,8 @@ fn another_build_is_measured_in_unbroken_runs_but_no_plan_starts_it() {
 
 #[test]
 fn the_quorum_of_a_running_cluster_is_changed_only_on_request_and_restored_after_an_interrupt() {
-    let cluster = TestCluster::builder(3, 2).patience(DEADLINE).start().unwrap();
-    let client = Client::builder().servers(cluster.addresses()).deadline(DEADLINE).connect().unwrap();
+    let cluster = TestCluster::builder(3, 2).patience(WAIT_MAX).start().unwrap();
+    let client = Client::builder().servers(cluster.addresses()).deadline(WAIT_MAX).connect().unwrap();
     let quorum = || smol::block_on(client.status(false)).unwrap().view().quorums.quorum();
     let directory = tempfile::tempdir().unwrap();
     let start = |arguments: &str| {

@@ -1,4 +1,4 @@
-//! [`Turns`]: the updates of one key by one client run one after the other, in the order in which they began.
+//! [`KeyQueues`]: the updates of one key by one client run one after the other, in the order in which they began.
 //!
 //! In a race, all but one would lose each round, and some would lose until their deadline. Turns only save work:
 //! the condition of its write keeps an update right, also if it runs out of turn.
@@ -18,7 +18,7 @@ use crate::model::lock;
 
 /// A queue for each key that is being updated.
 #[derive(Default)]
-pub(super) struct Turns<T>(Mutex<BTreeMap<Vec<u8>, Queue<T>>>);
+pub(super) struct KeyQueues<T>(Mutex<BTreeMap<Vec<u8>, Queue<T>>>);
 
 #[derive(Default)]
 struct Queue<T> {
@@ -42,24 +42,24 @@ impl<T> Queue<T> {
 
 /// An update's place in its queue. Dropping it calls the next update.
 pub(super) struct Ticket<'a, T> {
-    turns: &'a Turns<T>,
+    queues: &'a KeyQueues<T>,
     key: &'a [u8],
     number: u64,
 }
 
-impl<T: Default> Turns<T> {
+impl<T: Default> KeyQueues<T> {
     pub(super) fn join<'a>(&'a self, key: &'a [u8]) -> Ticket<'a, T> {
         let mut queues = lock(&self.0);
         let queue = queues.entry(key.to_vec()).or_insert_with(|| Queue { called: 1, ..Queue::default() });
         queue.last_ticket += 1;
         queue.open.insert(queue.last_ticket, None);
-        Ticket { turns: self, key, number: queue.last_ticket }
+        Ticket { queues: self, key, number: queue.last_ticket }
     }
 }
 
 impl<T: Clone> Ticket<'_, T> {
     fn queue<R>(&self, work: impl FnOnce(&mut Queue<T>) -> R) -> R {
-        work(lock(&self.turns.0).get_mut(self.key).expect("a queue lasts as long as its tickets"))
+        work(lock(&self.queues.0).get_mut(self.key).expect("a queue lasts as long as its tickets"))
     }
 
     /// Waits at most `patience`, and says whether this update may run. If the queue has stood still for all that
@@ -110,7 +110,7 @@ impl<T: Clone> Ticket<'_, T> {
 
 impl<T> Drop for Ticket<'_, T> {
     fn drop(&mut self) {
-        let mut queues = lock(&self.turns.0);
+        let mut queues = lock(&self.queues.0);
         let Some(queue) = queues.get_mut(self.key) else { return };
         queue.open.remove(&self.number);
         if queue.open.is_empty() {

@@ -1,4 +1,4 @@
-//! [`Whole`]: the state of all shards, for `quorate shards` and `quorate status`.
+//! [`Overview`]: the state of all shards, for `quorate shards` and `quorate status`.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -6,7 +6,7 @@ use std::io::Write;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{ContentArrangement, Table};
 use quorate_client::internal::{self, Depth, join_all};
-use quorate_client::shards::whole::{Flaw, FlawKind, Seen, Survey};
+use quorate_client::shards::overview::{Flaw, FlawKind, Seen, Survey};
 use quorate_client::{Client, Error, ErrorKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Move, Report, ShardId, Slots, Standing, State};
@@ -28,7 +28,7 @@ const WELL: &str = "well";
 const NOT_ASKED: &str = "not asked";
 const HAS_PROBLEMS: &str = "has problems";
 
-pub(super) struct Whole {
+pub(super) struct Overview {
     survey: Survey,
     flaws: Vec<Flaw>,
     shards: Vec<Shard>,
@@ -53,18 +53,18 @@ pub(in crate::cli) async fn show_shards(
     let found = supported(internal::survey(client, Depth::Full).await)?;
     let found = found.unwrap_or_else(|| Survey::new(Vec::new(), Vec::new()));
     let number = found.seen.first().map_or(1, Seen::shard);
-    let whole = Whole::ask(arguments, token, found).await;
+    let overview = Overview::ask(arguments, token, found).await;
     let text = match (arguments.format, number) {
-        (Format::Json, _) => format!("{}\n", whole.json()),
-        _ if !whole.shards.is_empty() => format!("{}{}\n{}", whole.verdict(), whole.table(), whole.notes()),
+        (Format::Json, _) => format!("{}\n", overview.json()),
+        _ if !overview.shards.is_empty() => format!("{}{}\n{}", overview.verdict(), overview.table(), overview.notes()),
         (_, 1) => "the cluster has no shards: each node has all keys;\n`quorate shards add --help` says how to add one\n".into(),
         _ => wrapped("", &format!("these nodes wait to become shard {number}: run `quorate shards add` with their address, and with --servers of the cluster")),
     };
     write!(out, "{text}")?;
-    whole.reached()
+    overview.reached()
 }
 
-impl Whole {
+impl Overview {
     /// Asks all shards if these nodes belong to shards of one cluster.
     pub(super) async fn of(
         arguments: &Arguments,
@@ -82,8 +82,8 @@ impl Whole {
         let client = builder(arguments, token).servers(up.map(|node| &node.server)).connect().ok()?;
         // A cluster without shards is spared the other questions.
         internal::survey(&client, Depth::Named).await.ok()?.map?;
-        let whole = Self::ask(arguments, token, internal::survey(&client, Depth::Full).await.ok()?).await;
-        (whole.worst() != Some(FlawKind::Foreign)).then_some(whole)
+        let overview = Self::ask(arguments, token, internal::survey(&client, Depth::Full).await.ok()?).await;
+        (overview.worst() != Some(FlawKind::Foreign)).then_some(overview)
     }
 
     /// Asks the nodes of each shard.

@@ -1,4 +1,4 @@
-//! The load of a style: one client in each place, which adds its calls to the history.
+//! The load of a replication model: one client in each site, which adds its calls to the history.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -10,18 +10,18 @@ use smol::LocalExecutor;
 
 use super::history::{Acknowledged, Call, write_id};
 use super::{Shared, lock};
-use crate::model::plan::{PLACES, Replication, Style};
+use crate::model::plan::{PLACES, Replication, ReplicationModel};
 
 pub(super) struct Clients {
     pub(super) replication: Replication,
-    /// For each place, the addresses at which it reaches the nodes.
+    /// For each site, the addresses at which it reaches the nodes.
     pub(super) routes: Vec<Vec<String>>,
     pub(super) deadline: Duration,
     pub(super) history: Shared,
 }
 
-pub(super) struct PlacedClient {
-    place: u8,
+pub(super) struct SiteClient {
+    site: u8,
     store: Store,
     history: Shared,
 }
@@ -29,20 +29,20 @@ pub(super) struct PlacedClient {
 enum Store {
     /// The one cluster, whose revisions order all writes.
     Cluster(Client),
-    /// The node in the client's own place.
+    /// The node in the client's own site.
     Local(Client),
     Leaderless(Leaderless),
 }
 
 impl Target for Clients {
-    type Connection = PlacedClient;
+    type Connection = SiteClient;
 
     async fn connect(
         &self,
         number: u32,
         executor: &Rc<LocalExecutor<'static>>,
-    ) -> Result<PlacedClient, CallError> {
-        let (Replication { name, clock_skew }, place) = (self.replication, number as u8 + 1);
+    ) -> Result<SiteClient, CallError> {
+        let (Replication { name, clock_skew }, site) = (self.replication, number as u8 + 1);
         let nodes = &self.routes[number as usize];
         let client = |servers: &[String]| {
             let (client, driver) = Client::builder().servers(servers).deadline(self.deadline).build()?;
@@ -52,26 +52,28 @@ impl Target for Clients {
         let leaderless = |mode| {
             let (members, quorum) = (nodes.chunks(1).map(client), name.quorum().into());
             let store = Leaderless::new(members.collect::<Result<_, _>>()?, quorum, quorum, mode)?;
-            let late_us = if place == PLACES { clock_skew.as_micros() as i64 } else { 0 };
+            let late_us = if site == PLACES { clock_skew.as_micros() as i64 } else { 0 };
             Ok(Store::Leaderless(store.clock_offset(-late_us)))
         };
         let store = match name {
-            Style::Leader => client(nodes).map(Store::Cluster),
-            Style::Unshared | Style::MultiLeader => client(&nodes[number as usize..][..1]).map(Store::Local),
-            Style::Leaderless => leaderless(Mode::OneRound),
-            Style::Abd => leaderless(Mode::TwoRounds),
+            ReplicationModel::Leader => client(nodes).map(Store::Cluster),
+            ReplicationModel::Unshared | ReplicationModel::MultiLeader => {
+                client(&nodes[number as usize..][..1]).map(Store::Local)
+            }
+            ReplicationModel::Leaderless => leaderless(Mode::OneRound),
+            ReplicationModel::Abd => leaderless(Mode::TwoRounds),
         };
-        Ok(PlacedClient { place, store: store.map_err(failed)?, history: self.history.clone() })
+        Ok(SiteClient { site, store: store.map_err(failed)?, history: self.history.clone() })
     }
 }
 
-impl PlacedClient {
+impl SiteClient {
     fn ended<T>(&self, key: &[u8], began: Instant, result: T) -> Call<T> {
-        Call { place: self.place, key: key.to_vec(), began, ended: Instant::now(), result }
+        Call { site: self.site, key: key.to_vec(), began, ended: Instant::now(), result }
     }
 }
 
-impl Connection for PlacedClient {
+impl Connection for SiteClient {
     async fn write(&self, key: &[u8], value: &[u8]) -> Result<Option<u64>, CallError> {
         let (began, id) = (Instant::now(), write_id(value));
         let result = match &self.store {

@@ -1,5 +1,5 @@
-//! A random test of rights: no request reads, changes or reveals a key beyond the rights of its user, and
-//! none that has the rights is refused for lack of them. The expected rights come from a plain model.
+//! A random test of permissions: no request reads, changes or reveals a key beyond the permissions of its user, and
+//! none that has the permissions is refused for lack of them. The expected permissions come from a plain model.
 
 use std::collections::BTreeMap;
 
@@ -229,7 +229,7 @@ fn revealed(operation: &Operation<'_>, outcome: &Outcome<'_>) -> Vec<Vec<u8>> {
     }
 }
 
-fn is_refused_for_rights(outcome: &Outcome<'_>) -> bool {
+fn is_refused_for_permissions(outcome: &Outcome<'_>) -> bool {
     matches!(outcome, Outcome::Refused(Refusal::BadRequest(why)) if why.contains("an administrator can "))
 }
 
@@ -259,7 +259,7 @@ fn step(world: &mut World, random: &mut Rng, id: u64, universe: &[Vec<u8>]) {
         assert!(may.reads(&key), "{context}: it was told about {key:?}");
     }
     if let Some(is_allowed) = may.allows(&operation, universe) {
-        assert_eq!(is_refused_for_rights(&outcome), !is_allowed, "{context}: {outcome:?}");
+        assert_eq!(is_refused_for_permissions(&outcome), !is_allowed, "{context}: {outcome:?}");
     }
     check_watches(world);
 }
@@ -276,7 +276,7 @@ fn check_watches(world: &mut World) {
 }
 
 #[test]
-fn no_request_of_any_kind_reaches_beyond_the_rights_of_its_user() {
+fn no_request_of_any_kind_reaches_beyond_the_permissions_of_its_user() {
     let universe = universe();
     for seed in 0..SEEDS {
         println!("seed {seed}");

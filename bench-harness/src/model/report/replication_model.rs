@@ -1,4 +1,4 @@
-//! What the history of a style of replication shows.
+//! What the history of a replication model shows.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,9 +7,9 @@ use super::Distribution;
 /// The figures of the calls that began in the measured time. One call is *earlier* than another if it was answered
 /// before the other began.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct StyleFigures {
-    /// The calls of each place, place 1 first.
-    pub places: Vec<PlaceCalls>,
+pub struct ModelMetrics {
+    /// The calls of each site, site 1 first.
+    pub places: Vec<SiteCalls>,
     /// The mean number of nodes that were known to hold a write when it was acknowledged. None without such writes.
     pub copies: Option<f64>,
     /// Time from the start of a write until the last node has applied it, in microseconds. A write that was
@@ -23,9 +23,9 @@ pub struct StyleFigures {
     pub conflicts: u64,
 }
 
-/// The calls of the client in one place.
+/// The calls of the client in one site.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct PlaceCalls {
+pub struct SiteCalls {
     /// Time from sending a write to its acknowledgement, in microseconds.
     pub write_us: Distribution,
     /// Time from sending a read to its answer, in microseconds.

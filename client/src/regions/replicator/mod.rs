@@ -1,15 +1,15 @@
 //! Carries the changes of one region to another.
 //!
-//! The exchange runs near the sender, and sends pages without waiting for their answers. So a change needs the
+//! The replicator runs near the sender, and sends pages without waiting for their answers. So a change needs the
 //! link's delay once. It keeps no state: the receiver stores its position with each page, and refuses a page that
-//! does not follow. So an exchange can die at any time, and a second one does no harm.
+//! does not follow. So a replicator can die at any time, and a second one does no harm.
 //!
-//! A receiver without room still applies the deletes. The exchange then goes on to the last page, and only then fails.
+//! A receiver without room still applies the deletes. The replicator then goes on to the last page, and only then fails.
 //!
-//! The exchange upgrades its sender once all nodes there allow it. Until the receiver is upgraded, too, it sends the
+//! The replicator upgrades its sender once all nodes there allow it. Until the receiver is upgraded, too, it sends the
 //! pages of release 0.1.2 instead of parcels.
 //!
-//! A parcel may queue on the link. So the exchange asks for the receiver's time, lets it run on by its own timer, and
+//! A parcel may queue on the link. So the replicator asks for the receiver's time, lets it run on by its own timer, and
 //! says by that time when a last parcel was read. A slow answer can only make the lag look longer.
 
 use std::mem::replace;
@@ -23,7 +23,7 @@ use quorate_protocol::region::{
 };
 use quorate_protocol::response::{Obstacle, Refusal};
 
-use super::{Calls, Network, Place, outcome, report, step, survey};
+use super::{Calls, ClusterIndex, Network, outcome, report, step, survey};
 use crate::model::error::Error;
 use crate::shards::Boxed;
 
@@ -55,7 +55,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(3);
 
 const HOLDS_VALUES_BACK: &str = "it takes some values only once their sender has the deletes of all others";
 
-/// When an exchange ends, if nothing fails.
+/// When a replicator ends, if nothing fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
     /// When the receiver has merged a page with the sender's last change.
@@ -65,9 +65,9 @@ pub enum Until {
 }
 
 /// Carries changes from one region to another. `merged` is told the receiver's position after each page.
-pub async fn exchange(
+pub async fn replicate(
     network: &dyn Network,
-    (from, to): (Place, Place),
+    (from, to): (ClusterIndex, ClusterIndex),
     until: Until,
     merged: &(dyn Fn(Position) + Send + Sync),
 ) -> Result<(), Error> {
@@ -80,7 +80,7 @@ pub async fn exchange(
     }
 }
 
-pub(super) async fn state(network: &dyn Network, at: Place) -> Result<State, Error> {
+pub(super) async fn state(network: &dyn Network, at: ClusterIndex) -> Result<State, Error> {
     report(network, at, PATIENCE).await?.state.ok_or_else(no_region)
 }
 
@@ -91,8 +91,8 @@ fn no_region() -> Error {
 /// The way from one region to another.
 struct Link<'a> {
     network: &'a dyn Network,
-    from: Place,
-    to: Place,
+    from: ClusterIndex,
+    to: ClusterIndex,
     sender: Occupant,
     receiver: Occupant,
     /// Whether both regions are upgraded.
@@ -132,7 +132,11 @@ struct Sent {
 
 impl<'a> Link<'a> {
     /// Also returns the position from which the receiver needs the changes.
-    async fn open(network: &'a dyn Network, from: Place, to: Place) -> Result<(Self, Position), Error> {
+    async fn open(
+        network: &'a dyn Network,
+        from: ClusterIndex,
+        to: ClusterIndex,
+    ) -> Result<(Self, Position), Error> {
         let (here, there) = (survey(network, from, PATIENCE).await?, survey(network, to, PATIENCE).await?);
         let (sender, receiver) = here.report.state.zip(there.report.state).ok_or_else(no_region)?;
         if sender.roster.id != receiver.roster.id {
@@ -140,14 +144,14 @@ impl<'a> Link<'a> {
         }
         if receiver.roster.turns()[usize::from(sender.own.seat)] > sender.own.turn {
             if sender.stage != Stage::Closed {
-                // Its writes would reach no other region. After a failure, the next exchange tries again.
+                // Its writes would reach no other region. After a failure, the next replicator tries again.
                 _ = step(network, from, Step::Dismiss(sender.own), PATIENCE).await;
             }
             return Err(Error::bad_request(
                 "the others have removed this region: run 'quorate regions remove' for it here, too",
             ));
         }
-        // An upgrade ends the way back to release 0.1.2, so a region that serves gets it from its own exchange.
+        // An upgrade ends the way back to release 0.1.2, so a region that serves gets it from its own replicator.
         let upgrade = async |at| step(network, at, Step::Upgrade, PATIENCE).await.is_ok();
         let has_parcels = (here.is_upgraded || upgrade(from).await)
             && (there.is_upgraded || receiver.stage == Stage::Copying && upgrade(to).await);
@@ -212,7 +216,7 @@ impl<'a> Link<'a> {
                         sending.running.push(Box::pin(async move { Event::Timed(self.clock().await) }));
                     }
                     let pause = if !is_end && through > after { Duration::ZERO } else { PACE };
-                    // Another exchange may be ahead.
+                    // Another replicator may be ahead.
                     reading = self.read(through.max(stored), pause, now >= digest_due);
                 }
                 Event::OlderLeader => return Ok(Some(stored)),
@@ -297,7 +301,7 @@ impl<'a> Link<'a> {
 
     /// Whether the receiver has had all changes, if it has answered a page with this position.
     async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
-        // Another exchange may always be ahead, so that no last page of this one is merged.
+        // Another replicator may always be ahead, so that no last page of this one is merged.
         let has_had_end = |its: State| its.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
         // A parcel does not count as the last one after another that was read later.
         let has_counted = position == page.through && !self.has_parcels;
@@ -314,7 +318,7 @@ impl Sent {
     }
 }
 
-/// Whether an exchange has failed because its receiver lacks memory, or has lacked it.
+/// Whether a replicator has failed because its receiver lacks memory, or has lacked it.
 pub(super) fn is_for_lack_of_room(error: &Error) -> bool {
     error.reason() == Reason::MemoryFull || error.to_string().ends_with(HOLDS_VALUES_BACK)
 }
