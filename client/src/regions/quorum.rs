@@ -49,8 +49,8 @@ pub struct Stored {
     pub stamp: Stamp,
     /// The number of members that had answered when the call returned.
     pub copies: usize,
-    /// Whether one of them had a later version, so that nobody will read this one. With [`Mode::TwoRounds`] that
-    /// version was written at the same time. With [`Mode::OneRound`] it may be from a client with a faster clock.
+    /// Whether a later version has won, so that nobody will read this one. With [`Mode::TwoRounds`], all of them had
+    /// one that was written at the same time. With [`Mode::OneRound`], one had it, perhaps from a client with a faster clock.
     pub is_superseded: bool,
 }
 
@@ -160,7 +160,7 @@ impl Quorum {
                 }
             } else if may_be_deleted || versions.len() - behind.count() < self.w {
                 match self.write(call, latest.clone()).await {
-                    Ok(stored) if !(may_be_deleted && stored.is_superseded) => {}
+                    Ok(have_later) if !(may_be_deleted && have_later.contains(&true)) => {}
                     // The replicator brings a value to the members that cannot take it from a client.
                     _ if network.now() + pause < call.deadline => {
                         network.pause(pause).await;
@@ -202,7 +202,13 @@ impl Quorum {
         let stamp = Stamp { time, writer: self.writer.fetch_add(1, Ordering::Relaxed), ..Stamp::default() };
         let content =
             value.map(|value| Content { kind: ValueKind::STRING, deadline: None, value: value.into() });
-        self.write(call, Version { key: key.into(), stamp, content }).await
+        let have_later = self.write(call, Version { key: key.into(), stamp, content }).await?;
+        let is_superseded = match self.mode {
+            Mode::OneRound => have_later.contains(&true),
+            // Reads pass over a version that only a member with a wrong clock has.
+            Mode::TwoRounds => !have_later.contains(&false),
+        };
+        Ok(Stored { stamp, copies: have_later.len(), is_superseded })
     }
 
     /// What at least R members have.
@@ -220,8 +226,9 @@ impl Quorum {
         Ok(all)
     }
 
-    async fn write(&self, call: &mut Call<'_>, version: Version) -> Result<Stored, Error> {
-        let (stamp, mut may_be_stored) = (version.stamp, false);
+    /// Returns, for each of at least W members, whether it has a later version.
+    async fn write(&self, call: &mut Call<'_>, version: Version) -> Result<Vec<bool>, Error> {
+        let mut may_be_stored = false;
         let stored = |_, answer| {
             let stored = match answer {
                 Ok(Answer::Stepped { outcome, view: Some(view) }) => {
@@ -241,15 +248,12 @@ impl Quorum {
             None => error,
         };
         match answers.map_err(blame) {
-            Ok(answers) => {
-                Ok(Stored { stamp, copies: answers.len(), is_superseded: answers.contains(&true) })
-            }
             Err(error) if may_be_stored => {
                 let cause =
                     if let Error::OutcomeUnknown(its) = error { its.to_string() } else { error.to_string() };
                 Err(Error::OutcomeUnknown(Unknown { why: Why::TooFew(cause.into()), appended: None }))
             }
-            Err(error) => Err(error),
+            ended => ended,
         }
     }
 

@@ -366,7 +366,8 @@ fn a_dry_run_needs_no_cluster_and_says_what_keeps_applications_from_switching() 
         let (from, _) = source(&[b"a", b"large", b"queue"], answers(script));
         import(&from, &from, "", &["--dry-run"]).1
     };
-    assert!(judged(vec![("INFO commandstats", Reply::bulk(usual))]).starts_with("you can switch"));
+    let unlimited = ("INFO memory", Reply::bulk("maxmemory:0\r\nmaxmemory_policy:allkeys-lru\r\n"));
+    assert!(judged(vec![("INFO commandstats", Reply::bulk(usual)), unlimited]).starts_with("you can switch"));
     assert!(judged(vec![("INFO commandstats", Reply::error("NOPERM"))]).contains("in use are unknown"));
     let said = judged(vec![
         ("INFO commandstats", Reply::bulk(format!("{usual}cmdstat_lpush:calls=7,usec=1\r\n"))),

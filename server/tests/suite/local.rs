@@ -27,7 +27,7 @@ pub(crate) fn start(mut command: Command, directory: &Path) -> (Server, String, 
         Some(local.log()).filter(|printed| printed.contains("Ctrl-C"))
     });
     let servers = printed.lines().find_map(|line| line.strip_prefix("export QUORATE_SERVERS=")).unwrap();
-    let flags = if printed.contains("Shard 2\n") { " --order slot" } else { "" };
+    let flags = if printed.contains("Shard 2\n") { " --order slot --split-across-slots" } else { "" };
     assert!(printed.contains(&format!("\n  quorate redis --servers {servers}{flags}\n")), "{printed}");
     let client = Client::builder().servers(servers.split(',')).deadline(PATIENCE).connect().unwrap();
     (local, printed, client)

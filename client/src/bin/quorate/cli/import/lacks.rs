@@ -35,8 +35,10 @@ impl Lacks {
             source.info(&[b"replication"]).await?.is_some_and(|its| its.contains_key("master_host"));
         let statistics =
             source.info(&[b"commandstats"]).await?.filter(|fields| !fields.is_empty() && !is_replica);
-        let policy =
-            source.info(&[b"memory"]).await?.and_then(|mut fields| fields.remove("maxmemory_policy"));
+        // Without a limit, Redis evicts nothing, whatever its policy.
+        let memory = source.info(&[b"memory"]).await?;
+        let limited = memory.filter(|fields| fields.get("maxmemory").is_none_or(|bytes| bytes != "0"));
+        let policy = limited.and_then(|mut fields| fields.remove("maxmemory_policy"));
         Ok(Self {
             commands: statistics.map(|fields| fields.into_iter().filter_map(lacking).collect()),
             eviction: policy.filter(|its| its != "noeviction").map(|its| escaped(its.as_bytes())),

@@ -126,7 +126,10 @@ impl Copier {
             return Ok(writeln!(out, "{json}")?);
         }
         let verdict = match fits {
-            true => "you can switch: the proxy has all that this Redis has used since its start",
+            true => {
+                "you can switch: the proxy has every command that this Redis has counted\n\
+                     not checked: options, scripts, and flushes of database 0 (see --allow-flush)"
+            }
             false => "do not switch yet",
         };
         writeln!(

@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_node_that_comes_nearer_is_waited_for_and_reported_now_and_then() {
         let mut node = Watched::new();
-        assert_eq!(node.look(0, &follower(false, 0, 90)), (waiting("lacks 90 entries"), 0));
+        assert_eq!(node.look(0, &follower(false, 0, 90)), (waiting("has reported no data yet"), 0));
         assert_eq!(node.look(1, &follower(false, 30, 60)), (None, 0), "the last line is too new");
         assert_eq!(node.look(3, &follower(false, 89, 1)), (waiting("lacks 1 entry"), 0));
         assert_eq!(node.look(9, &follower(false, 89, 500)), (None, 6), "only the others have moved");
@@ -202,7 +202,7 @@ mod tests {
     fn a_checkpoint_is_progress_and_so_is_a_new_data_directory() {
         let mut node = Watched::new();
         assert_eq!(node.look(0, &follower(true, 70, 20)).1, 0);
-        assert_eq!(node.look(5, &follower(false, 0, 90)), (waiting("lacks 90 entries"), 0));
+        assert_eq!(node.look(5, &follower(false, 0, 90)), (waiting("has reported no data yet"), 0));
         let sent = CheckpointTransfer { index: 80, bytes_received: 3 << 20, bytes_total: 9 << 20 };
         let gets = |sent| FollowerStatus { checkpoint: Some(sent), ..follower(false, 0, 90) };
         assert_eq!(node.look(9, &gets(sent)), (waiting("gets a checkpoint: 3 of 9 MiB"), 0));
