@@ -355,6 +355,7 @@ impl Log {
     ) -> Result<(Self, Recovery), LogError> {
         let segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         recovery::recover(disk, directory, LogSettings { segment_bytes, ..settings }, base, newest)
+            .inspect(|(log, _)| log.check_invariants())
     }
 
     /// Starts a thread that syncs and removes old segments. [`LogThread`] calls this.
@@ -421,6 +422,8 @@ impl Log {
         segments.last = last;
         let segment = segments.list.back_mut().expect("an open log has a segment");
         segment.add(&self.points, last, start, self.active.tail.offset);
+        drop(segments);
+        self.check_invariants();
         Ok(())
     }
 
@@ -486,7 +489,17 @@ impl Log {
         {
             return Err(error);
         }
+        self.check_invariants();
         Ok(())
+    }
+
+    /// Checks what holds after each successful open, append and truncation.
+    fn check_invariants(&self) {
+        debug_assert!(self.commit <= self.last, "a committed entry is missing");
+        debug_assert!(self.mark <= self.last, "a missing entry counts as durable");
+        debug_assert!(self.active.first <= self.last + 1, "the active segment begins after a gap");
+        debug_assert_eq!(self.shared.lock().last, self.last, "readers see another end of the log");
+        debug_assert!(self.shared.lock().are_contiguous(), "the segments have a gap, or overlap");
     }
 
     fn check_usable(&mut self) -> Result<(), LogError> {

@@ -171,6 +171,12 @@ pub(super) struct Segments {
 }
 
 impl Segments {
+    /// Whether each segment's entries end where the next segment begins, and the newest one's with the log.
+    pub(super) fn are_contiguous(&self) -> bool {
+        let ends = self.list.iter().map(|its| its.extents.last().map_or(its.first, |extent| extent.last + 1));
+        ends.eq(self.list.iter().skip(1).map(|its| its.first).chain([self.last + 1]))
+    }
+
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
         let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
         Self { list, begins: 0, last, stays_packed, allowance: Allowance::AMPLE, spare_bytes: 0 }

@@ -278,6 +278,7 @@ impl Replica {
             Input::PartInstalled { terms, members } => self.installed(terms, members),
             Input::PartDamaged(index) => self.part_damaged(index),
         }
+        self.check_invariants();
     }
 
     /// Sets the reason why this node takes no entries, or clears it. While there is such a reason, a follower
@@ -404,7 +405,24 @@ impl Replica {
             // they could pile up, because one iteration may append more than it applies.
             false => self.tail.bytes_above(self.applied.min(self.durable)),
         };
+        // A release build checks this, too, as wrong indexes would acknowledge or apply what is not there.
         assert!(self.applied <= self.commit && self.commit <= self.last && self.durable <= self.last);
+        self.check_invariants();
+    }
+
+    /// Checks what holds between any two steps. A falling term is caught in `store_hard_state` and [`Terms::push`].
+    fn check_invariants(&self) {
+        let (term, last_term) = (self.hard_state.term, self.terms.last_term());
+        debug_assert!(self.applied <= self.commit, "an uncommitted entry is applied");
+        debug_assert!(self.commit <= self.last, "a committed entry is missing");
+        debug_assert!(self.durable <= self.last, "a missing entry counts as durable");
+        debug_assert_eq!(self.terms.last(), self.last, "the terms do not end with the log");
+        debug_assert!(self.tail.last() <= Some(self.last), "the tail has a truncated entry");
+        debug_assert!(last_term <= term, "the log has an entry of a future term");
+        debug_assert!(
+            !self.is_leader() || self.leader == Some(self.settings.node),
+            "a leader follows another"
+        );
     }
 
     fn tick(&mut self, now: Time) {
