@@ -32,3 +32,14 @@ jobs:
         if: matrix.step == 'deployments'
 
       - run: .ci/run ${{ matrix.step }}
+
+  # New advisories appear without any change here.
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v6
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          arguments: --workspace
+          command: check advisories

@@ -1,5 +1,8 @@
 //! Tests of reports as people read them: as text, and in a browser if one is installed.
 
+#[path = "../../tests/support/skip.rs"]
+mod skip;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -415,11 +418,9 @@ fn no_colour_of_the_dark_mode_is_printed() {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
 fn on_paper_no_table_is_cut_and_all_details_are_open() {
     let Some(browser) = &*BROWSER else {
-        println!("skipped: no Chromium is installed that can show a page");
-        return;
+        return skip::skip("a Chromium that can show a page");
     };
     for report in [whole(), large()] {
         let page = super::page(&report);
@@ -431,11 +432,9 @@ fn on_paper_no_table_is_cut_and_all_details_are_open() {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "tests print for people who look at what they did")]
 fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
     let Some(browser) = &*BROWSER else {
-        println!("skipped: no Chromium is installed that can show a page");
-        return;
+        return skip::skip("a Chromium that can show a page");
     };
     for (report, is_small) in [(places(), true), (large(), false)] {
         let page = super::page(&report);

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
+use crate::support::skip::skip;
+
 /// Creates a command without the caller's git settings. In a git hook, they name the repository of the hook.
 fn command(program: impl AsRef<OsStr>, directory: &Path) -> Command {
     let mut command = Command::new(program);
@@ -41,8 +43,7 @@ fn watched(script: &Path, workspace: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 #[test]
 fn a_commit_makes_cargo_build_the_harness_again_and_git_status_does_not() {
     if Command::new("git").arg("--version").output().is_err() {
-        eprintln!("skipped: git is not installed");
-        return;
+        return skip("git");
     }
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("build-script");

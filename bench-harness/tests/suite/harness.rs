@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::support::skip::skip;
 use crate::support::{
     PROGRAM, harness, nodes_of, saved, side_by_side, signal, text, wait_for_progress, wait_until_gone,
 };
@@ -286,8 +287,7 @@ fn a_full_disk_is_told_before_anything_is_started() {
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("out");
     let Some(disk) = SmallDisk::mount(&out, "size=64k") else {
-        eprintln!("skipped: this process may not mount a file system");
-        return;
+        return skip("root privileges");
     };
     std::fs::write(out.join("filler"), vec![0; 60 << 10]).unwrap();
     assert_wrong_use(

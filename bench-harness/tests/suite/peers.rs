@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::support::skip::skip;
 use crate::support::{PROGRAM, WAIT_MAX, saved, text, wait_for};
 use bench_harness::model::plan::PeerKind;
 use bench_harness::systems::RunningSystem;
@@ -21,14 +22,15 @@ use smol::LocalExecutor;
 /// directory in which that test lists the stores' processes.
 const HOLD_IN: &str = "PEERS_TEST_HOLD_IN";
 
-/// The other stores, such as etcd, that can be started on this machine. Prints why the rest are skipped.
+/// The other stores, such as etcd, that are built in, offer this durability, and are installed.
 fn available(durability: Durability) -> Vec<PeerKind> {
     let is_available = |kind: &PeerKind| match kind.check(3, 2, durability) {
         Ok(()) => true,
-        Err(unavailable) => {
-            eprintln!("skipped: {unavailable}");
+        Err(Unavailable::NotInstalled(kind)) => {
+            skip(kind.title());
             false
         }
+        Err(_) => false,
     };
     PeerKind::ALL.into_iter().filter(is_available).collect()
 }
@@ -181,7 +183,7 @@ fn the_proxy_is_measured_if_its_program_is_beside_the_harness() {
 
     let help = Command::new(Path::new(PROGRAM).with_file_name("quorate")).arg("--help").output();
     if !help.is_ok_and(|help| text(&help.stdout).contains("Redis clients")) {
-        return eprintln!("skipped: quorate is not built with the feature redis");
+        return skip("a `quorate` with the feature redis");
     }
     let output = measure(Path::new(PROGRAM));
     assert!(output.status.success(), "{}", text(&output.stderr));

@@ -33,6 +33,7 @@ mod volumes;
 
 use std::thread;
 
+use crate::support::skip::skip;
 use anyhow::{Context, Result};
 use fastrand::Rng;
 
@@ -47,7 +48,7 @@ const MIB: u64 = 1 << 20;
 #[test]
 fn a_nearly_full_cluster_serves_every_call_within_its_resources() {
     let Some(programs) = Programs::find() else {
-        return eprintln!("skipped: the programs are not built, so run `cargo test --workspace`");
+        return skip("the programs that `cargo test --workspace` builds");
     };
     let failed = Plan::chosen().into_iter().filter(|plan| !passes(*plan, &programs));
     let commands: Vec<_> = failed.map(|plan| plan.command(&programs)).collect();

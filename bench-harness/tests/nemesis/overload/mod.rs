@@ -32,6 +32,7 @@ mod writes;
 use std::fmt::Display;
 use std::time::Duration;
 
+use crate::support::skip::skip;
 use crate::support::{WAIT_MAX, failing, sample_or_all, setting};
 use scene::{Limit, Scene, Setup};
 
@@ -40,7 +41,7 @@ use scene::{Limit, Scene, Setup};
 fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T) -> bool) {
     let only = std::env::var("QUORATE_OVERLOAD_ONLY").ok();
     if !sample_or_all(is_requested || only.is_some(), true) {
-        return eprintln!("skipped: this search judges times, so it needs QUORATE_EXHAUSTIVE=1");
+        return skip("QUORATE_EXHAUSTIVE=1");
     }
     for word in only.unwrap_or_default().split_whitespace() {
         runs.retain(|run| run.to_string().contains(word.trim_start_matches('!')) != word.starts_with('!'));

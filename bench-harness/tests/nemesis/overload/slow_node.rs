@@ -5,6 +5,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::support::skip::skip;
 use bench_harness::systems::quorate::members::Members;
 
 use super::commands::Commands;
@@ -108,7 +109,7 @@ fn in_scene(cell: &Cell, slow: impl Fn(&Scene, u8)) -> bool {
 
 fn on_hosts(cell: &Cell, slow: impl Fn(&Hosts, u8)) -> bool {
     if !Hosts::are_possible() {
-        println!("skipped {cell}: this needs root, iproute2 and iptables");
+        skip(if rustix::process::geteuid().is_root() { "iproute2 and iptables" } else { "root privileges" });
         return true;
     }
     let directory = tempfile::tempdir().unwrap();

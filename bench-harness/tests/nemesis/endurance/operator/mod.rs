@@ -27,6 +27,7 @@ mod site;
 mod unequal;
 mod view;
 
+use crate::support::skip::skip;
 use anyhow::Result;
 use fastrand::Rng;
 
@@ -63,7 +64,7 @@ fn no_slot_moves_to_a_shard_that_is_not_fit() {
 
 fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
     let Some(programs) = Programs::find() else {
-        return eprintln!("skipped: the programs are not built, so run `cargo test --workspace`");
+        return skip("the programs that `cargo test --workspace` builds");
     };
     let [seed, seeds, commands, at_once] =
         ["SEED", "SEEDS", "COMMANDS", "AT_ONCE"].map(|name| setting(&format!("QUORATE_OPERATOR_{name}")));

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use crate::support::skip::skip;
 use anyhow::{Context, Result};
 use fastrand::Rng;
 use quorate_protocol::shard::SLOTS;
@@ -26,8 +27,12 @@ impl Difference {
         let can_mount =
             Command::new("unshare").args(["-rm", "true"]).output().is_ok_and(|its| its.status.success());
         let mut all = vec![Self::Quorum, Self::DeadNode, Self::AdvertisesClosedPort];
-        all.extend(faketime().map(|_| Self::Clock));
-        all.extend(can_mount.then_some(Self::SmallDisk));
+        for (difference, is_possible, need) in [
+            (Self::Clock, faketime().is_some(), "libfaketime"),
+            (Self::SmallDisk, can_mount, "root privileges"),
+        ] {
+            if is_possible { all.push(difference) } else { skip(need) }
+        }
         all
     }
 
