@@ -1,4 +1,4 @@
-//! Client of Quorate, a small replicated key-value store.
+//! Client of Quorate, a replicated key-value store.
 //!
 //! An application needs ten items:
 //!

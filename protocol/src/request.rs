@@ -121,6 +121,7 @@ pub enum Consistency {
 /// A log position: the last entry that a client has seen. The client's later session reads must not return
 /// older data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[doc(alias = "position")]
 pub struct Token {
     /// The term of the entry at `index`.
     pub term: Term,

@@ -298,6 +298,7 @@ pub enum SessionError {
 /// obstacle is gone, the node accepts writes again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
+#[doc(alias = "write blocker")]
 pub enum Obstacle {
     /// The disk has no room for the log, or for the next checkpoint.
     #[error("the disk is full: free some space on it, or delete keys")]

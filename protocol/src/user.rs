@@ -77,6 +77,7 @@ pub struct User {
 
 /// Something that a user may do.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(alias = "permission")]
 pub enum Right {
     /// Read the keys that begin with this prefix. An empty prefix stands for all keys.
     Read(#[serde(with = "serde_bytes")] Vec<u8>),

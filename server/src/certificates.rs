@@ -86,6 +86,7 @@ impl Validity {
 
 /// The authority of a cluster, with its private key.
 #[derive(Debug)]
+#[doc(alias = "CA")]
 pub struct Authority {
     key: KeyPair,
     /// The cluster's name in certificates.

@@ -1,4 +1,4 @@
-//! A replica of Quorate, a small replicated key-value store: one leader takes the writes, appends them to a
+//! A replica of Quorate, a replicated key-value store: one leader takes the writes, appends them to a
 //! log, and sends the log to every replica; a write is acknowledged when n of the m replicas hold it durably.
 //!
 //! docs/internals/architecture.md explains how the modules work together. Numbers such as R8 are the rules in

@@ -76,7 +76,7 @@ pub(crate) struct AnswerRow {
     pub(crate) adds_high_us: Option<f64>,
     /// Whether this quorum could go on under the load. None if the load had faults, or does not show it.
     pub(crate) sustained: Option<bool>,
-    /// Whether it sustains the load, and keeps the goal of the plan. None without a goal.
+    /// Whether it sustains the load, and meets the goal of the plan. None without a goal.
     pub(crate) keeps_goal: Option<bool>,
     /// Whether this is the quorum to take in its section.
     pub(crate) recommended: bool,

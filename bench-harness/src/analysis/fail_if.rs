@@ -147,7 +147,7 @@ fn cases(report: &Report) -> Result<Vec<(usize, &Case)>, Failure> {
     if found.is_empty() {
         let goal = &goal.goal;
         return Err(Failure::WrongUse(format!(
-            "--fail-if has nothing to check, as --slo has found no rate that keeps {goal}: the report says why"
+            "--fail-if has nothing to check, as --slo has found no rate that meets {goal}: the report says why"
         )));
     }
     Ok(found)
@@ -297,7 +297,7 @@ mod tests {
         check("p99>5ms", Some(2_000.0)).unwrap();
         assert!(matches!(check("p99>4200us", Some(2_000.0)), Err(Failure::Condition(_))));
         let Err(Failure::WrongUse(what)) = check("p99>5ms", None) else { panic!("it passed") };
-        assert!(what.contains("no rate that keeps p99=5ms"), "{what}");
+        assert!(what.contains("no rate that meets p99=5ms"), "{what}");
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub const LAG_MAX: Figure = Figure::time("lag_max_us", "lag max", lags, Max);
 pub const CATCH_UP: Figure = Figure::new("catch_up_s", "catch-up", Unit::Seconds, |run| {
     greatest(run.catch_ups.iter().map(|catch_up| catch_up.drained_s))
 });
-pub const STOPPED: Figure = Figure::new("stopped_s", "longest stop", Unit::Seconds, |run| {
+pub const STOPPED: Figure = Figure::new("stopped_s", "downtime", Unit::Seconds, |run| {
     if run.ends_stopped() { Some(ENDLESS) } else { run.stop_max_s() }
 });
 pub const FAILOVER: Figure = Figure::new("failover_s", "failover", Unit::Seconds, |run| {

@@ -1,13 +1,13 @@
-//! Searches for the highest rate that keeps a latency goal, and gives no answer if the results contradict
+//! Searches for the highest rate that meets a latency goal, and gives no answer if the results contradict
 //! each other.
 //!
 //! The search begins with the rate `FIRST`. It doubles the rate until one misses the goal, or halves it until
-//! one keeps the goal. Then it narrows the gap between the highest rate that kept the goal and the lowest one
+//! one meets the goal. Then it narrows the gap between the highest rate that kept the goal and the lowest one
 //! that missed it. A rate that misses the goal is tried again, and counts as missed only if it misses the
 //! goal twice.
 //!
 //! All this assumes that latency grows with the rate. So at the end the search tries the answer again, and
-//! also a rate well below it and one well above. If a rate keeps the goal although a much lower one missed
+//! also a rate well below it and one well above. If a rate meets the goal although a much lower one missed
 //! it, something else decided: chance, or another program on the machine. Then the search begins again. If
 //! that ends in the same way, there is no answer.
 
@@ -22,7 +22,7 @@ use crate::model::units::{show_count, show_us};
 const FIRST: f64 = 1_000.0;
 
 /// The search ends when the lowest rate that missed the goal is at most this many times the highest rate that
-/// kept it.
+/// met it.
 const CLOSE: f64 = 1.05;
 
 /// The search treats it as a contradiction if a rate meets the latency goal although a much lower rate missed
@@ -161,7 +161,7 @@ impl Search {
 }
 
 impl Tally {
-    /// Whether the rate keeps the goal. None if it must be tried again.
+    /// Whether the rate meets the goal. None if it must be tried again.
     fn verdict(&self) -> Option<bool> {
         match (self.kept, self.missed) {
             (_, 0) | (TRIES.., _) => Some(true),
@@ -182,7 +182,7 @@ fn count(tallies: &mut Vec<Tally>, rate: f64, kept: bool) {
     }
 }
 
-/// The lowest rate that missed the goal and the highest one that kept it, if they contradict each other.
+/// The lowest rate that missed the goal and the highest one that met it, if they contradict each other.
 fn contradiction(tallies: &[Tally]) -> Option<(f64, f64)> {
     let rates = |is_so: fn(&&Tally) -> bool| tallies.iter().filter(is_so).map(|tally| tally.rate);
     let missed = rates(|tally| tally.missed >= TRIES).reduce(f64::min)?;
@@ -197,18 +197,18 @@ pub fn sentence(goal: &Goal) -> String {
     let mut tallies = Vec::new();
     trials.iter().for_each(|trial| count(&mut tallies, trial.asked_per_second, trial.kept));
     tallies.sort_by(|one, other| one.rate.total_cmp(&other.rate));
-    let kept_in = |tally: &Tally| format!("{} of {}", tally.kept, tally.kept + tally.missed);
+    let met_in = |tally: &Tally| format!("{} of {}", tally.kept, tally.kept + tally.missed);
     if let Some(best) = per_second {
         let answer = tallies.iter().find(|tally| tally.rate == *best);
         let next = tallies.iter().find(|tally| tally.rate > *best && tally.missed > tally.kept);
-        let runs = answer.map(|tally| format!(", which kept it in {} runs", kept_in(tally)));
-        let next = next.map(|tally| format!("; {} kept it in {}", calls(tally.rate), kept_in(tally)));
+        let runs = answer.map(|tally| format!(", which met it in {} runs", met_in(tally)));
+        let next = next.map(|tally| format!("; {} met it in {}", calls(tally.rate), met_in(tally)));
         let [runs, next] = [runs, next].map(Option::unwrap_or_default);
-        return format!("The maximum throughput that keeps {goal} is {}{runs}{next}.", calls(*best));
+        return format!("The maximum throughput that meets {goal} is {}{runs}{next}.", calls(*best));
     }
     if let Some((missed, kept)) = contradiction(&tallies) {
         return format!(
-            "There is no answer for {goal}, as {} kept it and {} missed it: search again on a quiet machine, or \
+            "There is no answer for {goal}, as {} met it and {} missed it: search again on a quiet machine, or \
              with a longer --duration.",
             calls(kept),
             calls(missed)
@@ -217,15 +217,15 @@ pub fn sentence(goal: &Goal) -> String {
     let lowest = trials.iter().min_by(|one, other| one.asked_per_second.total_cmp(&other.asked_per_second));
     match (lowest, tallies.iter().rfind(|tally| tally.kept > 0)) {
         (Some(trial), None) => format!(
-            "No rate that was tried keeps {goal}: the lowest was {}, with {}.",
+            "No rate that was tried meets {goal}: the lowest was {}, with {}.",
             calls(trial.asked_per_second),
             outcome(goal, trial)
         ),
         (_, Some(best)) => {
             format!(
-                "There is no answer for {goal} yet: {} kept it in {} runs, and more runs are needed.",
+                "There is no answer for {goal} yet: {} met it in {} runs, and more runs are needed.",
                 calls(best.rate),
-                kept_in(best)
+                met_in(best)
             )
         }
         (None, None) => format!("No rate was tried yet for {goal}."),
@@ -298,7 +298,7 @@ fn three_digits(rate: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// Searches on a cluster that keeps the goal if `keeps` says so for a rate and the number of the run.
+    /// Searches on a cluster that meets the goal if `keeps` says so for a rate and the number of the run.
     fn search(keeps: impl Fn(f64, u32) -> bool) -> (Search, Goal) {
         let mut search = Search::default();
         let mut goal = Goal { goal: "p99=5ms".to_owned(), per_second: None, trials: Vec::new() };
@@ -327,7 +327,7 @@ mod tests {
         let (search, goal) = search(|_, _| false);
         assert!(search.best().is_none() && search.trials < TRIALS_MAX / 2);
         let said = sentence(&goal);
-        assert_eq!(said, "No rate that was tried keeps p99=5ms: the lowest was 1 calls/s, with 6.00 ms.");
+        assert_eq!(said, "No rate that was tried meets p99=5ms: the lowest was 1 calls/s, with 6.00 ms.");
     }
 
     #[test]
@@ -353,7 +353,7 @@ mod tests {
     fn a_busy_machine_makes_the_search_begin_again() {
         let (search, goal) = search(|rate, run| !(2..6).contains(&run) && rate <= 37_123.0);
         assert_eq!((search.best(), search.contradictions), (Some(37_100.0), 1));
-        assert!(sentence(&goal).starts_with("The maximum throughput that keeps p99=5ms is 37,100 calls/s"));
+        assert!(sentence(&goal).starts_with("The maximum throughput that meets p99=5ms is 37,100 calls/s"));
     }
 
     #[test]
@@ -361,7 +361,7 @@ mod tests {
         let (search, goal) = search(|_, run| run % 2 == 0);
         assert!(search.has_given_up() && search.best().is_none());
         let said = sentence(&goal);
-        for phrase in ["There is no answer for p99=5ms", "kept it and", "missed it", "a longer --duration"] {
+        for phrase in ["There is no answer for p99=5ms", "met it and", "missed it", "a longer --duration"] {
             assert!(said.contains(phrase), "{phrase}: {said}");
         }
     }
@@ -371,14 +371,14 @@ mod tests {
         let (_, mut goal) = search(|rate, _| rate <= 37_123.0);
         assert_eq!(
             sentence(&goal),
-            "The maximum throughput that keeps p99=5ms is 36,500 calls/s, which kept it in 2 of 2 runs; 38,100 calls/s \
-             kept it in 0 of 2."
+            "The maximum throughput that meets p99=5ms is 36,500 calls/s, which met it in 2 of 2 runs; 38,100 calls/s \
+             met it in 0 of 2."
         );
         goal.per_second = None;
         goal.trials.truncate(2);
         let said = sentence(&goal);
         assert!(
-            said.starts_with("There is no answer for p99=5ms yet: 2,000 calls/s kept it in 1 of 1"),
+            said.starts_with("There is no answer for p99=5ms yet: 2,000 calls/s met it in 1 of 1"),
             "{said}"
         );
         goal.trials.clear();

@@ -22,9 +22,12 @@ pub(super) fn choice(report: &Report) -> String {
         return match best.node_losses {
             0 if best.replicas == 1 => format!("One replica leaves no choice: {}.", survives(best)),
             0 => {
-                format!("None of these quorums goes on whichever node fails. At {name}, {}.", survives(best))
+                format!(
+                    "At each of these quorums, one failed node can stop writes. At {name}, {}.",
+                    survives(best)
+                )
             }
-            _ => format!("Take {name}: {}. To weigh latency, too, use quorums --slo.", survives(best)),
+            _ => format!("Use {name}: {}. For a latency goal, run quorums --slo.", survives(best)),
         };
     }
     // Sections with the same verdict share a sentence.
@@ -52,31 +55,31 @@ fn safest<'r>(report: &Report, rows: &'r [AnswerRow]) -> Option<&'r AnswerRow> {
     rows.iter().min_by_key(|row| (Reverse(row.merit()), row.replicas)).filter(|_| decides)
 }
 
-/// Which quorums of a section keep the goal or sustain the load, and which of them to take.
+/// Which quorums of a section meet the goal or sustain the load, and which of them to take.
 fn verdict(report: &Report, section: &[AnswerRow]) -> String {
     let fit: Vec<_> = section.iter().filter(|row| row.fits()).map(|row| row.quorum.to_string()).collect();
     let (verb, what) =
-        report.plan.slo.map_or(("sustain", "this load".to_owned()), |goal| ("keep", goal.to_string()));
+        report.plan.slo.map_or(("sustain", "this load".to_owned()), |goal| ("meet", goal.to_string()));
     let Some(best) = section.iter().find(|row| row.recommended) else {
         return match section {
             [.., last] if last.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again: the cluster lost its leader meanwhile.".to_owned(),
-[only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
+            [only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
             [only] => format!("the cluster does not {verb} {what} at n = {}.", only.quorum),
             [first, ..] if first.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again with a lower --rate: the cluster is too slow at its own n to show a smaller one.".to_owned(),
-_ => format!("no n {verb}s {what}."),
+            _ => format!("no n {verb}s {what}."),
         };
     };
     let why = match &fit[..] {
         [_] => format!("no other n {verb}s {what}"),
-        _ => format!("n = {} {verb} {what}", listed(&fit)),
+        _ => format!("n = {} {verb} {what}, and n = {} tolerates failures best", listed(&fit), best.quorum),
     };
     match section.iter().find(|row| !row.fits() && row.quorum < best.quorum && row.merit() > best.merit()) {
         Some(smaller) => format!(
             "measure longer: n = {} {verb}s {what}, but n = {} does not, though it waits for less.",
             best.quorum, smaller.quorum
         ),
-        None if best.quorum == 1 => format!("take n = 1 only if you can lose writes: {why}."),
-        None => format!("take n = {}: {why}.", best.quorum),
+        None if best.quorum == 1 => format!("use n = 1 only if you can lose writes: {why}."),
+        None => format!("use n = {}: {why}.", best.quorum),
     }
 }
 
@@ -155,8 +158,8 @@ pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option
     let place = if run.case.place.is_empty() { String::new() } else { format!(" with {}", run.case.place) };
     let growing = if run.backlog_of(quickest).is_some() { ", and more each second" } else { "" };
     Some(format!(
-        "At n = 1{place}, one disk alone has up to {} ({}){growing}.",
-        counted(*entries_behind_max, "write"),
+        "At n = 1{place}, losing the leader's disk would have lost up to {} (the last {}){growing}.",
+        counted(*entries_behind_max, "acknowledged write"),
         us(lags_us.reduce(f64::max))
     ))
 }
@@ -198,7 +201,7 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
             .is_some_and(|cost| !report.plan.cases[cost.baseline].shares_cluster_with(line.row.case));
         is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().slices.is_empty()
     };
-    let too_few = format!("Without slices, differences need --repeats {PAIRS_MIN} or more.");
+    let too_few = format!("For confidence intervals, use --repeats {PAIRS_MIN} or more.");
     let few_clusters = format!(
         "The confidence intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too."
     );

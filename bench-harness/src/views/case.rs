@@ -255,7 +255,11 @@ fn floor(document: &mut Document, run: &Run) {
     let Some(floor) = &run.floor else { return };
     let parts: Vec<_> =
         floor.parts.iter().map(|part| format!("{} {}", part.name, us(Some(part.us as f64)))).collect();
-    document.text(format!("Floor: {}, made of {}.", us(Some(floor.latency_us as f64)), parts.join(", ")));
+    document.text(format!(
+        "Lower bound: {}, made of {}.",
+        us(Some(floor.latency_us as f64)),
+        parts.join(", ")
+    ));
 }
 
 /// Formats a percentile of times in microseconds. Returns a dash if there were too few values for it.

@@ -45,14 +45,14 @@ const TERMS: [(&str, &str); 15] = [
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("max writes/s", "the most writes per second under any load that was measured"),
-    ("longest stop", "the downtime: the longest time in which writes waited or failed, and none succeeded"),
+    ("downtime", "the longest time in which writes waited or failed, and none succeeded"),
     ("failover", "the time until a leader took writes again, from probes that try again at once"),
     ("goodput", "the calls per second that succeeded within their timeout"),
     ("recovered in", "the time from the end of a fault until calls went on, and no new one failed"),
     ("in flight", "calls that a client has sent and that are not answered yet"),
     ("unknown", "a call that was not answered in time: it may have happened or not"),
     (
-        "floor",
+        "lower bound",
         "the least that a write can take here: the round trips, link delays and the sync that it waits for, each \
          with the 10th percentile that was measured before the runs",
     ),
@@ -69,7 +69,7 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
     }
     document.add(Block::Heading("All cases".to_owned()));
     let more = |row: &Row<'_>| [count(row.times_floor()), row.verified()];
-    table(document, "Writes", rows, &WRITES, ["times the floor", "keys verified"], more);
+    table(document, "Writes", rows, &WRITES, ["× lower bound", "keys verified"], more);
     let behind = |run: &&Run| run.followers.iter().map(|follower| follower.entries_behind_max).max();
     let more =
         |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];

@@ -21,7 +21,7 @@ pub(super) fn title(question: Question) -> &'static str {
         Question::Quorums => "What a quorum costs",
         Question::Receipts => "What a quorum costs in your cluster",
         Question::Speed => "Latency, throughput and replication lag",
-        Question::Search => "The maximum throughput that keeps a goal",
+        Question::Search => "The maximum throughput that meets a goal",
         Question::Versus => "Quorate beside other stores",
         Question::Builds => "This build beside another",
         Question::Scale => "How a cluster scales",
@@ -109,7 +109,7 @@ fn speed(group: &Group<'_>) -> Option<String> {
     let stop = first
         .figure(&STOPPED)
         .filter(|_| !first.typical().effects.is_empty())
-        .map(|seconds| format!("Longest stop: {}. ", STOPPED.show(seconds)));
+        .map(|seconds| format!("Downtime: {}. ", STOPPED.show(seconds)));
     let lag =
         first.figure(&LAG_P50).map(|us| format!(", and the slowest follower lags by {}", LAG_P50.show(us)));
     let [stop, lag] = [stop, lag].map(Option::unwrap_or_default);

@@ -33,7 +33,7 @@ const COLUMNS: [Column; 21] = [
     ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
     ("read median", |line| line.row.shown(&figures::READ_P50)),
     ("read p99", |line| line.row.shown(&figures::READ_P99)),
-    ("longest stop", |line| shown_if(!line.row.typical().effects.is_empty(), line, &figures::STOPPED)),
+    ("downtime", |line| shown_if(!line.row.typical().effects.is_empty(), line, &figures::STOPPED)),
     ("failover", |line| line.row.shown(&figures::FAILOVER)),
     (figures::GOODPUT.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::GOODPUT)),
     (figures::RECOVERY.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::RECOVERY)),

@@ -68,17 +68,17 @@ fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_scre
     assert!(two.iter().chain(&three).all(|line| line.contains("s ± ")), "{text}");
     assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
     assert!(text.contains("three regions (emulated 5ms and 35ms each way; round trip "), "{text}");
-    assert!(text.starts_with("Take n = 2") && text.lines().count() <= 35, "{text}");
+    assert!(text.starts_with("Use n = 2") && text.lines().count() <= 35, "{text}");
 }
 
 #[test]
 fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
-        "Take n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed), and a lost disk loses no data.",
+        "Use n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed), and a lost disk loses no data.",
         "With three regions, n = 2 waits for node 3 (disk), n = 3 for node 2 (disk).",
         "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
-        "one disk alone has up to 512 writes",
+        "would have lost up to 512 acknowledged writes",
     ] {
         assert!(text.contains(sentence), "{sentence}: {text}");
     }
@@ -87,9 +87,9 @@ fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
 #[test]
 fn a_goal_decides_which_quorum_to_take() {
     for (goal, sentence, recommended) in [
-        ("p50=2ms", "Take n = 2: n = 1, 2 and 3 keep p50=2ms.", Some(2)),
-        ("p50=1220us", "Take n = 1 only if you can lose writes: no other n keeps", Some(1)),
-        ("p50=1ms", "No n keeps p50=1ms.", None),
+        ("p50=2ms", "Use n = 2: n = 1, 2 and 3 meet p50=2ms, and n = 2 tolerates failures best.", Some(2)),
+        ("p50=1220us", "Use n = 1 only if you can lose writes: no other n meets", Some(1)),
+        ("p50=1ms", "No n meets p50=1ms.", None),
     ] {
         let mut report = whole();
         report.plan.slo = goal.parse().ok();
@@ -106,7 +106,7 @@ fn a_backlog_comes_first_and_rules_out_the_quorums_that_need_its_follower() {
     let report = of_runs([1, 2, 3].map(run_with_a_backlog).into());
     for text in [words(&report), headline::with_costs(&report)] {
         assert!(text.starts_with("A backlog grows: node 3 (disk) cannot sustain 39,000 writes/s"), "{text}");
-        assert!(text.contains("Take n = 2: n = 1 and 2 sustain this load."), "{text}");
+        assert!(text.contains("Use n = 2: n = 1 and 2 sustain this load, and"), "{text}");
     }
 }
 
@@ -118,8 +118,7 @@ fn each_kind_of_report_has_its_own_title_and_first_sentence() {
     });
     let titles: BTreeSet<_> = reports.iter().map(|report| headline::title(Question::of(report))).collect();
     assert_eq!(titles.len(), 4);
-    for (report, words) in
-        reports.iter().zip(["Take n = 2", "× that of Redis", "For the fastest", "Longest stop"])
+    for (report, words) in reports.iter().zip(["Use n = 2", "× that of Redis", "For the fastest", "Downtime"])
     {
         assert!(headline::sentence(report).contains(words), "{}", headline::sentence(report));
         let page = page(report);
@@ -322,7 +321,7 @@ fn a_cluster_on_other_machines_has_no_figures_of_usage() {
         }
     }
     let page = super::page(&report);
-    assert!(!page.contains("of a core") && !page.contains("times the floor"));
+    assert!(!page.contains("of a core") && !page.contains("× lower bound"));
 }
 
 /// Each page in a frame of its width and height. A script writes the results of its checks into the title.

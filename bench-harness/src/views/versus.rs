@@ -151,7 +151,7 @@ fn floor(line: &Line<'_>) -> Option<String> {
     let floor_us =
         line.runs[0][0].floor.as_ref().filter(|floor| is_alone && floor.latency_us > 0)?.latency_us;
     Some(format!(
-        "The round trips and the sync of a write take at least {} here. Quorate's median at 1 × 1 is {} this floor.",
+        "The round trips and the sync of a write take at least {} here. Quorate's median at 1 × 1 is {} this lower bound.",
         show_us(floor_us),
         times(line.medians[0] / floor_us as f64)
     ))

@@ -135,6 +135,7 @@ impl Builder {
     }
 
     /// How long a call may take, retries included. Default: 2 s. A call ends at most about 5 ms late.
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self

@@ -85,6 +85,7 @@ impl Client {
 
     /// Returns how long each call of this client may take, unless the call sets its own timeout.
     #[inline]
+    #[doc(alias = "timeout")]
     pub fn deadline(&self) -> Duration {
         self.deadline
     }
@@ -98,6 +99,7 @@ impl Client {
 
     /// Returns the same client with another deadline for its calls.
     #[inline]
+    #[doc(alias = "with_timeout")]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }
@@ -170,6 +172,7 @@ impl Client {
     ///
     /// In an overload this can take 4 s at the default election timeout, so allow [that long](Self::with_deadline). If
     /// the leader does not answer within a quarter of the deadline, a follower passes the request on.
+    #[doc(alias = "transfer_leader")]
     pub async fn hand_over(&self, to: Option<NodeId>) -> Result<Term, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer

@@ -195,6 +195,7 @@ impl<'a> Conditional<'a> {
     }
 
     /// See [`WriteCall::deadline`].
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

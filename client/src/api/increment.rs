@@ -96,6 +96,7 @@ impl Increment<'_> {
     }
 
     /// See [`WriteCall::deadline`](crate::WriteCall::deadline).
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

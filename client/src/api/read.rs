@@ -144,6 +144,7 @@ impl<'a> GetCall<'a> {
     }
 
     /// How long the read may take, retries included. Default: the client's timeout.
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

@@ -97,6 +97,7 @@ impl Scan<'_> {
     }
 
     /// How long each page may take, retries included. Default: the client's timeout.
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.parameters.client.deadline = deadline;
         self

@@ -148,6 +148,7 @@ impl<'a> WriteCall<'a> {
     }
 
     /// How long the write may take, retries included. Default: the client's timeout.
+    #[doc(alias = "timeout")]
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.0.change(|parameters| parameters.deadline = deadline);
         self

@@ -234,6 +234,7 @@ impl Step<'_> {
 impl Expiry {
     /// The expiry of a key that had the expiry `old`, after a write at the time `now`.
     #[inline]
+    #[doc(alias = "expiry")]
     pub fn deadline(self, now: Timestamp, old: Option<Timestamp>) -> Option<Timestamp> {
         match self {
             Self::Never => None,

@@ -12,9 +12,11 @@ pub const REGIONS_MAX: usize = 8;
 pub const NAME_BYTES_MAX: usize = user::NAME_LETTERS_MAX;
 
 /// A region's place in the roster and in stamps, below [`REGIONS_MAX`]. A later region may get it again.
+#[doc(alias = "member slot")]
 pub type Seat = u8;
 
 /// For each seat, how often a region has taken it or left it. The number is odd while the seat is taken.
+#[doc(alias = "epochs")]
 pub type Turns = [u32; REGIONS_MAX];
 
 /// Identifies a region among all that were ever in a roster.
@@ -42,6 +44,7 @@ pub struct Region {
 
 /// The regions that share keys. Each has a copy, and copies [merge](Self::merge) in any order.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[doc(alias = "membership")]
 pub struct Roster {
     /// A random number that tells these regions from all others.
     pub id: u64,

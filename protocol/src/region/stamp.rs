@@ -16,6 +16,7 @@ const RENEWAL: u64 = 1 << 63;
 
 /// Says when and where a version was written, and which writes it has replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[doc(alias = "hybrid timestamp")]
 pub struct Stamp {
     /// The writer's clock, or just above the latest time that the writer has seen. It is 0 for a key from before
     /// there were regions.

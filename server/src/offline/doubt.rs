@@ -39,11 +39,11 @@ pub(crate) enum Doubt {
     Removed,
     #[error("the node is no member of the cluster: it gets no writes, unless it is just being added")]
     NoMember,
-    #[error("another disk has replaced this one of the node, and no write waits for this one")]
+    #[error("a newer data directory has replaced this one, so this one may lack acknowledged writes")]
     Replaced,
-    #[error("this disk of the node is not admitted, so no write waits for it")]
+    #[error("this data directory is not admitted yet, so it may lack acknowledged writes")]
     NotAdmitted,
-    #[error("the node is a learner, so no write waits for it")]
+    #[error("the node is a learner, so it may lack acknowledged writes")]
     Learner,
     #[error("the files that say whether the node is a member cannot be read")]
     Unreadable,

@@ -143,7 +143,7 @@ pub struct Measure {
     #[arg(long, help_heading = "Plan")]
     pub in_order: bool,
 
-    /// Find the maximum throughput at which the latency keeps this goal, such as p99=5ms; at low rates,
+    /// Find the maximum throughput at which the latency meets this goal, such as p99=5ms; at low rates,
     /// runs take longer than --duration, to have enough calls; --fail-if then applies to the rate that was
     /// found
     #[arg(long, value_name = "GOAL", help_heading = "Plan", conflicts_with_all = ["rate", "repeats"])]

@@ -54,7 +54,7 @@ Examples:
   bench-harness quorums
       what each quorum costs on one machine, across zones and across regions
   bench-harness quorums --connect 10.0.0.1:7401 --slo p99=20ms
-      which n keeps this goal on your own cluster, which can stay in use
+      which n meets this goal on your own cluster, which can stay in use
   bench-harness scale
       writes and memory over 1, 2 and 4 shards, reads over 1, 3 and 5 replicas
   bench-harness models

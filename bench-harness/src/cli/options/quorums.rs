@@ -129,7 +129,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
-    /// Say which quorums keep this goal for the latency of writes, such as p99=20ms, and which of them to take
+    /// Say which quorums meet this goal for the latency of writes, such as p99=20ms, and which of them to take
     #[arg(long, value_name = "GOAL", help_heading = "Plan")]
     pub slo: Option<LatencyGoal>,
 

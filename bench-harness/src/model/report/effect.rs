@@ -60,7 +60,7 @@ impl FaultEffect {
 }
 
 impl Run {
-    /// The longest stop in seconds, up to the end of the run.
+    /// The downtime in seconds, up to the end of the run.
     pub fn stop_max_s(&self) -> Option<f64> {
         let of_stops =
             self.stops.as_ref().map(|stops| stops.iter().map(|stop| stop.duration_s).fold(0.0, f64::max));

@@ -16,7 +16,7 @@ const LINES_MAX: usize = 16;
 
 /// The parts of the bars, each with its CSS class.
 const PARTS: [(&str, &str); 3] =
-    [("median latency", "b2"), ("of it added", "b0"), ("median lag of the slowest follower", "b3")];
+    [("median latency", "b2"), ("added by this n", "b0"), ("median lag of the slowest follower", "b3")];
 
 /// Space between two charts, and room for the legend, in units of the drawing.
 const GAP: f64 = 24.0;

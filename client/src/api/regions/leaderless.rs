@@ -47,6 +47,7 @@ impl Leaderless {
     }
 
     /// Returns a clone whose calls may take this long.
+    #[doc(alias = "with_timeout")]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }

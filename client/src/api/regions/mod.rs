@@ -184,6 +184,7 @@ impl Regions {
     /// each failure, and ends only if this cluster is no region, or refuses this client.
     ///
     /// Each region needs one, near its own nodes. A second one does no harm.
+    #[doc(alias = "replicator")]
     pub async fn exchange(&self) -> Result<Infallible, Error> {
         let mut known = None;
         loop {
