@@ -40,8 +40,8 @@ const TERMS: [(&str, &str); 15] = [
     (
         "adds",
         "to the median of the n before, or else of the first line. It comes from interleaved slices or from pairs of \
-         runs, in which drift cancels, so it need not be the difference of two medians. All confidence intervals \
-         (±) under one load hold together at 99 %",
+         runs, in which drift cancels, so it need not be the difference of two medians. With 99 % confidence, all \
+         intervals (±) for one load contain their true values",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("max writes/s", "the most writes per second under any load that was measured"),
