@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use super::rows::{Row, rows};
-use crate::model::plan::{PLACES, Replication, ReplicationModel, System};
+use crate::model::plan::{Replication, ReplicationModel, SITES, System};
 use crate::model::report::{Distribution, ModelMetrics, Report, SiteCalls};
 
 /// The positions of all sites, and of those that stay connected in the cut.
-pub(crate) const ALL: Range<usize> = 0..PLACES as usize;
-pub(crate) const CONNECTED: Range<usize> = 1..PLACES as usize;
+pub(crate) const ALL: Range<usize> = 0..SITES as usize;
+pub(crate) const CONNECTED: Range<usize> = 1..SITES as usize;
 
 /// A replication model. Its figures are medians of the repeats.
 pub(crate) struct Column<'a> {

@@ -189,7 +189,7 @@ fn the_proxy_is_measured_if_its_program_is_beside_the_harness() {
     assert!(output.status.success(), "{}", text(&output.stderr));
     let proxy = saved(directory.path()).runs.into_iter().find(|run| run.peer.is_some()).unwrap();
     assert!(proxy.writes.acknowledged > 0 && proxy.reads.unwrap().acknowledged > 0);
-    assert_eq!(proxy.nodes.len(), 4, "the face is counted with the nodes");
+    assert_eq!(proxy.nodes.len(), 4, "the proxy is counted with the nodes");
     assert!(proxy.peer.unwrap().acknowledgement.contains("the loss of any 1 of 3 servers"));
 }
 

@@ -1,6 +1,6 @@
 //! [`KeyQueues`]: the updates of one key by one client run one after the other, in the order in which they began.
 //!
-//! In a race, all but one would lose each round, and some would lose until their deadline. Turns only save work:
+//! In a race, all but one would lose each round, and some would lose until their deadline. The queues only save work:
 //! the condition of its write keeps an update right, also if it runs out of turn.
 //!
 //! The waiters for a lock take turns in the same way. `T` is what one tells the next about the key.

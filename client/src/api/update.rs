@@ -27,7 +27,7 @@ impl Client {
     /// that the key is absent. The key keeps its time to live. If the value stays the same, nothing is written.
     ///
     /// If another write comes in between, `change` is called again with the newer value. At most one of its
-    /// results is written. If others win or `change` runs until the client's timeout, the call ends with
+    /// results is written. If others win or `change` runs until the client's timeout ends, the call ends with
     /// [`Error::Deadline`]. The new value has the [kind](crate::WriteCall::kind) of plain bytes.
     ///
     /// Updates of one key by a client and its clones take turns, at about one write each. Those of different clients

@@ -15,11 +15,11 @@ const MARGIN_MAX: Duration = Duration::from_millis(100);
 /// committed. That answer must arrive in time, even from a distant server.
 const COPIES_MARGIN_MAX: Duration = Duration::from_millis(500);
 
-/// The longest timeout. Longer ones are cut to it, so that adding a deadline to the current time never
+/// The longest timeout. Longer ones are cut to it, so that adding a timeout to the current time never
 /// overflows.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The shortest timeout. A deadline of 0 is raised to this value, so that the call is still sent if it can
+/// The shortest timeout. A timeout of 0 is raised to this value, so that the call is still sent if it can
 /// be sent without waiting.
 const TIMEOUT_MIN: Duration = Duration::from_nanos(1);
 

@@ -49,7 +49,7 @@ pub struct Stored {
     pub stamp: Stamp,
     /// The number of members that had answered when the call returned.
     pub copies: usize,
-    /// Whether a later version has won, so that nobody will read this one. With [`Mode::TwoRounds`], all of them had
+    /// Whether a later version is known to have won, so that nobody will read this one. With [`Mode::TwoRounds`], all of them had
     /// one that was written at the same time. With [`Mode::OneRound`], one had it, perhaps from a client with a faster clock.
     pub is_superseded: bool,
 }

@@ -141,7 +141,7 @@ pub enum InvalidWrite {
     TimeToLive,
     /// An expiry is 0, or above [`limits::DEADLINE_MAX`].
     #[error("a key's expiry must be in the years 1970 to 9999")]
-    Expiry,
+    Deadline,
     /// An [`Action::Add`] is not the only step of its write.
     #[error("an increment cannot be part of a batch: send it alone")]
     AddInBatch,
@@ -248,7 +248,7 @@ impl Expiry {
     fn check(self) -> Result<(), InvalidWrite> {
         match self {
             Self::After(ttl) if !(1..=limits::TTL_MS_MAX).contains(&ttl) => Err(InvalidWrite::TimeToLive),
-            Self::At(time) if !(1..=limits::DEADLINE_MAX).contains(&time) => Err(InvalidWrite::Expiry),
+            Self::At(time) if !(1..=limits::DEADLINE_MAX).contains(&time) => Err(InvalidWrite::Deadline),
             _ => Ok(()),
         }
     }

@@ -54,7 +54,7 @@ struct Connection {
     id: u64,
     stream: Rc<Stream>,
     port: Port,
-    /// When the connection became an unauthenticated connection; `None` if it is none.
+    /// When the connection became unauthenticated; `None` if it is authenticated.
     unauthenticated_since: Cell<Option<Time>>,
     /// The memory that counts against a limit.
     bytes: Cell<usize>,
@@ -121,7 +121,7 @@ impl Guard {
         self.connections_max.saturating_add(extra).saturating_sub(self.clients().0)
     }
 
-    /// Records whether a client is unauthenticated now. A client that finds no place remains one.
+    /// Records whether a client is unauthenticated now. A client that finds no place remains so.
     pub(crate) fn judge(&self, id: u64, is_unauthenticated: bool, now: Time) {
         if let Some(connection) = self.connections.borrow().get(&id)
             && connection.is_unauthenticated() != is_unauthenticated
@@ -204,7 +204,7 @@ impl Permit {
         self.connection.is_unauthenticated()
     }
 
-    /// Records that the hello has shown the connection to be no unauthenticated connection.
+    /// Records that the hello has shown the connection to be authenticated.
     pub(crate) fn introduced(&self) {
         self.connection.unauthenticated_since.set(None);
     }

@@ -162,7 +162,7 @@ impl Node {
         self.awaits_users(now) || self.base.access.is_unauthenticated(credentials)
     }
 
-    /// Each connected client, and whether it is a [stranger](Self::is_unauthenticated).
+    /// Each connected client, and whether it is [unauthenticated](Self::is_unauthenticated).
     pub(crate) fn judge_clients(&self, now: Time) -> impl Iterator<Item = (ClientId, bool)> {
         let awaits_users = self.awaits_users(now);
         self.base

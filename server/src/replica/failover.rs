@@ -68,7 +68,7 @@ impl Replica {
         is_better && self.is_early_pre_vote(now, request) && self.is_staggered(now)
     }
 
-    /// Moves this node's own stagger after it has answered a request: it makes way for a candidate that it has
+    /// Moves this node's step of the stagger after it has answered a request: it makes way for a candidate that it has
     /// granted an early pre-vote, and asks soon in the place of one that it goes before.
     pub(super) fn move_stagger(
         &mut self,

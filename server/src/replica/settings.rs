@@ -53,7 +53,7 @@ pub struct HardState {
 }
 
 impl HardState {
-    /// Whether a node that has promised `earlier` may make this hard state. The term must not fall, and a vote
+    /// Whether a node that has promised `earlier` may store this hard state. The term must not fall, and a vote
     /// must not change within its term (R6).
     pub fn may_follow(&self, earlier: &Self) -> bool {
         self.term > earlier.term

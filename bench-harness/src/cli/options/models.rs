@@ -8,8 +8,8 @@ use quorate_protocol::Durability;
 use super::OutputOptions;
 use crate::model::failure::Failure;
 use crate::model::plan::{
-    Arrivals, Case, Distribution, Fault, Load, NodeLink, PLACES, Plan, ReadFrom, Replication,
-    ReplicationModel, Slicing, Spacing, System, ValueBytes,
+    Arrivals, Case, Distribution, Fault, Load, NodeLink, Plan, ReadFrom, Replication, ReplicationModel,
+    SITES, Slicing, Spacing, System, ValueBytes,
 };
 use crate::model::units::parse_duration;
 
@@ -66,9 +66,9 @@ impl Models {
         let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();
         // No call should wait for another, but each open call needs a task, which every slice has to start.
         let in_flight =
-            |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(PLACES)).clamp(16, 4_096);
+            |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(SITES)).clamp(16, 4_096);
         let load = Load {
-            clients: PLACES.into(),
+            clients: SITES.into(),
             in_flight: in_flight(slowest_call),
             arrivals: Arrivals::Open { per_second: self.rate, spacing: Spacing::Poisson },
             reads: 0.5,
@@ -86,7 +86,7 @@ impl Models {
         let case = |name: ReplicationModel, load: &Load| Case {
             system: System::ReplicationModel(Replication { name, clock_skew: self.clock_skew }),
             links: self.link.clone(),
-            ..Case::new(PLACES, name.quorum(), Durability::Fsync, load.clone())
+            ..Case::new(SITES, name.quorum(), Durability::Fsync, load.clone())
         };
         let models = [
             ReplicationModel::Unshared,

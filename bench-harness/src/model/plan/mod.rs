@@ -1,7 +1,7 @@
 //! The plan: everything that the harness will measure, fixed before anything starts.
 //!
 //! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, in continuous runs. Cases that
-//! are compared may then take [`Slicing`]. The seed determines the order. A plan can be saved, edited and run again. Every report
+//! are compared may then run in slices ([`Slicing`]). The seed determines the order. A plan can be saved, edited and run again. Every report
 //! contains its plan, so that the measurement can be repeated.
 //!
 //! Invariants: a plan that [`Plan::check`] accepts can be run, and the order of its runs depends on the plan
@@ -34,7 +34,7 @@ pub use leadership::LeaderSettings;
 pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
 pub use peer::PeerKind;
-pub use replication_model::{PLACES, Replication, ReplicationModel};
+pub use replication_model::{Replication, ReplicationModel, SITES};
 pub use scenario::Scenario;
 pub use slicing::Slicing;
 pub use topology::{SlowDisk, Topology};

@@ -1,4 +1,4 @@
-//! The replication models of replication, and what a case with one needs.
+//! The replication models, and what a case with one needs.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::{Action, Arrivals, Case, Fault, FaultTarget, Trigger};
 use crate::model::units::duration_text;
 
 /// The number of sites. Each has one node and one client, which have the number of the site.
-pub const PLACES: u8 = 3;
+pub const SITES: u8 = 3;
 
 /// The most calls of a run. The harness keeps each in memory.
 const CALLS_MAX: f64 = 2e6;
@@ -75,7 +75,7 @@ impl Fault {
 impl Case {
     pub(super) fn check_model(&self, Replication { name, clock_skew }: Replication) -> Result<(), String> {
         let (load, quorum) = (&self.load, name.quorum());
-        let fits = (self.replicas, self.quorum, load.clients) == (PLACES, quorum, PLACES.into())
+        let fits = (self.replicas, self.quorum, load.clients) == (SITES, quorum, SITES.into())
             && self.leadership == Default::default()
             && (self.faults.is_empty() || self.faults == [Fault::CUT_OFF]);
         match load.arrivals {

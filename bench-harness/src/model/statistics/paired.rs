@@ -74,7 +74,7 @@ fn student_t(alpha: f64, freedom: usize) -> f64 {
 mod tests {
     use super::*;
 
-    /// Differences between two slices on a machine whose speed drifts, and which stalls in every tenth turn.
+    /// Differences between two slices on a machine whose speed drifts, and which stalls in every tenth slice.
     fn differences(random: &mut fastrand::Rng, pairs: usize, added: f64) -> Vec<f64> {
         let mut pair = || {
             let speed = 300.0 + 200.0 * random.f64();

@@ -10,7 +10,7 @@ use smol::LocalExecutor;
 
 use super::history::{Acknowledged, Call, write_id};
 use super::{Shared, lock};
-use crate::model::plan::{PLACES, Replication, ReplicationModel};
+use crate::model::plan::{Replication, ReplicationModel, SITES};
 
 pub(super) struct Clients {
     pub(super) replication: Replication,
@@ -52,7 +52,7 @@ impl Target for Clients {
         let leaderless = |mode| {
             let (members, quorum) = (nodes.chunks(1).map(client), name.quorum().into());
             let store = Leaderless::new(members.collect::<Result<_, _>>()?, quorum, quorum, mode)?;
-            let late_us = if site == PLACES { clock_skew.as_micros() as i64 } else { 0 };
+            let late_us = if site == SITES { clock_skew.as_micros() as i64 } else { 0 };
             Ok(Store::Leaderless(store.clock_offset(-late_us)))
         };
         let store = match name {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use quorate_client::load::VALUE_BYTES_MIN;
 
-use crate::model::plan::PLACES;
+use crate::model::plan::SITES;
 use crate::model::report::{Distribution, ModelMetrics, SiteCalls};
 
 /// The beginning of a value, which says which write it is from.
@@ -40,7 +40,7 @@ pub(super) struct History {
     pub(super) failed_writes: Vec<Call<()>>,
     pub(super) reads: Vec<Call<Option<WriteId>>>,
     /// The writes that each node has applied, in its order.
-    pub(super) applied: [Vec<(WriteId, Instant)>; PLACES as usize],
+    pub(super) applied: [Vec<(WriteId, Instant)>; SITES as usize],
     pub(super) conflicts: HashSet<WriteId>,
 }
 
@@ -82,7 +82,7 @@ impl History {
             |ids: &HashSet<WriteId>| writes().filter(|its| ids.contains(&its.result.id)).count() as u64;
         let (copies, count) = (writes().map(|write| write.result.copies).sum::<usize>(), writes().count());
         ModelMetrics {
-            places: (1..=PLACES).map(site).collect(),
+            places: (1..=SITES).map(site).collect(),
             copies: (count > 0).then(|| copies as f64 / count as f64),
             visible_us: times(writes().filter_map(visible)),
             stale_reads: reads().filter(|its| index.is_stale(&its.key, its.began, its.result)).count() as u64,

@@ -24,7 +24,7 @@ use super::quorate::cluster::{Cluster, Links, Program, Settings};
 use super::quorate::proxy::Proxy;
 use super::{Pending, RunningSystem, launcher};
 use crate::model::floor::link_between;
-use crate::model::plan::{Case, Load, PLACES, Replication, ReplicationModel};
+use crate::model::plan::{Case, Load, Replication, ReplicationModel, SITES};
 use crate::model::report::{Environment, Run, Verified};
 use clients::Clients;
 use history::{History, write_id};
@@ -49,7 +49,7 @@ pub(super) struct Sites {
     clusters: Vec<Cluster>,
     /// A direct client of the node in each site.
     nodes: Vec<Client>,
-    /// Carries what clients and exchanges send to other sites. A cluster has a proxy of its own for its replicas.
+    /// Carries what clients and replicators send to other sites. A cluster has a proxy of its own for its replicas.
     proxy: Proxy,
     /// For each site, the addresses at which it reaches the nodes.
     routes: Vec<Vec<String>>,
@@ -66,7 +66,7 @@ impl Sites {
     ) -> anyhow::Result<Self> {
         let is_one = replication.name == ReplicationModel::Leader;
         let (mut clusters, mut nodes, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
-        for site in 1..=if is_one { 1 } else { PLACES } {
+        for site in 1..=if is_one { 1 } else { SITES } {
             clusters.push(Cluster::start(Settings {
                 program: Program::harness(launcher::harness()?).with_front(true),
                 quorums: if is_one { case.quorums()? } else { Quorums::new(1, 1)? },
@@ -86,7 +86,7 @@ impl Sites {
             }
         }
         let (proxy, mut routes) = (Proxy::start(seed)?, Vec::new());
-        for from in 1..=PLACES {
+        for from in 1..=SITES {
             let route = |(to, &node)| {
                 if to == from {
                     return Ok(format!("{node}"));
@@ -107,8 +107,8 @@ impl Sites {
 
     fn each_link(&self, change: impl Fn(&Proxy, u8, u8) -> anyhow::Result<()>) -> anyhow::Result<()> {
         for proxy in self.clusters.iter().filter_map(Cluster::proxy).chain([&self.proxy]) {
-            for from in 1..=PLACES {
-                (1..=PLACES).filter(|to| *to != from).try_for_each(|to| change(proxy, from, to))?;
+            for from in 1..=SITES {
+                (1..=SITES).filter(|to| *to != from).try_for_each(|to| change(proxy, from, to))?;
             }
         }
         Ok(())
@@ -131,7 +131,7 @@ impl Sites {
         if matches!(self.replication.name, ReplicationModel::Unshared | ReplicationModel::Leader) {
             return Ok(());
         }
-        let names = || (1..=PLACES).map(|site| format!("place-{site}"));
+        let names = || (1..=SITES).map(|site| format!("place-{site}"));
         let named = names().zip(&self.routes[0]).map(|(name, address)| (name, vec![address.clone()]));
         self.nodes[0].regions().add(named.collect(), Some(PREFIX.as_bytes())).await?;
         for (node, route) in self.nodes.iter().zip(&self.routes) {
@@ -180,7 +180,7 @@ impl Sites {
                 all.push(contents);
             }
             let differing: Vec<_> =
-                (2..=PLACES).filter(|node| all[usize::from(*node) - 1] != all[0]).collect();
+                (2..=SITES).filter(|node| all[usize::from(*node) - 1] != all[0]).collect();
             if differing.is_empty() || Instant::now() >= deadline {
                 for node in &self.nodes {
                     let losers =
@@ -202,7 +202,7 @@ impl RunningSystem for Sites {
     }
 
     fn processes(&self) -> Vec<(u8, u32)> {
-        let ids = self.clusters.iter().flat_map(|its| (1..=PLACES).filter_map(|node| its.process_id(node)));
+        let ids = self.clusters.iter().flat_map(|its| (1..=SITES).filter_map(|node| its.process_id(node)));
         (1..).zip(ids).collect()
     }
 

@@ -49,7 +49,7 @@ use feeds::Feeds;
 ///   reachable replica still has those that come next. A replica that cannot be reached is first tried until the
 ///   client's timeout. If one is behind or not ready, the error is a retryable one instead.
 /// - [`Refusal::Behind`](crate::Refusal::Behind): the watch starts after a token, and no replica has applied
-///   the log up to there within the client's timeout. The deadline applies whenever the watch starts or
+///   the log up to there within the client's timeout. The timeout applies whenever the watch starts or
 ///   moves to another replica.
 /// - [`Error::TooManyWatches`]: each replica accepts 10,000 watches of one client, clones included (64
 ///   before release 0.1.2), and none accepts one more. Drop another watch, then poll this one again.

@@ -72,7 +72,7 @@ pub(crate) struct Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answers {
     One,
-    /// Several, until the call's timeout.
+    /// Several, until the call's deadline.
     Progress,
     /// Any number. The deadline applies only until the first one.
     Watch,

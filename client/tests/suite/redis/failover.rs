@@ -135,7 +135,7 @@ fn a_command_that_comes_while_an_earlier_one_waits_in_vain_is_answered() {
     raw.send("SET first 1\r\n");
     // Each `INFO` counts itself, so one more shows that the proxy has taken the write.
     let mut asked = 0;
-    wait_for("the face has taken the write", || {
+    wait_for("the proxy has taken the write", || {
         asked += 1;
         other.ask("INFO stats").contains(&format!("processed:{}\\r", asked + 1)).then_some(())
     });

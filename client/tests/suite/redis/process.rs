@@ -132,7 +132,7 @@ fn a_transaction_counts_as_held_memory_until_it_is_answered() {
     assert_eq!([raw.ask("MULTI"), raw.call(&["SET", "a", &"v".repeat(500_000)])], ["+OK", "+QUEUED"]);
     cluster.pause(node).unwrap();
     raw.send("EXEC\r\n");
-    wait_for("the face has taken it", || (metric(&http, "commands_total") == 3).then_some(()));
+    wait_for("the proxy has taken it", || (metric(&http, "commands_total") == 3).then_some(()));
     assert!(metric(&http, "held_bytes") > 500_000);
     cluster.resume(node).unwrap();
     assert_eq!(raw.reply(), "*[+OK]");
@@ -164,7 +164,7 @@ fn output_that_cannot_be_written_does_no_harm() {
         let mut command = without_node(&node, &["--listen", &place]);
         let process = command.stdout(output).stderr(io::pipe().unwrap().1).spawn().unwrap();
         let mut proxy = Proxy { process, address: place.clone() };
-        wait_for("the face listens", || TcpStream::connect(&proxy.address).ok());
+        wait_for("the proxy listens", || TcpStream::connect(&proxy.address).ok());
         assert_eq!(proxy.connect().ask("PING"), "+PONG");
         assert_eq!(stop(&mut proxy, Signal::TERM).0, Some(0));
     }
@@ -186,7 +186,7 @@ fn a_client_beyond_the_limit_gets_the_error_of_redis_until_another_has_left() {
         [96, 96, 1]
     );
     clients.pop();
-    wait_for("the face notices it", || (metric(&http, "connections") == 95).then_some(()));
+    wait_for("the proxy notices it", || (metric(&http, "connections") == 95).then_some(()));
     assert_eq!(proxy.connect().ask("PING"), "+PONG");
     assert!(stop(&mut proxy, Signal::TERM).1.contains("only 96 clients can connect"));
 }
@@ -198,7 +198,9 @@ fn http_counts_commands_and_outlasts_idle_and_wrong_requests() {
     let _idle: Vec<_> = (0..40).map(|_| Raw::connect(&http)).collect();
     assert_eq!(proxy.connect().ask("SET a 1 ; PING"), "+OK ; +PONG");
     assert_eq!(["accepted_total", "commands_total"].map(|name| metric(&http, name)), [1, 2]);
-    wait_for("the face is ready", || (request(&http, "GET /readyz?a") == (200, "ok\n".into())).then_some(()));
+    wait_for("the proxy is ready", || {
+        (request(&http, "GET /readyz?a") == (200, "ok\n".into())).then_some(())
+    });
     assert_eq!(request(&http, "HEAD /livez"), (200, String::new()));
     assert_eq!(
         ["GET /keys", "POST /metrics", "no such line"].map(|line| request(&http, line).0),

@@ -50,7 +50,7 @@ fn a_connection_has_the_permissions_of_the_user_that_it_has_logged_in_as() {
     assert_eq!(kinds(&raw.ask(&format!("GET app:a ; AUTH {app}"))), ["-NOAUTH", "-WRONGPASS"]);
     administer(&["users", "add", "anonymous", "--read", "app:"]);
     let mut raw = proxy.connect();
-    wait_for("the face notices that the cluster is open", || (raw.ask("GET app:a") == "$3").then_some(()));
+    wait_for("the proxy notices that the cluster is open", || (raw.ask("GET app:a") == "$3").then_some(()));
 }
 
 #[test]

@@ -134,8 +134,8 @@ impl State {
     /// block with a lost sector, unless the range contains the complete block. In that case the device stores
     /// the block in another place, and it can be read again.
     pub(super) fn writable(&mut self, file: Inode, start: usize, end: usize) -> io::Result<usize> {
-        let is_intact = |block: usize| start <= block && block + BLOCK_BYTES <= end;
-        if self.lost.is_some_and(|(inode, block)| inode == file && is_intact(block)) {
+        let is_covered = |block: usize| start <= block && block + BLOCK_BYTES <= end;
+        if self.lost.is_some_and(|(inode, block)| inode == file && is_covered(block)) {
             self.lost = None;
         }
         self.readable(file, start, end)

@@ -133,13 +133,13 @@ impl Formation {
         }
     }
 
-    /// Checks another replica's introduction, and learns from it. `has_room` is false if the replica must be
+    /// Checks another replica's introduction, and learns from it. `has_seat` is false if the replica must be
     /// refused because another one with the same node number is connected. Returns whether this node's
     /// identity has changed and must be stored.
-    pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_room: bool) -> Result<bool, HelloRefusal> {
+    pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_seat: bool) -> Result<bool, HelloRefusal> {
         let joined = self.joined(peer);
         self.check(joined.as_ref().unwrap_or(&self.identity), peer)?;
-        if !has_room {
+        if !has_seat {
             let incumbent = self.address(peer.node).unwrap_or("an unknown address").to_owned();
             let newcomer = peer.advertise.clone();
             return Err(HelloRefusal::NodeTaken { node: peer.node, incumbent, newcomer });

@@ -70,11 +70,11 @@ impl Members {
         replica: Option<&Replica>,
     ) -> Result<bool, HelloRefusal> {
         let member = Member { node: peer.node, incarnation: peer.incarnation };
-        let mut has_room = !self.links.has_rival(member);
+        let mut has_seat = !self.links.has_rival(member);
         if let Some(replica) = replica {
             self.accept_unknown(peer, replica);
-            has_room |= replica.members().has(member);
+            has_seat |= replica.members().has(member);
         }
-        self.formation.meet(peer, has_room)
+        self.formation.meet(peer, has_seat)
     }
 }

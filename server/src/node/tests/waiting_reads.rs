@@ -60,7 +60,7 @@ fn another_iteration_is_due_while_there_are_answers_that_the_last_one_had_no_roo
     ask_patiently(&mut world, 8, 1, seen);
     world.machine(3).effects.slow.insert(7);
     world.meet_all();
-    // Node 3 handles each message in a separate turn of its event loop. So its last iteration is the one that
+    // Node 3 handles each message in a separate iteration of its event loop. So its last iteration is the one that
     // answers a read.
     while world.machine(3).answers.is_empty() {
         match world.machine(3).inbox.pop_front() {

@@ -1,6 +1,6 @@
 //! Faults that destroy data: logs that rot, and disks that are replaced by empty or earlier ones.
 //!
-//! This module limits the damage to what a cluster can survive, so that the hard states that a run checks stay
+//! This module limits the damage to what a cluster can survive, so that the guarantees that a run checks stay
 //! true: no acknowledged write is lost, and a healed cluster continues to work. After such a fault, a node
 //! counts as *harmed* until it is whole again: it votes and would do so after a restart, it considers its log
 //! undamaged, and its disk holds everything that was committed by then.

@@ -267,7 +267,7 @@ impl Plan {
         usize::from(self.m)
     }
 
-    /// The host of a learner that has no machine. Its address is another name of a member, as after an
+    /// The index of a learner that has no machine. Its address is another name of a member, as after an
     /// operator's mistake.
     pub(super) fn alias(&self) -> Host {
         self.members()

@@ -18,7 +18,7 @@ pub(super) const MICROSECOND: Moment = 1_000;
 pub(super) const MILLISECOND: Moment = 1_000_000;
 pub(super) const SECOND: Moment = 1_000_000_000;
 
-/// A node's host among the members, from 0. The node's id is one higher.
+/// A node's index among the members, from 0. The node's id is one higher.
 pub(super) type Host = usize;
 
 /// The number of a node's process. Each restart gets the next number.

@@ -42,7 +42,7 @@ pub(super) struct Watcher {
 struct Connection {
     client: usize,
     node: Host,
-    /// Whether the watch is told kinds, TTLs and expiries.
+    /// Whether the watch is told kinds, expiry times and expired keys.
     is_extension: bool,
     /// Whether the watch has been confirmed.
     has_begun: bool,
@@ -223,7 +223,7 @@ impl Cluster {
     }
 }
 
-/// A change in the older form, which has no kinds and no expiries, and in which an expiry is a deletion.
+/// A change in the older form, which has no kinds and no expiry times, and in which an expiry is a deletion.
 fn plain(response::Change { index, key, value }: response::Change<'_>) -> Change<'_> {
     let set = |NewValue(value)| Event::Set { kind: ValueKind::STRING, deadline: None, value };
     Change { index, key, event: value.map_or(Event::Deleted, set) }

@@ -41,7 +41,7 @@ pub(super) struct Oracle {
     pub(super) has_ended: bool,
 }
 
-/// The present cluster at one host.
+/// The present cluster at one site.
 #[derive(Default)]
 struct Log {
     store: Store,
@@ -160,7 +160,7 @@ impl Oracle {
         self.logs[at(cluster)].leaves = Some(is_forced);
     }
 
-    /// Notes that a new cluster takes this one's host.
+    /// Notes that a new cluster takes this one's place.
     pub(super) fn forget(&mut self, cluster: Cluster) {
         self.logs[at(cluster)] = Log::default();
     }

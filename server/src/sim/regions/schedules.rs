@@ -99,7 +99,7 @@ fn read(logs: &mut [Log], sites: &[ClusterIndex]) -> Option<Vec<u8>> {
 }
 
 fn two_names() -> [Named; 2] {
-    ["r0", "r1"].map(|name| (name.to_owned(), vec!["site:1".to_owned()]))
+    ["r0", "r1"].map(|name| (name.to_owned(), vec!["host:1".to_owned()]))
 }
 
 /// Removes the first region by force, and lets an empty cluster join in its place.
@@ -289,7 +289,7 @@ fn a_replicator_ends_if_its_sender_is_replaced_as_positions_begin_again() {
 fn a_new_region_joins_only_once_all_others_keep_their_tombstones_for_it() {
     let ([first, second], network) = (regions(), Waiting::default());
     let mut logs = [Log::new(2), first, second];
-    let named = ["r2", "r0", "r1"].map(|name| (name.to_owned(), vec!["site:1".to_owned()]));
+    let named = ["r2", "r0", "r1"].map(|name| (name.to_owned(), vec!["host:1".to_owned()]));
     let mut addition = pin!(add(&network, &named, None, &|_, _, _| {}));
     while logs[0].store.region().is_none() {
         assert_eq!(network.answer(&mut addition, &mut logs, &[0, 1, 2]), None);

@@ -22,7 +22,7 @@ use crate::store::Store;
 
 const TICK: Moment = 25 * MILLISECOND;
 
-/// A node's host among those of all clusters.
+/// A node's index among those of all clusters.
 pub(crate) type Host = usize;
 
 pub(crate) struct Machine {

@@ -43,7 +43,7 @@ fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growin
 }
 
 #[test]
-fn a_checkpoint_out_of_iteration_does_not_move_the_regular_ones() {
+fn an_early_checkpoint_does_not_move_the_regular_ones() {
     let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
     let due = (1..=30).filter(|index| {
         let is_due = checkpoints.applied(*index, 10, 0);
