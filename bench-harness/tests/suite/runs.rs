@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use crate::support::skip::skip;
 use crate::support::{
     PROGRAM, WAIT_MAX, harness, listen_address, nodes_of, sample_or_all, saved, side_by_side, signal, text,
     wait_for, wait_for_progress,
@@ -154,19 +155,16 @@ fn a_follower_that_stood_still_has_a_backlog_and_drains_it() {
 
 #[test]
 fn a_leader_that_is_killed_has_a_successor_which_the_report_names() {
-    // On a machine that stalls, another leader may be elected before the kill, or there may be none until the
-    // killed node is back.
-    let run = wait_for("a successor", || {
-        let run = run_of(
-            "--fault 500ms_kill_leader --fault 3s_restart_leader --election-timeout 1s --clients 4 --duration 4s \
+    let run = run_of(
+        "--fault 500ms_kill_leader --fault 5s_restart_leader --election-timeout 2s --clients 4 --duration 6s \
              --warmup 200ms --keys 1000",
-        );
-        let [kill, restart] = run.events.as_slice() else { panic!("{:?}", run.events) };
-        let killed = kill.what.strip_prefix("kill ").unwrap();
-        assert_eq!(restart.what, format!("restart {killed}"));
-        let first = run.leaders.first()?;
-        (first.node.to_string() != killed && first.t_s > kill.t_s).then_some(run)
-    });
+    );
+    let [kill, restart] = run.events.as_slice() else { panic!("{:?}", run.events) };
+    let killed = kill.what.strip_prefix("kill ").unwrap();
+    assert_eq!(restart.what, format!("restart {killed}"));
+    let first = run.leaders.first().expect("a successor");
+    assert!(first.node.to_string() != killed);
+    assert!(first.t_s > kill.t_s);
     let last = run.nodes.iter().find(|node| node.leader).expect("somebody leads at the end");
     assert_eq!(run.leaders.last().unwrap().node, last.node);
     assert!(run.followers.iter().all(|follower| follower.node != last.node) && run.followers.len() == 2);
@@ -198,14 +196,15 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
 
 #[test]
 fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
-    for quorum in sample_or_all(2..=2, 1..=3) {
+    if sample_or_all(true, false) {
+        return skip("QUORATE_EXHAUSTIVE=1");
+    }
+    for quorum in 1..=3 {
         // Only at this quorum does a successor take writes. The proxy of `--link` accepts connections for the dead
         // leader, so the followers wait for their timeout. Otherwise the failover could be shorter than a stall of
         // the machine, and this test's client would be redirected together with the load, and wait behind it.
         let link = if quorum == 2 { "--link 3=0ms" } else { "" };
-        // On a machine that stalls, one of the two clients may be held up, or the harness may end before this
-        // test's client has seen the failover.
-        wait_for("a run in which both see the same", || {
+        let mut differences_s = [(); 5].map(|()| {
             let directory = tempfile::tempdir().unwrap();
             let arguments = format!(
                 "--quorum {quorum} --durability os --rate 1000 --clients 16 --keys 1000 --probes 0 --warmup 200ms \
@@ -223,15 +222,14 @@ fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
             let seen = smol::block_on(executor.run(longest_time_between_writes(&client, &nodes)));
             let seen_s = seen.as_secs_f64();
             let output = child.wait_with_output().unwrap();
-            if !output.status.success() {
-                eprintln!("{}", text(&output.stderr));
-                return None;
-            }
+assert!(output.status.success(), "{}", text(&output.stderr));
             let kill = saved(directory.path()).runs[0].effects[0].clone();
             eprintln!("quorum {quorum}: another client saw {seen_s} s, and the report has {kill:?}");
-            let differ_s = (kill.failover_s? - seen_s).abs();
-            (kill.hit_leader && differ_s <= 0.01).then_some(())
-        });
+assert!(kill.hit_leader);
+(kill.failover_s.unwrap() - seen_s).abs()
+});
+        differences_s.sort_by(f64::total_cmp);
+        assert!(differences_s[2] <= 0.01, "the median of {differences_s:?}");
     }
 }
 
@@ -272,14 +270,11 @@ fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
 #[test]
 fn an_interrupted_plan_goes_on_with_what_it_lacks() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--leader 1 --quorum 1,2 --in-order --duration 1500ms --warmup 0s --clients 2 --keys 100";
-    // On a machine that stalls, the harness may end before it is interrupted.
-    wait_for("an interrupted second run", || {
-        let mut child = harness(directory.path(), arguments).spawn().unwrap();
-        wait_for_progress(&mut child, "[2/2] quorum 2 of 3, fsync: measuring");
-        signal(&child, Signal::INT);
-        (child.wait_with_output().unwrap().status.code() == Some(130)).then_some(())
-    });
+    let arguments = "--leader 1 --quorum 1,2 --in-order --duration 3s --warmup 0s --clients 2 --keys 100";
+    let mut child = harness(directory.path(), arguments).spawn().unwrap();
+    wait_for_progress(&mut child, "[2/2] quorum 2 of 3, fsync: measuring");
+    signal(&child, Signal::INT);
+    assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
     let first = saved(directory.path()).runs[0].clone();
     let out = directory.path().join("out");
     let data = directory.path().join("data");

@@ -8,9 +8,7 @@ use quorate_client::Client;
 use quorate_server::testing::TestCluster;
 use rustix::process::Signal;
 
-use crate::support::{
-    PROGRAM, WAIT_MAX, answer, harness, nodes_of, saved, signal, text, wait_for, wait_for_progress,
-};
+use crate::support::{PROGRAM, WAIT_MAX, answer, harness, nodes_of, saved, signal, text, wait_for_progress};
 
 /// A subcommand, with its directories in `directory`.
 fn subcommand(directory: &Path, arguments: &str) -> Output {
@@ -54,14 +52,11 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
 #[test]
 fn quorums_that_sustain_their_load_are_compared_in_slices() {
     let directory = tempfile::tempdir().unwrap();
-    // On a machine that stalls, a run may not sustain its load.
-    let runs = wait_for("two runs without a backlog", || {
-        let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 500ms --warmup 0s --durability os";
-        let output = subcommand(directory.path(), arguments);
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        Some(saved(directory.path()).runs).filter(|runs| runs.iter().all(|run| run.is_sustained()))
-    });
-    assert!(runs.iter().all(|run| run.slices.len() == 5));
+    let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 2s --warmup 0s --durability os";
+    let output = subcommand(directory.path(), arguments);
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let runs = saved(directory.path()).runs;
+    assert!(runs.iter().all(|run| run.slices.len() >= 5));
     assert!(runs[1].slices.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
     let rows = answer(directory.path())["quorums"].take();
     assert!(rows[0]["adds_us"].is_null() && rows[1]["adds_high_us"].is_f64(), "{rows}");

@@ -250,6 +250,9 @@ fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
                     floor: 0,
                     view,
                 },
+                Request::Step(Step::Put(its)) if at == 0 && its.stamp.time < stamp.time => {
+                    Answer::Stepped { outcome: Outcome::Superseded, view: Some(view) }
+                }
                 _ => Answer::Stepped { outcome: Outcome::Done, view: Some(view) },
             })
         }));
@@ -257,5 +260,6 @@ fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
         assert_eq!(block_on(quorum.get(&members, b"key", Duration::MAX)).unwrap().stamp, expected);
         let stored = block_on(quorum.put(&members, (b"key", None), Duration::MAX)).unwrap();
         assert_eq!(stored.stamp.time, expected.unwrap_or_default().time + 1);
+        assert!(!stored.is_superseded);
     }
 }

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{SteppedDriver, client, given_time, in_time};
+use crate::fake::calls::{SteppedDriver, TIMEOUT, client, in_time};
 use crate::fake::{Fake, always, nobody, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{
@@ -116,10 +116,9 @@ fn not_ready_is_returned_at_the_deadline() {
     let (address, refused) = always(Refusal::NotReady("forming".into()));
     let client = client([address]);
     let not_ready = Error::Refused(Refusal::NotReady("forming".into()));
-    given_time(|deadline| {
-        let error = block_on(client.set("a", "1").deadline(deadline)).unwrap_err();
-        (error == not_ready && refused.try_iter().count() > 1).then_some(())
-    });
+    let error = block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
+    assert_eq!(error, not_ready);
+    assert!(refused.try_iter().count() > 1);
     assert_eq!(not_ready.kind(), ErrorKind::Retryable);
 }
 
@@ -206,72 +205,62 @@ fn the_deadline_makes_a_write_unknown_and_a_read_late() {
     let server = Fake::start();
     let client = client([&server.address]);
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
-    given_time(|deadline| {
-        let (client, began) = (client.with_deadline(deadline), Instant::now());
-        let ended = block_on(zip(client.set("a", "1"), client.get("a")));
-        assert!(began.elapsed() >= deadline);
-        (ended == (Err(unknown.clone()), Err(Error::Deadline))).then_some(())
-    });
+    let (client, began) = (client.with_deadline(TIMEOUT), Instant::now());
+    let ended = block_on(zip(client.set("a", "1"), client.get("a")));
+    assert!(began.elapsed() >= TIMEOUT);
+    assert_eq!(ended, (Err(unknown.clone()), Err(Error::Deadline)));
 }
 
 #[test]
 fn a_write_that_lacks_copies_at_the_deadline_has_its_result_also_from_a_distant_server() {
     // The server answers such writes only at the deadline that it was told. Its answers travel this long.
     const TRAVEL: Duration = Duration::from_millis(200);
-    let have_results = || {
-        let server = Fake::start();
-        let client = client([&server.address]).with_deadline(Duration::from_secs(2));
-        let script = server.script(move |mut peer| {
-            let writes = [(); 2].map(|()| {
-                let body = peer.frame().unwrap();
-                let request = parse::<Request<'_>>(&body).unwrap();
-                (request.id, request.deadline_ms)
-            });
-            let told_ms = writes.iter().map(|(_, deadline_ms)| *deadline_ms).max().unwrap();
-            thread::sleep(Duration::from_millis(told_ms.into()) + TRAVEL);
-            writes.into_iter().for_each(|(id, _)| peer.answer(id, written(20)));
+    let server = Fake::start();
+    let client = client([&server.address]).with_deadline(Duration::from_secs(2));
+    let script = server.script(move |mut peer| {
+        let writes = [(); 2].map(|()| {
+            let body = peer.frame().unwrap();
+            let request = parse::<Request<'_>>(&body).unwrap();
+            (request.id, request.deadline_ms)
         });
-        let mut progress = client.set("b", "2").progress();
-        let ended = block_on(zip(client.set("a", "1").acks(Acks::All), progress.next()));
-        script.join().unwrap();
-        matches!(ended, (Ok(_), Some(Ok(_))))
-    };
-    // A busy machine may need several tries.
-    assert!((0..5).any(|_| have_results()));
+        let told_ms = writes.iter().map(|(_, deadline_ms)| *deadline_ms).max().unwrap();
+        thread::sleep(Duration::from_millis(told_ms.into()) + TRAVEL);
+        writes.into_iter().for_each(|(id, _)| peer.answer(id, written(20)));
+    });
+    let mut progress = client.set("b", "2").progress();
+    let ended = block_on(zip(client.set("a", "1").acks(Acks::All), progress.next()));
+    script.join().unwrap();
+    assert!(matches!(ended, (Ok(_), Some(Ok(_)))), "{ended:?}");
 }
 
 #[test]
 fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
     for exactly_once in [false, true] {
-        given_time(|deadline| {
-            let server = Fake::start();
-            let builder = Client::builder().servers([&server.address]).exactly_once(exactly_once);
-            let (client, driver) = SteppedDriver::of(builder);
-            let script = server.script(move |mut peer| {
-                let mut writes = 0;
-                // On a busy machine, the client asks for a session more than once.
-                while let Some(body) = peer.frame() {
-                    let request = parse::<Request<'_>>(&body).unwrap();
-                    writes += usize::from(matches!(request.operation, Operation::Write { .. }));
-                    peer.answer(request.id, written(20));
-                }
-                writes
-            });
-            let mut late = client.set("a", "1").deadline(deadline);
-            let first_poll = block_on(poll_once(&mut late));
-            let has_waited = first_poll.is_none();
-            // This write opens the connection and the session. So the late write could be sent now, but it is
-            // not polled.
-            driver.run(client.set("b", "2")).unwrap();
-            thread::sleep(deadline);
-            let error = first_poll.unwrap_or_else(|| driver.run(late)).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
-            driver.step(); // This would send the write if it were queued.
-            drop(driver);
-            assert_eq!(script.join().unwrap(), 1, "only one write is sent");
-            // On a busy machine, the client may connect too late, and report another error. Then try again.
-            (has_waited && error == Error::Deadline).then_some(())
+        let server = Fake::start();
+        let builder = Client::builder().servers([&server.address]).exactly_once(exactly_once);
+        let (client, driver) = SteppedDriver::of(builder);
+        let script = server.script(move |mut peer| {
+            let mut writes = 0;
+            // On a busy machine, the client asks for a session more than once.
+            while let Some(body) = peer.frame() {
+                let request = parse::<Request<'_>>(&body).unwrap();
+                writes += usize::from(matches!(request.operation, Operation::Write { .. }));
+                peer.answer(request.id, written(20));
+            }
+            writes
         });
+        let mut late = client.set("a", "1").deadline(TIMEOUT);
+        assert_eq!(block_on(poll_once(&mut late)), None);
+        // This write opens the connection and the session. So the late write could be sent now, but it is
+        // not polled.
+        driver.run(client.set("b", "2")).unwrap();
+        thread::sleep(TIMEOUT);
+        let error = driver.run(late).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
+        driver.step(); // This would send the write if it were queued.
+        drop(driver);
+        assert_eq!(script.join().unwrap(), 1, "only one write is sent");
+        assert_eq!(error, Error::Deadline);
     }
 }
 

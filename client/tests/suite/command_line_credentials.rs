@@ -50,22 +50,13 @@ fn write_certificates(directory: &Path, ours: &Authority) {
 }
 
 /// Runs `quorate get a` with these options. Returns its exit code and what it has printed on standard error.
-/// A busy machine may be too slow for a short time limit, so the limit is doubled until the text has these
-/// words.
 fn told(directory: &Path, server: &str, options: &str, words: &str) -> (Option<i32>, String) {
-    let mut text = String::new();
-    for doubled in 0..6 {
-        let timeout = format!("{}ms", 500 << doubled);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["--servers", server, "--timeout", &timeout]).args(options.split_whitespace());
-        command.args(["get", "a"]).current_dir(directory).stdin(Stdio::null());
-        let output = command.output().unwrap();
-        text = String::from_utf8(output.stderr).unwrap();
-        if text.contains(words) {
-            return (output.status.code(), text);
-        }
-    }
-    panic!("{options:?}: {text:?}, and not {words:?}")
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", server]).args(options.split_whitespace());
+    let output = command.args(["get", "a"]).current_dir(directory).stdin(Stdio::null()).output().unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(text.contains(words), "{options:?}: {text:?}, and not {words:?}");
+    (output.status.code(), text)
 }
 
 #[test]

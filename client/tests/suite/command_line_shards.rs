@@ -28,21 +28,14 @@ fn json(servers: &str, arguments: &[&str]) -> Json {
     serde_json::from_str(&quorate(servers, &[arguments, &["--format", "json"]].concat()).printed()).unwrap()
 }
 
-/// Runs a command that has to wait for its time limit. A busy machine may be too slow for a short one, so the limit
-/// is doubled until the exit code and the output are as expected. Returns standard output.
+/// Runs a command that has to wait for its time limit. Returns standard output.
 pub(crate) fn waits(token: &str, servers: &str, line: &str, code: i32, words: &[&str]) -> String {
-    let mut last = Default::default();
-    for doubled in 0..6 {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["--servers", servers, "--timeout", &format!("{}ms", 500 << doubled)]);
-        command.args(line.split(' ')).env("QUORATE_TOKEN", token);
-        last = ended(command.ended());
-        let text = format!("{}{}", last.1, last.2).replace('\n', " ");
-        if last.0 == Some(code) && words.iter().all(|words| text.contains(words)) {
-            return last.1;
-        }
-    }
-    panic!("{line}: {last:?}")
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", servers, "--timeout", "2s"]).args(line.split(' ')).env("QUORATE_TOKEN", token);
+    let (exit, output, errors) = ended(command.ended());
+    let text = format!("{output}{errors}").replace('\n', " ");
+    assert!(exit == Some(code) && words.iter().all(|words| text.contains(words)), "{line}: {exit:?} {text}");
+    output
 }
 
 #[test]

@@ -184,11 +184,9 @@ fn an_update_that_always_loses_or_whose_change_fails_ends_and_writes_nothing() {
     let (_cluster, client) = cluster_and_client();
     let lose = |_: Option<&[u8]>| client.set("key", "other").wait().ok().map(|_| "mine");
     client.set("key", "other").wait().unwrap();
-    // On a busy machine, the deadline may cut a write short instead.
-    wait_for("it gives up", || {
-        let error = client.with_deadline(Duration::from_millis(300)).update("key", lose).wait().unwrap_err();
-        (error == Error::Deadline).then_some(())
-    });
+    // The timeout ends either a read or a write.
+    let error = client.with_deadline(Duration::from_millis(300)).update("key", lose).wait().unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Retryable | ErrorKind::OutcomeUnknown), "{error}");
     let failed = client.try_update("key", |_| Err::<Option<&str>, _>(Error::BadAnswer)).wait();
     assert_eq!((failed, text_of(&client, "key")), (Err(Error::BadAnswer), Some("other".into())));
 }

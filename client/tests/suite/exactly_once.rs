@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use crate::fake::calls::{given_time, in_time, patient};
+use crate::fake::calls::{TIMEOUT, in_time, patient};
 use crate::fake::{Fake, not_leader, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{
@@ -200,27 +200,21 @@ fn a_write_that_may_have_been_done_is_unknown_when_its_session_has_expired_and_t
 
 #[test]
 fn a_write_that_may_have_been_done_is_never_told_as_refused() {
-    given_time(|deadline| {
-        let server = Fake::start();
-        let client = client(&[&server]);
-        let (arrived, has_arrived) = channel();
-        thread::spawn(move || {
-            let mut peer = server.peer();
-            peer.open_session(9);
-            peer.write();
-            let _ = arrived.send(()); // This fails if the attempt is over.
-            peer.close();
-            let mut peer = server.peer();
-            while let Some(body) = peer.frame() {
-                let id = parse::<Request<'_>>(&body).unwrap().id;
-                peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
-            }
-        });
-        let error = block_on(client.set("a", "1").deadline(deadline)).unwrap_err();
-        assert!(!matches!(error, Error::Refused(_)), "{error}");
-        assert!(has_arrived.try_recv().is_err() || error.kind() == ErrorKind::OutcomeUnknown, "{error}");
-        matches!(error, Error::OutcomeUnknown(Unknown { why: Why::ConnectionLost(_), .. })).then_some(())
+    let server = Fake::start();
+    let client = client(&[&server]);
+    thread::spawn(move || {
+        let mut peer = server.peer();
+        peer.open_session(9);
+        peer.write();
+        peer.close();
+        let mut peer = server.peer();
+        while let Some(body) = peer.frame() {
+            let id = parse::<Request<'_>>(&body).unwrap().id;
+            peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
+        }
     });
+    let error = block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
+    assert!(matches!(error, Error::OutcomeUnknown(Unknown { why: Why::ConnectionLost(_), .. })));
 }
 
 #[test]
@@ -335,14 +329,11 @@ fn a_write_whose_session_finds_no_place_is_refused_at_once_if_that_is_wanted() {
 fn writes_that_wait_for_a_session_say_nothing_of_the_bound_on_calls_in_flight() {
     let server = Fake::start();
     let client = client(&[&server]);
-    given_time(|deadline| {
-        let client = client.with_deadline(deadline);
-        let writes = zip(client.set("a", "1"), zip(client.set("b", "2"), client.set("c", "3")));
-        let (first, (second, third)) = in_time(writes);
-        let errors = [first, second, third].map(Result::unwrap_err);
-        assert!(errors.iter().all(|error| *error != Error::InFlight), "{errors:?}");
-        errors.iter().all(|error| *error == Error::Deadline).then_some(())
-    });
+    let client = client.with_deadline(TIMEOUT);
+    let writes = zip(client.set("a", "1"), zip(client.set("b", "2"), client.set("c", "3")));
+    let (first, (second, third)) = in_time(writes);
+    let errors = [first, second, third].map(Result::unwrap_err);
+    assert_eq!(errors, [const { Error::Deadline }; 3]);
     assert_eq!(Error::Deadline.kind(), ErrorKind::Retryable);
 }
 
@@ -427,14 +418,9 @@ fn a_session_is_opened_also_if_that_takes_longer_than_each_write_may() {
 
 #[test]
 fn a_brief_first_write_passes_by_a_server_that_hangs() {
-    // The deadline is too short for the client to notice that the first server hangs. A busy machine may need
-    // several tries.
-    let is_passed_by = || {
-        let hung = Fake::hung();
-        let client = Client::builder().servers([hung.address.clone(), store()]).connect().unwrap();
-        block_on(client.set("a", "1").deadline(Duration::from_millis(800))).is_ok()
-    };
-    assert!((0..20).any(|_| is_passed_by()));
+    let hung = Fake::hung();
+    let client = Client::builder().servers([hung.address.clone(), store()]).connect().unwrap();
+    block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap();
 }
 
 #[test]
@@ -457,8 +443,7 @@ fn a_session_is_opened_also_if_that_takes_longer_than_half_the_time_of_each_writ
             }
         }
     });
-    let done = (0..10).find_map(|_| block_on(client.set("a", "1")).ok());
-    assert!(done.is_some(), "no write is ever done");
+    block_on(client.set("a", "1")).unwrap();
     drop(client);
     script.join().unwrap();
 }

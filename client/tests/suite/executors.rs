@@ -5,10 +5,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::alone::alone;
-use crate::fake::calls::given_time;
+use crate::fake::calls::TIMEOUT;
 use crate::fake::{Fake, nobody, store, written};
 use async_io::Timer;
 use futures_lite::future::poll_once;
@@ -99,51 +99,42 @@ impl Wake for HoldingUp {
 #[test]
 fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_told_it() {
     let Some(()) = alone() else { return };
-    given_time(|deadline| {
-        let server = Fake::start();
-        let builder = Client::builder().servers([&server.address]).exactly_once(false);
-        let (client, driver) = builder.build().unwrap();
-        let ((rest, rests), (answered, is_answered)) = (channel(), channel());
-        let script = server.script(move |mut peer| {
-            peer.pong();
-            let id = peer.id();
-            rests.recv().unwrap();
-            peer.answer(id, written(1));
-            answered.send(()).unwrap();
-            peer
-        });
-        let executor = LocalExecutor::new();
-        let _driver = executor.spawn(driver);
-        executor.run(client.ping()).wait().unwrap();
-        let began = Instant::now();
-        let mut write = Box::pin(client.set("a", "1").deadline(deadline));
-        assert!(poll_once(write.as_mut()).wait().is_none());
-        while executor.try_tick() {}
-        let is_open = began.elapsed() < deadline;
-        // From here on, the async runtime is blocked, so no task learns that a socket is readable. The same
-        // happens when a paused machine continues, and the driver is the first task that runs.
-        let ((holds, is_held), (go_on, goes_on)) = (channel(), channel());
-        let holding_up = Waker::from(Arc::new(HoldingUp { holds, goes_on: Mutex::new(goes_on) }));
-        let mut timer = Timer::after(Duration::from_millis(1));
-        let is_early = Pin::new(&mut timer).poll(&mut Context::from_waker(&holding_up)).is_pending();
-        if is_early {
-            is_held.recv().unwrap();
-        }
-        rest.send(()).unwrap();
-        is_answered.recv().unwrap();
-        thread::sleep(2 * deadline);
-        let mut other = Box::pin(client.ping());
-        let mut context = Context::from_waker(Waker::noop());
-        assert!(other.as_mut().poll(&mut context).is_pending(), "it wakes the driver");
-        while executor.try_tick() {}
-        let written = write.as_mut().poll(&mut context);
-        drop(go_on);
-        script.join().unwrap();
-        match written {
-            Poll::Ready(written) if is_early && is_open => Some(written.unwrap()),
-            _ => None,
-        }
+    let server = Fake::start();
+    let builder = Client::builder().servers([&server.address]).exactly_once(false);
+    let (client, driver) = builder.build().unwrap();
+    let ((rest, rests), (answered, is_answered)) = (channel(), channel());
+    let script = server.script(move |mut peer| {
+        peer.pong();
+        let id = peer.id();
+        rests.recv().unwrap();
+        peer.answer(id, written(1));
+        answered.send(()).unwrap();
+        peer
     });
+    let executor = LocalExecutor::new();
+    let _driver = executor.spawn(driver);
+    executor.run(client.ping()).wait().unwrap();
+    let mut write = Box::pin(client.set("a", "1").deadline(TIMEOUT));
+    assert!(poll_once(write.as_mut()).wait().is_none());
+    while executor.try_tick() {}
+    // From here on, the async runtime is blocked, so no task learns that a socket is readable. The same
+    // happens when a paused machine continues, and the driver is the first task that runs.
+    let ((holds, is_held), (go_on, goes_on)) = (channel(), channel());
+    let holding_up = Waker::from(Arc::new(HoldingUp { holds, goes_on: Mutex::new(goes_on) }));
+    let mut timer = Timer::after(TIMEOUT);
+    assert!(Pin::new(&mut timer).poll(&mut Context::from_waker(&holding_up)).is_pending());
+    is_held.recv().unwrap();
+    rest.send(()).unwrap();
+    is_answered.recv().unwrap();
+    thread::sleep(TIMEOUT);
+    let mut other = Box::pin(client.ping());
+    let mut context = Context::from_waker(Waker::noop());
+    assert!(other.as_mut().poll(&mut context).is_pending(), "it wakes the driver");
+    while executor.try_tick() {}
+    let written = write.as_mut().poll(&mut context);
+    drop(go_on);
+    script.join().unwrap();
+    assert!(matches!(written, Poll::Ready(Ok(_))), "{written:?}");
 }
 
 /// A task that only its wakers own, as in simple executors.

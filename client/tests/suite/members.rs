@@ -3,7 +3,7 @@
 
 use std::thread;
 
-use crate::fake::calls::{client, given_time, in_time};
+use crate::fake::calls::{TIMEOUT, client, in_time};
 use crate::fake::cluster::{address, cluster};
 use crate::fake::{Fake, Peer, always, node, not_leader, status, store};
 use quorate_client::blocking::Wait;
@@ -89,10 +89,8 @@ fn a_change_that_was_only_refused_was_not_made() {
     let not_ready = Refusal::NotReady("it has not caught up".into());
     let (address, _refused) = always(not_ready.clone());
     let busy = client([address]);
-    given_time(|deadline| {
-        let error = in_time(busy.with_deadline(deadline).configure(CHANGE)).unwrap_err();
-        (error == Error::Refused(not_ready.clone())).then_some(())
-    });
+    let error = in_time(busy.with_deadline(TIMEOUT).configure(CHANGE)).unwrap_err();
+    assert_eq!(error, Error::Refused(not_ready.clone()));
     let cluster = cluster(3, 2);
     let client = client([&cluster.address]);
     let error = in_time(client.configure(ConfigurationChange::SetQuorum(4))).unwrap_err();
@@ -104,13 +102,12 @@ fn a_change_that_was_only_refused_was_not_made() {
 fn a_change_without_any_answer_has_an_unknown_outcome() {
     let silent = Fake::start();
     let client = client([&silent.address]);
-    given_time(|deadline| {
-        let client = client.with_deadline(deadline);
-        let asked = in_time(client.members()).unwrap_err();
-        let changed = in_time(client.configure(CHANGE)).unwrap_err();
-        let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
-        (asked == Error::Deadline && changed == unknown).then_some(())
-    });
+    let client = client.with_deadline(TIMEOUT);
+    let asked = in_time(client.members()).unwrap_err();
+    let changed = in_time(client.configure(CHANGE)).unwrap_err();
+    let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
+    assert_eq!(asked, Error::Deadline);
+    assert_eq!(changed, unknown);
 }
 
 #[test]

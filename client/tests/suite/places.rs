@@ -4,7 +4,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{brief, client, given_time, in_time};
+use crate::fake::calls::{TIMEOUT, brief, client, in_time};
 use crate::fake::{Fake, store, written};
 use futures_lite::future::{block_on, or, poll_once, zip};
 use quorate_client::{Acks, Client, Error};
@@ -134,29 +134,26 @@ fn a_server_is_told_only_the_time_that_is_left_of_a_call_that_has_waited_for_a_p
 
 #[test]
 fn a_write_that_is_polled_too_late_to_take_its_free_place_is_not_sent() {
-    let error = given_time(|deadline| {
-        let server = Fake::with_in_flight_max(1);
-        let client = client([&server.address]);
-        let (polled, are_polled) = channel();
-        let script = server.script(move |mut peer| {
-            peer.pong(); // Now the client knows the server's limit on calls.
-            let id = peer.id();
-            are_polled.recv().unwrap();
-            peer.answer(id, written(1));
-            assert_eq!(peer.frame(), None, "only one write is sent");
-        });
-        block_on(client.ping()).unwrap();
-        let (mut first, mut late) = (client.set("a", "1"), client.set("b", "2").deadline(deadline));
-        assert_eq!(block_on(poll_once(&mut first)), None);
-        let is_waiting = block_on(poll_once(&mut late)).is_none();
-        polled.send(()).unwrap();
-        in_time(first).unwrap();
-        thread::sleep(deadline);
-        let error = is_waiting.then(|| in_time(late).unwrap_err());
-        drop(client);
-        script.join().unwrap();
-        error
+    let server = Fake::with_in_flight_max(1);
+    let client = client([&server.address]);
+    let (polled, are_polled) = channel();
+    let script = server.script(move |mut peer| {
+        peer.pong(); // Now the client knows the server's limit on calls.
+        let id = peer.id();
+        are_polled.recv().unwrap();
+        peer.answer(id, written(1));
+        assert_eq!(peer.frame(), None, "only one write is sent");
     });
+    block_on(client.ping()).unwrap();
+    let (mut first, mut late) = (client.set("a", "1"), client.set("b", "2").deadline(TIMEOUT));
+    assert_eq!(block_on(poll_once(&mut first)), None);
+    assert_eq!(block_on(poll_once(&mut late)), None);
+    polled.send(()).unwrap();
+    in_time(first).unwrap();
+    thread::sleep(TIMEOUT);
+    let error = in_time(late).unwrap_err();
+    drop(client);
+    script.join().unwrap();
     assert_eq!(error, Error::InFlight);
 }
 

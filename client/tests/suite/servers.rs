@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{brief, client, given_time, in_time, patient};
+use crate::fake::calls::{TIMEOUT, brief, client, in_time, patient};
 use crate::fake::{Fake, always, nobody, not_leader, refusing, store, value, written};
 use async_io::Timer;
 use futures_lite::future::{block_on, zip};
@@ -122,22 +122,18 @@ fn writes_that_lack_a_quorum_send_no_later_call_to_a_server_that_hangs() {
 #[test]
 fn a_server_that_accepts_and_says_nothing_is_left_also_before_its_connection_has_failed() {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-    given_time(|deadline| {
-        let builder = Client::builder().servers([hung.local_addr().unwrap().to_string(), store()]);
-        let builder = builder.connect_timeout(Duration::from_secs(60)).deadline(deadline);
-        block_on(builder.connect().unwrap().get("a")).ok()
-    });
+    let builder = Client::builder().servers([hung.local_addr().unwrap().to_string(), store()]);
+    let builder = builder.connect_timeout(Duration::from_secs(60)).deadline(4 * TIMEOUT);
+    block_on(builder.connect().unwrap().get("a")).unwrap();
 }
 
 #[test]
 fn a_write_without_a_session_does_not_spend_all_its_time_on_a_server_that_accepts_and_says_nothing() {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = [hung.local_addr().unwrap().to_string(), store()];
-    given_time(|deadline| {
-        let builder = Client::builder().servers(&servers).exactly_once(false);
-        let client = builder.connect_timeout(Duration::from_secs(60)).deadline(deadline).connect().unwrap();
-        block_on(client.set("a", "1")).ok()
-    });
+    let builder = Client::builder().servers(&servers).exactly_once(false);
+    let client = builder.connect_timeout(Duration::from_secs(60)).deadline(4 * TIMEOUT).connect().unwrap();
+    block_on(client.set("a", "1")).unwrap();
 }
 
 #[test]
@@ -259,17 +255,15 @@ fn nobody_there_is_an_error_that_says_what_was_met() {
 #[test]
 fn what_a_server_has_answered_is_said_although_another_one_is_not_there() {
     let no_leader = Error::Refused(Refusal::NotLeader { leader: None });
-    given_time(|deadline| {
-        let server = Fake::start();
-        let client = client([server.address.clone(), nobody()]);
-        server.script(move |mut peer| {
-            peer.answer_next(not_leader(None));
-            peer.close();
-            // From here on, the server closes each connection at once.
-        });
-        let error = block_on(client.get("a").deadline(deadline)).unwrap_err();
-        (error == no_leader).then_some(())
+    let server = Fake::start();
+    let client = client([server.address.clone(), nobody()]);
+    server.script(move |mut peer| {
+        peer.answer_next(not_leader(None));
+        peer.close();
+        // From here on, the server closes each connection at once.
     });
+    let error = block_on(client.get("a").deadline(TIMEOUT)).unwrap_err();
+    assert_eq!(error, no_leader);
     assert_eq!(no_leader.kind(), ErrorKind::Retryable);
 }
 
@@ -321,11 +315,9 @@ fn a_server_by_an_ipv6_address_and_with_spaces_around_it_is_reached() {
     let Ok(listener) = TcpListener::bind("[::1]:0") else { return };
     listener.set_nonblocking(true).unwrap();
     let client = client([format!(" {} ", listener.local_addr().unwrap())]);
-    given_time(|deadline| {
-        let error = block_on(client.with_deadline(deadline).get("a")).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Retryable, "it says nothing");
-        listener.accept().ok()
-    });
+    let error = block_on(client.with_deadline(TIMEOUT).get("a")).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Retryable, "it says nothing");
+    listener.accept().unwrap();
 }
 
 #[test]
@@ -345,16 +337,14 @@ fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
     let is_said = |error: &Error| matches!(error, Error::Unreachable(_)) && error.to_string().contains(&said);
     // In the first case the connection attempt fails before the call ends, and in the second case after it.
     for fails_first in [true, false] {
-        given_time(|deadline| {
-            let connect_timeout = if fails_first { deadline / 3 } else { Duration::from_secs(60) };
-            let builder = Client::builder().servers([&address]).deadline(deadline);
-            let client = builder.connect_timeout(connect_timeout).connect().unwrap();
-            let errors = [
-                block_on(client.set("a", "1")).unwrap_err(),
-                block_on(client.get("a")).unwrap_err(),
-                block_on(client.watch_key(b"a").next()).unwrap().unwrap_err(),
-            ];
-            errors.iter().all(is_said).then_some(())
-        });
+        let connect_timeout = if fails_first { TIMEOUT / 3 } else { Duration::from_secs(60) };
+        let builder = Client::builder().servers([&address]).deadline(TIMEOUT);
+        let client = builder.connect_timeout(connect_timeout).connect().unwrap();
+        let errors = [
+            block_on(client.set("a", "1")).unwrap_err(),
+            block_on(client.get("a")).unwrap_err(),
+            block_on(client.watch_key(b"a").next()).unwrap().unwrap_err(),
+        ];
+        assert!(errors.iter().all(is_said));
     }
 }

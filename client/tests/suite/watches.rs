@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{given_time, in_time, patient};
+use crate::fake::calls::{TIMEOUT, in_time, patient};
 use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, refusing, token, value};
 use futures_lite::future::{block_on, or, poll_once};
 use quorate_client::{Change, Client, Consistency, Error, ErrorKind, Event, Refusal, Watch, limits, prefix};
@@ -53,10 +53,8 @@ fn a_watch_goes_on_at_a_replica_whose_connection_broke_if_no_other_remembers() {
 #[test]
 fn a_watch_that_only_an_unreachable_replica_could_remember_is_over_at_its_deadline() {
     let client = client([nobody(), always(forgotten()).0]);
-    let mut watch = given_time(|deadline| {
-        let mut watch = watch_after_10(&client.with_deadline(deadline));
-        (next(&mut watch).unwrap_err() == Error::Refused(forgotten())).then_some(watch)
-    });
+    let mut watch = watch_after_10(&client.with_deadline(TIMEOUT));
+    assert_eq!(next(&mut watch).unwrap_err(), Error::Refused(forgotten()));
     assert!(block_on(watch.next()).is_none());
 }
 

@@ -239,12 +239,9 @@ fn a_running_cluster_moves_to_tls_with_two_restarts_of_each_node() {
     let leader = cluster.addresses.client(1).to_string();
     let with_tls = client(&leader, &everybody.client(), AT_ONCE);
     let plain = cluster.client();
-    // The client tries until its deadline, and names the cause only if its last attempt has ended by then.
-    let hasty = with_tls.with_deadline(Duration::from_millis(300));
-    wait_for("the cause", || {
-        let error = smol::block_on(hasty.ping()).unwrap_err().to_string();
-        error.contains("the other side does not use TLS").then_some(())
-    });
+    let hasty = with_tls.with_deadline(Duration::from_secs(2));
+    let error = smol::block_on(hasty.ping()).unwrap_err().to_string();
+    assert!(error.contains("the other side does not use TLS"));
 
     for options in [&["--tls-optional"][..], &[]] {
         for node in [2, 3, 1] {

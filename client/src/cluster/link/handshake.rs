@@ -314,12 +314,9 @@ mod tests {
 
     #[test]
     fn of_a_name_with_several_addresses_one_that_is_far_away_is_reached() {
-        let is_reached = |timeout: Duration| {
-            let addresses = [(); 3].map(|()| welcoming(timeout * 2 / 5));
-            async_io::block_on(greet_any(&addresses, &settings(timeout), &|| {})).is_ok()
-        };
-        // A busy machine may need more time.
-        assert!((0..5).any(|doubled| is_reached(Duration::from_millis(250 << doubled))));
+        let timeout = Duration::from_secs(3);
+        let addresses = [(); 3].map(|()| welcoming(timeout * 2 / 5));
+        async_io::block_on(greet_any(&addresses, &settings(timeout), &|| {})).unwrap();
     }
 
     #[test]
@@ -375,16 +372,13 @@ mod tests {
 
     #[test]
     fn a_server_whose_address_is_found_late_has_time_to_answer() {
-        let is_reached = |timeout: Duration| {
-            let takes = timeout * 3 / 5;
-            let search = async move {
-                Timer::after(takes).await;
-                (Ok(vec![welcoming(takes)]), Instant::now())
-            };
-            let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
-            async_io::block_on(connect(&mut name, &settings(timeout), 0, || {})).is_ok()
+        let timeout = Duration::from_secs(3);
+        let takes = timeout * 3 / 5;
+        let search = async move {
+            Timer::after(takes).await;
+            (Ok(vec![welcoming(takes)]), Instant::now())
         };
-        // A busy machine may need more time.
-        assert!((0..5).any(|doubled| is_reached(Duration::from_millis(250 << doubled))));
+        let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
+        async_io::block_on(connect(&mut name, &settings(timeout), 0, || {})).unwrap();
     }
 }

@@ -26,16 +26,10 @@ pub(crate) fn error(assert: &Assert) -> String {
     text
 }
 
-/// Runs a command with longer and longer timeouts until it ends with this code. A busy machine may be too
-/// slow for the first ones.
+/// Runs a command that may wait for its timeout, and must end with this code.
 pub(crate) fn ends_with(code: i32, server: &str, arguments: &[&str]) -> Assert {
-    let timeouts = (0..7).map(|doubled| format!("{}ms", 300 << doubled));
-    let mut ended = timeouts.map(|timeout| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(["--servers", server, "--timeout", &timeout]).args(arguments).assert()
-    });
-    let expected = ended.find(|ended| ended.get_output().status.code() == Some(code));
-    expected.unwrap_or_else(|| panic!("it never ends with {code}: {arguments:?}"))
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", server, "--timeout", "2s"]).args(arguments).assert().code(code)
 }
 
 /// Runs a command with input.

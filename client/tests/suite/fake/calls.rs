@@ -51,13 +51,8 @@ pub(crate) fn brief(client: &Client) -> Client {
     client.with_deadline(Duration::from_millis(150))
 }
 
-/// Tries a call with different deadlines until it has the expected result. A busy machine may be too slow for
-/// the short timeouts. With the long ones, the client may give up a hanging server before the expected
-/// result comes. So each deadline is tried several times.
-pub(crate) fn given_time<T>(attempt: impl FnMut(Duration) -> Option<T>) -> T {
-    let mut deadlines = (0..32).map(|attempt| Duration::from_millis(150 << (attempt % 8)));
-    deadlines.find_map(attempt).expect("it comes to that, if it has the time")
-}
+/// The timeout of a call that a test lets time out. Even a busy machine exchanges a few messages within it.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the result of a call, which must come within 20 s.
 pub(crate) fn in_time<T>(call: impl Future<Output = T>) -> T {

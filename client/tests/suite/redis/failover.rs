@@ -150,17 +150,14 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
     let mut shards = crate::shards::builder(1).start_shards(3).unwrap();
     let node = shards[0].leader().unwrap();
     for (order, after_unknown) in [("connection", "-UNAVAILABLE"), ("slot", "+OK")] {
-        let proxy = impatient_with(&shards[0], "500ms", &["--order", order, "--split-across-slots"]);
+        let proxy = impatient_with(&shards[0], "2s", &["--order", order, "--split-across-slots"]);
         let mut raw = proxy.connect();
         let mut expect = |commands: &str, expected: &[&str]| {
-            // On a busy machine, a healthy shard can be late, too.
-            wait_for(commands, || {
-                wait_for("all serve", || (raw.ask("MSET a 1 b 1 c 1") == "+OK").then_some(()));
-                shards[0].pause(node).unwrap();
-                let replies = raw.ask(commands);
-                shards[0].resume(node).unwrap();
-                (kinds(&replies) == expected).then_some(())
-            });
+            wait_for("all serve", || (raw.ask("MSET a 1 b 1 c 1") == "+OK").then_some(()));
+            shards[0].pause(node).unwrap();
+            let replies = raw.ask(commands);
+            shards[0].resume(node).unwrap();
+            assert_eq!(kinds(&replies), expected);
         };
         let round = ["-UNAVAILABLE", "$1", "-UNAVAILABLE", ":2", "+OK", "+PONG"];
         expect(

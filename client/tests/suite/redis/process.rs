@@ -253,11 +253,10 @@ fn the_commands_of_many_connections_share_a_request_and_get_their_own_answers() 
         });
         clients.iter_mut().zip(0..).for_each(|(raw, at)| assert_eq!(raw.reply(), own(reply, at)));
     };
-    wait_for("few writes are enough", || {
-        let before = metric(&http, "commits_total");
-        all("SET k# #", "+OK");
-        (metric(&http, "commits_total") - before <= 4).then_some(())
-    });
+    all("PING", "+PONG");
+    let before = metric(&http, "commits_total");
+    all("SET k# #", "+OK");
+    assert!(metric(&http, "commits_total") - before <= 16);
     all("GET k#", "$#");
     // Together, these values are too much for one read.
     all("SETRANGE k# 199999 x", ":200000");

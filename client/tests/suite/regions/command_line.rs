@@ -195,12 +195,10 @@ fn leaderless_commands_need_no_single_member_and_say_if_a_write_is_superseded() 
     let all = &addresses.join(",");
     let members = clusters.iter().map(connect).collect();
     let ahead = Leaderless::new(members, 3, 3, Mode::OneRound).unwrap().clock_offset(900_000);
-    let (_, _, said) = wait_for("a write follows one from a faster clock soon enough", || {
-        ahead.set("s/raced", "first").wait().unwrap();
-        let ended =
-            ended(command(all, "set s/raced second --leaderless 2,2 --rounds 1 --format json").ended());
-        ended.1.contains(r#""superseded":true"#).then_some(ended)
-    });
+    ahead.set("s/raced", "first").wait().unwrap();
+    let (_, printed, said) =
+        ended(command(all, "set s/raced second --leaderless 2,2 --rounds 1 --format json").ended());
+    assert!(printed.contains(r#""superseded":true"#), "{printed}");
     assert!(said.starts_with("quorate: superseded: "), "{said}");
     assert_eq!(run(all, "get s/raced --leaderless 2,2"), "first\n");
     assert_eq!(json(all, "set s/raced third --leaderless 2,2")["superseded"], false);
