@@ -25,7 +25,7 @@ pub(super) struct Base {
     pub(super) settings: NodeSettings,
     /// The shard that this node was started for. Once its cluster has joined, the log says which it is.
     pub(super) shard: ShardId,
-    /// Whether it serves no key until then.
+    /// Whether this node serves no key until its cluster has joined as a shard.
     pub(super) waits_to_join: bool,
     pub(super) members: Members,
     pub(super) access: Access,
@@ -81,14 +81,14 @@ impl Base {
             }
             Event::Message { from, message, .. } => {
                 self.metrics.received.count(message);
-                return formation.is_shown_by(from.node);
+                return formation.learn_formed_from_message(from.node);
             }
             _ => {}
         }
         false
     }
 
-    /// Takes an answer of the log. Returns the batch that has become durable, if it says so.
+    /// Handles an event of the log. Returns the batch that the event reports as durable, if any.
     pub(super) fn log_event(&mut self, event: LogEvent) -> Option<Durable> {
         let answer = self.storage.log_event(event);
         let durable = self.or_fail(answer)??;
@@ -96,7 +96,7 @@ impl Base {
         Some(durable)
     }
 
-    /// Whether a heartbeat interval has passed since this last said so.
+    /// Whether a heartbeat interval has passed since this method last returned true.
     pub(super) fn is_sweep_due(&mut self, now: Time) -> bool {
         let is_due = now.saturating_sub(self.swept) >= self.settings.heartbeat;
         if is_due {
@@ -123,7 +123,7 @@ impl Base {
         is_stored
     }
 
-    /// Stores the protocol versions of the members, which are `nodes`. That can wait for a disk in trouble.
+    /// Stores the protocol versions of the members, which are `nodes`. Does nothing while the disk is full or stalled.
     pub(super) fn store_versions(&mut self, now: Time, nodes: NodeSet, effects: &mut impl Effects) {
         if self.storage.disk.obstacle().is_none() {
             let stored = self.members.links.versions.store(now, nodes, effects);
@@ -214,12 +214,12 @@ impl Context<'_> {
         self.base.members.not_leader(self.replica)
     }
 
-    /// Whether this node will learn what further entries the others hold: it leads, and is not stopping.
+    /// Whether this node will learn which further entries its followers hold: it leads, and is not stopping.
     pub(super) fn goes_on_leading(&self) -> bool {
         self.replica.is_leader() && !self.base.is_stopping
     }
 
-    /// Refuses an operation for which the client's user lacks the right now.
+    /// Refuses an operation for which the client's user currently lacks the permission.
     pub(super) fn check_permissions(
         &mut self,
         client: ClientId,

@@ -85,7 +85,7 @@ pub trait Effects {
     /// Stores the term and the vote that this node has promised. Returns when they are durable (R5).
     fn store_hard_state(&mut self, hard_state: HardState) -> Result<(), DirectoryError>;
 
-    /// Stores that this node leads in the term of `promise`, and returns when this is durable. At n = 1, this
+    /// Stores that this node leads in the term of `hard_state`, and returns when this is durable. At n = 1, this
     /// record lets the node lead again after a restart without votes (docs/internals/replication.md#at-n--1).
     fn store_led(&mut self, hard_state: HardState) -> Result<(), DirectoryError>;
 
@@ -96,7 +96,7 @@ pub trait Effects {
     /// Stores the members of the cluster. Returns when they are durable (R26).
     fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError>;
 
-    /// Stores that this node differs from a majority. Returns when this is durable (R31).
+    /// Stores that this node's data differs from that of a majority. Returns when this is durable (R31).
     fn store_diverged(&mut self) -> Result<(), DirectoryError> {
         Ok(())
     }
@@ -106,7 +106,7 @@ pub trait Effects {
         Ok(())
     }
 
-    /// The same for release 0.1.2, because the node's region is upgraded.
+    /// Stores that release 0.1.2 cannot read this node's data, because the node's region is upgraded.
     fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
         Ok(())
     }

@@ -17,25 +17,25 @@ use crate::replica::{Replica, Time};
 use crate::store::ExpiryKey;
 
 /// The most keys in one entry.
-const KEYS_MAX: usize = 1024;
+const ENTRY_KEYS_MAX: usize = 1024;
 
 /// An entry ends with the key that brings its keys to this size in bytes.
 const ENTRY_BYTES: usize = 64 << 10;
 
-/// The same for their values. Freeing them takes time, and an entry is applied without a break.
+/// An entry also ends once its keys' values have this many bytes, as freeing them blocks the event loop.
 const FREED_BYTES: usize = 8 << 20;
 
 /// The most entries that one tick appends.
-const ENTRIES_MAX: usize = 16;
+const ENTRIES_PER_TICK_MAX: usize = 16;
 
 /// Removes the due keys that no client asks for: one entry of them for each tick.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
     /// The last entry that was appended. Until it is applied, the store would name the same keys again.
     last: (Term, Index),
-    /// The ticks since then. The next entries make up for them.
+    /// The ticks since the last search for due keys. The next search may append one entry for each tick.
     ticks: usize,
-    /// Where a shard goes on among the due keys. Those of a move stay there for long, and must not hide the others.
+    /// Where a shard resumes its search for due keys. Moving keys stay due for long, and must not hide later keys.
     from: Option<ExpiryKey>,
 }
 
@@ -44,14 +44,14 @@ impl Expiry {
         if !replica.is_leader() || base.storage.store.expiring_keys() == 0 {
             return;
         }
-        self.ticks = ENTRIES_MAX.min(self.ticks + 1);
+        self.ticks = ENTRIES_PER_TICK_MAX.min(self.ticks + 1);
         if self.last > (replica.term(), replica.applied()) {
             return;
         }
         let Ok(time) = base.members.clocks.time_for_entry(*now, replica, effects) else { return };
         let (store, mut last) = (&base.storage.store, None);
         let mut examined =
-            store.due(self.from, time).take(ENTRIES_MAX * KEYS_MAX).inspect(|(at, _)| last = Some(*at));
+            store.due(self.from, time).take(ENTRIES_PER_TICK_MAX * ENTRY_KEYS_MAX).inspect(|(at, _)| last = Some(*at));
         let mut due = examined.by_ref().map(|(_, key)| key).filter(|key| store.may_expire(key));
         for _ in 0..std::mem::take(&mut self.ticks) {
             // After a refusal, a later tick tries again.
@@ -74,7 +74,7 @@ pub(super) fn remove<'a>(
     due: &mut impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<Index>, Refusal> {
     let (mut keys, mut bytes, mut freed) = (Vec::new(), 0, 0);
-    while keys.len() < KEYS_MAX
+    while keys.len() < ENTRY_KEYS_MAX
         && bytes < ENTRY_BYTES
         && freed < FREED_BYTES
         && let Some(key) = due.next()

@@ -1,4 +1,4 @@
-//! A node whose cluster has not formed. It has no replica, so it only says how it is, and refuses the rest.
+//! A node whose cluster has not formed. It has no replica, so it only reports its state, and refuses other requests.
 
 use quorate_protocol::extension;
 use quorate_protocol::response::{Outcome, Refusal};
@@ -16,20 +16,20 @@ use crate::replica::Time;
 pub(super) fn handle(base: &mut Base, now: Time, event: Event<'_>, effects: &mut impl Effects) {
     match event {
         Event::Tick if base.is_sweep_due(now) => base.sweep(now, base.members.formation.nodes(), false),
-        Event::Request { client, request } => take(base, now, client, &request, effects),
+        Event::Request { client, request } => handle_request(base, now, client, &request, effects),
         Event::Log(event) => _ = base.log_event(event),
         _ => {}
     }
 }
 
-fn take(base: &mut Base, now: Time, client: ClientId, request: &Request<'_>, effects: &mut impl Effects) {
+fn handle_request(base: &mut Base, now: Time, client: ClientId, request: &Request<'_>, effects: &mut impl Effects) {
     let requester = Requester::new(now, client, request);
-    if let Err(refusal) = answer(base, requester, &request.operation, effects) {
+    if let Err(refusal) = answer_request(base, requester, &request.operation, effects) {
         requester.refuse(refusal, effects);
     }
 }
 
-fn answer(
+fn answer_request(
     base: &mut Base,
     requester: Requester,
     operation: &Operation<'_>,

@@ -1,4 +1,4 @@
-//! Judges what keeps this node from being well.
+//! Finds the health problems of this node.
 //!
 //! `quorate status`, the health checks and the metrics all draw on this, and the refusals of requests on the
 //! same facts. A node judges only what it sees itself: its data, membership, clock, disk and memory, and both
@@ -45,7 +45,7 @@ impl ShardWait {
 }
 
 pub(super) fn of_forming(base: &Base) -> Health {
-    judge(base, base.members.formation.nodes(), false, Vec::new())
+    with_storage_and_link_problems(base, base.members.formation.nodes(), false, Vec::new())
 }
 
 /// The `further` problems are those of slowness and of the region.
@@ -73,12 +73,12 @@ pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<
         problems.push(Problem::new(ProblemKind::Loading, None, text));
     }
     problems.extend(members.clocks.problem());
-    let mut health = judge(base, replica.nodes(), replica.is_leader(), problems);
+    let mut health = with_storage_and_link_problems(base, replica.nodes(), replica.is_leader(), problems);
     health.problems.extend(base.storage.problems().chain(further));
     health
 }
 
-/// The problem of the disk or the memory.
+/// The write blocker of this node as a health problem: a full disk, a stalled disk, or full memory.
 pub(super) fn obstacle(Base { storage, .. }: &Base, leads: bool) -> Option<Problem> {
     let is_full = storage.memory.is_reached(&storage.store);
     let found = storage.obstacle(leads).or(is_full.then_some(Obstacle::MemoryFull))?;
@@ -86,7 +86,7 @@ pub(super) fn obstacle(Base { storage, .. }: &Base, leads: bool) -> Option<Probl
 }
 
 /// Adds the problems of disk, memory and the links to the members, which are `nodes`.
-fn judge(base: &Base, nodes: NodeSet, leads: bool, mut problems: Vec<Problem>) -> Health {
+fn with_storage_and_link_problems(base: &Base, nodes: NodeSet, leads: bool, mut problems: Vec<Problem>) -> Health {
     let members = &base.members;
     problems.extend(obstacle(base, leads));
     let others = members.others(nodes);

@@ -205,7 +205,7 @@ impl Node {
         }
     }
 
-    /// What keeps this node from being well.
+    /// The health problems that this node sees.
     pub(crate) fn health(&self) -> Health {
         match &self.phase {
             Phase::Forming(_) => health::of_forming(&self.base),
@@ -213,7 +213,8 @@ impl Node {
         }
     }
 
-    /// This node's rank, and its recent times. A node is unable to lead until its cluster has formed.
+    /// This node's rank, and its recent sync, commit and link times. A node is unable to lead until its cluster has
+    /// formed.
     pub(crate) fn timings(&self, now: Time) -> Timings {
         let mut forming = Timings::default();
         forming.rank = Rank::Unable;
@@ -269,7 +270,7 @@ impl Node {
     }
 }
 
-/// What tests look at.
+/// Accessors for tests.
 #[cfg(test)]
 impl Node {
     pub(crate) fn store(&self) -> &crate::store::Store {

@@ -55,7 +55,7 @@ impl UsersInLog {
                 if changes_users(&write) {
                     let found = found.get_or_insert_with(|| Self { changed_at: 0, users: applied.clone() });
                     found.changed_at = entry.index;
-                    change(&mut found.users, &write);
+                    apply_to_users(&mut found.users, &write);
                 }
             }
         }
@@ -70,7 +70,7 @@ pub(crate) fn changes_users(write: &Write<'_>) -> bool {
 }
 
 /// Applies the write to `users`, assuming that all conditions of the write hold.
-fn change(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
+fn apply_to_users(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
     for step in write.steps() {
         let Some(name) = written_key(&step).and_then(user::name_of) else { continue };
         // A user whose record cannot be read has no permissions.
@@ -148,7 +148,7 @@ impl Access {
             user_after(&step)?;
         }
         let mut users = self.users.clone();
-        change(&mut users, write);
+        apply_to_users(&mut users, write);
         if users.len() > USERS_MAX {
             return Err(format!("a cluster has at most {USERS_MAX} users: remove one first"));
         }

@@ -60,7 +60,7 @@ impl Changes {
         let is_recorded = member.address == address;
         if node == identity.node {
             let is_alone = current.voters().all(|(voter, _)| voter == node);
-            return if is_recorded || is_alone { Ok(false) } else { Err(let_another_try(context)) };
+            return if is_recorded || is_alone { Ok(false) } else { Err(hand_over_for_address_trial(context)) };
         }
         let is_heard = context.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
         let mut worked_at = match context.base.members.links.attempts.get(&node) {
@@ -84,7 +84,7 @@ impl Changes {
     pub(super) fn end_trials(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         let count = self.trials.len();
         for mut trial in std::mem::take(&mut self.trials) {
-            let Some(result) = self.result_of(context, &mut trial) else {
+            let Some(result) = self.try_finish_trial(context, &mut trial) else {
                 self.trials.push(trial);
                 continue;
             };
@@ -105,7 +105,7 @@ impl Changes {
     }
 
     /// Begins the change if the member has answered at the address. `None` if the trial continues.
-    fn result_of(&mut self, context: &mut Context<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
+    fn try_finish_trial(&mut self, context: &mut Context<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
         let Trial { requester, node, ref address, is_recorded, ref worked_at, ref mut until } = *trial;
         if context.base.is_stopping {
             return Some(Err(Refusal::Stopping));
@@ -153,7 +153,7 @@ impl Changes {
 }
 
 /// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
-fn let_another_try(context: &mut Context<'_>) -> Refusal {
+fn hand_over_for_address_trial(context: &mut Context<'_>) -> Refusal {
     let transfer = context.replica.hand_over(context.now, None).err();
     let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
     Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))

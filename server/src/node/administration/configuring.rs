@@ -108,7 +108,8 @@ impl Changes {
         });
     }
 
-    /// Drops the changes of a client that has disconnected. Its trials go on, as they have to move a link back.
+    /// Drops the changes of a client that has disconnected. Its address trials continue, as they may have to
+    /// reconnect to the old address.
     pub(crate) fn forget(&mut self, client: ClientId) {
         self.begun.retain(|its| its.requester.client != client);
     }
@@ -164,7 +165,7 @@ fn begin_to_configure(
     }
     check_room_for_change(context)?;
     let current = configuration_at(context, Index::MAX)?;
-    let changed = changed(context.replica, &current, change)?;
+    let changed = changed_configuration(context.replica, &current, change)?;
     if changed == current {
         // The log already has this configuration, perhaps because the client has repeated its request.
         // The client waits until that change is complete, and until other replicas confirm that this node
@@ -199,7 +200,7 @@ fn begin_to_configure(
 }
 
 /// The configuration after a change.
-fn changed(
+fn changed_configuration(
     replica: &Replica,
     current: &Configuration,
     change: &ConfigurationChange,

@@ -1,6 +1,6 @@
 //! Requests for a leadership transfer.
 //!
-//! A follower passes one on for a client that cannot reach the leader. The follower checks the permissions and writes the
+//! A follower forwards such a request if its client cannot reach the leader. It checks the permissions and writes the
 //! audit line. It gets no answer, but sees who leads next.
 
 use quorate_protocol::peer::{HandOverRequest, Postscript, VITALS_VERSION};
@@ -41,8 +41,8 @@ impl HandOvers {
         to: Option<NodeId>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        transfer(context, to, effects)?;
-        self.wait(context, requester, context.replica.node(), to);
+        begin_transfer(context, to, effects)?;
+        self.wait_for_next_leader(context, requester, context.replica.node(), to);
         Ok(())
     }
 
@@ -66,14 +66,14 @@ impl HandOvers {
             _ => {
                 let request = HandOverRequest { term, to, applied: replica.applied() };
                 members.tell(from, &Postscript::HandOver(request), effects);
-                self.wait(context, requester, from, to);
+                self.wait_for_next_leader(context, requester, from, to);
                 return Ok(());
             }
         };
         Err(Refusal::BadRequest(error.to_string()))
     }
 
-    fn wait(&mut self, context: &Context<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
+    fn wait_for_next_leader(&mut self, context: &Context<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
         let until = context.now + TRANSFER_TIMEOUTS * context.base.settings.election_timeout;
         self.0.push(HandOver { requester, to, from, term: context.replica.term(), until });
     }
@@ -120,7 +120,7 @@ impl HandOvers {
 }
 
 /// Begins the transfer that a follower has passed on, unless its term is over.
-pub(crate) fn take_passed_on(
+pub(crate) fn handle_forwarded_transfer(
     context: &mut Context<'_>,
     follower: NodeId,
     request: HandOverRequest,
@@ -135,7 +135,7 @@ pub(crate) fn take_passed_on(
         && applied >= context.base.storage.store.reserved_written_at();
     let begun = match context.base.access.has_users() && !knows_users {
         true => Err("that node may lack the latest changes of users".into()),
-        false => transfer(context, to, effects).map_err(|refusal| refusal.to_string()),
+        false => begin_transfer(context, to, effects).map_err(|refusal| refusal.to_string()),
     };
     match begun {
         Ok(()) => tracing::info!("node {follower} has passed on a request for a leadership transfer"),
@@ -143,12 +143,12 @@ pub(crate) fn take_passed_on(
     }
 }
 
-fn transfer(
+fn begin_transfer(
     context: &mut Context<'_>,
     to: Option<NodeId>,
     effects: &mut impl Effects,
 ) -> Result<(), Refusal> {
-    if let Some(node) = with_worse_clock(context, to) {
+    if let Some(node) = successor_with_wrong_clock(context, to) {
         return Err(Refusal::NotReady(format!(
             "the clock of node {node} differs from the cluster's time: set it first, or name another node"
         )));
@@ -176,8 +176,8 @@ fn transfer(
     Ok(())
 }
 
-/// The node that would lead after a transfer `to` it or to any, if its clock is wrong and a better one can lead.
-fn with_worse_clock(Context { now, replica, .. }: &mut Context<'_>, to: Option<NodeId>) -> Option<NodeId> {
+/// The successor in a leadership transfer, if its clock is wrong while a node with a right clock could lead.
+fn successor_with_wrong_clock(Context { now, replica, .. }: &mut Context<'_>, to: Option<NodeId>) -> Option<NodeId> {
     let wrong = replica.survey().wrong_clocks;
     let successor =
         replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;

@@ -16,7 +16,7 @@ use hand_over::HandOvers;
 
 pub(super) use admission::{admit, admit_caught_up};
 pub(super) use configuring::members;
-pub(super) use hand_over::take_passed_on;
+pub(super) use hand_over::handle_forwarded_transfer;
 
 /// The requests of administrators that wait for their answers.
 #[derive(Debug, Default)]

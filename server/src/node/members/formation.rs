@@ -138,7 +138,7 @@ impl Formation {
     /// identity has changed and must be stored.
     pub(super) fn meet(&mut self, peer: &ReplicaIdentity, has_seat: bool) -> Result<bool, HelloRefusal> {
         let joined = self.joined(peer);
-        self.check(joined.as_ref().unwrap_or(&self.identity), peer)?;
+        self.check_peer(joined.as_ref().unwrap_or(&self.identity), peer)?;
         if !has_seat {
             let incumbent = self.address(peer.node).unwrap_or("an unknown address").to_owned();
             let newcomer = peer.advertise.clone();
@@ -205,24 +205,24 @@ impl Formation {
     /// Learns from another replica's introduction whether the cluster has formed. Returns whether this node's
     /// identity has changed and must be stored.
     pub(crate) fn is_told_by(&mut self, peer: &ReplicaIdentity) -> bool {
-        self.is_of_formed_cluster(peer) && self.is_formed_elsewhere()
+        self.is_of_formed_cluster(peer) && self.mark_formed()
     }
 
     /// Called when a replica has sent a message other than `PeerMessage::Stored`. Such a message shows that
     /// the cluster has formed. Returns whether this node's identity has changed and must be stored.
-    pub(crate) fn is_shown_by(&mut self, node: NodeId) -> bool {
-        self.stored.contains(node) && self.is_formed_elsewhere()
+    pub(crate) fn learn_formed_from_message(&mut self, node: NodeId) -> bool {
+        self.stored.contains(node) && self.mark_formed()
     }
 
     /// Records that the cluster has formed, because another node knows that. This node does not wait for
     /// every replica to confirm the list of members, because a replica that has lost its disk in the meantime
     /// can never confirm it.
-    fn is_formed_elsewhere(&mut self) -> bool {
+    fn mark_formed(&mut self) -> bool {
         !is_on(Mutant::FormedPeerIgnored) && !std::mem::replace(&mut self.identity.formed, true)
     }
 
     /// Checks whether a node with the identity `own` accepts `peer`.
-    fn check(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
+    fn check_peer(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
         let other_formation =
             own.cluster_id().filter(|ours| peer.stored.is_some_and(|theirs| theirs != *ours));
         let is_known = self.nodes.contains(peer.node);

@@ -89,7 +89,7 @@ impl Links {
     /// Called at each heartbeat interval, to follow the links to the `others`.
     pub(crate) fn watch(&mut self, now: Time, others: NodeSet) {
         for node in others.iter() {
-            if self.ways(node) == 2 || self.ways(node) == 0 && now >= MET_WITHIN {
+            if self.open_directions(node) == 2 || self.open_directions(node) == 0 && now >= MET_WITHIN {
                 self.symmetric_at.insert(node, now);
             }
         }
@@ -100,18 +100,18 @@ impl Links {
     /// with broken links among many good ones, makes no other node unready, and the leader stays ready.
     pub(crate) fn needed(&self, now: Time, replica: &Replica, others: NodeSet) -> NodeSet {
         let voters = || others.iter().filter(|node| replica.members().incarnation(*node).is_some());
-        let helpers = voters().filter(|node| Some(*node) != replica.leader() && self.ways(*node) == 2);
+        let helpers = voters().filter(|node| Some(*node) != replica.leader() && self.open_directions(*node) == 2);
         if replica.is_leader() || 1 + helpers.count() >= replica.quorums().election_quorum().into() {
             return NodeSet::default();
         }
         let has_lasted = |node: &NodeId| {
             self.symmetric_at.get(node).is_none_or(|at| now.saturating_sub(*at) >= ONE_WAY_PATIENCE)
         };
-        voters().filter(|node| self.ways(*node) == 1 && has_lasted(node)).collect()
+        voters().filter(|node| self.open_directions(*node) == 1 && has_lasted(node)).collect()
     }
 
     /// How many of the two connections between this node and a member are open.
-    fn ways(&self, node: NodeId) -> u8 {
+    fn open_directions(&self, node: NodeId) -> u8 {
         u8::from(self.reached(node).is_some()) + u8::from(self.accepted.contains_key(&node))
     }
 

@@ -1,7 +1,7 @@
 //! Notices a split brain: nodes still run in a cluster that this one has taken over from.
 //!
-//! They keep calling this node, which was one of their members. Neither side stops serving, as the takeover may have
-//! been a drill or a mistake.
+//! The old nodes keep connecting to this node, which was one of their members. Neither side stops serving, as the
+//! takeover may have been a drill or a mistake.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::replica::Time;
 /// The old nodes know the refusal by these words. Earlier releases could not read a new kind of refusal.
 pub(super) const SPLIT_BRAIN: &str = "split brain: ";
 
-/// A node that is refused calls again each second. After this long, it has stopped.
+/// A node that is refused reconnects each second. After this long without an attempt, it counts as stopped.
 const GONE_AFTER: Time = Time::from_secs(10);
 
 #[derive(Debug, Default)]

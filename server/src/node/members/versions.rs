@@ -43,7 +43,7 @@ impl Versions {
     }
 
     /// Whether all `others` have a release with stamped log segments. Until then, an upgrade is under way, and this
-    /// node must be able to go back.
+    /// node must be able to downgrade.
     pub(crate) fn all_know_stamps(&self, others: NodeSet) -> bool {
         others.iter().all(|node| self.heard.contains(node) && !self.is_older(node, STAMPS_VERSION))
     }

@@ -35,17 +35,17 @@ const HELD_PAGES_MAX: u64 = 4;
 const HELD_READING_MAX: Time = Time::from_millis(25);
 
 /// The slots of the smallest move that the movers of all releases try.
-const SLOTS_FEW: usize = 2;
+const SMALLEST_MOVE_SLOTS: usize = 2;
 
 /// The most bytes of writes that wait. Further ones are refused as overloaded.
 const WRITES_BYTES_MAX: usize = 32 << 20;
 
 /// Holds begin once at most this many keys are left to read, or if this many pages in a row have not lowered
 /// their number.
-const NOTED_FEW: usize = if cfg!(test) { 4 } else { 256 };
+const KEYS_LEFT_TO_BEGIN_HOLD: usize = if cfg!(test) { 4 } else { 256 };
 const PAGES_IN_VAIN: u32 = 4;
 
-/// Short holds do not help if this many tries in a row have not lowered that number.
+/// Short holds do not help if this many tries in a row have not lowered the number of keys left to read.
 const HOLDS_IN_VAIN: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ impl Active {
 struct Backlog {
     id: MoveId,
     fewest: usize,
-    /// The pages outside holds, and the holds, since there were that few.
+    /// The pages outside holds, and the holds, since the number of keys left last reached a new low.
     in_vain: u32,
     needs_holds: bool,
 }
@@ -126,7 +126,7 @@ impl Hold {
     /// would need one more page, and the hold would last one commit longer.
     pub(crate) fn answer_due(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         if self.readers.is_empty()
-            || self.current(context).is_some_and(|hold| hold.last > context.replica.applied())
+            || self.active_hold(context).is_some_and(|hold| hold.last > context.replica.applied())
         {
             return;
         }
@@ -161,7 +161,7 @@ impl Hold {
     ) -> Result<(), Refusal> {
         let copy = context.base.storage.store.copy_progress();
         if let Some(copy) = copy.filter(|copy| copy.id == id && copy.pages == number && copy.has_walked) {
-            match self.current(context) {
+            match self.active_hold(context) {
                 Some(hold) if hold.is_over_before(number, context.now) => {
                     self.end(&mut context.base.storage.store)
                 }
@@ -177,7 +177,7 @@ impl Hold {
     /// Whether the slots can be released now, if the target has stored this number of pages.
     pub(super) fn may_release(&self, context: &Context<'_>, id: MoveId, pages: u64) -> bool {
         let copy = context.base.storage.store.copy_progress();
-        self.current(context).is_some_and(|hold| hold.id == id && hold.last <= context.replica.applied())
+        self.active_hold(context).is_some_and(|hold| hold.id == id && hold.last <= context.replica.applied())
             && copy.is_some_and(|copy| copy.pages == pages && copy.has_walked && copy.noted == 0)
     }
 
@@ -191,7 +191,7 @@ impl Hold {
         if !context.goes_on_leading() {
             context.base.storage.store.end_copy();
         }
-        if self.current(context).is_none_or(|hold| context.now >= hold.until) {
+        if self.active_hold(context).is_none_or(|hold| context.now >= hold.until) {
             self.end(&mut context.base.storage.store);
         }
         self.writes.retain(|write| {
@@ -206,7 +206,7 @@ impl Hold {
     }
 
     /// The hold, if it is of this node's present leadership and copy.
-    fn current(&self, context: &Context<'_>) -> Option<Active> {
+    fn active_hold(&self, context: &Context<'_>) -> Option<Active> {
         let id = context.base.storage.store.copy_progress()?.id;
         self.active.filter(|hold| {
             context.replica.is_leader() && (hold.term, hold.id) == (context.replica.term(), id)
@@ -219,10 +219,10 @@ impl Hold {
             self.backlog.get_or_insert(Backlog { id, fewest: usize::MAX, in_vain: 0, needs_holds: false });
         backlog.in_vain = if noted < backlog.fewest { 0 } else { backlog.in_vain + 1 };
         backlog.fewest = backlog.fewest.min(noted);
-        backlog.needs_holds |= noted <= NOTED_FEW || backlog.in_vain >= PAGES_IN_VAIN;
+        backlog.needs_holds |= noted <= KEYS_LEFT_TO_BEGIN_HOLD || backlog.in_vain >= PAGES_IN_VAIN;
         let (store, is_short) = (&mut context.base.storage.store, backlog.in_vain < HOLDS_IN_VAIN);
         let moving = store.shard().and_then(|own| own.moving());
-        if !is_short && moving.is_some_and(|its| its.slots.len() > SLOTS_FEW) {
+        if !is_short && moving.is_some_and(|its| its.slots.len() > SMALLEST_MOVE_SLOTS) {
             store.end_copy();
         } else if backlog.needs_holds {
             let (term, last, began) = (context.replica.term(), context.replica.last(), context.now);

@@ -38,7 +38,7 @@ use crate::replica::{Recovered, Replica, Time};
 
 /// The least time between two messages that this node remembers. So the measured age of its data may be wrong
 /// by this much.
-const SPACING: Time = Time::from_millis(50);
+const MESSAGE_SPACING_MIN: Time = Time::from_millis(50);
 
 /// The greatest number of messages that are remembered. A node that has applied none of them is behind by
 /// seconds, and the exact time does not matter.
@@ -83,7 +83,7 @@ impl Freshness {
         while let Some((at, _)) = self.heard.pop_front_if(|(_, commit)| *commit <= applied) {
             self.fresh = Some(at);
         }
-        let is_due = self.heard.back().is_none_or(|(at, _)| sent.saturating_sub(*at) >= SPACING);
+        let is_due = self.heard.back().is_none_or(|(at, _)| sent.saturating_sub(*at) >= MESSAGE_SPACING_MIN);
         if is_due && self.heard.len() < REMEMBERED_MAX {
             self.heard.push_back((sent, commit));
         }
@@ -98,7 +98,7 @@ impl Freshness {
 
     /// Records that this node leads and has applied all entries of earlier leaders. From then on it counts as
     /// caught up since its start, even if it falls behind later.
-    fn lead(&mut self, now: Time) {
+    fn note_caught_up_as_leader(&mut self, now: Time) {
         self.heard.clear();
         self.fresh = Some(now);
     }
@@ -133,7 +133,7 @@ impl Freshness {
     pub(crate) fn tick(&mut self, now: Time, replica: &Replica) {
         self.quiet_since.get_or_insert(now);
         if replica.has_applied_earlier_terms() {
-            self.lead(now);
+            self.note_caught_up_as_leader(now);
         }
     }
 
@@ -215,10 +215,10 @@ mod tests {
     fn a_node_that_catches_up_after_a_long_time_is_fresh_again() {
         let mut freshness = Freshness::default();
         for beat in 1..1000 {
-            freshness.hear(beat * SPACING, 10, 2);
+            freshness.hear(beat * MESSAGE_SPACING_MIN, 10, 2);
         }
         assert_eq!((freshness.heard.len(), freshness.fresh_at(9)), (REMEMBERED_MAX, None));
-        freshness.hear(1000 * SPACING, 10, 10);
-        assert_eq!(freshness.fresh_at(10), Some(1000 * SPACING));
+        freshness.hear(1000 * MESSAGE_SPACING_MIN, 10, 10);
+        assert_eq!(freshness.fresh_at(10), Some(1000 * MESSAGE_SPACING_MIN));
     }
 }

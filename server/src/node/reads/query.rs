@@ -21,7 +21,7 @@ use crate::store::Store;
 const ITEM_BYTES: usize = 256;
 
 /// The most keys of other slots that one page passes over. A shard has many of them during a move.
-const PASSED_MAX: usize = if cfg!(test) { 4 } else { 8192 };
+const SKIPPED_KEYS_MAX: usize = if cfg!(test) { 4 } else { 8192 };
 
 /// A copy of a [`Query`], for a read that waits.
 #[derive(Debug)]
@@ -61,12 +61,12 @@ impl OwnedQuery {
         }
     }
 
-    /// The key, if this is the usual read of one.
+    /// The key, if the query is a plain read of a single key.
     pub(super) fn key(&self) -> Option<&[u8]> {
         if let Self::Key(key) = self { Some(key) } else { None }
     }
 
-    /// The most memory that this has allocated, in bytes.
+    /// The most memory that this query has allocated, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Key(key) => key.len(),
@@ -116,7 +116,7 @@ pub(super) fn answer(
             Ok(ITEM_BYTES + store.get(key).map_or(0, |found| found.value.len()))
         }
         Query::Keys { keys, values } => {
-            let records: Vec<_> = keys.iter().map(|key| Some(shown(store.get(key)?, *values))).collect();
+            let records: Vec<_> = keys.iter().map(|key| Some(with_value_if(store.get(key)?, *values))).collect();
             let (bytes, max) =
                 (records.iter().flatten().map(|its| its.value.len()).sum::<usize>(), limits::READ_BYTES_MAX);
             if bytes > max {
@@ -127,7 +127,7 @@ pub(super) fn answer(
             Ok(ITEM_BYTES * keys.len() + bytes)
         }
         Query::Range(range, paging, slots) => {
-            let (mut found, mut page) = (visible(store, range, *paging), Page::new(*paging, slots.as_ref()));
+            let (mut found, mut page) = (visible_items(store, range, *paging), Page::new(*paging, slots.as_ref()));
             let (mut items, mut last) = (Vec::new(), None);
             while !page.is_full()
                 && let Some(item) = found.next()
@@ -163,9 +163,9 @@ pub(super) fn due<'a>(
         Query::Version(key) => Box::new([&key[..]].into_iter().filter(is_due)),
         Query::Keys { keys, .. } => Box::new(keys.iter().copied().filter(is_due)),
         Query::Range(range, paging, slots) => {
-            // Due keys leave no mark on the page, so the search goes on until the others fill it.
+            // Due keys take no room on the page, so the search continues until unexpired keys fill the page.
             let mut page = Page::new(*paging, slots.as_ref());
-            let met = visible(store, range, *paging).map_while(move |item| {
+            let met = visible_items(store, range, *paging).map_while(move |item| {
                 let (is_met, is_shown, is_due) =
                     (!page.is_full(), page.shows(&item), item.record.is_due(time));
                 if is_shown && !is_due {
@@ -179,13 +179,13 @@ pub(super) fn due<'a>(
 }
 
 /// The keys of a range as a scan shows them.
-fn visible<'a>(store: &'a Store, range: &'a Range<'a>, paging: Paging) -> impl Iterator<Item = Item<'a>> {
+fn visible_items<'a>(store: &'a Store, range: &'a Range<'a>, paging: Paging) -> impl Iterator<Item = Item<'a>> {
     store
         .scan_shown(range, paging.reverse)
-        .map(move |item| Item { record: shown(item.record, paging.values), ..item })
+        .map(move |item| Item { record: with_value_if(item.record, paging.values), ..item })
 }
 
-fn shown(record: Record<'_>, with_value: bool) -> Record<'_> {
+fn with_value_if(record: Record<'_>, with_value: bool) -> Record<'_> {
     if with_value { record } else { Record { value: &[], ..record } }
 }
 
@@ -213,7 +213,7 @@ impl<'a> Page<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.items >= self.items_max || self.bytes >= limits::SCAN_PAGE_BYTES_MAX || self.passed >= PASSED_MAX
+        self.items >= self.items_max || self.bytes >= limits::SCAN_PAGE_BYTES_MAX || self.passed >= SKIPPED_KEYS_MAX
     }
 
     fn add(&mut self, item: &Item<'_>) {

@@ -66,7 +66,7 @@ impl WaitingReads {
     }
 
     /// Whether this iteration may answer another read.
-    fn has_time(&self) -> bool {
+    fn may_answer_more(&self) -> bool {
         self.answered < ITERATION_BYTES
     }
 
@@ -118,8 +118,8 @@ impl WaitingReads {
             && self.list.last().is_some_and(|last| last.condition == condition);
         let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
         match state {
-            ReadState::Ready if self.has_time() => {
-                self.ready(context, freshness, requester, condition, query, effects)
+            ReadState::Ready if self.may_answer_more() => {
+                self.answer_ready_read(context, freshness, requester, condition, query, effects)
             }
             // A read that waits for an entry needs a deadline, because the entry may never come.
             ReadState::Waiting
@@ -135,7 +135,7 @@ impl WaitingReads {
     }
 
     /// Answers a read whose condition is met, unless it has to wait for the removal of due keys.
-    fn ready(
+    fn answer_ready_read(
         &mut self,
         context: &mut Context<'_>,
         freshness: &Freshness,
@@ -177,7 +177,7 @@ impl WaitingReads {
         };
         let mut were_told = false;
         for client in self.held_clients() {
-            while self.has_time()
+            while self.may_answer_more()
                 && has_room(client, effects)
                 && let Some(read) = self.take_held(client)
             {
@@ -200,7 +200,7 @@ impl WaitingReads {
             let client = read.requester.client;
             let is_first = !self.held.contains_key(&client);
             let state = state_of(context, &read);
-            if state == ReadState::Ready && !(is_first && self.has_time() && has_room(client, effects)) {
+            if state == ReadState::Ready && !(is_first && self.may_answer_more() && has_room(client, effects)) {
                 self.held.entry(client).or_default().push_back(read);
             } else {
                 self.answer_read(context, freshness, &read, state, effects);
@@ -230,7 +230,7 @@ impl WaitingReads {
                     requester.client,
                     &Operation::Read { consistency: Consistency::Local, query: query.clone() },
                 )
-                .and_then(|()| self.ready(context, freshness, *requester, *condition, &query, effects)),
+                .and_then(|()| self.answer_ready_read(context, freshness, *requester, *condition, &query, effects)),
             ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
         };
         if let Err(refusal) = answered {

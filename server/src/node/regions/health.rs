@@ -45,7 +45,7 @@ impl Judge<'_> {
         let (name, servers) = (&self.this.name, self.this.addresses.join(","));
         if self.own.is_earlier_copy() {
             let steps = match self.state.others().next() {
-                Some((other, _)) => self.replacement(self.this, other),
+                Some((other, _)) => self.replacement_commands(self.this, other),
                 None => format!(
                     "as it is the last region, run `quorate --servers {servers} regions remove {name} --force`"
                 ),
@@ -53,7 +53,7 @@ impl Judge<'_> {
             let text = format!(
                 "the data of {name} is an earlier copy, so it neither takes nor sends changes: {steps}"
             );
-            return found(ProblemKind::RegionEarlierCopy, text);
+            return some_problem(ProblemKind::RegionEarlierCopy, text);
         }
         let text = match self.state.stage {
             Stage::Copying => format!(
@@ -64,21 +64,21 @@ impl Judge<'_> {
             }
             _ => return None,
         };
-        found(ProblemKind::RegionWaits, text)
+        some_problem(ProblemKind::RegionWaits, text)
     }
 
     fn difference(&self, other: Occupant, region: &region::Region) -> Option<Problem> {
         let keys = Some(self.own.differences(other)).filter(|keys| *keys > 0)?;
-        let (name, other, steps) = (&self.this.name, &region.name, self.replacement(region, self.this));
+        let (name, other, steps) = (&self.this.name, &region.name, self.replacement_commands(region, self.this));
         let text = format!(
             "{name} and {other} differ in {keys} or more shared keys, and lag does not explain it. To keep those of \
              {name}, {steps}"
         );
-        found(ProblemKind::RegionDiffers, text)
+        some_problem(ProblemKind::RegionDiffers, text)
     }
 
     /// The commands that give one region the keys of another.
-    fn replacement(&self, wrong: &region::Region, right: &region::Region) -> String {
+    fn replacement_commands(&self, wrong: &region::Region, right: &region::Region) -> String {
         let (name, servers, others) = (&wrong.name, wrong.addresses.join(","), right.addresses.join(","));
         let prefix = String::from_utf8_lossy(&self.state.roster.prefix).replace('\'', r"'\''");
         let empty = match prefix.is_empty() {
@@ -97,7 +97,7 @@ impl Judge<'_> {
             "{} takes no changes from {other_name}, as their clocks last differed by {seconds} s: set both, as by NTP",
             self.this.name
         );
-        found(ProblemKind::RegionClock, text)
+        some_problem(ProblemKind::RegionClock, text)
     }
 
     fn floor(&self) -> Option<Problem> {
@@ -108,7 +108,7 @@ impl Judge<'_> {
             self.this.name,
             ahead_ms / 1000
         );
-        found(ProblemKind::RegionClock, text)
+        some_problem(ProblemKind::RegionClock, text)
     }
 
     /// Purges keep other tombstones below half of the spare memory, unless a region is away.
@@ -121,7 +121,7 @@ impl Judge<'_> {
             self.this.name,
             ahead_ms / 1000
         );
-        found(ProblemKind::RegionClock, text)
+        some_problem(ProblemKind::RegionClock, text)
     }
 
     fn tombstone_percent(&self) -> Option<u64> {
@@ -146,7 +146,7 @@ impl Judge<'_> {
                 "{name} lags behind {other_name}: does `quorate regions replicate` run there, and is the link fast enough?"
             )
         };
-        found(ProblemKind::RegionLags, text)
+        some_problem(ProblemKind::RegionLags, text)
     }
 
     /// Warns once tombstones have a quarter of the memory that the keys leave. That is a quarter of the time, too.
@@ -159,10 +159,10 @@ impl Judge<'_> {
             self.this.name,
             self.this.addresses.join(",")
         );
-        found(ProblemKind::RegionFills, text)
+        some_problem(ProblemKind::RegionFills, text)
     }
 }
 
-fn found(kind: ProblemKind, text: String) -> Option<Problem> {
+fn some_problem(kind: ProblemKind, text: String) -> Option<Problem> {
     Some(Problem::new(kind, None, text))
 }

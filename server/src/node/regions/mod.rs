@@ -43,7 +43,7 @@ const READ_WAIT: Time = Time::from_secs(1);
 /// The time between two purges while there may be tombstones from a wrong clock. Each purge sends those again.
 const PURGE_PAUSE: Time = Time::from_secs(30);
 
-/// The most exchanges that wait. Each region needs seven at most.
+/// The most requests of replicators that may wait for a page. Each region needs seven at most.
 const READERS_MAX: usize = 256;
 
 /// What a leader knows about its region, beyond what the store says.
@@ -103,9 +103,9 @@ impl Regions {
             Request::Check(step) => {
                 // A command checks its setting before the cluster has joined.
                 if !matches!(step, Step::SetConditions(_)) {
-                    prepare(store, &mut step.clone(), context.time(effects)?)?;
+                    check_and_trim_step(store, &mut step.clone(), context.time(effects)?)?;
                 }
-                writes.extension.check_members_know(context, version_of_step(step), feature(step))?;
+                writes.extension.check_members_know(context, version_of_step(step), feature_name(step))?;
                 tell(requester, Answer::Report(report(context, effects)?), effects);
             }
             Request::Survey => {
@@ -235,7 +235,7 @@ impl Regions {
         }
     }
 
-    /// Goes on with the region's slow work, one entry at a time.
+    /// Continues the region's background work, such as removing tombstones, one entry at a time.
     pub(super) fn tick(&mut self, context: &mut Context<'_>, writes: &mut Writes, effects: &impl Effects) {
         let Some(own) = context.base.storage.store.region() else {
             return (self.ripening, self.purging, self.is_full, self.time) = Default::default();
@@ -287,8 +287,8 @@ fn survey(base: &Base, report: Report) -> Survey {
     survey
 }
 
-/// What a member lacks if it does not know a step.
-fn feature(step: &Step) -> &'static str {
+/// The name of the feature that a step needs, for the refusal if a member's release is too old.
+fn feature_name(step: &Step) -> &'static str {
     if step.upgrades() { "the newer rules of regions" } else { "regions" }
 }
 
@@ -298,19 +298,19 @@ fn propose(
     mut step: Step,
     now: Timestamp,
 ) -> Result<Index, Refusal> {
-    prepare(&context.base.storage.store, &mut step, now)?;
+    check_and_trim_step(&context.base.storage.store, &mut step, now)?;
     context.base.check_disk(context.now, context.replica)?;
     let growth = admit(context, &mut step, now)?;
     let index = writes.propose_step(
         context,
-        feature(&step),
+        feature_name(&step),
         &extension::Payload::Region { now, step: step.into() },
     )?;
     context.base.storage.memory.appended(index, growth);
     Ok(index)
 }
 
-/// Refuses a step for which there is no room, or takes out of a parcel what needs some. Returns the growth.
+/// Refuses a step for which there is no room, or takes out of a parcel what needs room. Returns the store's growth.
 fn admit(context: &mut Context<'_>, step: &mut Step, now: Timestamp) -> Result<Growth, Refusal> {
     let growth = context.base.storage.store.growth_by_region(step);
     let on_disk = context.base.storage.check_space(growth);
@@ -334,7 +334,7 @@ fn admit(context: &mut Context<'_>, step: &mut Step, now: Timestamp) -> Result<G
 }
 
 /// Refuses a step that cannot fit, and says why. Takes out of a page what the region has already.
-fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal> {
+fn check_and_trim_step(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal> {
     let refuse = |why: &str| Err(Refusal::BadRequest(why.into()));
     match (store.region(), step) {
         (_, step) if !step.is_valid() => refuse("a key, a value or a name in the step is over its limit"),
@@ -356,7 +356,7 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
             Err(Refusal::NotReady("it was a region, and still removes its timestamps: try again".into()))
         }
         (Some(own), Step::Merge(page)) => {
-            shorten(store, own, page);
+            drop_known_from_page(store, own, page);
             Ok(())
         }
         (Some(own), Step::Deliver(parcel)) => {
@@ -364,7 +364,7 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
             if own.is_earlier_copy() || parcel.now.saturating_sub(now) > SKEW_MS_MAX {
                 parcel.page.versions.clear();
             }
-            shorten(store, own, &mut parcel.page);
+            drop_known_from_page(store, own, &mut parcel.page);
             Ok(())
         }
         (Some(_), _) => Ok(()),
@@ -379,7 +379,7 @@ fn prepare(store: &Store, step: &mut Step, now: Timestamp) -> Result<(), Refusal
     }
 }
 
-fn shorten(store: &Store, own: &Region, page: &mut Page) {
+fn drop_known_from_page(store: &Store, own: &Region, page: &mut Page) {
     page.versions.retain(|version| store.is_news(version));
     page.roster.take_if(|roster| roster == own.roster());
 }

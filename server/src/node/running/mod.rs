@@ -140,13 +140,13 @@ impl Running {
             Event::ClientClosed(client) => self.forget(client),
             Event::Message { from, postscript: Some(Postscript::HandOver(request)), .. } => {
                 let context = &mut Context { now, replica: &mut self.replica, base };
-                administration::take_passed_on(context, from.node, request, effects);
+                administration::handle_forwarded_transfer(context, from.node, request, effects);
             }
             Event::Message { from, message: PeerMessage::Stored(_), postscript } => {
-                self.compare(base, now, from, postscript, effects)
+                self.handle_comparison_postscript(base, now, from, postscript, effects)
             }
             Event::Message { from, message, postscript } => {
-                self.message(base, now, from, &message, postscript)
+                self.handle_peer_message(base, now, from, &message, postscript)
             }
             Event::Receiving { from, began } => {
                 self.reads.freshness.hear_part(now);
@@ -155,11 +155,11 @@ impl Running {
             Event::Log(event) => {
                 if let Some(durable) = base.log_event(event) {
                     self.durable = Some(durable);
-                    self.count_durable(base, now);
+                    self.report_sync_to_replica(base, now);
                 }
             }
             Event::LogRead { to, read } => {
-                let read = base.storage.or_checkpoint(
+                let read = base.storage.fall_back_to_checkpoint(
                     to.node,
                     read,
                     &self.replica,
@@ -207,9 +207,9 @@ impl Running {
         let stopped_at = std::mem::take(&mut self.work).stopped_at;
         self.replica.applied_through(stopped_at.unwrap_or(self.replica.applied()));
         self.writes.queue.note_applied(now, &self.replica);
-        base.storage.discard_needless(effects)?;
+        base.storage.discard_unused_checkpoint(effects)?;
         base.storage.bound_snapshot(effects);
-        self.count_durable(base, now);
+        self.report_sync_to_replica(base, now);
         base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
@@ -249,7 +249,7 @@ impl Running {
 
     /// Tells the replica of the last sync, unless more than a window of committed entries waits to be applied. The leader
     /// then slows down as for a slow disk. Otherwise these entries would pile up in memory.
-    fn count_durable(&mut self, base: &mut Base, now: Time) {
+    fn report_sync_to_replica(&mut self, base: &mut Base, now: Time) {
         let (applied, commit) = (self.replica.applied(), self.replica.commit());
         let waiting_bytes = || self.replica.bytes_above(applied) - self.replica.bytes_above(commit);
         if let Some(durable) =
@@ -272,7 +272,7 @@ impl Running {
         }
     }
 
-    fn message(
+    fn handle_peer_message(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -296,7 +296,7 @@ impl Running {
     }
 
     /// Handles the postscripts by which replicas compare themselves with each other.
-    fn compare(
+    fn handle_comparison_postscript(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -379,7 +379,7 @@ impl Running {
         if !is_sweep {
             return;
         }
-        for held in self.writes.queue.take_hopeless(now) {
+        for held in self.writes.queue.take_too_late_writes(now) {
             self.resume(base, now, &held, Verdict::TooLate, effects);
         }
         let has_caught_up = match self.replica.is_leader() {
@@ -399,7 +399,7 @@ impl Running {
         for node in base.storage.superseded(&self.replica) {
             self.step(base, now, Input::CheckpointSuperseded(node));
         }
-        base.storage.close_sent(&self.replica, effects);
+        base.storage.close_sent_checkpoints(&self.replica, effects);
         base.sweep(now, self.replica.nodes(), self.replica.is_leader());
         if !base.is_failing() {
             base.members.send_checksums(now, &base.storage.checksum, &self.replica, effects);
@@ -408,20 +408,20 @@ impl Running {
     }
 
     /// The term in which this node leads.
-    fn leadership(&self) -> Option<Term> {
+    fn term_as_leader(&self) -> Option<Term> {
         self.replica.is_leader().then(|| self.replica.term())
     }
 
     /// Starts the lag measurements again if this node has begun or stopped leading.
     fn restart_lag(&self, base: &mut Base) {
-        if self.leadership() != self.led {
+        if self.term_as_leader() != self.led {
             base.metrics.restart_lag(&self.replica);
         }
     }
 
     /// Notices that this node begins or stops leading. Returns whether a leadership has ended.
     fn notice_leadership(&mut self, base: &mut Base) -> bool {
-        let leads = self.leadership();
+        let leads = self.term_as_leader();
         let led = std::mem::replace(&mut self.led, leads);
         if leads.is_some() && leads != led {
             base.storage.memory.count_unapplied(&self.replica, &base.storage.store);

@@ -16,7 +16,7 @@ use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{APPLIED_BYTES_MAX, Input, Output, PieceCommand, Time};
 use crate::store::{AHEAD, Applied};
 
-/// What the entries of this iteration have cost beyond their size.
+/// The extra work of applying this iteration's entries, beyond what their size accounts for.
 #[derive(Default)]
 pub(super) struct Work {
     extra: usize,
@@ -78,9 +78,9 @@ impl Running {
             Output::InstallPart { index } => {
                 base.storage.install_part(index, base.members.identity(), effects)
             }
-            Output::Restore { index, generation } => self.restore(base, now, index, generation, effects),
+            Output::Restore { index, generation } => self.restore_checkpoint(base, now, index, generation, effects),
             Output::Apply(_) if self.work.stopped_at.is_some() => {}
-            Output::Apply(entries) => self.apply(base, now, &entries, effects)?,
+            Output::Apply(entries) => self.apply_entries(base, now, &entries, effects)?,
             Output::Report(report) => tracing::warn!("{report}"),
             Output::Note(note) => {
                 base.metrics.notes.say(now, base.members.identity().node, self.replica.term(), note)
@@ -100,7 +100,7 @@ impl Running {
                     "removing uncommitted entries that the new leader does not have: this is normal after a \
                      change of leader"
                 );
-                self.truncated(base, after, effects);
+                self.forget_truncated_entries(base, after, effects);
                 base.access.find_users_in_log(&self.replica);
             }
             LogCommand::DropBefore(_) | LogCommand::Restart { .. } => {
@@ -110,13 +110,13 @@ impl Running {
         base.storage.write_log(command, effects);
     }
 
-    fn truncated(&mut self, base: &mut Base, after: Index, effects: &mut impl Effects) {
+    fn forget_truncated_entries(&mut self, base: &mut Base, after: Index, effects: &mut impl Effects) {
         base.storage.memory.truncated(after);
         self.writes.truncated(after, effects);
     }
 
     /// Applies committed entries to the store, and answers the clients that wait for them.
-    fn apply(
+    fn apply_entries(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -130,8 +130,8 @@ impl Running {
         loop {
             batch.clear();
             for entry in entries.by_ref().take(AHEAD) {
-                let entry = entry.map_err(damaged)?;
-                let mut decoded = base.storage.store.decode(&entry).map_err(damaged)?;
+                let entry = entry.map_err(damaged_entry_error)?;
+                let mut decoded = base.storage.store.decode(&entry).map_err(damaged_entry_error)?;
                 if is_on(Mutant::AppliedWithOwnClock) {
                     decoded.set_time(effects.wall_clock());
                 }
@@ -148,7 +148,7 @@ impl Running {
                 }
                 if let Applied::Stepped { divides } = applied {
                     self.moves.progress.notice(base, now, false);
-                    self.answer_stepped(base, entry.index, effects);
+                    self.answer_shard_step(base, entry.index, effects);
                     if divides || ShardWait::of(base) == Some(ShardWait::Replaced) {
                         self.end_forbidden_watches(base, now, effects);
                     }
@@ -184,7 +184,7 @@ impl Running {
     /// Replaces the store by the one that was loaded from the received checkpoint. If `generation` is given,
     /// the log is also replaced, by an empty one that begins after the checkpoint. The log includes this
     /// number in its later reports, so they can be told from reports about the old log.
-    fn restore(
+    fn restore_checkpoint(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -206,13 +206,13 @@ impl Running {
         self.writes.skipped(index, effects);
         if let Some(generation) = generation {
             // The log also drops the entries after the checkpoint.
-            self.truncated(base, index, effects);
+            self.forget_truncated_entries(base, index, effects);
             base.storage.write_log(LogCommand::Restart { generation, after: index }, effects);
         }
     }
 }
 
-fn damaged(error: impl Display) -> NodeError {
+fn damaged_entry_error(error: impl Display) -> NodeError {
     NodeError::Rule(format!(
         "a committed entry is damaged: {error}; check the disk, then start the node again"
     ))

@@ -27,10 +27,10 @@ impl Running {
         if !self.moves.hold.is_empty() {
             self.resume_held(base, now, effects);
         }
-        self.serve(base, now, requester, &request.operation, None, effects);
+        self.serve_or_refuse(base, now, requester, &request.operation, None, effects);
     }
 
-    /// Takes up the writes that have waited for the end of a hold.
+    /// Resumes the writes that were held back while their slots were moving to another shard.
     #[cold]
     pub(super) fn resume_held(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         while let Some(held) = self.moves.hold.next_to_resume(&base.storage.store) {
@@ -43,7 +43,8 @@ impl Running {
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.resume_held(base, now, effects); // These have arrived earlier.
         self.writes.answer_retries(&mut Context { now, replica: &mut self.replica, base }, effects);
-        // A hold takes no room in the log. It would drain the queue, and append all of it when it ends.
+        // Writes held for a move take no room in the log. The whole queue would join them, and later be appended in
+        // one burst.
         while self.moves.hold.is_empty()
             && let Some((held, verdict)) =
                 self.writes.queue.next(&Context { now, replica: &mut self.replica, base })
@@ -61,12 +62,12 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let operation = Operation::Write { options: held.options, write: held.write() };
-        self.serve(base, now, held.requester, &operation, Some(verdict), effects);
+        self.serve_or_refuse(base, now, held.requester, &operation, Some(verdict), effects);
     }
 
-    /// Only a write that has waited has a `verdict`.
+    /// Serves a request, or arranges its refusal. Only a write that has waited has a `verdict`.
     #[inline(always)]
-    fn serve(
+    fn serve_or_refuse(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -75,7 +76,7 @@ impl Running {
         verdict: Option<Verdict>,
         effects: &mut impl Effects,
     ) {
-        match self.begin(base, now, requester, operation, verdict, effects) {
+        match self.dispatch_operation(base, now, requester, operation, verdict, effects) {
             Ok(()) => {}
             Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
                 self.redirects.hold(now, requester);
@@ -86,7 +87,7 @@ impl Running {
 
     /// Refuses a request if this node no longer serves clients, or if the client lacks the permission.
     #[inline]
-    fn accept(
+    fn check_may_serve(
         &self,
         base: &mut Base,
         now: Time,
@@ -112,9 +113,9 @@ impl Running {
         }
     }
 
-    /// Answers a request, or lets it [wait](super::waiting). After an error it has got no answer.
+    /// Answers a request, or lets it [wait](super::waiting). On an error, the caller must send the refusal.
     #[inline(always)]
-    fn begin(
+    fn dispatch_operation(
         &mut self,
         base: &mut Base,
         now: Time,
@@ -123,7 +124,7 @@ impl Running {
         verdict: Option<Verdict>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
-        self.accept(base, now, requester.client, operation)?;
+        self.check_may_serve(base, now, requester.client, operation)?;
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
         let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {

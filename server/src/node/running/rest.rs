@@ -10,16 +10,18 @@ use crate::node::base::Base;
 use crate::node::effects::Effects;
 use crate::replica::Time;
 
-/// The longest rest. It is more than the default heartbeat interval, so only messages wake an idle follower.
+/// The longest time without a tick. It is more than the default heartbeat interval, so only messages wake an idle
+/// follower.
 const REST_MAX: Time = Time::from_millis(100);
 
 impl Running {
     pub(crate) fn rest(&self, base: &Base, now: Time, effects: &impl Effects) -> Option<Time> {
-        // Work that appends entries tick by tick is over only when a tick has found all applied, and added none.
+        // Work that appends entries tick by tick is over only when a tick has found all entries applied, and added
+        // none.
         if self.applied_at_tick != self.replica.last() || base.is_stopping || self.owes_answers(false) {
             return None;
         }
-        // All time until the next step counts as spent on storing the hard state.
+        // A sleep before the replica's next input would wrongly count as time spent on storing the hard state.
         if self.promised.is_some() {
             return None;
         }

@@ -65,7 +65,7 @@ impl Running {
 
     /// Answers the mover that waits for the step at `index`, which is now applied.
     #[cold]
-    pub(super) fn answer_stepped(&mut self, base: &mut Base, index: Index, effects: &mut impl Effects) {
+    pub(super) fn answer_shard_step(&mut self, base: &mut Base, index: Index, effects: &mut impl Effects) {
         self.writes.acknowledgements.follow_eras(&base.storage.store);
         if let Some(requester) = self.writes.acknowledgements.take(index) {
             self.moves.applied(base, &self.replica, index, requester, effects);

@@ -44,7 +44,7 @@ pub(crate) struct Checkpoints {
     taking: Option<Index>,
     /// The size that the checkpoint under way will have.
     pub(super) planned_bytes: u64,
-    /// The bytes of its blocks: those that are written, and those that may still wait.
+    /// The bytes of the checkpoint under way: those that are written, and those that may still wait for the disk.
     given_bytes: [u64; 2],
     pub(super) retries: Retries,
     /// Whether this node is loading a checkpoint from another replica. It takes none of its own meanwhile.
@@ -53,9 +53,9 @@ pub(crate) struct Checkpoints {
     /// checkpoint was removed to make room.
     newest: Index,
     previous: Index,
-    /// The sizes of the two files, the older one first.
+    /// The sizes of the two checkpoint files, the older one first.
     pub(super) file_bytes: [u64; 2],
-    /// Whether the older one is being removed.
+    /// Whether the older checkpoint is being removed.
     is_making_room: bool,
     /// Whether the disk has no room for a third checkpoint.
     pub(super) skips_regular: bool,
@@ -249,7 +249,7 @@ impl Checkpoints {
         is_newest
     }
 
-    /// Records that the older checkpoints have stayed.
+    /// Records that the older checkpoints were not removed.
     pub(super) fn made_no_room(&mut self, tries_again: bool) {
         self.is_making_room = false;
         if tries_again {

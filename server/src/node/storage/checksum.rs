@@ -21,7 +21,7 @@ use crate::store::{Applied, Done, Store};
 /// The checksum is remembered at this number of the latest indexes.
 const RECENT_MAX: usize = 1 << 14;
 
-/// It is also remembered at each multiple of this index. Replicas that are far apart have these in common.
+/// The checksum is also remembered at each multiple of this index, so that replicas that are far apart can compare.
 const MARK_EVERY: Index = 1 << 12;
 
 /// A replica's checksum at a few ascending indexes.
@@ -78,7 +78,7 @@ impl Checksum {
             self.recent.pop_front();
         }
         self.recent.push_back(self.sum);
-        (self.last, self.sum) = (entry.index, self.sum.wrapping_add(term(entry, applied, store)));
+        (self.last, self.sum) = (entry.index, self.sum.wrapping_add(summand(entry, applied, store)));
         if self.last.is_multiple_of(MARK_EVERY) {
             self.mark();
         }
@@ -129,10 +129,10 @@ impl Checksum {
 }
 
 #[inline]
-fn term(entry: &Entry<'_>, applied: &Applied, store: &Store) -> u64 {
+fn summand(entry: &Entry<'_>, applied: &Applied, store: &Store) -> u64 {
     let result = match applied {
         Applied::Written(WriteResult::Applied { existed }) => *existed,
-        other => number_of(other),
+        other => result_fingerprint(other),
     };
     let effect = store.bytes() as u32 ^ (store.keys() as u32).rotate_left(20) ^ result.rotate_left(10);
     // With another odd factor for each entry, two opposite errors do not cancel.
@@ -140,7 +140,7 @@ fn term(entry: &Entry<'_>, applied: &Applied, store: &Store) -> u64 {
 }
 
 /// A number that tells results apart.
-fn number_of(applied: &Applied) -> u32 {
+fn result_fingerprint(applied: &Applied) -> u32 {
     let (kind, detail): (u32, u64) = match *applied {
         Applied::Written(result) | Applied::Repeated(Done { result, .. }) => match result {
             WriteResult::Applied { existed } => (0, existed.into()),
@@ -214,7 +214,7 @@ mod tests {
             Applied::Written(WriteResult::Counted(-3)),
             Applied::Nothing,
         ];
-        let terms = results.map(|applied| term(&entry, &applied, &store));
+        let terms = results.map(|applied| summand(&entry, &applied, &store));
         assert_eq!(terms.map(|term| term as u32), [entry.checksum(); 4]);
         assert_eq!(terms.map(|term| term >> 32), [505175480, 3510628664, 537251000, 1233477176]);
     }

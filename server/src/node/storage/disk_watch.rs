@@ -15,10 +15,10 @@ use crate::replica::Time;
 
 /// How long the disk may stay full before the node removes older checkpoints. By then, the log has tried
 /// several times to write, and its old segments were removed.
-const FULL_PATIENCE: Time = Time::from_secs(1);
+const FULL_DISK_GRACE_PERIOD: Time = Time::from_secs(1);
 
 /// An idle disk gets no chance to show that it has recovered. So a sync counts only for this long.
-const SYNC_COUNTS: Time = Time::from_secs(10);
+const SYNC_TIME_VALID_FOR: Time = Time::from_secs(10);
 
 /// Identifies a command to the log by two numbers, which the log repeats in its answer: the generation, which
 /// the replica raises with each truncation, and the index of an entry.
@@ -102,7 +102,7 @@ impl DiskWatch {
     /// How long a sync takes now. A single slow one counts only while it lasts.
     pub(crate) fn sync_time(&self, now: Time) -> Time {
         let recent =
-            if now < self.synced + SYNC_COUNTS { self.syncs[0].min(self.syncs[1]) } else { Time::ZERO };
+            if now < self.synced + SYNC_TIME_VALID_FOR { self.syncs[0].min(self.syncs[1]) } else { Time::ZERO };
         recent.max(self.silent)
     }
 
@@ -118,7 +118,7 @@ impl DiskWatch {
 
     /// Whether the disk has been full for so long that the log cannot make enough room by itself.
     pub(super) fn stays_full(&self) -> bool {
-        self.full >= FULL_PATIENCE
+        self.full >= FULL_DISK_GRACE_PERIOD
     }
 
     /// The problem with the disk that keeps this node from taking writes; `None` if there is none.

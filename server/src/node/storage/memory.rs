@@ -50,11 +50,11 @@ use crate::store::{Growth, Store, mutation};
 
 /// A leader that has refused a write counts as full until the write would fit. But a write may be too large
 /// ever to fit. So the refusal is forgotten when the leader accepts other keys this long after it.
-const REFUSAL_COUNTS: Time = Time::from_secs(60);
+const REFUSAL_REMEMBERED_FOR: Time = Time::from_secs(60);
 
 /// The log says that the memory has room again only after this time. At the limit, room comes and goes with
 /// each write.
-const ROOM_PATIENCE: Time = Time::from_secs(10);
+const RECOVERY_REPORT_DELAY: Time = Time::from_secs(10);
 
 /// While entries wait for a checkpoint, a leader lets records of this size wait. Reads and the renewals of locks wait
 /// behind them.
@@ -89,7 +89,7 @@ impl MemoryLimit {
         self.bytes_max
     }
 
-    /// The most that the entries add which are not applied yet.
+    /// The most bytes that the unapplied entries may add to the store.
     pub(super) fn pending_bytes(&self) -> u64 {
         self.growth.size().bytes
     }
@@ -109,7 +109,7 @@ impl MemoryLimit {
         is_in_session: bool,
     ) -> Result<Growth, Refusal> {
         let most = growth(write, is_in_session, store, mutation::growth);
-        if self.takes(now, store, most, is_in_session) {
+        if self.try_admit(now, store, most, is_in_session) {
             return Ok(most);
         }
         let has_margin = store.data_memory_bytes_with(Growth::default())
@@ -129,7 +129,7 @@ impl MemoryLimit {
         growth: Growth,
         is_in_session: bool,
     ) -> Result<(), Refusal> {
-        if self.takes(now, store, growth, is_in_session) {
+        if self.try_admit(now, store, growth, is_in_session) {
             return Ok(());
         }
         // The entries under way count as new keys, but may turn out to replace old ones.
@@ -143,10 +143,10 @@ impl MemoryLimit {
     }
 
     #[inline]
-    fn takes(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
+    fn try_admit(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
         let fits = self.fits(store, growth, self.growth, is_in_session);
         self.refused
-            .take_if(|(at, _)| fits && growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_COUNTS);
+            .take_if(|(at, _)| fits && growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_REMEMBERED_FOR);
         fits
     }
 
@@ -178,7 +178,7 @@ impl MemoryLimit {
                 let (bytes, limit) = (store.memory_bytes(), self.bytes_max);
                 tracing::error!(bytes, limit, "writes are refused, because {}", Obstacle::MemoryFull);
             }
-        } else if self.full_at.take_if(|at| now.saturating_sub(*at) >= ROOM_PATIENCE).is_some() {
+        } else if self.full_at.take_if(|at| now.saturating_sub(*at) >= RECOVERY_REPORT_DELAY).is_some() {
             tracing::info!("the memory has room for writes again");
         }
     }
@@ -234,19 +234,19 @@ impl MemoryLimit {
     /// Removes the pending entries up to `index`, because they are applied.
     pub(crate) fn applied(&mut self, index: Index) {
         while let Some((_, growth)) = self.pending.pop_front_if(|(pending, _)| *pending <= index) {
-            self.is_over(growth);
+            self.subtract_pending_growth(growth);
         }
     }
 
     /// Removes the pending entries above `after`, because they were truncated.
     pub(crate) fn truncated(&mut self, after: Index) {
         while let Some((_, growth)) = self.pending.pop_back_if(|(pending, _)| *pending > after) {
-            self.is_over(growth);
+            self.subtract_pending_growth(growth);
         }
     }
 
     /// Subtracts the growth that was expected from an entry, because the entry is applied or truncated.
-    fn is_over(&mut self, growth: Growth) {
+    fn subtract_pending_growth(&mut self, growth: Growth) {
         self.growth = self.growth.without(growth);
         self.opening -= u64::from(growth == Growth::of_session());
     }

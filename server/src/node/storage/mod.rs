@@ -62,12 +62,12 @@ pub(super) struct Storage {
     /// A checkpoint from the leader that was loaded in this iteration of the event loop, until it replaces the
     /// store.
     installed: Option<Installed>,
-    /// False while the store's keys have made room for such a checkpoint.
+    /// False while the store's keys are freed to make room for a checkpoint from the leader.
     has_keys: bool,
     pressure: Pressure,
     /// When to record in the directory that the store is extended, if it is; `None` once that is done.
     mark_at: Option<Time>,
-    /// Whether that record also has to say that the store's region is upgraded.
+    /// Whether the directory also has to record that the store's region is upgraded.
     marks_upgrade: bool,
 }
 
@@ -145,7 +145,7 @@ impl Storage {
         effects.log(command);
     }
 
-    /// Takes an answer of the log. Returns the batch that has become durable, if it says so.
+    /// Handles an event of the log. Returns the batch that the event reports as durable, if any.
     pub(super) fn log_event(&mut self, event: LogEvent) -> Result<Option<Durable>, NodeError> {
         self.disk.answered(&event);
         match event {

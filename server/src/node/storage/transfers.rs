@@ -48,7 +48,7 @@ impl Storage {
     /// checkpoint contains it, the entry counts as dropped, so the follower gets this checkpoint. If the
     /// checkpoint does not contain it, this node begins a new one, which the follower's next attempt will
     /// find. All other results are returned unchanged.
-    pub(crate) fn or_checkpoint(
+    pub(crate) fn fall_back_to_checkpoint(
         &mut self,
         to: NodeId,
         read: LogRead,
@@ -110,7 +110,7 @@ impl Storage {
                         bytes,
                         "a replica needs entries that this node's log no longer has: sending it a checkpoint"
                     );
-                    // The transfer may have ended while the file was being opened. `close_sent` then
+                    // The transfer may have ended while the file was being opened. `close_sent_checkpoints` then
                     // closes the file.
                     self.sending.insert(to.node);
                 }
@@ -215,7 +215,7 @@ impl Storage {
     }
 
     /// Frees a checkpoint that was loaded in this iteration of the event loop, if it has not replaced the store.
-    pub(crate) fn discard_needless(&mut self, effects: &mut impl Effects) -> Result<(), NodeError> {
+    pub(crate) fn discard_unused_checkpoint(&mut self, effects: &mut impl Effects) -> Result<(), NodeError> {
         let Some(needless) = self.installed.take() else { return Ok(()) };
         effects.discard(needless.store);
         if self.has_keys {
@@ -260,7 +260,7 @@ impl Storage {
     }
 
     /// Closes the files of checkpoints that are no longer being sent.
-    pub(crate) fn close_sent(&mut self, replica: &Replica, effects: &mut impl Effects) {
+    pub(crate) fn close_sent_checkpoints(&mut self, replica: &Replica, effects: &mut impl Effects) {
         let sent = replica.followers().filter(|(_, progress)| progress.transfer.is_some());
         let sent: NodeSet = sent.map(|(node, _)| node).collect();
         let done: Vec<_> = self.sending.iter().filter(|node| !sent.contains(*node)).collect();

@@ -1,6 +1,6 @@
-//! Finds out whether an idle link would carry more than a late leader gets through (R44).
+//! Finds out whether an idle link has more bandwidth than a slow leader achieves (R44).
 //!
-//! A [`Test`] sends ever more ballast, until that is enough or begins to take time. So it never clogs a slow link. It
+//! A [`Test`] sends ever more ballast (filler bytes), until it is enough or delayed. So it never clogs a slow link. It
 //! times only the way there, against empty ballast, as the way back may be the slow one.
 
 use quorate_protocol::peer::BALLAST_BYTES_MAX;
@@ -9,33 +9,33 @@ use crate::replica::Time;
 
 /// How many times the leader's load a link must carry. Of three nodes, a follower tests one link, while the leader
 /// feeds two. So an equal machine may show twice the load.
-const ADVANTAGE: f64 = 2.5;
+const LOAD_FACTOR_MIN: f64 = 2.5;
 
 const FIRST_BYTES: usize = 512;
 
-/// A shorter delay may come from a late thread.
-const NOTICEABLE: Time = Time::from_millis(50);
+/// The shortest delay that a test attributes to the link. A shorter one may come from thread scheduling.
+const NOTICEABLE_DELAY: Time = Time::from_millis(50);
 
 /// Ballast for this time is enough. A traffic shaper lets less through at any speed, and more could clog its link.
-const ENOUGH: Time = Time::from_millis(400);
+const BALLAST_DURATION: Time = Time::from_millis(400);
 
 /// TCP may need this many more round trips for ballast that has grown fourfold.
 const SLOW_START_ROUNDS: u32 = 3;
 
 /// The pause between two tests. A result counts twice as long.
-const PAUSE: Time = Time::from_secs(3);
+const TEST_PAUSE: Time = Time::from_secs(3);
 
 /// The load is measured over at least this time.
 const LOAD_INTERVAL: Time = Time::from_millis(500);
 
 /// The load counts for this long if no more entries come.
-const LOAD_COUNTS: Time = Time::from_secs(4);
+const LOAD_VALID_FOR: Time = Time::from_secs(4);
 
 #[derive(Debug, Default)]
 pub(super) struct Test {
     /// When the ballast that is on its way was sent, and its size.
     sent: Option<(Time, usize)>,
-    /// The shortest way of this test in seconds, plus the difference between the two clocks.
+    /// The shortest one-way delay of this test in seconds, plus the difference between the two clocks.
     shortest: f64,
     /// How often this test has sent the largest ballast. On a long route, TCP needs several to get up to speed.
     largest: u32,
@@ -58,7 +58,7 @@ impl Test {
     /// Begins a test if one is due. Returns the size of the ballast to send.
     pub(super) fn begin(&mut self, now: Time, load: u64) -> Option<usize> {
         let last = self.sent.map(|(at, _)| at).or(self.outcome(load).map(|its| its.at));
-        last.is_none_or(|at| now >= at + PAUSE).then(|| self.sent.insert((now, 0)).1)
+        last.is_none_or(|at| now >= at + TEST_PAUSE).then(|| self.sent.insert((now, 0)).1)
     }
 
     /// Notes that ballast has arrived. Returns the size of the next, unless the test is over.
@@ -73,8 +73,8 @@ impl Test {
         let way = arrived.as_secs_f64() - sent.as_secs_f64();
         self.shortest = if bytes == 0 { way } else { self.shortest.min(way) };
         let (took, noticeable) =
-            (way - self.shortest, (NOTICEABLE + SLOW_START_ROUNDS * distance).as_secs_f64());
-        let enough = (ADVANTAGE * load as f64 * ENOUGH.as_secs_f64().max(2.0 * noticeable)) as usize;
+            (way - self.shortest, (NOTICEABLE_DELAY + SLOW_START_ROUNDS * distance).as_secs_f64());
+        let enough = (LOAD_FACTOR_MIN * load as f64 * BALLAST_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
         self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };
         if took >= noticeable || bytes >= enough.max(FIRST_BYTES) || self.largest == SLOW_START_ROUNDS {
             self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
@@ -86,7 +86,7 @@ impl Test {
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {
         self.outcome(load)
-            .is_some_and(|its| now < its.at + 2 * PAUSE && its.bytes_per_second >= ADVANTAGE * load as f64)
+            .is_some_and(|its| now < its.at + 2 * TEST_PAUSE && its.bytes_per_second >= LOAD_FACTOR_MIN * load as f64)
     }
 }
 
@@ -102,7 +102,7 @@ pub(super) struct LoadMeter {
 
 impl LoadMeter {
     pub(super) fn load(&self, now: Time) -> Option<u64> {
-        self.last.iter().flatten().filter(|(_, at)| now < *at + LOAD_COUNTS).map(|(load, _)| *load).max()
+        self.last.iter().flatten().filter(|(_, at)| now < *at + LOAD_VALID_FOR).map(|(load, _)| *load).max()
     }
 
     #[inline]

@@ -9,7 +9,7 @@ use crate::node::members::ASK_EVERY;
 use crate::replica::Time;
 
 /// In an overload, the log's window lets a queue grow to several times this delay.
-const QUEUED: Time = Time::from_millis(25);
+const QUEUE_DELAY_MIN: Time = Time::from_millis(25);
 
 #[derive(Debug, Default)]
 pub(super) struct Link {
@@ -73,7 +73,7 @@ impl Link {
     /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `lone`
     /// write that takes as long shows that the route has become longer.
     pub(super) fn has_queue(&self, now: Time, sync: Time, lone: Time) -> bool {
-        self.delay(now) > QUEUED + lone.max(self.distance.unwrap_or_default() + sync / 2)
+        self.delay(now) > QUEUE_DELAY_MIN + lone.max(self.distance.unwrap_or_default() + sync / 2)
     }
 
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {

@@ -25,13 +25,13 @@ use link::Link;
 use problems::{REPORT_AFTER, Slowness};
 
 /// A slow or refused write counts for this long.
-const WRITES_COUNT: Time = Time::from_secs(1);
+const SLOW_WRITE_REMEMBERED_FOR: Time = Time::from_secs(1);
 
 /// Faster syncs are not the cause of an overload.
 const BUSY_SYNC: Time = Time::from_millis(50);
 
-/// A late leader counts for this long, which outlasts its replacement.
-const LATENESS_COUNTS: Time = Time::from_secs(10);
+/// A node remembers a slow leader for this long, which is longer than a change of leader takes.
+const LATENESS_REMEMBERED_FOR: Time = Time::from_secs(10);
 
 /// A replica that is silent for longer is not just storing a vote.
 const VOTE_TIME_MAX: Time = Time::from_secs(10);
@@ -45,7 +45,7 @@ pub(super) struct Monitor {
     /// The delay of the slowest recent write, and until when it counts.
     commit: (Time, Time),
     overloaded_until: Time,
-    /// Until when a call counts that this node has refused, or that a client could not get through.
+    /// Until when calls count as failing, because this node has refused a write or a client has reported congestion.
     failing_until: Time,
     late_until: Time,
     /// Since when the link to the leader has been slow.
@@ -104,7 +104,7 @@ impl Monitor {
 
     pub(super) fn hear_ping(&mut self, now: Time, timeout: Time) {
         if timeout == Time::from_millis(CONGESTED_PING_MS.into()) {
-            self.failing_until = now + WRITES_COUNT;
+            self.failing_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
     }
 
@@ -143,7 +143,7 @@ impl Monitor {
         self.survey_node(context, has_slowest_disk || effects.is_certificate_out_of_date());
         // The leader's link may be too slow to say that it is late.
         if self.slow_since.is_some() || context.replica.late_leader(now).is_some() {
-            self.late_until = now + LATENESS_COUNTS;
+            self.late_until = now + LATENESS_REMEMBERED_FOR;
             self.test_links(context, effects);
         }
 
@@ -178,11 +178,11 @@ impl Monitor {
     fn survey_writes(&mut self, Context { now, replica, base }: &mut Context<'_>, writes: Delays) -> NodeSet {
         let (now, leads, survey) = (*now, replica.is_leader(), replica.survey());
         if writes.longest >= self.commit.0 || now >= self.commit.1 {
-            self.commit = (writes.longest, now + WRITES_COUNT);
+            self.commit = (writes.longest, now + SLOW_WRITE_REMEMBERED_FOR);
         }
         let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
         if writes.has_refused {
-            self.failing_until = now + WRITES_COUNT;
+            self.failing_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
         // A lone write is also slow if it is large, or clients fill the link. That doubt ends once calls fail.
         let lone = if now < self.failing_until { Time::ZERO } else { writes.lone };
@@ -191,7 +191,7 @@ impl Monitor {
         // If the links to most replicas are free, a client's link is slow at its own end.
         let is_congested = now < self.failing_until && 2 * queued.len() > self.links.len();
         if is_congested || writes.has_refused || writes.longest > time_limit(base.settings.election_timeout) {
-            self.overloaded_until = now + WRITES_COUNT;
+            self.overloaded_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
         survey.own.is_overloaded = leads && now < self.overloaded_until;
         if survey.own.is_overloaded { queued } else { NodeSet::default() }

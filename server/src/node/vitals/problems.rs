@@ -5,7 +5,7 @@ use quorate_protocol::{NodeId, NodeSet};
 
 use crate::replica::Time;
 
-/// A shorter slowness may be a single stall.
+/// Slowness is reported once it has lasted this long. A shorter one may be a single stall.
 pub(super) const REPORT_AFTER: Time = Time::from_secs(2);
 
 /// A slowness is over once it has not been seen for this long. Lost packets and clients that back off leave gaps.

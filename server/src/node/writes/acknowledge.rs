@@ -124,7 +124,7 @@ pub(crate) struct Acknowledgements {
     tracked: BTreeMap<Index, Tracked>,
     /// How far the replicas had stored their logs when this node last checked the writes in `tracked`.
     positions: DurablePositions,
-    /// How clients are told the entries of writes, if the cluster is a shard.
+    /// Translates log positions into the positions that clients see, if the cluster is a shard.
     eras: Option<Eras>,
 }
 
@@ -134,12 +134,12 @@ impl Acknowledgements {
         Self { node, durability, waiting, tracked, positions, eras: None }
     }
 
-    /// Takes the eras of the store's shard. This has to follow each change of them.
+    /// Copies the shard's eras, which translate log positions for clients. Must be called whenever the eras change.
     pub(crate) fn follow_eras(&mut self, store: &Store) {
         self.eras = store.shard().map(|own| own.eras().clone());
     }
 
-    /// The receipt of a write, as its client is told it.
+    /// Translates the log position in a receipt into the position that clients see.
     #[inline]
     pub(super) fn public(&self, receipt: Receipt) -> Receipt {
         let Some(eras) = &self.eras else { return receipt };
@@ -177,7 +177,7 @@ impl Acknowledgements {
         self.waiting.push_back(Waiting { index, requester, copies });
     }
 
-    /// Gives away the request that waits for the entry at `index`, which is now applied.
+    /// Removes and returns the request that waits for the entry at `index`, which is now applied.
     pub(crate) fn take(&mut self, index: Index) -> Option<Requester> {
         self.waiting.pop_front_if(|waiting| waiting.index == index).map(|waiting| waiting.requester)
     }
@@ -229,7 +229,7 @@ impl Acknowledgements {
                 // quorum.
                 Ok((receipt, _)) if receipt.holders.len() < usize::from(copies) => {
                     self.track(now, replica, index, requester, copies, false);
-                    self.applied_tracked(replica, entry, applied, effects);
+                    self.record_tracked_result(replica, entry, applied, effects);
                 }
                 // The receipt of a new session has its id, which is an index and no revision.
                 Ok((receipt, result)) if self.eras.is_some() && entry.any_write().is_some() => {
@@ -241,13 +241,13 @@ impl Acknowledgements {
                 Err(refusal) => requester.refuse(refusal, effects),
             }
         } else if !self.tracked.is_empty() && self.tracked.contains_key(&entry.index) {
-            self.applied_tracked(replica, entry, applied, effects);
+            self.record_tracked_result(replica, entry, applied, effects);
         }
     }
 
     /// Records the result of a write whose client waits for copies. The client gets the result when enough
     /// replicas hold the write.
-    fn applied_tracked(
+    fn record_tracked_result(
         &mut self,
         replica: &Replica,
         entry: &Entry<'_>,

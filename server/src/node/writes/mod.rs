@@ -104,8 +104,8 @@ impl Writes {
         !self.queue.has_room(context, requester) && self.needs_room(context, options, write)
     }
 
-    /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have: they
-    /// are small, and much depends on them.
+    /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have
+    /// priority: they are small, and much depends on them.
     #[cold]
     pub(super) fn needs_room(
         &mut self,
@@ -115,14 +115,14 @@ impl Writes {
     ) -> bool {
         let has_priority = matches!(write, Write::Steps(steps) if steps.len() == 1 && steps[0].renews_lock())
             || changes_users(write);
-        let is_retry = self.entry_of(context.replica, options).is_some()
+        let is_retry = self.entry_of_earlier_try(context.replica, options).is_some()
             || options.session.is_some_and(|at| context.base.storage.store.known(&at, write).is_some());
         !has_priority && !is_retry && queue::takes_writes(context) && check(options, write).is_ok()
     }
 
     /// The unapplied entry of an earlier try of a write, if this node leads.
     #[inline(always)]
-    fn entry_of(&mut self, replica: &Replica, options: &WriteOptions) -> Option<Index> {
+    fn entry_of_earlier_try(&mut self, replica: &Replica, options: &WriteOptions) -> Option<Index> {
         let at = options.session.as_ref().filter(|_| replica.is_leader())?;
         self.begin_to_lead(replica);
         self.unapplied.find(at, replica.applied())
@@ -183,7 +183,7 @@ impl Writes {
             );
             return Ok(());
         }
-        if let Some(index) = self.entry_of(context.replica, options) {
+        if let Some(index) = self.entry_of_earlier_try(context.replica, options) {
             self.queue.keep_retry(context, index, HeldWrite::new(requester, *options, write), effects);
             return Ok(());
         }

@@ -28,16 +28,17 @@ pub(super) struct Placement {
     new_stage: Index,
 }
 
-/// How a write is taken.
+/// Whether a client may get answers about its write before the commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Intake {
     AsAsked,
-    /// The write may still be sent on, or get another revision. So its client hears nothing before the commit.
+    /// The write may still be redirected to another shard, or get another revision. So its client hears nothing
+    /// before the commit.
     SilentUntilCommit,
 }
 
 impl Placement {
-    /// Refuses a write, or says how to take it.
+    /// Refuses a write, or says whether its client may get answers before the commit.
     #[inline]
     pub(super) fn check(
         &self,
@@ -54,7 +55,7 @@ impl Placement {
         self.check_keys(store, applied, write, requester.may_span_slots, ack_level)
     }
 
-    /// This stands apart, so that the code of a write stays small in a plain cluster.
+    /// Checks a write in a shard or a region. A separate function keeps the write path of a plain cluster small.
     #[inline(never)]
     fn check_keys(
         &self,
@@ -70,7 +71,7 @@ impl Placement {
         if let Some(own) = store.region() {
             check_shared(store, own, write)?;
         }
-        // A shard without slots sends the write on, as another may have them all.
+        // A shard without slots redirects the write, as another shard may own all slots of the write.
         let has_a_part = |own: &Shard| own.lacks_slots() && !own.owned().is_empty();
         if !may_span_slots && is_across_slots(write) && store.shard().is_some_and(has_a_part) {
             // A write that is also too large gets the same refusal as in a cluster without shards.
@@ -93,7 +94,7 @@ impl Placement {
     pub(super) fn note(&mut self, index: Index, payload: &Payload<'_>) {
         match payload {
             Payload::Shard(step) if begins_era(step) => self.new_era = index,
-            Payload::Region { step, .. } if refuses_more(step) => self.new_stage = index,
+            Payload::Region { step, .. } if may_restrict_writes(step) => self.new_stage = index,
             _ => {}
         }
     }
@@ -140,8 +141,8 @@ fn check_shared(store: &Store, own: &Region, write: &Write<'_>) -> Result<(), Re
     Ok(())
 }
 
-/// Refuses to read shared keys in a new region, which would call those absent that it has not copied yet.
-/// A removed region or an earlier copy would show deleted ones. Those still answer for ranges, for an export.
+/// Refuses to read shared keys in a new region, which would report keys as absent that it has not copied yet.
+/// A removed region or an earlier copy would show deleted keys. Both still answer range reads, to allow an export.
 #[inline]
 pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refusal> {
     let Some(own) = store.region().filter(|own| matches!(own.stage(), Stage::Copying | Stage::Closed)) else {
@@ -186,7 +187,7 @@ pub(crate) fn is_across_slots(write: &Write<'_>) -> bool {
     write.steps().len() > 1 && slots.next().is_some_and(|first| slots.any(|slot| slot != first))
 }
 
-fn refuses_more(step: &region::Step) -> bool {
+fn may_restrict_writes(step: &region::Step) -> bool {
     matches!(step, region::Step::Join { .. } | region::Step::Close | region::Step::Dismiss(_))
 }
 

@@ -1,4 +1,4 @@
-//! Writes that wait before the log, while it is too slow to take them.
+//! Writes that wait to be appended, because the log is too slow to take them.
 //!
 //! An entry cannot be taken back, so the log takes only as much as its [`Window`] allows. Further writes wait here, and
 //! are refused once they can no longer commit in time. Connections take turns, so a flood from one delays the others
@@ -18,17 +18,17 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time};
 
-const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 256 << 10, is_shared: false };
+const WINDOW_ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 256 << 10, is_shared: false };
 
 /// Writes that have waited fill the window in this many batches. One batch would leave the links idle while its
 /// acknowledgement travels.
-const BATCHES: usize = 4;
+const BATCHES_PER_WINDOW: usize = 4;
 
 /// A connection with this many waiting writes cannot take the last of the memory.
-const FEW: usize = 8;
+const FLOOD_WRITES_MIN: usize = 8;
 
 /// The deadline of a write that its client has given up. Its refusal is no sign of overload.
-const CANCELLED: Time = Time::ZERO;
+const CANCELLED_DEADLINE: Time = Time::ZERO;
 
 /// Why a write leaves the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,12 +37,12 @@ pub(crate) enum Verdict {
     TooLate,
 }
 
-/// How writes have fared for a while.
+/// The delays and refusals of writes since the last measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Delays {
     /// The longest time in the queue plus the longest in the log.
     pub(crate) longest: Time,
-    /// How long a lone write may take.
+    /// How long a write may take if it waits behind no other write.
     pub(crate) lone: Time,
     /// Whether a write was refused for overload.
     pub(crate) has_refused: bool,
@@ -57,7 +57,7 @@ pub(crate) struct WriteQueue {
     next: ClientId,
     /// The retries, by the entry that they wait for.
     retries: BTreeMap<Index, Vec<HeldWrite>>,
-    /// The number of all these writes, and their encoded size.
+    /// The number of writes in `waiting` and `retries`, and their encoded size.
     count: usize,
     bytes: usize,
     /// The timeout of the first write of this iteration, and the window's limit for it.
@@ -75,7 +75,7 @@ impl WriteQueue {
     pub(super) fn new() -> Self {
         let (waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do, delays) =
             Default::default();
-        let window = Window::new(ALLOWANCE, Time::ZERO);
+        let window = Window::new(WINDOW_ALLOWANCE, Time::ZERO);
         Self {
             window,
             waiting,
@@ -98,11 +98,11 @@ impl WriteQueue {
     /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
     pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
-        self.waiting.is_empty() && self.fits(context, requester, 1)
+        self.waiting.is_empty() && self.try_admit(context, requester, 1)
     }
 
     #[inline]
-    fn fits(&mut self, context: &Context<'_>, requester: &Requester, bytes: usize) -> bool {
+    fn try_admit(&mut self, context: &Context<'_>, requester: &Requester, bytes: usize) -> bool {
         let measure = || (requester.timeout(), self.window.limit(context.now, requester.timeout()));
         let (_, limit) = *self.limit.get_or_insert_with(measure);
         let load = self.window.load() + context.replica.batch_bytes();
@@ -116,7 +116,7 @@ impl WriteQueue {
 
     /// Lets a new write wait for room in the log.
     pub(crate) fn keep(&mut self, context: &Context<'_>, write: HeldWrite) -> Result<(), Refusal> {
-        if !self.reserve(context, &write) {
+        if !self.reserve_memory(context, &write) {
             return Err(self.refuse(&write.requester));
         }
         self.window.note_waiting(context.now);
@@ -132,7 +132,7 @@ impl WriteQueue {
         write: HeldWrite,
         effects: &mut impl Effects,
     ) {
-        match self.reserve(context, &write) {
+        match self.reserve_memory(context, &write) {
             true => self.retries.entry(index).or_default().push(write),
             false => tell_unknown(&write, index, context.replica, effects),
         }
@@ -140,9 +140,9 @@ impl WriteQueue {
 
     /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries. Its last
     /// eighth is for connections with few of them, so that one flood does not shut out the others.
-    fn reserve(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
+    fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
         let memory = self.count * size_of::<HeldWrite>() + self.bytes + context.replica.pending_bytes();
-        let is_flood = self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FEW);
+        let is_flood = self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FLOOD_WRITES_MIN);
         let bytes_max = context.base.settings.uncommitted_bytes_max;
         let has_memory = memory < bytes_max - if is_flood { bytes_max / 8 } else { 0 };
         if has_memory {
@@ -151,7 +151,7 @@ impl WriteQueue {
         has_memory
     }
 
-    fn release(&mut self, write: &HeldWrite) {
+    fn release_memory(&mut self, write: &HeldWrite) {
         (self.count, self.bytes) = (self.count - 1, self.bytes - write.bytes.len());
     }
 
@@ -162,12 +162,12 @@ impl WriteQueue {
         let (now, timeout, batch) = (context.now, requester.timeout(), context.replica.batch_bytes());
         self.window.note_waiting(now);
         let is_batch_full =
-            batch > 0 && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES);
+            batch > 0 && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES_PER_WINDOW);
         let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
-        } else if is_hopeless(&mut self.window, now, &requester) {
+        } else if would_miss_deadline(&mut self.window, now, &requester) {
             Verdict::TooLate
-        } else if !is_batch_full && self.fits(context, &requester, bytes) {
+        } else if !is_batch_full && self.try_admit(context, &requester, bytes) {
             (self.next, self.has_waited) = (client + 1, true);
             Verdict::Proceed
         } else {
@@ -178,7 +178,7 @@ impl WriteQueue {
         if writes.is_empty() {
             self.waiting.remove(&client);
         }
-        self.release(&write);
+        self.release_memory(&write);
         Some((write, verdict))
     }
 
@@ -187,19 +187,19 @@ impl WriteQueue {
         self.has_more_to_do
     }
 
-    /// Takes the writes that are hopeless before it is their turn.
-    pub(crate) fn take_hopeless(&mut self, now: Time) -> Vec<HeldWrite> {
+    /// Takes the writes that can no longer commit in time, wherever they are in the queue.
+    pub(crate) fn take_too_late_writes(&mut self, now: Time) -> Vec<HeldWrite> {
         let mut hopeless = Vec::new();
         self.waiting.retain(|_, writes| {
             for write in std::mem::take(writes) {
-                match is_hopeless(&mut self.window, now, &write.requester) {
+                match would_miss_deadline(&mut self.window, now, &write.requester) {
                     true => hopeless.push(write),
                     false => writes.push_back(write),
                 }
             }
             !writes.is_empty()
         });
-        hopeless.iter().for_each(|write| self.release(write));
+        hopeless.iter().for_each(|write| self.release_memory(write));
         hopeless
     }
 
@@ -207,7 +207,7 @@ impl WriteQueue {
     pub(super) fn next_retries(&mut self, applied: Index) -> Option<(Index, Vec<HeldWrite>)> {
         let (index, retries) =
             self.retries.first_entry().filter(|first| *first.key() <= applied)?.remove_entry();
-        retries.iter().for_each(|write| self.release(write));
+        retries.iter().for_each(|write| self.release_memory(write));
         Some((index, retries))
     }
 
@@ -230,7 +230,7 @@ impl WriteQueue {
                 .extend(retries.extract_if(.., |its| is_wanted(&its.requester)).map(|write| (*index, write)));
             !retries.is_empty()
         });
-        taken.iter().for_each(|(_, write)| self.release(write));
+        taken.iter().for_each(|(_, write)| self.release_memory(write));
         taken
     }
 
@@ -246,14 +246,14 @@ impl WriteQueue {
         if let Some(write) =
             self.waiting.get_mut(&client).into_iter().flatten().find(|write| is_its(&write.requester))
         {
-            write.requester.deadline = Some(CANCELLED);
+            write.requester.deadline = Some(CANCELLED_DEADLINE);
         }
         self.end_retries(replica, is_its, effects);
     }
 
     /// Drops the writes of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.waiting.remove(&client).iter().flatten().for_each(|write| self.release(write));
+        self.waiting.remove(&client).iter().flatten().for_each(|write| self.release_memory(write));
         self.take_retries(|requester| requester.client == client);
     }
 
@@ -283,7 +283,7 @@ impl WriteQueue {
 
     /// The refusal of a write for which there is no room in time.
     pub(crate) fn refuse(&mut self, requester: &Requester) -> Refusal {
-        self.delays.has_refused |= requester.deadline != Some(CANCELLED);
+        self.delays.has_refused |= requester.deadline != Some(CANCELLED_DEADLINE);
         let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
         Refusal::Overloaded(why.into())
     }
@@ -303,16 +303,16 @@ impl WriteQueue {
         self.window.expect_congestion(now);
     }
 
-    /// Forgets what was measured, because a leadership has ended.
+    /// Resets the congestion window and its measurements when this node stops leading.
     pub(crate) fn reset_window(&mut self) {
-        (self.window, self.admitted) = (Window::new(ALLOWANCE, Time::ZERO), 0);
+        (self.window, self.admitted) = (Window::new(WINDOW_ALLOWANCE, Time::ZERO), 0);
     }
 }
 
-fn is_hopeless(window: &mut Window, now: Time, requester: &Requester) -> bool {
+fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester) -> bool {
     requester
         .deadline
-        .is_some_and(|at| at == CANCELLED || window.refuses(now, at.saturating_sub(now), requester.timeout()))
+        .is_some_and(|at| at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout()))
 }
 
 /// Whether this node would append a write if its log had room.

@@ -37,7 +37,7 @@ use crate::replica::Time;
 use crate::store::Applied;
 
 /// How many times the leader records the time and its applied index within one session timeout.
-const NOTES: u32 = 8;
+const RECORDS_PER_TIMEOUT: u32 = 8;
 
 /// What a leader knows about the age of sessions.
 #[derive(Debug, Default)]
@@ -61,7 +61,7 @@ impl IdleSessions {
     /// Records how far the leader of `term` has applied the log. Returns an index if sessions may have
     /// expired: those that no entry after this index has used.
     fn tick(&mut self, now: Time, timeout: Time, term: Term, applied: Index) -> Option<Index> {
-        let pace = timeout / NOTES;
+        let pace = timeout / RECORDS_PER_TIMEOUT;
         if term != self.term || now.saturating_sub(self.looked) > pace {
             *self = Self { term, ..Self::default() };
         }
@@ -145,7 +145,7 @@ impl Writes {
         context: &mut Context<'_>,
         requester: Requester,
     ) -> Result<(), Refusal> {
-        let index = propose(context, &Payload::OpenSession)?;
+        let index = check_disk_and_propose(context, &Payload::OpenSession)?;
         let (storage, access) = (&mut context.base.storage, &mut context.base.access);
         storage.memory.opens_session(index);
         access.session_opened(requester.client, index, &storage.store, context.replica.applied());
@@ -170,7 +170,7 @@ impl Writes {
         context: &mut Context<'_>,
         ended: Vec<EndedSession>,
     ) -> Result<Index, Refusal> {
-        let index = propose(context, &Payload::EndSessions(ended.clone()))?;
+        let index = check_disk_and_propose(context, &Payload::EndSessions(ended.clone()))?;
         ended.iter().for_each(|ended| self.ending.appended(index, ended.session));
         Ok(index)
     }
@@ -227,7 +227,7 @@ impl Writes {
     }
 }
 
-fn propose(context: &mut Context<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
+fn check_disk_and_propose(context: &mut Context<'_>, payload: &Payload<'_>) -> Result<Index, Refusal> {
     context.base.check_disk(context.now, context.replica)?;
     context.propose(payload)
 }

@@ -27,7 +27,7 @@ pub(crate) use readings::ASK_EVERY;
 /// A difference is reported once it has lasted this long. Clocks that are stepped together agree again sooner.
 const REPORT_AFTER: Time = Time::from_secs(1);
 
-/// What this node knows about its own clock, and those of the others.
+/// What this node knows about its own clock, and those of the other replicas.
 #[derive(Debug)]
 pub(crate) struct Clocks {
     readings: Readings,
@@ -47,7 +47,7 @@ struct Difference {
 }
 
 impl Clocks {
-    /// `process` is a number that no earlier process of this node had. `last_time` is the last in its log.
+    /// `process` is a number that no earlier process of this node had. `last_time` is the last time in its log.
     pub(super) fn new(process: u64, last_time: Timestamp) -> Self {
         Self {
             readings: Readings::new(process),
@@ -92,7 +92,7 @@ impl Clocks {
         Some(Problem::new(ProblemKind::ClockDiffers, of, text))
     }
 
-    /// The difference for which this node has to answer. A node that knows its clock to be wrong says so itself. If the
+    /// The clock difference that this node must report. A node that knows its clock to be wrong says so itself. If the
     /// time is only a guess, either clock may be wrong, and both nodes report.
     fn difference(&self, now: Time, own: Offset, voters: NodeSet) -> Option<Difference> {
         let ignores_own = self.keeper.ignores_clock();
@@ -104,12 +104,12 @@ impl Clocks {
             .or(ignores_own.then_some(Difference { ahead_ms: own - self.keeper.offset(), of: None }))
     }
 
-    /// A clock at the edge of the tolerance must not be right and wrong in turns.
+    /// The tolerated clock difference. It halves while a difference is reported, so that the report does not flap.
     fn tolerance_ms(&self) -> Offset {
         if self.reported.is_some() { TOLERANCE_MS / 2 } else { TOLERANCE_MS }
     }
 
-    fn report(&mut self, now: Time, difference: Option<Difference>) {
+    fn report_difference(&mut self, now: Time, difference: Option<Difference>) {
         self.differs_since = difference.and(self.differs_since.or(Some(now)));
         let has_lasted = self.differs_since.is_some_and(|since| now >= since + REPORT_AFTER);
         let before = std::mem::replace(&mut self.reported, difference.filter(|_| has_lasted));
@@ -131,7 +131,7 @@ impl Clocks {
         self.keeper.establish(now, median, others(), expects_answers, replica.leads_quorum(now));
         self.keeper.correct(own, median, self.tolerance_ms(), voters.iter().eq([node]));
         self.is_waiting = expects_answers && !self.keeper.is_established();
-        self.report(now, self.difference(now, own, voters));
+        self.report_difference(now, self.difference(now, own, voters));
 
         let is_wrong =
             |its: &Reading| its.ignores_clock() || its.clock(now).is_far_from(self.keeper.offset());
@@ -152,7 +152,7 @@ impl Members {
         let due = self.clocks.readings.ask(now, &self.links);
         if !replica.leads_quorum(now) {
             // The wait holds up no write yet. If it ran out, a late member could complete the quorum before it answers.
-            self.clocks.readings.wait_anew(now);
+            self.clocks.readings.restart_wait(now);
         }
         let expects_answers =
             self.clocks.readings.expects(now, self.others(replica.voting_nodes()), &self.links);

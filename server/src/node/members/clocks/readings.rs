@@ -140,7 +140,7 @@ impl Readings {
         Self { process, started: None, peers: BTreeMap::new() }
     }
 
-    /// A question, and the replicas that are to get it now.
+    /// Returns a request for a clock reading, and the replicas that are due to get it.
     pub(super) fn ask(&mut self, now: Time, links: &Links) -> (ClockQuestion, NodeSet) {
         self.started.get_or_insert(now);
         let mut due = NodeSet::default();
@@ -170,7 +170,7 @@ impl Readings {
     }
 
     /// Begins the wait for the first answers again.
-    pub(super) fn wait_anew(&mut self, now: Time) {
+    pub(super) fn restart_wait(&mut self, now: Time) {
         self.peers.values_mut().for_each(|peer| peer.awaited_since = now);
     }
 

@@ -36,17 +36,17 @@ impl Timekeeper {
         Self { last_time, ..Self::default() }
     }
 
-    /// The time. This looks for a jump itself, as a write may come before the next tick.
+    /// This node's time. Each call checks for a jump of the wall clock, as a write may come before the next tick.
     #[inline]
     pub(super) fn time(&self, now: Time, wall_clock: Timestamp) -> Timestamp {
-        match self.believes(offset(now, wall_clock)) {
+        match self.trusts_wall_clock(offset(now, wall_clock)) {
             true => wall_clock,
             false => (now.as_millis() as Timestamp).saturating_add_signed(self.offset),
         }
     }
 
     #[inline]
-    fn believes(&self, own: Offset) -> bool {
+    fn trusts_wall_clock(&self, own: Offset) -> bool {
         match self.trust {
             Trust::Always => true,
             Trust::UnlessItJumps => (own - self.offset).abs() <= TOLERANCE_MS || is_on(Mutant::JumpBelieved),
@@ -72,7 +72,7 @@ impl Timekeeper {
 
     /// Follows this node's `own` clock, as far as it is believed.
     pub(super) fn follow(&mut self, own: Offset) {
-        if self.believes(own) {
+        if self.trusts_wall_clock(own) {
             self.offset = own;
         }
     }

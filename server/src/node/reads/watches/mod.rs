@@ -185,7 +185,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Makes all alarms ring if this node has become stale, or has caught up.
+    /// Schedules a visit of every watch for now if this node has become stale, or has caught up.
     fn set_stale(&mut self, is_stale: bool, now: Time) {
         if std::mem::replace(&mut self.is_stale, is_stale) != is_stale {
             self.table.ids(..).into_iter().for_each(|id| self.table.set_alarm(id, now));

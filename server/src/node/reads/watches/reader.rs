@@ -111,7 +111,7 @@ impl<'a> Look<'a> {
         included.chain(departures).filter(move |at| self.changes[*at].index > after)
     }
 
-    /// The same changes, in log order.
+    /// The changes for a watch that come after the entry `after`, in log order.
     pub(super) fn page(&self, watch: &Watch, after: Index) -> Vec<Change<'a>> {
         let mut cursors: Vec<_> = self.find(watch, after).collect();
         cursors.sort_unstable();

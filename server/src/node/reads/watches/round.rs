@@ -19,7 +19,7 @@ use crate::store::Store;
 const ITERATION_BYTES: usize = 1 << 20;
 
 /// How often a client is told the position of its watch while nothing changes in the range.
-const SILENCE: Duration = Duration::from_secs(1);
+const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The most alarms that an iteration handles. The positions of watches that began together are so spread over several
 /// iterations, and stay spread.
@@ -41,10 +41,10 @@ impl<E: Effects> Round<'_, E> {
         }
         // The watches that are behind come first, so that they get the room of their clients.
         self.catch_up();
-        self.read(Stage::Live, self.replica.applied(), ITERATION_BYTES);
+        self.advance_reader(Stage::Live, self.replica.applied(), ITERATION_BYTES);
         for _ in 0..ITERATION_ALARMS {
             let Some(id) = self.watches.table.next_alarm(self.now) else { break };
-            self.ring(id);
+            self.handle_alarm(id);
         }
     }
 
@@ -92,7 +92,7 @@ impl<E: Effects> Round<'_, E> {
         let (applied, terms) = (self.replica.applied(), self.replica.terms());
         let table = &mut self.watches.table;
         let watch = table.get(id);
-        let after = watch.after.map_or(Some(token(self.replica, applied)), |after| self.store.local(after));
+        let after = watch.after.map_or(Some(token_at(self.replica, applied)), |after| self.store.local(after));
         let Some(Token { term, index }) = after else { return table.end(id, shard::moved(), self.effects) };
         let refusal = if index > applied {
             if terms.rule_out(term, index, applied) {
@@ -100,7 +100,7 @@ impl<E: Effects> Round<'_, E> {
             } else if watch.requester.is_overdue(self.now) {
                 Refusal::Behind { applied }
             } else {
-                let alarm = watch.requester.deadline.unwrap_or(Time::MAX).min(self.now + SILENCE);
+                let alarm = watch.requester.deadline.unwrap_or(Time::MAX).min(self.now + POSITION_INTERVAL);
                 table.put(id, (Stage::Waiting, index));
                 return table.set_alarm(id, alarm);
             }
@@ -118,13 +118,13 @@ impl<E: Effects> Round<'_, E> {
         } else {
             let stage = if index < self.watches.live.through() { Stage::Parked } else { Stage::Live };
             table.put(id, (stage, index));
-            table.set_alarm(id, if self.watches.is_stale { self.now } else { self.now + SILENCE });
-            return self.send(id, index, Vec::new());
+            table.set_alarm(id, if self.watches.is_stale { self.now } else { self.now + POSITION_INTERVAL });
+            return self.send_page(id, index, Vec::new());
         };
         table.end(id, refusal, self.effects);
     }
 
-    /// Lets the second reader read. If it has no watches, it first takes the parked ones whose clients have room.
+    /// Advances the catch-up reader. If it has no watches, it first takes the parked watches whose clients have room.
     fn catch_up(&mut self) {
         let Watches { table, catching_up, live, .. } = &mut *self.watches;
         if table.clients(Stage::CatchingUp).next().is_none() {
@@ -135,14 +135,14 @@ impl<E: Effects> Round<'_, E> {
             parked.into_iter().for_each(|(through, id)| table.put(id, (Stage::CatchingUp, through)));
         }
         let end = live.through();
-        self.read(Stage::CatchingUp, end, LOOK_BYTES);
+        self.advance_reader(Stage::CatchingUp, end, LOOK_BYTES);
         if self.watches.catching_up.through() >= end {
             self.move_all(Stage::CatchingUp, Stage::Live);
         }
     }
 
     /// Lets the reader of a stage read until it reaches the entry `end`, or has read `bytes_max`.
-    fn read(&mut self, stage: Stage, end: Index, bytes_max: usize) {
+    fn advance_reader(&mut self, stage: Stage, end: Index, bytes_max: usize) {
         let (history, terms) = (self.store.history(), self.replica.terms());
         let (mut read, mut sent) = (0, 0);
         while read < bytes_max
@@ -159,14 +159,14 @@ impl<E: Effects> Round<'_, E> {
                 ids.sort_by_cached_key(|id| self.watches.table.get(*id).cursor());
             }
             for id in ids {
-                sent += self.serve(id, stage, &look, sent < ITERATION_BYTES);
+                sent += self.send_or_park(id, stage, &look, sent < ITERATION_BYTES);
             }
         }
     }
 
     /// Sends a watch its changes among those that the reader of `stage` has just read. Parks the watch if they
     /// cannot be sent now. Returns the number of bytes sent.
-    fn serve(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
+    fn send_or_park(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
         let watch = self.watches.table.get(id);
         let (its_stage, after) = watch.cursor();
         if its_stage != stage || look.find(watch, after).next().is_none() {
@@ -178,45 +178,45 @@ impl<E: Effects> Round<'_, E> {
         }
         let page = look.page(watch, after);
         let bytes = page.iter().map(bytes_of).sum();
-        self.send(id, look.through, page);
+        self.send_page(id, look.through, page);
         bytes
     }
 
     /// Handles the alarm of a watch: tells the client the position, if it has not been told one for a while, and
     /// warns it if this node is stale.
-    fn ring(&mut self, id: WatchId) {
+    fn handle_alarm(&mut self, id: WatchId) {
         let watch = self.watches.table.get(id);
         let ((stage, _), (told, told_at)) = (watch.cursor(), watch.told);
         if stage == Stage::Waiting {
             return self.maybe_begin(id);
         }
         let is_stale = self.watches.is_stale;
-        if self.now < told_at + SILENCE && watch.is_warned == is_stale {
-            return self.watches.table.set_alarm(id, told_at + SILENCE);
+        if self.now < told_at + POSITION_INTERVAL && watch.is_warned == is_stale {
+            return self.watches.table.set_alarm(id, told_at + POSITION_INTERVAL);
         }
-        self.watches.table.set_alarm(id, self.now + SILENCE);
+        self.watches.table.set_alarm(id, self.now + POSITION_INTERVAL);
         if !self.effects.has_room(id.0) {
             return;
         }
         let position = self.position(id);
         if position > told {
-            self.send(id, position, Vec::new());
+            self.send_page(id, position, Vec::new());
         }
         if is_stale && !self.watches.table.get(id).is_warned {
-            self.send(id, position, Vec::new());
+            self.send_page(id, position, Vec::new());
         }
         self.watches.table.get(id).is_warned = is_stale;
     }
 
-    fn send(&mut self, id: WatchId, through: Index, mut changes: Vec<Change<'_>>) {
+    fn send_page(&mut self, id: WatchId, through: Index, mut changes: Vec<Change<'_>>) {
         let watch = self.watches.table.get(id);
         (watch.told, watch.is_warned) = ((through, self.now), false);
-        let through = self.store.public(token(self.replica, through));
+        let through = self.store.public(token_at(self.replica, through));
         changes.iter_mut().for_each(|change| change.index = self.store.revision(change.index));
         watch.requester.tell_result(Outcome::Changes { through, changes }, self.effects);
     }
 }
 
-fn token(replica: &Replica, index: Index) -> Token {
+fn token_at(replica: &Replica, index: Index) -> Token {
     Token { term: replica.terms().term(index).unwrap_or(0), index }
 }

@@ -50,7 +50,7 @@ pub(super) enum Stage {
     Parked,
     /// The client has been sent all changes up to the entry, and up to the position of the second reader.
     CatchingUp,
-    /// The same, with the reader at the end of the history.
+    /// The client has been sent all changes up to the entry, and up to the position of the live reader.
     Live,
 }
 
@@ -97,7 +97,7 @@ impl Watch {
         range::bytes(&self.range) + self.prefix().len() + range::slots_bytes(self.owned.as_ref())
     }
 
-    /// Refuses a watch whose client would take the changes of one shard for all.
+    /// Refuses a watch whose client would mistake the changes of one shard for those of all shards.
     pub(super) fn check_complete(&self, store: &Store) -> Result<(), Refusal> {
         if self.owned.is_some() || store.has_all_of(&self.range.borrowed()) {
             Ok(())
@@ -110,7 +110,7 @@ impl Watch {
         user::common_prefix(&self.range.borrowed())
     }
 
-    fn key_in_places(&self) -> (Stage, ClientId, Index, u64) {
+    fn cursor_key(&self) -> (Stage, ClientId, Index, u64) {
         (self.cursor.0, self.requester.client, self.cursor.1, self.requester.request)
     }
 }
@@ -146,7 +146,7 @@ impl Table {
         *self.counts.entry(id.0).or_default() += 1;
         self.bytes += watch.bytes();
         self.prefixes.insert(watch.prefix(), id);
-        self.cursors.insert(watch.key_in_places());
+        self.cursors.insert(watch.cursor_key());
         self.watches.insert(id, watch);
     }
 
@@ -158,7 +158,7 @@ impl Table {
         };
         self.bytes -= watch.bytes();
         self.prefixes.remove(watch.prefix(), id);
-        self.cursors.remove(&watch.key_in_places());
+        self.cursors.remove(&watch.cursor_key());
         self.alarms.remove(&(watch.alarm, id));
         Some(watch)
     }
@@ -172,9 +172,9 @@ impl Table {
 
     pub(super) fn put(&mut self, id: WatchId, cursor: Cursor) {
         let watch = self.get(id);
-        let before = watch.key_in_places();
+        let before = watch.cursor_key();
         watch.cursor = cursor;
-        let after = watch.key_in_places();
+        let after = watch.cursor_key();
         self.cursors.remove(&before);
         self.cursors.insert(after);
     }
@@ -216,7 +216,7 @@ impl Table {
         found.map(|(_, client, index, request)| (*index, (*client, *request))).collect()
     }
 
-    /// The same, of all clients.
+    /// The watches of all clients that are in a stage, with their entries, if these are at most `through`.
     pub(super) fn all_in_stage(&self, stage: Stage, through: Index) -> Vec<(Index, WatchId)> {
         self.in_stage(stage, self.clients(stage), through)
     }

@@ -8,7 +8,7 @@ pub(super) const AMPLE_BYTES: u64 = 256 << 20;
 /// The log leaves this much, and a small part of a checkpoint, for small files and for the file system's own needs.
 const MARGIN_BYTES: u64 = 2 << 20;
 
-/// Below three checkpoints and this, a node reports that its disk is too small.
+/// With less space than three checkpoints plus this many bytes, a node reports that its disk is too small.
 const LOW_BYTES: u64 = 64 << 20;
 
 /// The disk space with which no write is refused, if a checkpoint has this size. This is the manual's formula.
@@ -45,7 +45,7 @@ pub(crate) struct Budget {
     pub(super) freeable: u64,
 }
 
-/// What a disk is too small for, even after all else has given way.
+/// What a disk is too small for, even after all reclaimable space is freed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum Lack {
     #[default]
@@ -57,15 +57,15 @@ pub(super) enum Lack {
 }
 
 impl Budget {
-    /// Whether the log has less room than could be freed. So a cure begins when half of the room is used, and has the
+    /// Whether the log has less room than could be freed. So freeing begins when half of the room is used, and has the
     /// other half to take effect, on a disk of any size.
     pub(super) fn is_short(&self) -> bool {
-        self.room() < self.wanted(self.reclaimable())
+        self.log_room_bytes() < self.wanted_room_bytes(self.reclaimable())
     }
 
-    /// Whether half of that other half is gone, too.
+    /// Whether the log has less than half of the room at which space begins to count as short.
     pub(super) fn is_pressed(&self) -> bool {
-        self.room() < self.wanted(self.reclaimable()) / 2
+        self.log_room_bytes() < self.wanted_room_bytes(self.reclaimable()) / 2
     }
 
     /// Whether the older checkpoint has to go before another begins.
@@ -74,7 +74,7 @@ impl Budget {
     }
 
     pub(super) fn wants_checkpoint(&self) -> bool {
-        self.room() < self.wanted(self.freeable)
+        self.log_room_bytes() < self.wanted_room_bytes(self.freeable)
     }
 
     pub(super) fn is_low(&self) -> bool {
@@ -82,7 +82,7 @@ impl Budget {
     }
 
     pub(super) fn lack(&self) -> Lack {
-        if self.usable < self.newest + self.next() + self.log.saturating_sub(self.covered) {
+        if self.usable < self.newest + self.next_checkpoint_bytes() + self.log.saturating_sub(self.covered) {
             Lack::Checkpoint
         } else if self.data > data_bytes_max(self.usable) {
             Lack::Growth
@@ -98,28 +98,28 @@ impl Budget {
             bytes: self.left_beside(others),
             // If waiting frees nothing, only deletes can help, and they need the log.
             is_firm: self.reclaimable() > 0 && self.lack() != Lack::Checkpoint,
-            keeps_spares: self.room().saturating_sub(self.spares) >= self.wanted(u64::MAX),
+            keeps_spares: self.log_room_bytes().saturating_sub(self.spares) >= self.wanted_room_bytes(u64::MAX),
         }
     }
 
-    /// What the log can still take beside the next checkpoint, if nothing gives way.
-    fn room(&self) -> u64 {
-        self.left_beside(self.older + self.next()).saturating_sub(self.log)
+    /// What the log can still take beside the next checkpoint, if no space is freed.
+    fn log_room_bytes(&self) -> u64 {
+        self.left_beside(self.older + self.next_checkpoint_bytes()).saturating_sub(self.log)
     }
 
     fn left_beside(&self, checkpoints: u64) -> u64 {
-        self.usable.saturating_sub(self.newest + checkpoints + MARGIN_BYTES + self.next() / 64)
+        self.usable.saturating_sub(self.newest + checkpoints + MARGIN_BYTES + self.next_checkpoint_bytes() / 64)
     }
 
-    fn wanted(&self, reclaimable: u64) -> u64 {
-        reclaimable.min(self.next() + AMPLE_BYTES)
+    fn wanted_room_bytes(&self, reclaimable: u64) -> u64 {
+        reclaimable.min(self.next_checkpoint_bytes() + AMPLE_BYTES)
     }
 
     fn reclaimable(&self) -> u64 {
         self.older + self.covered + self.freeable
     }
 
-    fn next(&self) -> u64 {
+    fn next_checkpoint_bytes(&self) -> u64 {
         self.taking.unwrap_or(self.data)
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct Space {
     free: Option<u64>,
     /// The free bytes plus those of this node's files. Only other programs change this sum, so it may be seconds old.
     usable: [u64; SAMPLES],
-    /// The size of those files when the measurement under way began.
+    /// The size of this node's files when the measurement under way began.
     measuring: Option<u64>,
     measure_at: Time,
     is_measured: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Space {
     lack: Lack,
     /// The data for which n of the voters that take entries have room, if that is known.
     pub(crate) quorum_bytes_max: Option<u64>,
-    /// The data for which they and this node have room; `None` while writes need no check.
+    /// The bytes of data for which both a write quorum and this node have room; `None` while writes need no check.
     limit: Option<u64>,
 }
 
@@ -60,7 +60,7 @@ impl Space {
         self.lack != Lack::Nothing
     }
 
-    /// What a leader reports if it sets no keys. Unlike other obstacles, this stops no entry.
+    /// The write blocker that a leader reports if its next checkpoint does not fit. The log still takes entries.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         (self.lack == Lack::Checkpoint).then_some(Obstacle::DiskFull)
     }
@@ -84,7 +84,7 @@ impl Storage {
         self.space.usable[0] = own.saturating_add(free.unwrap_or(0));
     }
 
-    /// Called at each heartbeat interval. Frees what has to give way, and begins a checkpoint if one is due.
+    /// Called at each heartbeat interval. Frees disk space if it is short, and begins a checkpoint if one is due.
     pub(crate) fn keep_room(
         &mut self,
         now: Time,
@@ -100,7 +100,7 @@ impl Storage {
         let is_full = std::mem::take(&mut self.space.was_full) || self.disk.stays_full();
         let is_short = is_full || budget.is_short();
         self.space.is_pressed = is_full || budget.is_pressed();
-        self.judge(&budget);
+        self.update_shortage(&budget);
         self.checkpoints.skips_regular = budget.waits_for_older();
 
         let allowance = budget.allowance();
@@ -155,10 +155,10 @@ impl Storage {
     }
 
     /// Notes what the disk is too small for, and logs any change.
-    fn judge(&mut self, budget: &Budget) {
+    fn update_shortage(&mut self, budget: &Budget) {
         if (self.space.is_low, self.space.lack) != (budget.is_low(), budget.lack()) {
             (self.space.is_low, self.space.lack) = (budget.is_low(), budget.lack());
-            match self.shortage() {
+            match self.shortage_message() {
                 Some(text) => tracing::warn!("{text}"),
                 None => tracing::info!("the disk has enough space again"),
             }
@@ -167,7 +167,7 @@ impl Storage {
         self.space.limit = limit.filter(|limit| *limit < budget.data + AMPLE_BYTES);
     }
 
-    fn shortage(&self) -> Option<String> {
+    fn shortage_message(&self) -> Option<String> {
         let effect = match self.space.lack {
             Lack::Nothing => self.space.is_low.then_some("new data may be refused")?,
             Lack::Growth => "it refuses new data as the leader",
@@ -184,7 +184,7 @@ impl Storage {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let failure =
             self.checkpoints.retries.why().map(|why| (ProblemKind::CheckpointFails, why.to_owned()));
-        let found = self.shortage().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
+        let found = self.shortage_message().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
         found.map(|(kind, text)| Problem::new(kind, None, text))
     }
 
