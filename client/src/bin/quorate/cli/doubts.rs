@@ -50,7 +50,7 @@ impl Doubts {
     /// Returns remarks on a line. Sometimes only a later line shows that the first one is a title. Its
     /// remarks then include one on the first line.
     pub(super) fn remarks(&mut self, number: u64, pair: &Pair) -> Vec<String> {
-        let titles = self.titles(number, pair);
+        let titles = self.find_titles(number, pair);
         let own = doubt(pair).map(|doubt| (number, doubt));
         let mut remarks = Vec::new();
         for (number, doubt) in titles.into_iter().flatten().chain(own) {
@@ -63,7 +63,7 @@ impl Doubts {
     }
 
     /// Returns the earlier title that this line reveals, and this line if it names the columns.
-    fn titles(&mut self, number: u64, pair: &Pair) -> [Option<(u64, Doubt)>; 2] {
+    fn find_titles(&mut self, number: u64, pair: &Pair) -> [Option<(u64, Doubt)>; 2] {
         self.lines += 1;
         // If none of the first lines has a value, the file probably has only keys, and no title.
         if self.lines > TITLE_LINES_MAX {
@@ -73,12 +73,12 @@ impl Doubts {
             self.title = Some(number);
         }
         let title = self.title.take_if(|_| !pair.value.is_empty());
-        [title.map(|title| (title, Doubt::Title)), heading(pair).map(|doubt| (number, doubt))]
+        [title.map(|title| (title, Doubt::Title)), column_heading_doubt(pair).map(|doubt| (number, doubt))]
     }
 }
 
 /// Recognises a line that names the two columns, such as "Key" and "Value", or "# keys" and "values".
-fn heading(Pair { key, value, .. }: &Pair) -> Option<Doubt> {
+fn column_heading_doubt(Pair { key, value, .. }: &Pair) -> Option<Doubt> {
     let word = |cell: &[u8]| {
         let cell = String::from_utf8_lossy(cell).to_ascii_lowercase();
         cell.trim_matches(|character: char| !character.is_alphanumeric()).trim_end_matches('s').to_owned()
@@ -95,7 +95,7 @@ fn doubt(Pair { key, value, .. }: &Pair) -> Option<Doubt> {
     if is_quoted(key) && is_quoted(value) {
         return Some(Doubt::Quotes);
     }
-    if is_cell(key) || is_cell(value) {
+    if has_spreadsheet_quotes(key) || has_spreadsheet_quotes(value) {
         return Some(Doubt::CellQuotes);
     }
     if is_escaped_path(key) || is_escaped_path(value) {
@@ -124,7 +124,7 @@ fn is_escaped_path(text: &[u8]) -> bool {
 /// Whether a text has quotes as spreadsheets write them: around a cell with a comma, a semicolon, a quote or a
 /// line end. A quote within the cell is doubled. After a line end, the cell continues on the next line, so
 /// this line lacks one of the quotes.
-fn is_cell(text: &[u8]) -> bool {
+fn has_spreadsheet_quotes(text: &[u8]) -> bool {
     let [b'"', rest @ ..] = text else { return false };
     let quotes = rest.iter().filter(|byte| **byte == b'"').count();
     match rest {

@@ -12,8 +12,8 @@ use quorate_command_line::message;
 pub(super) const PROGRAM: &str = "quorate";
 
 /// How often a line of progress changes on a terminal, and how often any other reader gets one.
-const TERMINAL_PAUSE: Duration = Duration::from_millis(100);
-const LOG_PAUSE: Duration = Duration::from_secs(10);
+const TERMINAL_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+const LOG_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The end of the help text, also used for the `man` page. The lines of a list begin with a space, so that
 /// `man` does not join them.
@@ -118,7 +118,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Converts the error of a read. It is refused like a write only if it has to remove an expired key (R32).
+/// Converts the error of a read. A read is refused like a write only if it has to remove an expired key (R32).
 pub(super) fn read_failure(error: Error) -> Failure {
     if !matches!(error, Error::Refused(Refusal::Blocked(_) | Refusal::NoQuorum { .. })) {
         return error.into();
@@ -171,16 +171,16 @@ pub(super) fn say(message: impl Display) {
     message::say(PROGRAM, message);
 }
 
-/// Shows how far a command has come, unless it has just done so.
+/// Prints a line of progress, unless the previous one was printed too recently.
 pub(super) fn say_progress(line: &str, shown_at: &mut Instant) {
     let is_terminal = io::stderr().is_terminal();
-    if shown_at.elapsed() >= if is_terminal { TERMINAL_PAUSE } else { LOG_PAUSE } {
+    if shown_at.elapsed() >= if is_terminal { TERMINAL_PROGRESS_INTERVAL } else { LOG_PROGRESS_INTERVAL } {
         *shown_at = Instant::now();
         if is_terminal { say_for_now(line) } else { say(line) }
     }
 }
 
-/// Shows a line on the terminal until the next message replaces it. An empty one only removes the last.
+/// Shows a line on the terminal until the next message replaces it. An empty message only erases the line.
 pub(super) fn say_for_now(message: &str) {
     static IS_SHOWN: AtomicBool = AtomicBool::new(false);
     if IS_SHOWN.swap(!message.is_empty(), Ordering::Relaxed) || !message.is_empty() {

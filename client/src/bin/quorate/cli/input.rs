@@ -15,7 +15,7 @@ const READ_BYTES: usize = 256 << 10;
 
 /// The lines of an input end with `\n` or `\r`. To find out which, the input is searched for a `\n` up to
 /// this many bytes after its first `\r`. If there is none, the lines end with `\r`.
-const LOOK_BYTES: usize = 256 << 10;
+const LINE_END_LOOKAHEAD_BYTES: usize = 256 << 10;
 
 /// Reads the input line by line. A separate thread does the reading, so that the import can handle batches in
 /// the meantime. Empty lines are counted, but not returned.
@@ -51,7 +51,7 @@ impl LineEnd {
     /// to tell. The result does not depend on the size of the pieces in which the input is read.
     fn of(text: &[u8], is_whole: bool) -> Option<Self> {
         let first_return = text.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\r');
-        let shown_by = first_return.map_or(LINE_BYTES_MAX, |at| at + LOOK_BYTES);
+        let shown_by = first_return.map_or(LINE_BYTES_MAX, |at| at + LINE_END_LOOKAHEAD_BYTES);
         if text[..text.len().min(shown_by)].contains(&b'\n') {
             return Some(Self::Newline);
         }
@@ -108,7 +108,7 @@ impl<R: Read + Send + 'static> Lines<R> {
                 self.read().await?;
             }
             self.number += 1;
-            let line = self.whole();
+            let line = self.take_collected_line();
             if !line.as_deref().is_ok_and(is_blank) {
                 return Ok(Some(line));
             }
@@ -152,7 +152,7 @@ impl<R: Read + Send + 'static> Lines<R> {
     /// Returns the line that was collected in `part`, without any `\r` at its end. Such a `\r` belongs to the
     /// line end `\r\n`, or to `\r\r\n`, which programs on Windows write if they convert line ends twice. A
     /// `\r` in a value would be escaped.
-    fn whole(&mut self) -> Result<Vec<u8>, String> {
+    fn take_collected_line(&mut self) -> Result<Vec<u8>, String> {
         let mut line = std::mem::take(&mut self.part);
         if line.len() > LINE_BYTES_MAX {
             return Err(format!("it is longer than {LINE_BYTES_MAX} bytes"));
@@ -263,8 +263,8 @@ mod tests {
             (b"a\r\nb\r\n".to_vec(), LineEnd::Newline),
             (b"a".to_vec(), LineEnd::Newline),
             (b"a\rb\r".to_vec(), LineEnd::Return),
-            (newline_after(LOOK_BYTES - 2), LineEnd::Newline),
-            (newline_after(LOOK_BYTES - 1), LineEnd::Return),
+            (newline_after(LINE_END_LOOKAHEAD_BYTES - 2), LineEnd::Newline),
+            (newline_after(LINE_END_LOOKAHEAD_BYTES - 1), LineEnd::Return),
         ];
         for (text, end) in texts {
             let parts = (0..text.len()).rev().take(5).map(|bytes| LineEnd::of(&text[..bytes], false));

@@ -38,7 +38,7 @@ pub(super) struct Attributes {
     pub(super) kind: ValueKind,
 }
 
-/// As seconds, these are the years from 2001 on. As milliseconds they are before 1974, and would be skipped.
+/// Expiries in this range are probably in seconds (from 2001 on). As milliseconds, they would be before 1974.
 const SECONDS_OF_TODAY: Range<u64> = 1_000_000_000..100_000_000_000;
 
 impl Attributes {
@@ -108,7 +108,7 @@ fn parse_text(line: &str) -> Result<Pair, String> {
     if let Some(reason) = stray_tab(key, value) {
         return Err(reason.into());
     }
-    if is_change(key, value) {
+    if is_watch_output(key, value) {
         return Err(FROM_WATCH.into());
     }
     if value.contains('\t') {
@@ -163,7 +163,7 @@ const FROM_WATCH: &str = "it comes from `quorate watch`: import the output of `q
 
 /// Whether a line looks like the output of `quorate watch`, whose columns are the kind of change, the log
 /// index, the key and the value.
-fn is_change(first: &str, others: &str) -> bool {
+fn is_watch_output(first: &str, others: &str) -> bool {
     let index = others.split_once('\t').map(|(index, _)| index.parse::<u64>());
     matches!(first, "set" | "delete") && matches!(index, Some(Ok(_)))
 }
@@ -206,13 +206,13 @@ fn parse_json(line: &str) -> Result<Pair, String> {
         }
     })?;
     Ok(Pair {
-        key: either("key", line.key, line.key_hex)?,
-        value: either("value", line.value, line.value_hex)?,
+        key: bytes_from_text_or_hex("key", line.key, line.key_hex)?,
+        value: bytes_from_text_or_hex("value", line.value, line.value_hex)?,
         attributes: Attributes::checked(line.expires_at_ms, line.kind)?,
     })
 }
 
-fn either(name: &str, text: Option<String>, hex: Option<String>) -> Result<Vec<u8>, String> {
+fn bytes_from_text_or_hex(name: &str, text: Option<String>, hex: Option<String>) -> Result<Vec<u8>, String> {
     match (text, hex) {
         (Some(text), None) => Ok(text.into_bytes()),
         (None, Some(hex)) => from_hex(hex.as_bytes())

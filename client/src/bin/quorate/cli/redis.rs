@@ -45,7 +45,7 @@ pub(super) async fn run(
             "only {connections_max} clients can connect: raise the limit on open files, `ulimit -Hn`"
         ));
     }
-    exposure(redis).iter().for_each(say);
+    exposure_warning(redis).iter().for_each(say);
 
     let (executor, mut stop) = (Rc::new(LocalExecutor::new()), StopSignals::new()?);
     let (warn, warnings) = channel::bounded(WARNINGS_MAX);
@@ -61,9 +61,9 @@ pub(super) async fn run(
                 "the cluster refuses the token, so all clients must log in: get one with 'quorate users new-token'",
             );
         }
-        // The proxy serves even if nothing reads this.
+        // The proxy serves even if standard output is closed.
         let _ = io::stdout().write_all(lines.as_bytes());
-        // Outside a task, it would try to accept whenever the executor wakes.
+        // The listener gets its own task. Otherwise it would try to accept whenever the executor wakes.
         let (listener, warn) = (listener.clone(), warn.clone());
         executor.spawn(async move { listener.run(socket, &warn).await }).await;
     };
@@ -129,7 +129,7 @@ fn bind(option: &str, address: SocketAddr) -> Result<Async<TcpListener>, Failure
 }
 
 /// A warning if other machines reach the proxy, and may do either everything or nothing.
-fn exposure(redis: &RedisArguments) -> Option<&'static str> {
+fn exposure_warning(redis: &RedisArguments) -> Option<&'static str> {
     match redis {
         _ if redis.listen.ip().to_canonical().is_loopback() => None,
         RedisArguments { trust_network: true, .. } => Some(
@@ -153,7 +153,7 @@ mod tests {
         let warning = |options: &str| {
             let words = format!("quorate redis --listen {options}");
             match parse(words.split(' ').map(Into::into).collect()).unwrap().command {
-                Command::Redis(redis) => exposure(&redis),
+                Command::Redis(redis) => exposure_warning(&redis),
                 other => panic!("{other:?}"),
             }
         };

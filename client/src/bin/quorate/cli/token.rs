@@ -30,7 +30,7 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
             Ok(token) if token.is_empty() => Ok(None),
             Ok(token) => checked(token, VARIABLE).map(Some),
             Err(env::VarError::NotPresent) => Ok(None),
-            Err(env::VarError::NotUnicode(_)) => Err(wrong(format!(
+            Err(env::VarError::NotUnicode(_)) => Err(usage_error(format!(
                 "{VARIABLE} is not an access token: set it to the one that 'quorate users add' or 'new-token' has printed"
             ))),
         };
@@ -46,19 +46,19 @@ pub(super) fn find(file: Option<&Path>) -> Result<Option<String>, Failure> {
 
 /// Replaces a failure that names this path if the user has given a token instead of a path.
 pub(super) fn hidden_if_token(path: &Path, failure: Failure) -> Failure {
-    if has_token(&path.to_string_lossy()) { wrong(MISPLACED.into()) } else { failure }
+    if has_token(&path.to_string_lossy()) { usage_error(MISPLACED.into()) } else { failure }
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Failure> {
     match text::read(path, FILE_BYTES_MAX) {
         // The file may be empty because of `quorate --token-file FILE users new-token NAME > FILE`: the shell
         // empties FILE before the command reads it.
-        Ok(token) if token.trim().is_empty() => Err(wrong(format!(
+        Ok(token) if token.trim().is_empty() => Err(usage_error(format!(
             "{} is empty: write your user's token into it. 'quorate users add' and 'new-token' print a token",
             path.display()
         ))),
         Ok(token) => checked(token, path.display()),
-        Err(error) => Err(wrong(format!("the token in {} cannot be read: {error}", path.display()))),
+        Err(error) => Err(usage_error(format!("the token in {} cannot be read: {error}", path.display()))),
     }
 }
 
@@ -73,10 +73,10 @@ fn checked(text: String, source: impl Display) -> Result<String, Failure> {
             "has no complete token: give NAME.SECRET as 'quorate users add' or 'new-token' has printed it"
         }
     };
-    Err(wrong(format!("{source} {what}")))
+    Err(usage_error(format!("{source} {what}")))
 }
 
-fn wrong(message: String) -> Failure {
+fn usage_error(message: String) -> Failure {
     Failure::new(Exit::WrongUse, message)
 }
 

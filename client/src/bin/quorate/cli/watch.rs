@@ -35,7 +35,7 @@ pub(super) async fn run(
     if arguments.key.as_ref().is_some_and(|key| key.is_empty()) {
         return Err(Error::Invalid(InvalidRequest::EmptyKey).into());
     }
-    let mut watch = begin(client, arguments);
+    let mut watch = start_watch(client, arguments);
     let mut printed = arguments.after.clone();
     let mut is_counted = false;
     let show = async {
@@ -47,13 +47,13 @@ pub(super) async fn run(
     match ended {
         // There is no token among the current keys. That is no fault if only some of them were asked for.
         Ok(()) if is_counted && watch.position().is_none() => Ok(()),
-        Ok(()) => said(watch.position(), ended),
-        Err(Failure { exit: Exit::ReaderGone, .. }) => said(printed, ended),
+        Ok(()) => say_how_to_continue(watch.position(), ended),
+        Err(Failure { exit: Exit::ReaderGone, .. }) => say_how_to_continue(printed, ended),
         Err(failure) => Err(failure),
     }
 }
 
-fn begin(client: &Client, arguments: &WatchArguments) -> Events {
+fn start_watch(client: &Client, arguments: &WatchArguments) -> Events {
     use std::os::unix::ffi::OsStrExt;
     let watch = match &arguments.key {
         Some(key) => client.watch_key(key.as_bytes()),
@@ -114,7 +114,7 @@ fn failure(error: Error, token: Option<WatchPosition>) -> Failure {
     failure
 }
 
-fn said(token: Option<WatchPosition>, ended: Result<(), Failure>) -> Result<(), Failure> {
+fn say_how_to_continue(token: Option<WatchPosition>, ended: Result<(), Failure>) -> Result<(), Failure> {
     match token {
         Some(token) => say(format_args!("to continue from here, use --after {token}")),
         None => say("the watch ended too early: there is no position to continue from"),

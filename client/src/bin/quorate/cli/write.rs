@@ -51,19 +51,19 @@ pub(super) async fn run(
     if let (Some(WriteResult::ConditionFailed { revision, .. }), Some(condition)) =
         (written.result, condition)
     {
-        return Err(unmet(kind, &condition, revision));
+        return Err(condition_failure(kind, &condition, revision));
     }
     if kind == Kind::Retime && written.existed() == Some(0) {
         return Err(absent());
     }
-    match missing(client, acknowledged.acks, &written).await {
+    match unmet_copy_count(client, acknowledged.acks, &written).await {
         Some(asked) => Err(fewer_copies(&written, asked)),
         None => printed.map(|()| written),
     }
 }
 
 /// Returns the number of copies that `--acks` has asked for, if the write has fewer copies.
-async fn missing(client: &Client, acks: Acks, written: &Written) -> Option<usize> {
+async fn unmet_copy_count(client: &Client, acks: Acks, written: &Written) -> Option<usize> {
     let asked = match acks {
         Acks::Quorum => return None,
         Acks::Copies(copies) => copies.into(),
@@ -83,7 +83,7 @@ fn fewer_copies(written: &Written, asked: usize) -> Failure {
     Failure::new(Exit::FewerCopies, message)
 }
 
-fn unmet(kind: Kind, condition: &Condition<'_>, revision: Option<u64>) -> Failure {
+fn condition_failure(kind: Kind, condition: &Condition<'_>, revision: Option<u64>) -> Failure {
     let verb = if kind == Kind::Delete { "deleted" } else { "set" };
     let expected = match (condition, revision) {
         (Condition::Absent, _) => ", not absent".into(),

@@ -8,12 +8,12 @@ use quorate_client::{Client, Entry, Error, internal};
 use quorate_command_line::database::Database;
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 
-/// Libraries send a plain `INFO` whenever they connect. That counts only few keys, briefly and seldom.
+/// The most keys that a plain `INFO` counts. Libraries send it whenever they connect, so it must be cheap.
 const GLANCE_KEYS_MAX: usize = 10_000;
 const GLANCE_PAGE_TIME_MAX: Duration = Duration::from_millis(250);
 const GLANCE_PAUSE: Duration = Duration::from_secs(10);
 
-/// The last count of one user.
+/// The cached key counts and memory use for one user.
 #[derive(Default)]
 pub(super) struct Census {
     lines: RefCell<Option<String>>,
@@ -31,18 +31,18 @@ struct Tally {
 
 impl Census {
     pub(super) async fn count(&self, client: &Client) -> Result<String, Error> {
-        Ok(self.renew(client, usize::MAX).await?.unwrap_or_default())
+        Ok(self.recount_keys(client, usize::MAX).await?.unwrap_or_default())
     }
 
-    /// A recent count, if one is cheap to have.
+    /// Returns the cached key counts if they are recent, or else tries a quick count.
     pub(super) async fn glance(&self, client: &Client) -> Option<String> {
         if self.began.get().is_some_and(|began| began.elapsed() < GLANCE_PAUSE) {
             return self.lines.borrow().clone();
         }
-        self.renew(&client.with_deadline(GLANCE_PAGE_TIME_MAX), GLANCE_KEYS_MAX).await.ok()?
+        self.recount_keys(&client.with_deadline(GLANCE_PAGE_TIME_MAX), GLANCE_KEYS_MAX).await.ok()?
     }
 
-    /// The recent memory of the keys and its limit, if they are cheap to have.
+    /// Returns the memory use of the keys and its limit, from the cache or from a request with a short timeout.
     pub(super) async fn memory(&self, client: &Client) -> Option<(u64, u64)> {
         if self.memory_asked.get().is_none_or(|asked| asked.elapsed() >= GLANCE_PAUSE) {
             self.memory_asked.set(Some(Instant::now()));
@@ -51,16 +51,16 @@ impl Census {
         self.memory.get()
     }
 
-    async fn renew(&self, client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
+    async fn recount_keys(&self, client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
         self.began.set(Some(Instant::now()));
-        let counted = lines(client, keys_max).await;
+        let counted = keyspace_lines(client, keys_max).await;
         self.lines.replace(counted.clone().ok().flatten());
         counted
     }
 }
 
-/// Returns none if there are too many keys.
-async fn lines(client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
+/// Counts the keys, and returns a line of `INFO keyspace` for each database; none if there are too many keys.
+async fn keyspace_lines(client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
     let mut all = client.scan(..).keys_only().items_per_page(SCAN_ITEMS_MAX).entries();
     let (mut tallies, mut seen, now) = (BTreeMap::<_, Tally>::new(), 0, SystemTime::now());
     while let Some(page) = all.next_page().await.transpose()? {

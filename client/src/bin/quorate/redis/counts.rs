@@ -1,4 +1,4 @@
-//! [`Counts`]: the figures of the proxy, and the memory that they leave to a connection.
+//! [`Counts`]: the counters of the proxy, and the memory budget of each connection.
 
 use std::cell::Cell;
 
@@ -11,11 +11,11 @@ use super::resp::Reply;
 /// The memory for the commands and replies of all connections. The fuller it is, the less each one gets.
 const BYTES_HELD_MAX: usize = 512 << 20;
 
-/// What a connection gets at least, and at most.
+/// The smallest and the largest memory budget of a connection.
 const ROOM_BYTES_MIN: usize = 64 << 10;
 const ROOM_BYTES_MAX: usize = 64 << 20;
 
-/// What has happened since the start. `connections` and `bytes_held` tell how it is now.
+/// The proxy's totals since it started. Only `connections` and `bytes_held` are current values.
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) connections: Cell<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct Counts {
     pub(crate) commits: Cell<u64>,
     pub(crate) conflicts: Cell<u64>,
     pub(crate) tickets: Cell<u64>,
-    /// Also counts the runs that were repeated.
+    /// The number of script runs, including repeated ones.
     pub(crate) scripts: Cell<u64>,
     pub(crate) unavailable: Cell<u64>,
     pub(crate) unknown: Cell<u64>,

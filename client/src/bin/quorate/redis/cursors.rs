@@ -8,7 +8,7 @@ use super::resp::Reply;
 /// The most cursors that the proxy remembers for a user. The oldest is forgotten first.
 const CURSORS_MAX: usize = 16 << 10;
 
-/// The places at which scans go on. Libraries take a cursor for a number, so it cannot be the key itself.
+/// Maps each cursor to the key after which its scan continues. Libraries need a number as the cursor, not a key.
 #[derive(Default)]
 pub(super) struct Cursors(RefCell<BTreeMap<u64, Cursor>>);
 

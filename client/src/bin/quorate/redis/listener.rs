@@ -16,7 +16,7 @@ use super::connection;
 use super::proxy::{Peer, Proxy};
 use super::tls::Certificate;
 
-/// As in Redis. A further client gets an error.
+/// The most clients that may be connected, as in Redis. A further client gets an error.
 pub(crate) const CONNECTIONS_MAX: u64 = 10_000;
 
 /// How many connections may wait to be accepted. Linux allows no more than `net.core.somaxconn`.
@@ -42,7 +42,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// Never returns. When this is dropped, the socket closes, and the open connections go on.
+    /// Accepts clients for ever. When the future is dropped, the socket closes, and the open connections go on.
     pub(crate) async fn run(self: &Rc<Self>, socket: Async<TcpListener>, warnings: &Sender<String>) {
         let mut warned: Option<Instant> = None;
         let mut warn = |why: String| {

@@ -15,7 +15,7 @@ use smol::Task;
 
 use super::listener::{Listener, accept};
 
-/// A further connection closes the oldest, so that idle ones cannot delay a health check.
+/// The most HTTP connections. A further one closes the oldest, so that idle ones cannot delay a health check.
 const CONNECTIONS_MAX: usize = 16;
 
 /// The longest time that a connection may last.
@@ -28,7 +28,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const HEAD_BYTES_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 64;
 
-/// Never returns.
+/// Serves metrics and health checks on `socket`, and never returns.
 pub(crate) async fn run(socket: Async<TcpListener>, listener: Rc<Listener>) {
     let mut open: VecDeque<Task<_>> = VecDeque::new();
     loop {

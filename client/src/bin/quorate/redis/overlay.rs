@@ -22,7 +22,7 @@ const SEARCHES_MAX: u8 = 16;
 /// Keys to read, each with whether its value is needed.
 pub(super) type Wanted = IndexMap<Bytes, bool>;
 
-/// What a run has lacked. After its first miss it saw something untrue, so all further ones are guesses.
+/// What a run needed but the snapshot lacked. After the first miss the run used wrong data, so later ones are guesses.
 pub(super) enum Missed {
     Time,
     Keys { first: (Bytes, bool), guesses: Vec<(Bytes, bool)> },
@@ -41,7 +41,7 @@ pub(super) struct Snapshot {
 pub(super) struct Stored {
     pub(super) revision: Index,
     pub(super) kind: ValueKind,
-    /// None if it was not asked for.
+    /// The value; none if the read did not ask for it.
     pub(super) value: Option<Bytes>,
     pub(super) expiry: Expiry,
 }
@@ -121,7 +121,7 @@ struct Slot {
 pub(super) struct Overlay<'a> {
     snapshot: &'a Snapshot,
     slots: IndexMap<Bytes, Slot>,
-    /// A run counts only if it has missed nothing.
+    /// What the run needed but the snapshot lacked. If this is set, the run must be repeated.
     pub(super) missed: Option<Missed>,
     /// The size of the keys and values that have changed.
     pub(super) bytes_written: usize,
@@ -144,7 +144,7 @@ impl<'a> Overlay<'a> {
         self.snapshot.time_shown.unwrap_or_else(|| self.now())
     }
 
-    fn miss(&mut self, key: &Bytes, needs_value: bool) {
+    fn note_missed_key(&mut self, key: &Bytes, needs_value: bool) {
         match &mut self.missed {
             None => {
                 self.missed = Some(Missed::Keys { first: (key.clone(), needs_value), guesses: Vec::new() })
@@ -159,14 +159,14 @@ impl<'a> Overlay<'a> {
         let is_read =
             self.snapshot.keys.get(key).is_some_and(|its| its.iter().all(|its| its.value.is_some()));
         if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != Change::Value) {
-            self.miss(key, true);
+            self.note_missed_key(key, true);
         }
     }
 
-    fn look(&mut self, key: &Bytes) -> &mut Slot {
+    fn load_slot(&mut self, key: &Bytes) -> &mut Slot {
         let at = self.slots.get_index_of(key).unwrap_or_else(|| {
             let stored = self.snapshot.keys.get(key).unwrap_or_else(|| {
-                self.miss(key, false);
+                self.note_missed_key(key, false);
                 &None
             });
             let item = stored.as_ref().map(|its| Item {
@@ -203,12 +203,12 @@ impl<'a> Overlay<'a> {
     }
 
     pub(super) fn get(&mut self, key: &Bytes) -> Option<&Item> {
-        self.look(key).item.as_ref()
+        self.load_slot(key).item.as_ref()
     }
 
     /// Whether a key is still as `WATCH` has found it.
     pub(super) fn is_unchanged(&mut self, key: &Bytes, revision: Option<Index>) -> bool {
-        let slot = self.look(key);
+        let slot = self.load_slot(key);
         slot.change <= Change::Tombstone && slot.condition == Some(condition(revision))
     }
 
@@ -247,14 +247,14 @@ impl<'a> Overlay<'a> {
     }
 
     fn decoded(&mut self, key: &Bytes) -> Option<&Item> {
-        let item = self.look(key).item.as_mut()?;
+        let item = self.load_slot(key).item.as_mut()?;
         item.value.decode();
         Some(item)
     }
 
     /// The value of one field of a hash.
     pub(super) fn field(&mut self, key: &Bytes, name: &Bytes) -> Result<Option<Bytes>, Reply> {
-        let slot = self.look(key);
+        let slot = self.load_slot(key);
         if let Some(Item { value: Value::Encoded(ValueKind::HASH, stored), .. }) = &slot.item
             && slot.searches < SEARCHES_MAX
         {
@@ -262,7 +262,7 @@ impl<'a> Overlay<'a> {
             let mut found = None;
             hash::visit(stored, |its, value| found = (its == name).then_some(value).or(found))
                 .ok_or(WRONG_TYPE)?;
-            // A slice would keep the whole hash, which nothing counts.
+            // The field is copied, as a slice would keep the whole hash in memory outside any budget.
             return Ok(found.map(Bytes::copy_from_slice));
         }
         Ok(self.hash(key)?.and_then(|fields| fields.get(name).cloned()))

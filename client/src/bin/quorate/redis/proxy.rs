@@ -21,7 +21,7 @@ use super::users::{MakeBuilder, Users};
 /// How long connections may take to answer what they have received, when the proxy stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Within what the commands of a connection keep their order.
+/// Whether the commands of a connection keep their order across all keys, or only within each slot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     Connection,
@@ -56,7 +56,7 @@ pub(crate) struct Proxy {
     pub(super) is_stopping: Cell<bool>,
     pub(super) stopping: Event,
     pub(super) closed: Event,
-    /// Where the advice on the order goes, unless it is given or needless.
+    /// The channel for the advice to use `--order slot`; none if the advice was already given or is not needed.
     advice: Cell<Option<Sender<String>>>,
 }
 

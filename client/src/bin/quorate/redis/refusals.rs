@@ -9,7 +9,7 @@ use smol::channel::Sender;
 
 use super::resp::Reply;
 
-/// A longer word is no command, and may be a secret.
+/// The longest command name that is logged. A longer word is no command, and may be a secret.
 const NAME_BYTES_MAX: usize = 24;
 
 /// The most commands that are logged for one reason.
@@ -19,7 +19,7 @@ pub(super) const NO_TICKETS: &str = "no_tickets";
 
 struct Reason {
     label: &'static str,
-    /// How its errors begin. `*` stands for any text.
+    /// The prefixes of the error replies that have this reason. `*` stands for any text.
     starts: &'static [&'static str],
     remedy: &'static str,
 }

@@ -17,7 +17,7 @@ use smol::channel::Sender;
 /// A connection whose handshake takes longer is closed.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause between two looks at the files.
+/// The pause between two checks of the certificate and key files for changes.
 const RELOAD_PAUSE: Duration = Duration::from_secs(2);
 
 /// The first byte of every handshake, and of no command.
@@ -60,7 +60,7 @@ impl Certificate {
         done.inspect_err(|_| self.failed_handshakes.update(|failed| failed + 1))
     }
 
-    /// Gives new connections the files as they are now, unless they are wrong. Never returns.
+    /// Reloads the certificate for new connections whenever its files change and are valid. Never returns.
     pub(crate) async fn follow_files(&self, warnings: &Sender<String>) {
         let mut told = None;
         loop {

@@ -17,18 +17,18 @@ use super::errors::is_unauthenticated;
 const TOKENS_MAX: usize = quorate_protocol::user::USERS_MAX * quorate_protocol::user::TOKENS_MAX;
 
 /// The most new tokens that are tried at once. Each takes connections to the nodes.
-const TRIES_MAX: usize = 4;
+const CONCURRENT_LOGINS_MAX: usize = 4;
 
 /// The shortest time between two questions whether the cluster takes clients without a token again.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// A token that no user has.
-const NOBODY: &str = "redis-face-probe.0000000000000000000000000000000000000000000";
+const UNKNOWN_USER_TOKEN: &str = "redis-face-probe.0000000000000000000000000000000000000000000";
 
 pub(crate) type MakeBuilder = Box<dyn Fn(Option<&str>) -> Builder>;
 
 pub(super) struct Users {
-    /// For the connections that do not log in.
+    /// The proxy's own user, for the connections that do not log in.
     pub(super) own: Rc<User>,
     of_tokens: RefCell<HashMap<String, Rc<User>>>,
     tries: Semaphore,
@@ -40,7 +40,7 @@ pub(super) struct Users {
 
 impl Users {
     pub(super) fn new(common: Common, builder: MakeBuilder, own_token: Option<&str>) -> Result<Self, Error> {
-        let (own, tries) = (User::new(&common, builder(own_token))?, Semaphore::new(TRIES_MAX));
+        let (own, tries) = (User::new(&common, builder(own_token))?, Semaphore::new(CONCURRENT_LOGINS_MAX));
         Ok(Self { own, of_tokens: RefCell::default(), tries, exist: Cell::new(false), builder, common })
     }
 
@@ -88,7 +88,7 @@ impl Users {
     pub(super) async fn exist(&self) -> Result<bool, Error> {
         if !self.exist.get() {
             let _try = self.wait_to_try().await?;
-            match self.new_user(NOBODY)?.check().await {
+            match self.new_user(UNKNOWN_USER_TOKEN)?.check().await {
                 Ok(()) => {}
                 Err(error) if is_unauthenticated(&error) => self.exist.set(true),
                 Err(error) => return Err(error),

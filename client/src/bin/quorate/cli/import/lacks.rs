@@ -8,14 +8,14 @@ use super::source::Source;
 use crate::cli::exit::Failure;
 use crate::cli::safety::count;
 
-/// Operators, replicas and this import send these. Applications do without them.
-const OF_TOOLS: &str = "acl bgrewriteaof bgsave debug failover hpttl lastsave latency lolwut memory module monitor object \
+/// The Redis commands that only operators, replicas and this import send. Applications do not need them.
+const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave debug failover hpttl lastsave latency lolwut memory module monitor object \
                         psync replconf replicaof role save shutdown slaveof slowlog sync";
 
 pub(super) struct Lacks {
-    /// With their calls since Redis has started; none if it does not tell.
+    /// The commands that the proxy lacks, each with its number of calls; none if Redis does not report them.
     pub(super) commands: Option<BTreeMap<String, u64>>,
-    /// Its `maxmemory-policy`, if that evicts.
+    /// The `maxmemory-policy` of Redis, if that policy evicts keys.
     pub(super) eviction: Option<String>,
 }
 
@@ -28,7 +28,7 @@ impl Lacks {
             let command = name.split('|').next()?;
             // Of the subcommands that the proxy lacks, only this one changes what an application reads.
             let is_lacking = name == "client|tracking"
-                || !is_known(command) && OF_TOOLS.split(' ').all(|its| its != command);
+                || !is_known(command) && OPERATOR_COMMANDS.split(' ').all(|its| its != command);
             is_lacking.then(|| (escaped(name.to_uppercase().replace('|', " ").as_bytes()), calls))
         };
         let is_replica =
@@ -45,7 +45,7 @@ impl Lacks {
         })
     }
 
-    /// A line for each obstacle.
+    /// Returns a line for each reason why applications cannot switch to the proxy yet.
     pub(super) fn text(&self) -> String {
         let mut text = match &self.commands {
             Some(commands) if commands.is_empty() => String::new(),

@@ -73,7 +73,7 @@ pub(super) async fn run(
     let ended = import
         .run(async |import| import.take(&mut Lines::new(input), format, database, skip_bad).await)
         .await?;
-    let ended = ended.unwrap_or_else(|| Err(import.stopped()));
+    let ended = ended.unwrap_or_else(|| Err(import.signal_failure()));
     let counts = output::imported(
         out,
         format,
@@ -85,7 +85,7 @@ pub(super) async fn run(
     );
     let printed = printed(counts, out);
     match import.failed {
-        Some((first, _, error)) => Err(not_written(first, error)),
+        Some((first, _, error)) => Err(write_failure(first, error)),
         None => ended.and(printed),
     }
 }
@@ -105,7 +105,7 @@ fn bad_line(number: u64, first: u64, reason: &str) -> Failure {
     Failure::new(Exit::WrongUse, message)
 }
 
-fn not_written(first: u64, error: Error) -> Failure {
+fn write_failure(first: u64, error: Error) -> Failure {
     let written = written_before(first, true);
     let reason = match may_concern_one_line(&error) {
         true => format!("the import was refused at line {first}: {error}"),
@@ -129,7 +129,7 @@ fn may_concern_one_line(error: &Error) -> bool {
     matches!(error, Error::Refused(Refusal::BadRequest(_)))
 }
 
-fn not_read(next: u64, error: io::Error) -> Failure {
+fn input_failure(next: u64, error: io::Error) -> Failure {
     let written = written_before(next, false);
     match error.kind() {
         // The user has to correct the input first, so the message names no line with which to continue.
@@ -195,10 +195,10 @@ struct Flight {
     bytes: usize,
 }
 
-/// What has become of a batch.
+/// The result of writing a batch.
 #[derive(Default)]
 struct Sent {
-    /// How many lines at its start are written or skipped.
+    /// How many lines at the start of the batch are written or skipped.
     done: usize,
     existed: usize,
     writes: usize,
@@ -257,14 +257,14 @@ impl<'a> Import<'a> {
         let mut stop = StopSignals::new()?;
         let all = async {
             let ended = take(self).await;
-            self.send().await;
-            self.land_all().await;
+            self.send_batch().await;
+            self.finish_all_batches().await;
             Some(ended)
         };
         let ended = future::or(asked(&mut stop), all).await;
         if ended.is_none() {
             // Wait for the batches in flight. A second signal ends this wait.
-            future::or(stop.asked(), self.land_all()).await;
+            future::or(stop.asked(), self.finish_all_batches()).await;
         }
         Ok(ended)
     }
@@ -281,12 +281,12 @@ impl<'a> Import<'a> {
         let (mut cells, mut moved) = (Cells::default(), database.map(|to| Relocation { from: None, to }));
         loop {
             if !lines.has_another() {
-                self.send().await;
+                self.send_batch().await;
             }
-            let line = self.next(lines).await.map_err(|error| not_read(self.taken + 1, error))?;
+            let line = self.next(lines).await.map_err(|error| input_failure(self.taken + 1, error))?;
             let Some(line) = line else { return Ok(()) };
             let number = lines.number();
-            // A second run would not correct half a value.
+            // With `--if-absent`, a second import would not overwrite a truncated value.
             let line = match self.if_absent && lines.is_unended {
                 true => Err("it has no line end, so it may be cut".into()),
                 false => line,
@@ -326,7 +326,7 @@ impl<'a> Import<'a> {
         while self.failed.is_none() {
             let line = async { Some(lines.next().await) };
             let landed = async {
-                self.land().await;
+                self.finish_oldest_batch().await;
                 None
             };
             if let Some(line) = future::or(line, landed).await {
@@ -339,7 +339,7 @@ impl<'a> Import<'a> {
     async fn add(&mut self, number: u64, pair: Pair) {
         let bytes = pair.key.len() + pair.value.len();
         if self.batch.bytes + bytes > BATCH_BYTES_MAX || self.batch.pairs.len() == BATCH_LINES_MAX {
-            self.send().await;
+            self.send_batch().await;
         }
         self.batch.numbers.push(number);
         self.batch.bytes += bytes;
@@ -348,9 +348,9 @@ impl<'a> Import<'a> {
 
     /// Waits until another batch may be sent, and then sends the current batch. Sends nothing if the current
     /// batch is empty, or if an earlier batch could not be written.
-    async fn send(&mut self) {
-        while self.failed.is_none() && (self.has_landed() || !self.has_room()) {
-            self.land().await;
+    async fn send_batch(&mut self) {
+        while self.failed.is_none() && (self.is_oldest_batch_done() || !self.has_room()) {
+            self.finish_oldest_batch().await;
         }
         if self.batch.pairs.is_empty() || self.failed.is_some() {
             return;
@@ -367,7 +367,7 @@ impl<'a> Import<'a> {
         self.flights.push_back(Flight { task, numbers, bytes });
     }
 
-    fn has_landed(&self) -> bool {
+    fn is_oldest_batch_done(&self) -> bool {
         self.flights.front().is_some_and(|flight| flight.task.is_finished())
     }
 
@@ -380,7 +380,7 @@ impl<'a> Import<'a> {
 
     /// Waits for the result of the oldest batch in flight, and counts its lines. If no batch is in flight, it
     /// waits forever.
-    async fn land(&mut self) {
+    async fn finish_oldest_batch(&mut self) {
         let Some(oldest) = self.flights.front_mut() else { return pending().await };
         let (pairs, Sent { done, existed, writes, error }) = (&mut oldest.task).await;
         let (numbers, bytes) = (std::mem::take(&mut oldest.numbers), oldest.bytes);
@@ -399,16 +399,16 @@ impl<'a> Import<'a> {
     }
 
     /// Waits for the results of all batches in flight, and closes the client session.
-    async fn land_all(&mut self) {
+    async fn finish_all_batches(&mut self) {
         while !self.flights.is_empty() {
-            self.land().await;
+            self.finish_oldest_batch().await;
         }
         self.client.close().await;
     }
 
     /// Returns the error for an import that a signal has stopped. Its message names the line with which to
     /// continue.
-    fn stopped(&self) -> Failure {
+    fn signal_failure(&self) -> Failure {
         let unknown = self.flights.front().map(|flight| flight.numbers[0]);
         let unsent = self.batch.numbers.first().copied();
         let next = unknown.or(unsent).unwrap_or(self.taken + 1);
@@ -463,7 +463,7 @@ mod tests {
     #[test]
     fn an_import_whose_session_has_ended_is_told_only_where_to_continue() {
         let why = Why::Session(SessionError::Expired);
-        let ended = not_written(513, Error::OutcomeUnknown(Unknown { why, appended: None }));
+        let ended = write_failure(513, Error::OutcomeUnknown(Unknown { why, appended: None }));
         assert_eq!(ended.exit, Exit::Unknown);
         assert_eq!(
             ended.message,

@@ -33,14 +33,14 @@ const PAGE_KEYS: &[u8] = b"500";
 /// A pipeline asks for no further values once they have this size.
 const FETCH_BYTES: usize = 4 << 20;
 
-/// With more fields, their names alone do not fit a value.
+/// The most fields of a copied hash. With more, the field names alone would not fit into a value.
 const FIELDS_MAX: usize = VALUE_BYTES_MAX / 2;
 
 /// A hash that takes more memory in Redis does not fit a value, however small its fields are.
 const HASH_MEMORY_MAX: usize = 64 << 20;
 
-/// How many keys are named for each reason, and with how many bytes.
-const NAMED_MAX: usize = 3;
+/// How many skipped keys the report names for each reason, and how many bytes of each name it shows.
+const EXAMPLE_KEYS_MAX: usize = 3;
 const NAME_BYTES_MAX: usize = 60;
 
 /// Modules of Redis bring their own types. With this many reasons, further types are counted together.
@@ -65,7 +65,7 @@ pub(in crate::cli) async fn run(
     let source = Source::open(url, options, database, client.deadline()).await?;
     let mut copier = Copier { source, skipped: BTreeMap::new(), has_field_expiries: true };
     if options.dry_run {
-        return copier.compare(format, out).await;
+        return copier.report_compatibility(format, out).await;
     }
     let mut import = Import::new(client);
     let copy = async |import: &mut Import<'_>| {
@@ -102,13 +102,13 @@ struct Copier {
 struct Key {
     name: Bytes,
     is_hash: bool,
-    /// About how large its value is.
+    /// The approximate size of the key's value.
     bytes: usize,
 }
 
 impl Copier {
     /// Says whether applications can switch from the source to the proxy. This needs no cluster.
-    async fn compare(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
+    async fn report_compatibility(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
         let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
         let (lacks, mut keys, mut bytes) = (Lacks::ask(&mut self.source, is_known).await?, 0, 0);
         let tally = async |pair: Pair| {
@@ -146,15 +146,15 @@ impl Copier {
         let (mut cursor, mut read, mut shown_at) = (Bytes::from("0"), 0, Instant::now());
         loop {
             let names = self.scan(&mut cursor).await?;
-            let keys = self.types(names).await?;
-            let keys = self.sizes(keys).await?;
+            let keys = self.keep_strings_and_hashes(names).await?;
+            let keys = self.keep_keys_that_fit(keys).await?;
             let mut bytes = 0;
             let is_last = |key: &Key| {
                 bytes = bytes % FETCH_BYTES + key.bytes;
                 bytes >= FETCH_BYTES
             };
             for part in keys.split_inclusive(is_last) {
-                for pair in self.fetch(part).await? {
+                for pair in self.fetch_values(part).await? {
                     read += 1;
                     if !take(Pair { key: self.source.target.stored(&pair.key), ..pair }).await {
                         return Ok(());
@@ -174,7 +174,7 @@ impl Copier {
         let reply = self.source.answer(KEY_BYTES_MAX).await?;
         let mut names = if let Reply::Array(page) = &reply
             && let [Reply::Bulk(next), names] = &page[..]
-            && let Some(names) = strings(names)
+            && let Some(names) = bulk_strings(names)
         {
             *cursor = next.clone();
             names
@@ -193,7 +193,7 @@ impl Copier {
     }
 
     /// Returns the strings and the hashes.
-    async fn types(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>, Failure> {
+    async fn keep_strings_and_hashes(&mut self, names: Vec<Bytes>) -> Result<Vec<Key>, Failure> {
         names.iter().for_each(|name| self.source.ask(&[b"TYPE", name]));
         let mut keys = Vec::new();
         for name in names {
@@ -204,14 +204,14 @@ impl Copier {
                 Reply::Status(kind) if kind == "none" => _ = self.skip(GONE, &name),
                 Reply::Status(_) if self.skipped.len() >= REASONS_MAX => _ = self.skip("other type", &name),
                 Reply::Status(kind) => _ = self.skip(&format!("type {}", escaped(kind.as_bytes())), &name),
-                other => self.odd("TYPE", &name, &other)?,
+                other => self.skip_or_fail("TYPE", &name, &other)?,
             }
         }
         Ok(keys)
     }
 
     /// Returns the keys whose values may fit, with their sizes.
-    async fn sizes(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
+    async fn keep_keys_that_fit(&mut self, keys: Vec<Key>) -> Result<Vec<Key>, Failure> {
         let command = |key: &Key| if key.is_hash { "HLEN" } else { "STRLEN" };
         keys.iter().for_each(|key| self.source.ask(&[command(key).as_bytes(), &key.name]));
         let mut fitting = Vec::new();
@@ -222,10 +222,10 @@ impl Copier {
                     fitting.push(Key { bytes: length as usize, ..key });
                 }
                 Reply::Integer(_) => _ = self.skip(TOO_LARGE, &key.name),
-                other => self.odd(command(&key), &key.name, &other)?,
+                other => self.skip_or_fail(command(&key), &key.name, &other)?,
             }
         }
-        // This looks at each field, and so it comes after HLEN.
+        // MEMORY USAGE visits each field, so it is sent only for hashes that HLEN has shown to be small enough.
         for key in fitting.iter().filter(|key| key.is_hash) {
             self.source.ask(&[b"MEMORY", b"USAGE", &key.name, b"SAMPLES", b"0"]);
         }
@@ -240,7 +240,7 @@ impl Copier {
         Ok(fitting)
     }
 
-    async fn fetch(&mut self, keys: &[Key]) -> Result<Vec<Pair>, Failure> {
+    async fn fetch_values(&mut self, keys: &[Key]) -> Result<Vec<Pair>, Failure> {
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         let command = |key: &Key| if key.is_hash { "HGETALL" } else { "GET" };
         for key in keys {
@@ -252,13 +252,13 @@ impl Copier {
             let before = self.ttl_ms().await?;
             let reply = self.source.answer(VALUE_BYTES_MAX).await?;
             let ttls_ms = [before, self.ttl_ms().await?];
-            let words = strings(&reply).unwrap_or_default();
+            let words = bulk_strings(&reply).unwrap_or_default();
             let fields = || words.as_chunks().0.iter().map(|[name, value]| (&name[..], &value[..]));
             let (value, kind) = match &reply {
                 Reply::Bulk(value) => (value.to_vec(), ValueKind::STRING),
                 _ if !words.is_empty() => (hash::encode(fields()), ValueKind::HASH),
                 other => {
-                    self.odd(command(key), &key.name, other)?;
+                    self.skip_or_fail(command(key), &key.name, other)?;
                     continue;
                 }
             };
@@ -290,7 +290,7 @@ impl Copier {
                     self.has_field_expiries = false;
                     pairs.push(pair);
                 }
-                other => self.odd("HPTTL", &pair.key, &other)?,
+                other => self.skip_or_fail("HPTTL", &pair.key, &other)?,
             }
         }
         Ok(pairs)
@@ -303,14 +303,14 @@ impl Copier {
         }
     }
 
-    /// Skips a key that has changed since the last look at it, or else fails.
-    fn odd(&mut self, command: &str, key: &[u8], reply: &Reply) -> Result<(), Failure> {
+    /// Skips a key if the reply shows that the key is gone, has another type, or is too large. Fails otherwise.
+    fn skip_or_fail(&mut self, command: &str, key: &[u8], reply: &Reply) -> Result<(), Failure> {
         match reply {
             Reply::Null => self.skip(GONE, key),
             Reply::Array(items) if items.is_empty() => self.skip(GONE, key),
             _ if is_error(reply, "WRONGTYPE") => self.skip("changed type", key),
             _ if *reply == Answers::TOO_LARGE => self.skip(TOO_LARGE, key),
-            _ => return Err(self.source.refusal(&format!("{command} {}", name(key)), reply)),
+            _ => return Err(self.source.refusal(&format!("{command} {}", shortened_key(key)), reply)),
         };
         Ok(())
     }
@@ -319,7 +319,7 @@ impl Copier {
     fn skip(&mut self, reason: &str, key: &[u8]) -> bool {
         let (keys, names) = self.skipped.entry(reason.into()).or_default();
         *keys += 1;
-        names.extend((names.len() < NAMED_MAX).then(|| name(key)));
+        names.extend((names.len() < EXAMPLE_KEYS_MAX).then(|| shortened_key(key)));
         false
     }
 
@@ -355,12 +355,12 @@ impl Copier {
 }
 
 /// Returns the items of a list, if all are strings.
-fn strings(reply: &Reply) -> Option<Vec<Bytes>> {
+fn bulk_strings(reply: &Reply) -> Option<Vec<Bytes>> {
     let Reply::Array(items) = reply else { return None };
     items.iter().map(|item| if let Reply::Bulk(bytes) = item { Some(bytes.clone()) } else { None }).collect()
 }
 
-fn name(key: &[u8]) -> String {
+fn shortened_key(key: &[u8]) -> String {
     let (start, rest) = key.split_at(key.len().min(NAME_BYTES_MAX));
     escaped(start) + if rest.is_empty() { "" } else { "…" }
 }

@@ -22,7 +22,7 @@ use crate::cli::exit::{Exit, Failure, say};
 /// The most bytes of one read or write on the socket.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The most that a reply may weigh. Any hash that fits a value weighs less.
+/// The most memory that a reply may take. Any hash that fits into a value takes less.
 const REPLY_WEIGHT_MAX: usize = 32 << 20;
 
 /// The most bytes of a password's file, and of an answer to `INFO`.
@@ -36,7 +36,7 @@ pub(super) struct Source {
     pub(super) target: Database,
     address: String,
     stream: TcpStream,
-    /// How long the server may stand still.
+    /// The timeout of each read from Redis, and of each write to it.
     time_max: Duration,
     unsent: Vec<u8>,
     received: Vec<u8>,
@@ -53,7 +53,7 @@ impl Source {
         chosen: Option<Database>,
         time_max: Duration,
     ) -> Result<Self, Failure> {
-        let ((address, database), password) = (parse(url).map_err(wrong)?, password(options)?);
+        let ((address, database), password) = (parse(url).map_err(usage_error)?, password(options)?);
         let target = chosen.unwrap_or_default();
         let stream = within(time_max, TcpStream::connect(&address)).await.map_err(|error| {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
@@ -81,7 +81,7 @@ impl Source {
             }
             None => {}
         }
-        source.look_around(database, options.redis_cluster_node).await?;
+        source.check_for_unseen_keys(database, options.redis_cluster_node).await?;
         if database != 0 {
             match source.call(&[b"SELECT", database.to_string().as_bytes()]).await? {
                 Reply::Status(_) => {}
@@ -96,7 +96,7 @@ impl Source {
         Ok(source)
     }
 
-    async fn look_around(&mut self, database: u32, allows_node: bool) -> Result<(), Failure> {
+    async fn check_for_unseen_keys(&mut self, database: u32, allows_node: bool) -> Result<(), Failure> {
         let Some(fields) = self.info(&[]).await? else {
             say("Redis refuses INFO: check yourself that no keys are in other databases, or on other nodes");
             return Ok(());
@@ -156,7 +156,7 @@ impl Source {
             if let Some(reply) = reply.map_err(|_| self.refused("does not speak the protocol of Redis"))? {
                 return Ok(reply);
             }
-            self.exchange().await.map_err(|error| {
+            self.send_and_receive().await.map_err(|error| {
                 Failure::new(
                     Exit::Later,
                     format!("the connection to Redis at {} has failed: {error}", self.address),
@@ -166,7 +166,7 @@ impl Source {
     }
 
     /// Sends the pipeline, and receives some bytes. Redis reads commands even while its answers are not read.
-    async fn exchange(&mut self) -> io::Result<()> {
+    async fn send_and_receive(&mut self) -> io::Result<()> {
         for piece in std::mem::take(&mut self.unsent).chunks(PIECE_BYTES) {
             within(self.time_max, self.stream.write_all(piece)).await?;
         }
@@ -237,12 +237,12 @@ fn password(options: &RedisSource) -> Result<Option<Vec<u8>>, Failure> {
     };
     // The message leaves out the path, which may be the password itself.
     let text = text::read(path, TEXT_BYTES_MAX as u64)
-        .map_err(|error| wrong(format!("the file of --redis-password-file cannot be read: {error}")))?;
+        .map_err(|error| usage_error(format!("the file of --redis-password-file cannot be read: {error}")))?;
     exposed_secret(path).iter().for_each(say);
     Ok(Some(text.trim_end_matches(['\r', '\n']).into()))
 }
 
-fn wrong(message: String) -> Failure {
+fn usage_error(message: String) -> Failure {
     Failure::new(Exit::WrongUse, message)
 }
 

@@ -36,8 +36,8 @@ const STARTER: &str = "quorate-lock-starter";
 /// The keeper ends by this signal if it has ended the command for its lease. All exit codes are the command's.
 pub(super) const LEASE_OVER: i32 = SIGALRM;
 
-/// Signals this soon after the first are copies of it. `timeout`, systemd and a hang-up each cause two.
-const COPIES_TIME: Duration = Duration::from_secs(1);
+/// A signal this soon after the first is a duplicate. `timeout`, systemd and a hang-up each cause two signals.
+const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// Ctrl-C may end the command before the holder has passed it on. The holder looks for signals between any two
 /// leases, so the keeper waits for this many before it takes a command for undisturbed.
@@ -64,11 +64,11 @@ pub(in crate::cli) fn main() -> Option<ExitCode> {
     let arguments: Vec<_> = env::args_os().collect();
     let ([name, parent], command @ [program, ..]) = arguments.split_first_chunk()? else { return None };
     let error = match name.to_str()? {
-        KEEPER => match smol::block_on(keep(parent, command)) {
+        KEEPER => match smol::block_on(run_keeper(parent, command)) {
             Ok(code) => return Some(code.into()),
             Err(error) => io::Error::other(format!("{KEEPER} has failed: {error}")),
         },
-        STARTER => start(parent, Command::new(program).args(&command[1..])),
+        STARTER => run_starter(parent, Command::new(program).args(&command[1..])),
         _ => return None,
     };
     say(format_args!("cannot run {program:?}: {error}"));
@@ -76,7 +76,7 @@ pub(in crate::cli) fn main() -> Option<ExitCode> {
 }
 
 /// Becomes the command once the keeper has left the process group, which it does within moments.
-fn start(keeper: &OsStr, command: &mut Command) -> io::Error {
+fn run_starter(keeper: &OsStr, command: &mut Command) -> io::Error {
     // This ends at least the command itself if the holder and the keeper are killed at once.
     let _ = signal_at_end_of_parent(Signal::KILL);
     while *keeper == *parent_id().to_string() {
@@ -88,7 +88,7 @@ fn start(keeper: &OsStr, command: &mut Command) -> io::Error {
     io::Error::other(format!("{KEEPER} has ended"))
 }
 
-async fn keep(pipe: &OsStr, command: &[OsString]) -> io::Result<u8> {
+async fn run_keeper(pipe: &OsStr, command: &[OsString]) -> io::Result<u8> {
     let (mut signals, pipe) = (Signals::catch()?, Async::new(File::open(pipe)?)?);
     adopt_orphans()?;
     let report = panic::take_hook();
@@ -99,7 +99,7 @@ async fn keep(pipe: &OsStr, command: &[OsString]) -> io::Result<u8> {
     let starter = this_program(STARTER, &process::id().to_string(), command).spawn()?;
     let mut keeper = Keeper::new(Pid::from_child(&starter));
     loop {
-        signals.take().for_each(|stop| keeper.pass_on(stop));
+        signals.take().for_each(|stop| keeper.forward_signal(stop));
         let had_ended = keeper.status.is_some();
         let has_children = reap(keeper.command, &mut keeper.status);
         let has_holder = keeper.receive(pipe.get_ref(), had_ended);
@@ -109,7 +109,7 @@ async fn keep(pipe: &OsStr, command: &[OsString]) -> io::Result<u8> {
             }
             return Ok(exit_code(status));
         }
-        let pause = keeper.enforce(uptime());
+        let pause = keeper.send_due_signals(uptime());
         if !keeper.has_started && keeper.kill_at.is_none() {
             setsid()?;
             keeper.has_started = true;
@@ -151,7 +151,7 @@ impl Keeper {
     fn receive(&mut self, pipe: &File, are_after_end: bool) -> bool {
         loop {
             match Notice::receive(pipe) {
-                Ok(Notice::Stop(stop)) => self.pass_on(stop),
+                Ok(Notice::Stop(stop)) => self.forward_signal(stop),
                 Ok(Notice::Lease(lease)) => {
                     self.lease = lease;
                     self.leases_since_end += u32::from(are_after_end);
@@ -165,15 +165,15 @@ impl Keeper {
         }
     }
 
-    fn pass_on(&mut self, stop: Stop) {
+    fn forward_signal(&mut self, stop: Stop) {
         let (signal, now) = (Signal::from_named_raw(stop.signal).expect("stop signals have names"), uptime());
-        let is_repeated = now > *self.first_stop_at.get_or_insert(now) + COPIES_TIME;
+        let is_repeated = now > *self.first_stop_at.get_or_insert(now) + DUPLICATE_SIGNAL_WINDOW;
         match self.status {
             Some(_) if is_repeated => self.kill_at = Some(now),
             Some(_) => {}
             None if !stop.is_ctrl_c || !self.has_started => _ = kill_process(self.command, signal),
             None if leads_group(self.command) => _ = kill_process_group(self.command, signal),
-            // The terminal has reached it. Many programs take a second Ctrl-C as an order to skip their cleanup.
+            // The command has got Ctrl-C from the terminal. A second one makes many programs skip their cleanup.
             None => {}
         }
     }
@@ -187,8 +187,8 @@ impl Keeper {
         self.has_succeeded_undisturbed() && self.leases_since_end >= LEASES_TO_SPARE
     }
 
-    /// Sends the signals that are due, and returns the time until the next look.
-    fn enforce(&mut self, now: Duration) -> Duration {
+    /// Sends the signals that are due, and returns the time until the lease must be checked again.
+    fn send_due_signals(&mut self, now: Duration) -> Duration {
         self.is_lease_over |= now >= self.lease.terminate;
         if !self.is_lease_over && (self.status.is_none() || self.has_succeeded_undisturbed()) {
             return (self.lease.terminate - now).min(LOOK_PAUSE_MAX);

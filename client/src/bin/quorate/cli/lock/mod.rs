@@ -43,7 +43,7 @@ use super::output;
 /// The longest time between SIGTERM and SIGKILL.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time between two looks at the lease. Timers stand still while the machine is suspended.
+/// The longest time between two checks of the lease. Timers stand still while the machine is suspended.
 const LOOK_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 const HOLDER_BYTES_MAX: usize = 100;
@@ -59,7 +59,7 @@ pub(super) async fn run(
     let interrupted = async { Err(next_stop(&mut signals).await) };
     let guard = match future::or(interrupted, async { Ok(acquire(client, arguments).await) }).await {
         Ok(guard) => guard?,
-        Err(signal) => return end_by(signal, client).await,
+        Err(signal) => return end_by_signal(signal, client).await,
     };
     // A reader that is gone is a failure here, because the command has not run.
     output::locked(out, format, &guard, token_of(client, arguments.name.as_bytes()))
@@ -75,7 +75,7 @@ pub(super) async fn run(
         Err(error) => say(format_args!("the lock may stay until it expires: {error}")),
     }
     match is_interrupted {
-        true => end_by(SIGINT, client).await,
+        true => end_by_signal(SIGINT, client).await,
         false => Ok(code.into()),
     }
 }
@@ -83,7 +83,7 @@ pub(super) async fn run(
 async fn acquire(client: &Client, arguments: &LockArguments) -> Result<LockGuard, Failure> {
     let holder = format!("process {} on {}", process::id(), uname().nodename().to_string_lossy());
     let lock = || client.lock(arguments.name.as_bytes()).ttl(arguments.ttl).value(&holder);
-    if let Ok(guard) = lock().try_once().await.map_err(not_locked)? {
+    if let Ok(guard) = lock().try_once().await.map_err(lock_failure)? {
         return Ok(guard);
     }
     let held = held_by(lock().holder().await.ok().flatten());
@@ -93,8 +93,8 @@ async fn acquire(client: &Client, arguments: &LockArguments) -> Result<LockGuard
         return Err(not_run(held));
     }
     say(format_args!("waiting for the lock, which is {held}"));
-    let Some(wait) = arguments.wait else { return lock().await.map_err(not_locked) };
-    let guard = lock().try_for(wait).await.map_err(not_locked)?;
+    let Some(wait) = arguments.wait else { return lock().await.map_err(lock_failure) };
+    let guard = lock().try_for(wait).await.map_err(lock_failure)?;
     guard.map_err(|_| not_run(format!("still held after {}", duration::text(wait))))
 }
 
@@ -109,7 +109,7 @@ fn held_by(holder: Option<Holder>) -> String {
 }
 
 /// An unknown outcome leaves nothing for the user to find out: the lock is released, or expires.
-fn not_locked(error: Error) -> Failure {
+fn lock_failure(error: Error) -> Failure {
     match error {
         Error::OutcomeUnknown(unknown) => Failure::new(
             Exit::Later,
@@ -120,7 +120,7 @@ fn not_locked(error: Error) -> Failure {
 }
 
 /// Ends as if the signal had not been caught. Only then does Ctrl-C also end a shell's loop.
-async fn end_by(signal: i32, client: &Client) -> Result<ExitCode, Failure> {
+async fn end_by_signal(signal: i32, client: &Client) -> Result<ExitCode, Failure> {
     client.close().await;
     emulate_default_handler(signal)?;
     Ok((SIGNALLED + signal as u8).into())

@@ -35,7 +35,7 @@ pub(super) struct Deadlines {
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Stop {
     pub(super) signal: i32,
-    /// Whether the terminal has sent it, and so to the whole process group.
+    /// Whether the terminal has sent the signal, which then has reached the whole process group.
     pub(super) is_ctrl_c: bool,
 }
 

@@ -20,11 +20,11 @@ use crate::cli::exit::{Exit, Failure};
 
 const TOKEN_VARIABLE: &str = "QUORATE_FENCING_TOKEN";
 
-/// Between SIGTERM and SIGKILL, a command has one of this many parts of the lock's time to live.
+/// The grace period between SIGTERM and SIGKILL is at most the lock's time to live divided by this number.
 const GRACE_PARTS: u32 = 5;
 
-/// The keeper hears of the lease at least this often within that time.
-const LOOKS_PER_GRACE: u32 = 10;
+/// The holder sends the lease to the keeper at least this many times per grace period.
+const LEASE_CHECKS_PER_GRACE: u32 = 10;
 
 /// A command that has been started.
 pub(super) struct Running<'a> {
@@ -57,7 +57,7 @@ impl<'a> Running<'a> {
                 Notice::Stop(stop).send(&self.pipe);
             }
             let has_children = reap(self.keeper, &mut status);
-            self.lease.look();
+            self.lease.refresh_end();
             self.lease.notice().send(&self.pipe);
             match status {
                 // A keeper that was stopped would end nothing.
@@ -74,7 +74,7 @@ impl<'a> Running<'a> {
             if self.lease.is_long_over() {
                 break "and you must end a process of the command that could not be killed";
             }
-            let pause = (self.lease.grace / LOOKS_PER_GRACE).min(LOOK_PAUSE_MAX);
+            let pause = (self.lease.grace / LEASE_CHECKS_PER_GRACE).min(LOOK_PAUSE_MAX);
             within(Timer::after(pause), signals.arrived()).await;
         };
         let why = self.lease.why_lost().await;
@@ -88,9 +88,9 @@ struct Lease<'a> {
     grace: Duration,
     end: Duration,
     looked_at: Duration,
-    /// When a look first found no more than `grace` left. No renewal counts after that.
+    /// When a check first found no more than `grace` left of the lease. Later renewals are ignored.
     lost_at: Option<Duration>,
-    /// The time between that look and the one before it.
+    /// The time between the check at `lost_at` and the previous check.
     pause: Duration,
 }
 
@@ -107,7 +107,7 @@ impl<'a> Lease<'a> {
         }
     }
 
-    fn look(&mut self) {
+    fn refresh_end(&mut self) {
         // The clock is read before the guard, so that a pause between them can only shorten the lease.
         let now = uptime();
         let pause = now - std::mem::replace(&mut self.looked_at, now);

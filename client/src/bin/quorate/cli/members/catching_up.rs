@@ -19,10 +19,10 @@ use super::{RUN_AGAIN, failure};
 pub(super) const PATIENCE: u32 = 5;
 
 /// The pause between two status requests to the leader, which show how far the node is.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const STATUS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The shortest time between two printed lines about the node's progress.
-const SAY_EVERY: Duration = Duration::from_secs(2);
+const PROGRESS_PRINT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Waits until a node has caught up, and prints its progress. Returns whether the node is a voting member.
 pub(super) async fn caught_up(client: &Client, node: &MemberAddress) -> Result<bool, Failure> {
@@ -32,7 +32,7 @@ pub(super) async fn caught_up(client: &Client, node: &MemberAddress) -> Result<b
             Ok(status) => {
                 let status = status.view();
                 progress.has_leader = status.role == Role::Leader;
-                match seen(&status, node.node) {
+                match leader_report_on(&status, node.node) {
                     Some(Seen::Leads) => return Ok(true),
                     Some(Seen::Follows(follower)) if follower.reachable => return Ok(follower.voting),
                     Some(Seen::Follows(follower)) => {
@@ -48,10 +48,10 @@ pub(super) async fn caught_up(client: &Client, node: &MemberAddress) -> Result<b
         };
         let patience = client.deadline() * PATIENCE;
         if progress.idle(Instant::now()) >= patience {
-            let stopped = || Failure::new(Exit::Later, progress.stopped(patience));
+            let stopped = || Failure::new(Exit::Later, progress.no_progress_message(patience));
             return Err(lost.map_or_else(stopped, failure));
         }
-        Timer::after(LOOK_EVERY).await;
+        Timer::after(STATUS_POLL_INTERVAL).await;
     }
 }
 
@@ -62,7 +62,7 @@ enum Seen<'a> {
 }
 
 /// Returns what a status says about a node; none if the status is not the leader's.
-fn seen<'a>(status: &'a Status<'a>, node: NodeId) -> Option<Seen<'a>> {
+fn leader_report_on<'a>(status: &'a Status<'a>, node: NodeId) -> Option<Seen<'a>> {
     match status.role {
         Role::Leader if status.node == node => Some(Seen::Leads),
         Role::Leader => status.followers.iter().find(|follower| follower.node == node).map(Seen::Follows),
@@ -115,7 +115,7 @@ impl Progress {
         }
         self.furthest = Some((follower.voting, position));
         self.moved = now;
-        if self.said.is_some_and(|said| now.saturating_duration_since(said) < SAY_EVERY) {
+        if self.said.is_some_and(|said| now.saturating_duration_since(said) < PROGRESS_PRINT_INTERVAL) {
             return None;
         }
         self.said = Some(now);
@@ -128,7 +128,7 @@ impl Progress {
     }
 
     /// Returns the message for a node that has made no progress for too long.
-    fn stopped(&self, idle: Duration) -> String {
+    fn no_progress_message(&self, idle: Duration) -> String {
         let Self { node: MemberAddress { node, address }, lacks, .. } = self;
         if !self.has_leader {
             return format!(
@@ -190,11 +190,11 @@ mod tests {
     fn a_node_that_makes_no_progress_is_reported_with_its_address_unless_the_leader_is_missing() {
         let mut node = Watched::new();
         node.look(0, &follower(false, 89, 500));
-        let stopped = node.1.stopped(Duration::from_secs(6));
+        let stopped = node.1.no_progress_message(Duration::from_secs(6));
         assert!(stopped.contains("no progress for 6 s, and lacks 500 entries"), "{stopped}");
         assert!(stopped.contains("reach it at db4:7501"), "{stopped}");
         node.1.has_leader = false;
-        let stopped = node.1.stopped(Duration::from_secs(6));
+        let stopped = node.1.no_progress_message(Duration::from_secs(6));
         assert!(stopped.starts_with("no node leads") && !stopped.contains("db4"), "{stopped}");
     }
 

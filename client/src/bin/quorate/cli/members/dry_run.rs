@@ -32,15 +32,15 @@ pub(super) async fn of_members(client: &Client, change: &MembersChange) -> Resul
             steps.push(format!("let the node at {} be node {}", new.address, new.node));
         }
     }
-    steps.push(result(voters, present.quorums().quorum())?);
+    steps.push(describe_resulting_quorum(voters, present.quorums().quorum())?);
     Ok(steps)
 }
 
 pub(super) async fn of_quorum(client: &Client, quorum: u8) -> Result<Vec<String>, Failure> {
-    Ok(vec![result(client.members().await?.configuration.quorums().replicas(), quorum)?])
+    Ok(vec![describe_resulting_quorum(client.members().await?.configuration.quorums().replicas(), quorum)?])
 }
 
-fn result(voters: u8, quorum: u8) -> Result<String, Failure> {
+fn describe_resulting_quorum(voters: u8, quorum: u8) -> Result<String, Failure> {
     let quorums =
         Quorums::new(voters, quorum).map_err(|error| Failure::new(Exit::Refused, error.to_string()))?;
     Ok(format!("let {}", survival(quorums)))

@@ -37,7 +37,7 @@ pub(super) fn members(
         let state = State::of(member, status).map_or_else(|| "unknown".to_owned(), State::words);
         table.add_row([member.node.to_string(), role(member).into(), member.address.clone(), state]);
     }
-    // This comes first, because the next line would suggest that writes go on.
+    // The reason is printed first, because the next line would suggest that writes go on.
     if let Some(reason) = unknown_states(answer) {
         write!(out, "{}", wrapped("", &reason))?;
     }

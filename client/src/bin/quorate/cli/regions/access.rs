@@ -18,7 +18,7 @@ pub(super) const SERVERS: &str = "servers";
 #[derive(Clone)]
 pub(super) struct Access {
     directory: Option<PathBuf>,
-    /// This and `tls` are those of `--servers`. They serve for each region that has none of its own.
+    /// `token` and `tls` are the credentials for `--servers`, and for each region that has none of its own.
     token: Option<String>,
     tls: Option<PathBuf>,
     timeout: Duration,
@@ -59,7 +59,7 @@ impl Access {
         self.client(all.iter().find(|its| its.file_name() == Some(name.as_ref())), addresses)
     }
 
-    /// Returns a client with what a region's directory has.
+    /// Returns a client that uses the token and certificates in a region's directory, if there are any.
     pub(super) fn client(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Client, Error> {
         let token = directory.and_then(|its| file(its, TOKEN)).map(|file| token::read(&file)).transpose();
         let token = token.map_err(|failure| internal::bad_request(&failure.message))?.or(self.token.clone());

@@ -58,7 +58,7 @@ pub(super) async fn run(
                 format!("removed region {name}"),
                 json!({ "removed": name, "lost_ms": lost_ms, "lost_since_ms": loss.since }),
             )?;
-            say(format_args!("other regions may lack {}", lost(name, loss)));
+            say(format_args!("other regions may lack {}", describe_loss(name, loss)));
             if change.plan.steps.iter().all(|(at, _)| change.plan.name(*at) != name) {
                 say(format_args!("if {name} comes back, run this again with its --servers"));
             }
@@ -112,14 +112,14 @@ fn steps(task: Task<'_>, plan: &Plan) -> Vec<String> {
         Task::Remove(name) => vec![
             (plan.drain.as_ref().filter(|drain| !drain.to.is_empty()))
                 .map(|drain| format!("send the last writes of {name} to {}", regions(&drain.to))),
-            plan.loss.map(|loss| format!("give up {}", lost(name, loss))),
+            plan.loss.map(|loss| format!("give up {}", describe_loss(name, loss))),
             Some(format!("tell {told} that {name} is removed")),
         ],
     };
     steps.into_iter().flatten().collect()
 }
 
-fn lost(name: &str, loss: Loss) -> String {
+fn describe_loss(name: &str, loss: Loss) -> String {
     match loss.within.zip(loss.since.map(|ms| ms / 1000)) {
         Some((time, second)) => format!(
             "the writes at {name} of the last {}, since {:02}:{:02}:{:02} UTC",
@@ -135,5 +135,5 @@ fn lost(name: &str, loss: Loss) -> String {
 #[test]
 fn a_loss_is_rounded_up_and_has_its_time_of_day() {
     let loss = Loss { since: Some(1_000_000_000_900), within: Some(Duration::from_millis(32_100)) };
-    assert_eq!(lost("eu", loss), "the writes at eu of the last 33s, since 01:46:40 UTC");
+    assert_eq!(describe_loss("eu", loss), "the writes at eu of the last 33s, since 01:46:40 UTC");
 }

@@ -1,4 +1,4 @@
-//! Prints the writes that have lost.
+//! Prints the writes that have lost a conflict between regions.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -22,7 +22,7 @@ use super::access::Access;
 /// How much of a value the table shows.
 const SHOWN_BYTES: usize = 40;
 
-/// Asks only the region of `--servers` unless there is access to `all`. If one fails, the rest is still printed.
+/// Prints the conflicts of all regions that answer, or without `all` only those of the region in `--servers`.
 pub(super) async fn run(
     regions: &Regions,
     all: Option<&Access>,
@@ -44,7 +44,7 @@ pub(super) async fn run(
     };
     let (mut found, mut seen): (Vec<_>, _) = (answers.iter().flatten().flatten().collect(), BTreeSet::new());
     found.sort_by_key(|its| its.found_at);
-    // Several regions may have found the same.
+    // Several regions may have recorded the same conflict.
     found.retain(|its| {
         key.is_none_or(|key| key == its.lost.key) && seen.insert((&its.lost.key, its.lost.rank()))
     });

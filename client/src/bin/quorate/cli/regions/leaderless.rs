@@ -98,7 +98,7 @@ pub(in crate::cli) async fn run(
     printed(writeln!(out, "{line}"), out)
 }
 
-/// Returns a client of each member, once `needed` of them know no newer roster. The first may be from a removed one.
+/// Returns a client of each member, once `needed` members know no newer roster. The given `roster` may be stale.
 async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<Vec<Client>, Error> {
     loop {
         let members = roster.regions().map(|(_, its)| access.region(&its.name, &its.addresses));

@@ -38,7 +38,7 @@ pub(super) async fn run(
     quorate_command_line::parent::end_with_parent();
     let (access, format) = (Access::new(arguments, token)?, arguments.format);
     let (its, shown_at) = (access.clone(), Mutex::new(Instant::now()));
-    let client = &home(arguments, client, &access).await?;
+    let client = &starting_client(arguments, client, &access).await?;
     let regions = client.regions().connect_with(move |name, addresses| its.region(name, addresses).map(Some));
     let regions = regions.on_progress(move |Exchanged { from, to, merged, .. }| {
         let changes = count(merged.unwrap_or_default(), "change");
@@ -75,8 +75,9 @@ pub(super) async fn run(
     }
 }
 
-/// The first regions need no `--servers`. But if a region answers at its default, the new ones join that.
-async fn home(arguments: &Arguments, client: &Client, access: &Access) -> Result<Client, Error> {
+/// Returns the client to start from. A first `add` without `--servers` uses the first region that it names,
+/// unless a region answers at the default address.
+async fn starting_client(arguments: &Arguments, client: &Client, access: &Access) -> Result<Client, Error> {
     if let Command::Regions { command: Some(RegionsCommand::Add { regions, prefix: Some(_), .. }) } =
         &arguments.command
         && let ([(name, addresses), _, ..], false) = (&regions[..], arguments.has_servers)
@@ -107,12 +108,12 @@ async fn check_one_group(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Only administrators may read this key, so any other user is told at once which permission it lacks.
+/// Reads a key that only administrators may read, so that any other user learns at once which permission it lacks.
 async fn check_permission(client: &Client) -> Result<(), Error> {
     client.get(key_of(ANONYMOUS)).await.map(drop)
 }
 
-/// Runs until a signal. It speaks only when a link begins to work, or to fail in another way.
+/// Runs the replicator until a signal. Prints a line only when a link begins to work, or fails in a new way.
 async fn replicate(client: &Client, regions: Regions) -> Result<(), Failure> {
     let links = Mutex::new(BTreeMap::new());
     let regions = regions.on_progress(move |&Exchanged { from, to, merged, .. }| {

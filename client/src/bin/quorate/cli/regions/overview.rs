@@ -26,7 +26,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     };
     let reports = regions.reports().await?;
     let state = |its: &RegionReport| state(its, &reports, roster.id);
-    // These come first, as they cause lag.
+    // Problems with a region's state are listed first, as they cause lag.
     let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
     problems.extend(reports.iter().filter_map(|its| older_replicator(its, &reports)));
     let (mut judged, mut notes) = (Vec::new(), Vec::new());
@@ -46,7 +46,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 let words = lag.map_or("nothing yet".into(), |ms| format!("{:.1} s", ms as f64 / 1e3));
                 lags.push(format!("{other}: {words}"));
                 json["lag_ms"][other] = lag.into();
-                // Release 0.1.2 does not judge itself.
+                // A region on release 0.1.2 reports no problems, so its lag is checked here.
                 if state == "serving" && survey.problems.is_empty() && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
                     problems.push(format!(
                         "{name} lags behind {other}: does `quorate regions replicate` run there?"
@@ -106,7 +106,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         .try_for_each(|problem| write!(out, "{}", wrapped("- ", &escaped(problem.as_bytes()))))?)
 }
 
-/// Only the two ends together can tell that their replicator is what keeps them from comparing.
+/// Returns a warning if the replicator of `sender` runs an older release, although both of its ends are upgraded.
 fn older_replicator(sender: &RegionReport, all: &[RegionReport]) -> Option<String> {
     let mut upgraded = all.iter().filter_map(|its| its.survey.as_ref()).filter(|its| its.is_upgraded);
     let is_older = sender.survey.as_ref()?.is_upgraded
@@ -178,7 +178,7 @@ fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static 
     (state, Some(format!("{name} {what}: run `quorate {command}`")))
 }
 
-/// An `add` that was interrupted may have set the conditions of only some regions.
+/// Returns a warning if only some regions refuse conditions, as after an interrupted `add`.
 fn mixed_conditions(all: &[RegionReport]) -> Option<String> {
     let with = |conditions| {
         let has = |survey: &Survey| {

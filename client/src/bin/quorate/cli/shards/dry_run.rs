@@ -41,7 +41,7 @@ pub(super) fn describe(task: &Task, survey: &Survey, plan: &Plan) -> (String, Js
     (text, json)
 }
 
-/// All but the new moves.
+/// Describes all steps of the plan except its new moves.
 fn steps(task: &Task, survey: &Survey, plan: &Plan) -> Vec<String> {
     let at = |shard| plan.map.location(shard).map(|its| its.addresses.join(",")).unwrap_or_default();
     let mut steps = Vec::new();

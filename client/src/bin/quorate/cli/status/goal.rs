@@ -1,4 +1,4 @@
-//! Judges whether a node may be stopped, or is back. It needs only what nodes of earlier releases report, too.
+//! Decides whether a node may be stopped, or is up again. Nodes of earlier releases report enough for this.
 
 use quorate_client::{NodeId, NodeSet, Obstacle, ProblemKind, Status};
 use quorate_protocol::{Index, Leadership};
@@ -71,13 +71,13 @@ impl<'a> Look<'a> {
     }
 
     fn check_up(&self, id: NodeId, row: &Row<'_>) -> Result<(), Failure> {
-        if let Some(why) = self.absence(row).or_else(|| self.lag(row)) {
+        if let Some(why) = self.why_absent(row).or_else(|| self.why_lagging(row)) {
             return Err(later(format!("node {id}: {why}")));
         }
         match self
             .members
             .iter()
-            .find(|(_, other)| self.absence(other).is_none() && row.lacks_link_with(other))
+            .find(|(_, other)| self.why_absent(other).is_none() && row.lacks_link_with(other))
         {
             Some((other, _)) => Err(later(format!("nodes {id} and {other} are not connected both ways"))),
             None => Ok(()),
@@ -103,14 +103,14 @@ impl<'a> Look<'a> {
         }
         // At n = 1 an election needs all nodes. A leader needs none to stay, and votes for its successor as it stops.
         let votes = if is_fixed { 1 } else { quorums.election_quorum().min(quorums.replicas() - 1) };
-        // Writes lose nothing with a follower that takes none. If all followers are full, one must restart first.
+        // Writes do not depend on a follower that stores none. If all followers are full, one must restart first.
         if !leads && row.obstacle().is_some() {
-            self.quorum_without(id, votes, |other| self.absence(other))?;
+            self.quorum_without(id, votes, |other| self.why_absent(other))?;
             return Ok("it stores no writes now".into());
         }
         let rest = self.quorum_without(id, votes.max(quorums.quorum()), |other| {
             let is_slow = other.id.is_some_and(|other| self.slow.disks.contains(other));
-            self.absence(other).or(is_slow.then_some("slow disk")).or_else(|| self.lag(other))
+            self.why_absent(other).or(is_slow.then_some("slow disk")).or_else(|| self.why_lagging(other))
         })?;
         if self.slow.are_writes_late && !self.slow.contains(id) {
             return Err(later(format!("writes are late: {}", self.slow.cause(self.leader.node))));
@@ -148,7 +148,7 @@ impl<'a> Look<'a> {
     }
 
     /// Why a node takes no part in the cluster; `None` if it does.
-    fn absence<'r>(&self, row: &'r Row<'_>) -> Option<&'r str> {
+    fn why_absent<'r>(&self, row: &'r Row<'_>) -> Option<&'r str> {
         let Some(own) = &row.own else { return Some(&row.state) };
         let votes = own.voting && row.seen.is_none_or(|seen| seen.voting);
         let is_hung = row.obstacle() == Some(Obstacle::DiskStalled);
@@ -163,7 +163,7 @@ impl<'a> Look<'a> {
     }
 
     /// Why a node would not store and apply a write in time; `None` if it would.
-    fn lag(&self, row: &Row<'_>) -> Option<&'static str> {
+    fn why_lagging(&self, row: &Row<'_>) -> Option<&'static str> {
         // A leader at its memory limit still stores all that it accepts.
         let blocks = |found: &Obstacle| *found != Obstacle::MemoryFull || row.id != Some(self.leader.node);
         let is_behind = row.seen.is_some_and(|seen| !seen.reachable || seen.lag_now_us > LAG_US_MAX)

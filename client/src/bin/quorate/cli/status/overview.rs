@@ -24,7 +24,7 @@ use super::{COLUMNS, QueriedServer, details, supported, survey, wrapped};
 const SHARDS_AT_ONCE: usize = 64;
 
 const WELL: &str = "well";
-/// Only a restored shard names this one, and a copy must not lead to its original.
+/// The state of a shard that only a restored shard names. A restored copy must not lead to its original cluster.
 const NOT_ASKED: &str = "not asked";
 const HAS_PROBLEMS: &str = "has problems";
 
@@ -37,7 +37,7 @@ pub(super) struct Overview {
 struct Shard {
     id: ShardId,
     location: Location,
-    /// The slots that it owns. If it has not answered, they are those that the map gives it.
+    /// The slots that the shard owns. If the shard has not answered, they are taken from the map.
     slots: Slots,
     report: Result<Report, Error>,
     nodes: Vec<QueriedServer>,
@@ -83,7 +83,7 @@ impl Overview {
         // A cluster without shards is spared the other questions.
         internal::survey(&client, Depth::Named).await.ok()?.map?;
         let overview = Self::ask(arguments, token, internal::survey(&client, Depth::Full).await.ok()?).await;
-        (overview.worst() != Some(FlawKind::Foreign)).then_some(overview)
+        (overview.worst_flaw() != Some(FlawKind::Foreign)).then_some(overview)
     }
 
     /// Asks the nodes of each shard.
@@ -110,7 +110,7 @@ impl Overview {
         self.survey.seen.iter().find(|its| Some(its.report.cluster) == cluster).map(Seen::shard)
     }
 
-    fn worst(&self) -> Option<FlawKind> {
+    fn worst_flaw(&self) -> Option<FlawKind> {
         self.flaws.first().map(|flaw| flaw.kind)
     }
 
@@ -129,7 +129,7 @@ impl Overview {
         if let Some(flaw) = self.flaws.iter().find(|flaw| flaw.kind <= FlawKind::Apart) {
             return Err(Failure::new(Exit::WrongUse, &flaw.text));
         }
-        match &self.those(|shard| shard.nodes_up() == 0 && shard.health().0 != NOT_ASKED)[..] {
+        match &self.shards_where(|shard| shard.nodes_up() == 0 && shard.health().0 != NOT_ASKED)[..] {
             [] => Ok(()),
             silent => Err(Failure::new(
                 Exit::Later,
@@ -169,14 +169,14 @@ impl Overview {
     }
 
     fn verdict(&self) -> String {
-        let mut ill = BTreeSet::from_iter(self.those(|shard| shard.health().0 != WELL));
+        let mut ill = BTreeSet::from_iter(self.shards_where(|shard| shard.health().0 != WELL));
         ill.extend(self.flaws.iter().filter_map(|flaw| flaw.shard));
         let stops = |shard: &Shard| {
             !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS, NOT_ASKED].contains(&shard.health().0)
         };
-        let verdict = match self.those(stops) {
-            _ if self.worst() == Some(FlawKind::Foreign) => "the addresses lead to different clusters".into(),
-            _ if self.worst().is_some_and(|worst| worst <= FlawKind::Replaced) => {
+        let verdict = match self.shards_where(stops) {
+            _ if self.worst_flaw() == Some(FlawKind::Foreign) => "the addresses lead to different clusters".into(),
+            _ if self.worst_flaw().is_some_and(|worst| worst <= FlawKind::Replaced) => {
                 "some slots have two owners: clients can read different values, and hold the same lock".into()
             }
             _ if !self.survey.unowned().is_empty() => {
@@ -188,7 +188,7 @@ impl Overview {
             _ if !ill.is_empty() => format!("takes writes, but has problems: see {}", numbered("shard", ill)),
             _ => format!(
                 "well: all slots are served, and all nodes of {} are up",
-                count(self.those(|shard| shard.location.standing != Standing::Removed).len() as u64, "shard")
+                count(self.shards_where(|shard| shard.location.standing != Standing::Removed).len() as u64, "shard")
             ),
         };
         wrapped("", &verdict)
@@ -250,7 +250,7 @@ impl Overview {
         notes.iter().map(|note| wrapped("", note)).collect()
     }
 
-    fn those(&self, condition: impl Fn(&Shard) -> bool) -> Vec<ShardId> {
+    fn shards_where(&self, condition: impl Fn(&Shard) -> bool) -> Vec<ShardId> {
         self.shards.iter().filter(|shard| condition(shard)).map(|shard| shard.id).collect()
     }
 }
@@ -281,12 +281,12 @@ impl Shard {
         BTreeSet::from_iter(members.map(|its| its.status.view().node)).len()
     }
 
-    /// That of the node which uses most.
+    /// The highest memory use among the shard's nodes.
     fn memory_bytes(&self) -> Option<u64> {
         answers(&self.nodes).map(|its| its.status.view().memory_bytes).max()
     }
 
-    /// A few words for the table, and a sentence if something is wrong with its nodes. The flaws explain the rest.
+    /// Returns the shard's health in a few words, and a sentence if something is wrong with its nodes.
     fn health(&self) -> (&'static str, Option<String>) {
         let is_replaced =
             answers(&self.nodes).any(|its| its.cluster.is_some_and(|its| its != self.location.cluster));

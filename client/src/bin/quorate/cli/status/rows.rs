@@ -33,7 +33,7 @@ pub(super) struct Row<'a> {
     pub(super) health: Option<&'a Health>,
     pub(super) timings: Option<&'a Timings>,
     has_slow_disk: bool,
-    /// Whether slow links are held against this node.
+    /// Whether this node is the likely cause of a slow link.
     has_slow_link: bool,
     /// The status that the leader reports about this data directory.
     pub(super) seen: Option<FollowerStatus<'a>>,
@@ -56,7 +56,7 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
             return asked.is_named.then_some(Row { id, ..row });
         };
         // Only the leader surely knows who is a member.
-        let is_outside = leader.map_or(answer.is_outside, |leader| !is_with(leader, answer))
+        let is_outside = leader.map_or(answer.is_outside, |leader| !is_leader_or_its_follower(leader, answer))
             || answer.problem(ProblemKind::NotMember).is_some();
         let (own, health) = (answer.status.view(), answer.health.as_ref());
         Some(Row {
@@ -119,7 +119,7 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
 
 /// Whether an answer is from this leader or one of its followers, and not from another data directory with the
 /// same node number.
-fn is_with(leader: &Answer, answer: &Answer) -> bool {
+fn is_leader_or_its_follower(leader: &Answer, answer: &Answer) -> bool {
     let (status, node) = (leader.status.view(), answer.status.view().node);
     let is_listed = status.node == node || status.followers.iter().any(|follower| follower.node == node);
     is_listed && leader.may_know_as(node, answer)
@@ -132,23 +132,23 @@ impl Row<'_> {
 
     /// Whether either end says that the link between two nodes is slow.
     pub(super) fn has_slow_link_with(&self, other: &Row<'_>) -> bool {
-        self.finds_slow(other) || other.finds_slow(self)
+        self.reports_slow_link_to(other) || other.reports_slow_link_to(self)
     }
 
-    /// Late writes are about the nodes to which the leader's messages queue. A short queue is not their cause.
-    fn finds_slow(&self, other: &Row<'_>) -> bool {
+    /// Whether this node reports its link to `other` as slow. Late writes count only if the round trip is long.
+    fn reports_slow_link_to(&self, other: &Row<'_>) -> bool {
         let mut links = self.timings.iter().flat_map(|timings| &timings.links);
         let is_long = links.any(|link| Some(link.node) == other.id && link.round_trip > NOTABLE);
-        self.reports(other)
+        self.problems_about(other)
             .any(|kind| kind == ProblemKind::SlowLink || kind == ProblemKind::SlowWrites && is_long)
     }
 
     /// Whether either end says that two nodes are not connected both ways.
     pub(super) fn lacks_link_with(&self, other: &Row<'_>) -> bool {
-        self.reports(other).chain(other.reports(self)).any(ProblemKind::is_of_link)
+        self.problems_about(other).chain(other.problems_about(self)).any(ProblemKind::is_of_link)
     }
 
-    fn reports(&self, about: &Row<'_>) -> impl Iterator<Item = ProblemKind> {
+    fn problems_about(&self, about: &Row<'_>) -> impl Iterator<Item = ProblemKind> {
         let problems = self.health.iter().flat_map(|health| &health.problems);
         problems.filter(|its| about.id.is_some_and(|id| its.nodes.contains(id))).map(|its| its.kind)
     }
@@ -275,7 +275,7 @@ impl Row<'_> {
             ProblemKind::NotHeard => other.explains_link_to(self),
             // The slow node's own reports would point at its healthy peers.
             ProblemKind::SlowLink => {
-                !other.has_slow_link && other.reports(self).any(|kind| kind == problem.kind)
+                !other.has_slow_link && other.problems_about(self).any(|kind| kind == problem.kind)
             }
             _ => false,
         };

@@ -7,7 +7,7 @@ use quorate_client::{NodeId, NodeSet, ProblemKind};
 use super::super::safety::nodes;
 use super::rows::Row;
 
-/// A shorter sync or round trip does not explain late writes.
+/// A sync or round trip must take longer than this to count as the cause of late writes.
 pub(super) const NOTABLE: Duration = Duration::from_millis(100);
 
 /// While writes are late, a disk is slow if it takes this many times as long as another.
@@ -30,7 +30,7 @@ impl Slow {
             row.problem(ProblemKind::SlowDisk).is_some()
                 || are_writes_late && sync(row) > Some(NOTABLE.max(fastest.saturating_mul(SYNC_RATIO)))
         };
-        // A link is held against the end that has more slow links, or else that has not answered here either.
+        // A slow link is blamed on the end with more slow links, or in a tie on the end that has not answered.
         let suspicion = |row: &Row<'_>| {
             let others = members().filter(|other| row.has_slow_link_with(other));
             (NodeSet::from_iter(others.filter_map(|other| other.id)).len(), row.own.is_none())

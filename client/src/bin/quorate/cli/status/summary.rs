@@ -31,7 +31,7 @@ pub(super) fn text(asked: &[QueriedServer]) -> String {
                 let lines = warnings.iter().map(|warning| wrapped("", &format!("node {node}: {warning}")));
                 text.extend(lines);
             }
-            // These two name the server themselves.
+            // The messages of the next two errors already name the server.
             Err(NoAnswer::Failed(error @ Error::HelloRefused { .. })) => {
                 text += &wrapped("", &error.to_string())
             }

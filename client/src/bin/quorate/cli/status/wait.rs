@@ -15,11 +15,11 @@ use super::goal::{Goal, later};
 use super::summary::{Cluster, answers, different_clusters};
 use super::{no_answer, supported, survey};
 
-const PAUSE: Duration = Duration::from_millis(250);
+const POLL_PAUSE: Duration = Duration::from_millis(250);
 
 /// A goal must hold this long, as a slow node looks well between two writes. By then, the nodes must have applied
 /// what was committed at the start.
-const STEADY: Duration = Duration::from_secs(1);
+const GOAL_HOLD_TIME: Duration = Duration::from_secs(1);
 
 pub(in crate::cli) async fn wait(
     arguments: &Arguments,
@@ -31,8 +31,8 @@ pub(in crate::cli) async fn wait(
     let (began, mut shown_at) = (Instant::now(), Instant::now());
     let mut held: Option<(Instant, Index)> = None;
     let verdict = loop {
-        let due = held.filter(|(since, _)| since.elapsed() >= STEADY).map(|(_, commit)| commit);
-        match look(arguments, token, goal, due.unwrap_or(0)).await {
+        let due = held.filter(|(since, _)| since.elapsed() >= GOAL_HOLD_TIME).map(|(_, commit)| commit);
+        match check_goal_once(arguments, token, goal, due.unwrap_or(0)).await {
             Ok((verdict, _)) if due.is_some() => break verdict,
             Ok((_, commit)) => held = held.or(Some((Instant::now(), commit))),
             Err(Failure { exit: Exit::Later, message }) if began.elapsed() >= within => {
@@ -44,7 +44,7 @@ pub(in crate::cli) async fn wait(
             }
             Err(failure) => return Err(failure),
         }
-        Timer::after(PAUSE).await;
+        Timer::after(POLL_PAUSE).await;
     };
     say_for_now("");
     match arguments.format {
@@ -54,7 +54,7 @@ pub(in crate::cli) async fn wait(
 }
 
 /// Asks all nodes once. If the goal holds, returns the verdict and the leader's commit index.
-async fn look(
+async fn check_goal_once(
     arguments: &Arguments,
     token: Option<&str>,
     goal: Goal,

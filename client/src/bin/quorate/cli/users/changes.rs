@@ -50,7 +50,7 @@ async fn records(client: &Client) -> Result<Vec<KeyValue>, Failure> {
     Ok(records)
 }
 
-/// With `is_dry` it stops before the write, and returns what the result would be.
+/// Makes a change to the users. With `is_dry`, stops before the write, and returns what the result would be.
 pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) -> Result<Changed, Failure> {
     match change {
         UsersChange::Add { name, permissions, no_token } => {
@@ -59,11 +59,11 @@ pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) ->
                 .await
         }
         UsersChange::Allow { name, permissions } => {
-            let permissions = without_tokens(client, some(permissions.permissions()?)?).await?;
+            let permissions = without_tokens(client, require_non_empty(permissions.permissions()?)?).await?;
             update(client, name, is_dry, |user| allow(user, &permissions)).await
         }
         UsersChange::Deny { name, permissions } => {
-            let permissions = some(permissions.permissions()?)?;
+            let permissions = require_non_empty(permissions.permissions()?)?;
             update(client, name, is_dry, |user| deny(name, user, &permissions)).await
         }
         UsersChange::NewToken { name, .. } if name == ANONYMOUS => {
@@ -137,7 +137,7 @@ async fn add(
             return Ok(Changed::Token { name: name.into(), token });
         }
     }
-    Err(disturbed())
+    Err(concurrent_change_failure())
 }
 
 /// Removes a user. The last one is removed only if `may_open`, or if the cluster is open already.
@@ -145,7 +145,7 @@ async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Re
     for _ in 0..TRIES_MAX {
         let (users, key) = (records(client).await?, key_of(name));
         if !users.iter().any(|user| user.key == key) {
-            return Err(unknown(name));
+            return Err(unknown_user_failure(name));
         }
         let other = users.iter().find(|user| user.key != key);
         // If `anonymous` is the last user, it is the administrator.
@@ -162,7 +162,7 @@ async fn remove(client: &Client, name: &str, may_open: bool, is_dry: bool) -> Re
             return Ok(Changed::Removed(name.into()));
         }
     }
-    Err(disturbed())
+    Err(concurrent_change_failure())
 }
 
 /// Deletes `key` if the user `other` is unchanged, and says whether it was. Otherwise two commands that each remove
@@ -190,11 +190,11 @@ async fn update(
             return Ok(Changed::User(NamedUser { name: name.into(), user }));
         }
     }
-    Err(disturbed())
+    Err(concurrent_change_failure())
 }
 
 async fn find(client: &Client, name: &str) -> Result<(Index, User), Failure> {
-    let found = client.get(key_of(name)).await?.value.ok_or_else(|| unknown(name))?;
+    let found = client.get(key_of(name)).await?.value.ok_or_else(|| unknown_user_failure(name))?;
     Ok((found.revision, read(name, &found.value)?))
 }
 
@@ -203,7 +203,7 @@ fn read(name: &str, value: &[u8]) -> Result<User, Failure> {
         .map_err(|error| Failure::new(Exit::Refused, format!("user \"{name}\" cannot be read: {error}")))
 }
 
-fn some(permissions: Vec<Right>) -> Result<Vec<Right>, Failure> {
+fn require_non_empty(permissions: Vec<Right>) -> Result<Vec<Right>, Failure> {
     match permissions.is_empty() {
         true => {
             Err(Failure::new(Exit::WrongUse, "name a permission: --read PREFIX, --write PREFIX or --admin"))
@@ -287,11 +287,11 @@ fn refused<T>(message: impl Into<String>) -> Result<T, Failure> {
     Err(Failure::new(Exit::Refused, message))
 }
 
-fn unknown(name: &str) -> Failure {
+fn unknown_user_failure(name: &str) -> Failure {
     Failure::new(Exit::Refused, format!("there is no user \"{name}\": 'quorate users' lists all"))
 }
 
-fn disturbed() -> Failure {
+fn concurrent_change_failure() -> Failure {
     Failure::new(
         Exit::Later,
         "nothing was changed, because other commands changed the users at the same time: try again",

@@ -12,7 +12,7 @@ use crate::redis::errors::quoted;
 use crate::redis::overlay::Overlay;
 use crate::redis::resp::{Bytes, Reply};
 
-fn invalid(command: &Command) -> Reply {
+fn invalid_expiry_error(command: &Command) -> Reply {
     Reply::error(format!("ERR invalid expire time in '{}' command", command.name()))
 }
 
@@ -21,7 +21,7 @@ fn invalid(command: &Command) -> Reply {
 /// is too far away the latest.
 fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply> {
     let ms =
-        time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid(command))?;
+        time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid_expiry_error(command))?;
     // Redis refuses an expiry that it cannot count. For that, any clock will do.
     let overflows = || {
         SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| ms > i64::MAX - now.as_millis() as i64)
@@ -29,7 +29,7 @@ fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply>
     match u64::try_from(ms) {
         Ok(0) | Err(_) => Ok(Expiry::At(1)),
         Ok(ms) if unit.ends_with("at") => Ok(Expiry::At(ms.min(DEADLINE_MAX))),
-        Ok(ms) if ms > TTL_MS_MAX && overflows() => Err(invalid(command)),
+        Ok(ms) if ms > TTL_MS_MAX && overflows() => Err(invalid_expiry_error(command)),
         Ok(ms) => Ok(Expiry::After(ms.min(TTL_MS_MAX))),
     }
 }
@@ -37,17 +37,17 @@ fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply>
 /// Reads the time of a command on a string, which must be above zero.
 pub(super) fn expiry_of(unit: &str, time: &[u8], command: &Command) -> Result<Expiry, Reply> {
     match integer(time)? {
-        ..=0 => Err(invalid(command)),
+        ..=0 => Err(invalid_expiry_error(command)),
         time => any_expiry(unit, time, command),
     }
 }
 
-/// What `EXPIRE` and its like ask for, whatever their options.
+/// Returns the expiry that `EXPIRE` or a related command asks for, ignoring its options.
 pub(in crate::redis) fn plain_expiry(command: &Command) -> Result<Expiry, Reply> {
     any_expiry(command.name(), integer(&command[2])?, command)
 }
 
-/// Gives a key an expiry, and removes it if that has come.
+/// Gives a key an expiry, or removes the key if that time has already come.
 pub(super) fn retime(overlay: &mut Overlay<'_>, key: &Bytes, expiry: Expiry) {
     match expiry {
         Expiry::At(deadline) if deadline <= overlay.now() => _ = overlay.remove(key),

@@ -10,11 +10,11 @@ use crate::redis::overlay::Overlay;
 use crate::redis::resp::{Bytes, Reply};
 
 /// The value of the field that the command names first.
-fn named(overlay: &mut Overlay<'_>, command: &Command) -> Result<Option<Bytes>, Reply> {
+fn named_field_value(overlay: &mut Overlay<'_>, command: &Command) -> Result<Option<Bytes>, Reply> {
     overlay.field(&command[1], &command[2])
 }
 
-fn put(overlay: &mut Overlay<'_>, command: &Command, value: Bytes) -> Result<usize, Reply> {
+fn put_named_field(overlay: &mut Overlay<'_>, command: &Command, value: Bytes) -> Result<usize, Reply> {
     overlay.put_fields(&command[1], [(command[2].clone(), value)].into())
 }
 
@@ -25,8 +25,8 @@ pub(super) fn set(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn set_if_absent(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    named(overlay, command)?
-        .map_or_else(|| put(overlay, command, command[3].clone()), |_| Ok(0))
+    named_field_value(overlay, command)?
+        .map_or_else(|| put_named_field(overlay, command, command[3].clone()), |_| Ok(0))
         .map(Reply::from)
 }
 
@@ -35,7 +35,7 @@ pub(super) fn delete(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn field(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    let value = named(overlay, command)?;
+    let value = named_field_value(overlay, command)?;
     Ok(match command.name() {
         "hexists" => value.is_some().into(),
         "hstrlen" => value.unwrap_or_default().len().into(),
@@ -61,10 +61,10 @@ pub(super) fn whole(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 
 pub(super) fn add(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let amount = integer(&command[3])?;
-    let old = named(overlay, command)?.map_or(Ok(0), |value| integer(&value));
+    let old = named_field_value(overlay, command)?.map_or(Ok(0), |value| integer(&value));
     let sum =
         old.or(Err(Reply::error("ERR hash value is not an integer")))?.checked_add(amount).ok_or(OVERFLOW)?;
-    put(overlay, command, sum.to_string().into()).map(|_| Reply::Integer(sum))
+    put_named_field(overlay, command, sum.to_string().into()).map(|_| Reply::Integer(sum))
 }
 
 pub(super) fn add_fraction(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
@@ -72,9 +72,9 @@ pub(super) fn add_fraction(overlay: &mut Overlay<'_>, command: &Command) -> Answ
     if amount.is_infinite() {
         return Err(Reply::error("ERR value is NaN or Infinity"));
     }
-    let old = named(overlay, command)?.map_or(Ok(0.0), |value| fraction(&value));
+    let old = named_field_value(overlay, command)?.map_or(Ok(0.0), |value| fraction(&value));
     let sum = decimal_sum(old.or(Err(Reply::error("ERR hash value is not a float")))?, amount)?;
-    put(overlay, command, sum.clone()).map(|_| Reply::Bulk(sum))
+    put_named_field(overlay, command, sum.clone()).map(|_| Reply::Bulk(sum))
 }
 
 /// All fields are on the first page, as those of a small hash are in Redis.

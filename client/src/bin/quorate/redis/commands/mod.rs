@@ -20,7 +20,7 @@ use super::overlay::Overlay;
 use super::resp::{self, ARGUMENT_OVERHEAD_BYTES, Bytes, Reply};
 use super::scripts::Source;
 
-/// The answer to a command. Both sides go to the client.
+/// The answer to a command. Both `Ok` and `Err` hold a reply for the client.
 pub(super) type Answer = Result<Reply, Reply>;
 
 type Run = fn(&mut Overlay<'_>, &Command) -> Answer;
@@ -43,21 +43,21 @@ pub(super) enum Keys {
     All,
     /// Every other word, as keys and values take turns.
     Pairs,
-    /// As many as the third word says.
+    /// The third word gives the number of keys, as in `EVAL`.
     Counted,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Action {
-    /// Its answer follows from its words.
+    /// The command's answer depends only on its arguments.
     Constant(fn(&Command) -> Answer),
     Reads(Run),
-    /// Writes what depends on the keys as they are.
+    /// The command reads its keys, and what it writes depends on them.
     Changes(Run),
     /// Writes without looking at the keys, unless an option asks for it.
     Overwrites(Run),
     Script,
-    /// The connection answers it by itself.
+    /// The connection answers the command by itself.
     Local,
     /// The connection waits for the cluster outside of any group, so this cannot be part of a transaction.
     Alone,
@@ -138,11 +138,11 @@ pub(super) fn find(name: &[u8]) -> Option<&'static Spec> {
 /// A known command with a possible number of words. The first word is its name.
 pub(super) struct Command {
     pub(super) spec: &'static Spec,
-    /// The keys among the words have its prefix.
+    /// The selected database. The keys in `words` already have its prefix.
     pub(super) database: Database,
-    /// For the random numbers of a script, which are the same in each of its runs.
+    /// The seed of a script's random numbers, so that they are the same each time the command is retried.
     pub(super) seed: i32,
-    /// Its script or why it has none, once the connection has accepted the command.
+    /// The command's script, or the error of loading it. Set when the connection accepts the command.
     pub(super) script: Option<Box<Result<Rc<Source>, Reply>>>,
     words: Vec<Bytes>,
 }
@@ -185,7 +185,7 @@ impl Command {
         self.spec.name
     }
 
-    /// The keys that the command names. Some of them may be impossible.
+    /// The keys that the command names. Some of them may be invalid.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
         self.key_positions().map(|at| &self[at])
     }

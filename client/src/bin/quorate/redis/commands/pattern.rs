@@ -22,7 +22,7 @@ pub(in crate::redis) struct Pattern {
 #[derive(PartialEq, Eq)]
 enum Part {
     Byte(u8),
-    /// Says for each byte whether it is taken.
+    /// Says for each byte whether the character class matches it.
     Class(Box<[bool; 256]>),
     AnyByte,
     Anything,
@@ -42,15 +42,15 @@ impl Pattern {
                     (Part::Anything, &rest[rest.iter().take_while(|byte| **byte == b'*').count()..])
                 }
                 [b'?', rest @ ..] => (Part::AnyByte, rest),
-                [b'[', b'^', rest @ ..] => class(rest, true),
-                [b'[', rest @ ..] => class(rest, false),
+                [b'[', b'^', rest @ ..] => parse_class(rest, true),
+                [b'[', rest @ ..] => parse_class(rest, false),
                 [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Part::Byte(*byte), rest),
             };
             parts.push(part);
         }
     }
 
-    /// What all names that match begin with.
+    /// Returns the literal prefix that all matching names begin with.
     pub(in crate::redis) fn prefix(&self) -> Vec<u8> {
         self.parts
             .iter()
@@ -71,7 +71,7 @@ impl Pattern {
             self.steps_left.set(left);
             match (self.parts.get(part), retry) {
                 (Some(Part::Anything), _) => (part, retry) = (part + 1, Some((part, at + 1))),
-                (Some(one), _) if one.takes(byte) => (part, at) = (part + 1, at + 1),
+                (Some(one), _) if one.matches_byte(byte) => (part, at) = (part + 1, at + 1),
                 (_, Some(retry)) => (part, at) = retry,
                 (_, None) => return Ok(false),
             }
@@ -81,7 +81,7 @@ impl Pattern {
 }
 
 impl Part {
-    fn takes(&self, byte: &u8) -> bool {
+    fn matches_byte(&self, byte: &u8) -> bool {
         match self {
             Self::Byte(own) => own == byte,
             Self::Class(taken) => taken[usize::from(*byte)],
@@ -91,7 +91,7 @@ impl Part {
 }
 
 /// Reads a class after its `[`, and returns the rest of the pattern.
-fn class(mut text: &[u8], is_negated: bool) -> (Part, &[u8]) {
+fn parse_class(mut text: &[u8], is_negated: bool) -> (Part, &[u8]) {
     let mut taken = Box::new([is_negated; 256]);
     loop {
         let (from, to, rest) = match text {

@@ -49,10 +49,10 @@ impl<'a> Options<'a> {
 }
 
 /// The options with which `SET` looks at its key.
-const LOOKING: [&str; 4] = ["nx", "xx", "get", "keepttl"];
+const OPTIONS_THAT_READ_KEY: [&str; 4] = ["nx", "xx", "get", "keepttl"];
 
 pub(super) fn looks(option: &[u8]) -> bool {
-    one_of(option, &LOOKING).is_some()
+    one_of(option, &OPTIONS_THAT_READ_KEY).is_some()
 }
 
 fn put(overlay: &mut Overlay<'_>, key: &Bytes, value: Bytes, expiry: Expiry) {
@@ -68,7 +68,7 @@ pub(super) fn get_all(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn set(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    let (key, options) = (&command[1], Options::new(&command[3..], &LOOKING)?);
+    let (key, options) = (&command[1], Options::new(&command[3..], &OPTIONS_THAT_READ_KEY)?);
     let expiry = options.expiry(command)?.unwrap_or_default();
     let old = options.gets.then(|| get(overlay, command)).transpose()?;
     if options.condition.is_some_and(|condition| overlay.get(key).is_some() == (condition == "nx")) {

@@ -124,7 +124,7 @@ pub(super) fn client_name(name: &Bytes) -> Result<Option<Bytes>, Reply> {
     }
 }
 
-/// Clients of a Redis Cluster find the keys of a command with this.
+/// Returns a command's entry in `COMMAND INFO`. Clients of a Redis Cluster use it to find the command's keys.
 fn describe(spec: &Spec) -> Reply {
     let flags: &[_] = match spec.action {
         Action::Reads(_) if spec.keys != Keys::None => &["readonly"],
@@ -144,7 +144,7 @@ fn describe(spec: &Spec) -> Reply {
     start.into_iter().chain(keys.map(Reply::Integer)).chain(vec![Reply::Set(Vec::new()); 4]).collect()
 }
 
-/// `INFO` outside a transaction, where it can count the keys. It fails only if it asks for nothing else.
+/// Answers `INFO` outside a transaction, with key counts. A failed count is an error only for `INFO keyspace`.
 pub(super) async fn info_with_keys(
     session: &Session<'_>,
     user: &User,

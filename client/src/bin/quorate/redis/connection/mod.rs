@@ -51,8 +51,8 @@ pub(super) async fn serve(proxy: &Proxy, stream: impl AsyncRead + AsyncWrite + U
     proxy.counts.connections_total.update(|count| count + 1);
     let (wire, session) = (Wire::new(proxy, stream), Session::new(proxy, peer));
     let mut connection = Connection { wire, session, pipeline: Pipeline::new() };
-    // Nobody can be told that a socket has failed.
-    if connection.converse().await.is_ok() {
+    // A socket error is ignored, as it cannot be reported to the client.
+    if connection.serve_commands().await.is_ok() {
         _ = connection.wire.close().await;
     }
     proxy.counts.connections.update(|count| count - 1);
@@ -60,11 +60,11 @@ pub(super) async fn serve(proxy: &Proxy, stream: impl AsyncRead + AsyncWrite + U
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
-    async fn converse(&mut self) -> io::Result<()> {
+    async fn serve_commands(&mut self) -> io::Result<()> {
         let mut is_ending = false;
         loop {
             let mut bytes = 0;
-            let pause = self.gather(&mut bytes);
+            let pause = self.fill_pipeline(&mut bytes);
             self.wire.deadline = match self.session.user {
                 Some(_) => None,
                 None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
@@ -73,8 +73,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             while self.pipeline.replies_owed() > 0 {
                 self.wire.bytes_beside = self.session.bytes_held() + self.pipeline.bytes_held + bytes;
                 self.wire.send_down_to(self.session.room()).await?;
-                self.advance().await;
-                has_new_input |= self.catch_up().await;
+                self.run_round_and_reply().await;
+                has_new_input |= self.receive_after_outage().await;
             }
             let alone = if let Pause::Alone(command) = &pause { command.weight() } else { 0 };
             self.wire.bytes_beside = self.session.bytes_held() + alone;
@@ -95,7 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 Pause::Alone(command) => {
                     self.wire.send_down_to(self.session.room()).await?;
                     let reply = Box::pin(self.alone(&command)).await;
-                    self.catch_up().await;
+                    self.receive_after_outage().await;
                     self.session.proxy.counts.refusals.note(command.name(), &reply);
                     self.wire.reply(&reply, self.session.version);
                     if command.name() == "quit" {
@@ -113,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     /// Moves the commands that have come into the pipeline, and adds their size to `bytes`.
-    fn gather(&mut self, bytes: &mut usize) -> Pause {
+    fn fill_pipeline(&mut self, bytes: &mut usize) -> Pause {
         while self.pipeline.replies_owed() < UNITS_MAX && *bytes < VALUE_BYTES_MAX {
             let request = match self.wire.next(self.session.command_bytes_max()) {
                 Ok(Some(request)) => request,
@@ -132,7 +132,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     /// Runs one round, and passes on the replies whose turn has come.
-    async fn advance(&mut self) {
+    async fn run_round_and_reply(&mut self) {
         // Without a user, all units have their answers already.
         if let Some(user) = &self.session.user {
             if self.wire.is_late {
@@ -148,7 +148,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     /// After a new outage, takes the input that has come meanwhile, so that it does not wait for the same shard again.
-    async fn catch_up(&mut self) -> bool {
+    async fn receive_after_outage(&mut self) -> bool {
         let has_news = mem::take(&mut self.pipeline.outages.has_news);
         if has_news {
             self.wire.receive_now(self.session.command_bytes_max()).await;
@@ -171,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
             self.wire.gone(room).await;
             Ok(Reply::error("ERR the wait was cut short, as the connection ends"))
         };
-        // Only these may wait for ever.
+        // Only `WAIT` and `WAITAOF` can block for ever, so they end when the client disconnects.
         match if command.name().starts_with("wait") { future::or(answer, gone).await } else { answer.await } {
             Ok(reply) | Err(Failure::Said(reply)) => reply,
             Err(Failure::Call(error)) => {

@@ -12,7 +12,7 @@ use crate::redis::proxy::Order;
 #[derive(Default)]
 pub(super) struct Outages {
     known: Vec<(Destination, Error)>,
-    /// Whether one was noted since the connection last took its input.
+    /// Whether an outage was noted since the connection last read its input.
     pub(super) has_news: bool,
 }
 

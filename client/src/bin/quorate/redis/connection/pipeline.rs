@@ -25,7 +25,7 @@ const JOBS_MAX: usize = 256;
 /// An empty pipeline keeps the memory for this many units.
 const KEPT_UNITS: usize = 64;
 
-/// Where the answer to a unit is, and that to the unit of the client that it is, or is part of.
+/// Two indexes into the pipeline's answers: of a unit itself, and of the client's whole unit that it belongs to.
 #[derive(Clone, Copy)]
 struct Position {
     own: usize,
@@ -42,7 +42,7 @@ enum Answer {
 
 pub(super) struct Pipeline {
     waiting: VecDeque<(Position, Unit)>,
-    /// Those to the units of the client, and then those to their parts.
+    /// The answers to the client's units, followed by the answers to the parts of divided units.
     answers: Vec<Answer>,
     /// The answers that the client still has to get.
     owed: Range<usize>,
@@ -112,7 +112,7 @@ impl Pipeline {
         {
             Box::pin(user.update_map(unit)).await;
         }
-        let (mut jobs, positions) = self.plan(proxy, user);
+        let (mut jobs, positions) = self.plan_round(proxy, user);
         if jobs.len() == 1 {
             let job = engine::run(user, jobs.remove(0)).await;
             jobs.push(job);
@@ -125,7 +125,7 @@ impl Pipeline {
         for (position, job) in positions.into_iter().rev() {
             if let Some(unit) = jobs[job].units.pop_back() {
                 match jobs[job].is_too_large && jobs[job].units.is_empty() {
-                    true => self.replace(position, split::halve(unit)),
+                    true => self.replace_with_parts(position, split::halve(unit)),
                     false => self.waiting.push_front((position, unit)),
                 }
             } else {
@@ -144,7 +144,7 @@ impl Pipeline {
     }
 
     /// Returns the jobs of the next round, and for each of their units in order its position and the number of its job.
-    fn plan(&mut self, proxy: &Proxy, user: &User) -> (Vec<Job>, Vec<(Position, usize)>) {
+    fn plan_round(&mut self, proxy: &Proxy, user: &User) -> (Vec<Job>, Vec<(Position, usize)>) {
         let (layout, order) = (user.layout(), proxy.settings.order);
         proxy.advise(&layout);
         let has_room = self.bytes_held <= proxy.counts.room();
@@ -159,7 +159,7 @@ impl Pipeline {
                 continue;
             }
             let Some(destination) = layout.common_destination(unit.keys()) else {
-                self.replace(position, split::divide(unit, &layout));
+                self.replace_with_parts(position, split::divide(unit, &layout));
                 continue;
             };
             if let Some(error) = self.outages.error_at(destination, unit.may_write(), order) {
@@ -167,7 +167,7 @@ impl Pipeline {
                 continue;
             }
             let is_first = positions.first().is_none_or(|(first, _)| first.whole == position.whole);
-            if !(is_first || has_room && may_join(&jobs, destination, order)) {
+            if !(is_first || has_room && may_join_round(&jobs, destination, order)) {
                 self.waiting.push_front((position, unit));
                 break;
             }
@@ -182,7 +182,7 @@ impl Pipeline {
     }
 
     /// Puts the parts of a unit in its place, at the front.
-    fn replace(&mut self, position: Position, (seam, parts): (Seam, Vec<Unit>)) {
+    fn replace_with_parts(&mut self, position: Position, (seam, parts): (Seam, Vec<Unit>)) {
         let range = self.answers.len()..self.answers.len() + parts.len();
         self.answers.resize_with(range.end, Answer::default);
         for (own, part) in range.clone().zip(parts).rev() {
@@ -216,8 +216,8 @@ impl Pipeline {
     }
 }
 
-/// Whether a unit for this place may be in one round with the earlier ones in these jobs.
-fn may_join(jobs: &[Job], destination: Destination, order: Order) -> bool {
+/// Whether a unit for `destination` may run in the same round as the earlier units in `jobs`.
+fn may_join_round(jobs: &[Job], destination: Destination, order: Order) -> bool {
     match jobs {
         [Job { destination: Destination::Anywhere, .. }] => false,
         [only] if only.destination == destination => true,

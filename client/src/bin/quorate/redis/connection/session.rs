@@ -1,4 +1,4 @@
-//! [`Session`]: what a connection remembers between its commands, and what that makes of each command.
+//! [`Session`]: the state that a connection keeps between commands, and the routing of each command.
 
 use std::mem;
 use std::rc::Rc;
@@ -19,10 +19,10 @@ use crate::redis::scripts::Scripts;
 /// The largest command, and the largest transaction with its watched keys.
 const COMMAND_BYTES_MAX: usize = 16 << 20;
 
-/// For the commands of a transaction that touch no key, and their replies. This also bounds the time to compile scripts.
+/// The most bytes of a transaction's keyless commands and their replies. This also bounds the time to compile scripts.
 const LOCAL_BYTES_MAX: usize = 1 << 20;
 
-/// What a client may hold before it has logged in.
+/// The most memory that a connection may hold before its client has logged in.
 const UNAUTHENTICATED_BYTES_MAX: usize = 16 << 10;
 
 /// A client that is silent for this long after a failed `WATCH` has seen the error, and given up its transaction.
@@ -61,7 +61,7 @@ struct Transaction {
     queued: Option<Vec<Command>>,
     /// A command was refused instead of being queued.
     is_spoiled: bool,
-    /// That was for a limit which Redis does not have.
+    /// A command was refused because of a size limit that Redis does not have.
     is_over_limit: bool,
     bytes: usize,
 }
@@ -118,7 +118,7 @@ impl<'a> Session<'a> {
         self.transaction.is_unguarded
     }
 
-    /// Libraries send no `UNWATCH` after a `WATCH` that has failed, and lend the connection to other code.
+    /// Forgets a failed `WATCH` after an idle time. Libraries reuse such a connection without sending `UNWATCH`.
     pub(super) fn was_idle(&mut self, time: Duration) {
         let Transaction { watched, queued, is_unguarded, .. } = &mut self.transaction;
         if time >= UNGUARDED_IDLE_MAX && watched.is_empty() && queued.is_none() {
@@ -135,7 +135,7 @@ impl<'a> Session<'a> {
             Request::Command(words) => Command::new(words, self.database),
             Request::TooLarge(name) => {
                 spec = name.as_deref().and_then(find);
-                // One without a name may have been a `WATCH`, too.
+                // An oversized command whose name is unknown may have been a `WATCH`, too.
                 self.transaction.is_unguarded |= name.is_none_or(|name| is(&name, "watch"));
                 Err(if self.user.is_some() { COMMAND_TOO_LARGE } else { NO_AUTH })
             }
@@ -218,7 +218,7 @@ impl<'a> Session<'a> {
             let why = "EXECABORT Transaction discarded because a WATCH on this connection has failed: send it again";
             return Unit::Said(if watched.is_empty() { Reply::error(why) } else { Reply::NullArray });
         }
-        // These commands touch no key. They are answered now, as the others may have to run several times.
+        // Local commands touch no key. They are answered now, as the rest of the transaction may run several times.
         let mut room = LOCAL_BYTES_MAX;
         let units = queued.into_iter().flatten().map(|command| match command.spec.action {
             Action::Local => {

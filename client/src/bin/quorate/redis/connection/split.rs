@@ -9,7 +9,7 @@ use crate::redis::commands::{Command, Keys};
 use crate::redis::engine::{Destination, Layout, Unit, Watched};
 use crate::redis::resp::Reply;
 
-/// How the replies of the parts become that of the whole.
+/// Describes how to join the replies to the parts of a divided unit into one reply.
 pub(super) struct Seam {
     /// The destination of each part, in ascending order.
     destinations: Vec<Destination>,
@@ -21,7 +21,7 @@ enum Kind {
     Values(Vec<Destination>),
     /// Numbers are added up, and any other reply stands for all.
     Sum { writes: bool },
-    /// With the seam of each command.
+    /// A transaction, with the way to join the replies for each of its commands.
     Transaction(Vec<Seam>),
 }
 
@@ -30,7 +30,7 @@ pub(super) fn divide(unit: Unit, layout: &Layout) -> (Seam, Vec<Unit>) {
     divide_beside(unit, &|key| layout.destination(key), Destination::Anywhere)
 }
 
-/// Divides such a unit of several slots in two. Each slot stays in one part, and so stays atomic.
+/// Divides a unit with keys in several slots in two. Each slot stays in one part, and so stays atomic.
 pub(super) fn halve(unit: Unit) -> (Seam, Vec<Unit>) {
     let slots: Slots = unit.keys().filter_map(|key| slot_of(key)).collect();
     let middle = slots.iter().nth(slots.len() / 2);
@@ -41,7 +41,7 @@ pub(super) fn halve(unit: Unit) -> (Seam, Vec<Unit>) {
     )
 }
 
-/// A command without keys goes to the destination `beside`.
+/// Divides a unit by the destinations of its keys. A command without keys goes to the destination `beside`.
 fn divide_beside(
     unit: Unit,
     destination_of: &dyn Fn(&[u8]) -> Destination,

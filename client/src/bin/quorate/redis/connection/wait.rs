@@ -14,7 +14,7 @@ use crate::redis::commands::{Command, integer};
 use crate::redis::resp::{Bytes, Reply};
 
 /// The pause after a try that has not brought enough copies.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The connection's last write at each shard, and one of its keys. A replica that holds it holds the earlier ones, too.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Copies {
             Err(_) => Err(Reply::error("ERR timeout is not an integer or out of range"))?,
         };
         for (key, receipt) in self.0.values_mut() {
-            *receipt = spread(client, key, *receipt, followers.clamp(0, 254) as u8 + 1, until).await?;
+            *receipt = wait_for_copies(client, key, *receipt, followers.clamp(0, 254) as u8 + 1, until).await?;
         }
         let receipts = self.0.values().map(|(_, receipt)| (receipt.holders.len(), receipt.durability));
         let (copies, durability) =
@@ -70,7 +70,7 @@ impl Copies {
 
 /// Waits until a write has this many copies, or all that there can be, or the time is over. A later write that changes
 /// nothing asks for them.
-async fn spread(
+async fn wait_for_copies(
     client: &Client,
     key: &Bytes,
     mut best: Receipt,
@@ -100,7 +100,7 @@ async fn spread(
         {
             break;
         }
-        Timer::after(PAUSE.min(left)).await;
+        Timer::after(RETRY_PAUSE.min(left)).await;
     }
     Ok(best)
 }

@@ -56,16 +56,16 @@ pub(super) struct Wire<'a, S> {
     input: Buffer,
     output: Buffer,
     backlog: Backlog,
-    /// Whether more input may wait behind that which was taken last.
+    /// Whether more input may be waiting in the socket or the backlog.
     is_behind: bool,
     /// Whether the backlog has said that the input taken last is to be refused.
     pub(super) is_late: bool,
-    /// TLS may keep bytes that it has taken.
+    /// Whether the stream must be flushed, as TLS may buffer written bytes.
     needs_flush: bool,
     /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
     is_mute: bool,
     stopping: EventListener,
-    /// What the session and the pipeline hold, and what the whole connection has last added to the count of the proxy.
+    /// The memory that the session and the pipeline hold. It is counted in `held` together with the buffers.
     pub(super) bytes_beside: usize,
     held: Held<'a>,
     /// When the connection ends, if the client has not logged in by then.

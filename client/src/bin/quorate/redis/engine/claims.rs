@@ -15,7 +15,7 @@ use quorate_protocol::shard::{Slots, slot_of};
 use super::tickets::Digits;
 use crate::redis::resp::Bytes;
 
-/// Further claims are ignored.
+/// The most claims that are tracked. Further claims are ignored.
 const CLAIMS_MAX: usize = 256;
 
 /// The claims that the watch has shown, in their order.
@@ -28,7 +28,7 @@ pub(super) struct Claims {
 struct Claim {
     id: Digits,
     slots: Slots,
-    /// Its proxy may have died, or lose against clients that know no claims.
+    /// When the claim expires. The claiming proxy may have died, or keep conflicting with clients that ignore claims.
     until: Instant,
 }
 
@@ -37,7 +37,7 @@ pub(super) fn slots_of<'a>(keys: impl IntoIterator<Item = &'a Bytes>) -> Slots {
 }
 
 impl Claims {
-    /// Notes a claim with the value of its ticket, or its end.
+    /// Records a claim on the slots that `value` lists, or removes the claim if there is no value.
     pub(super) fn note(&self, id: Digits, value: Option<&[u8]>, lasts: Duration) {
         let (mut all, now) = (self.all.borrow_mut(), Instant::now());
         all.retain(|its| its.id != id && its.until > now);

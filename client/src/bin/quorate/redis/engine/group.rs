@@ -18,7 +18,7 @@ use crate::redis::resp::{Bytes, Reply};
 /// After this time no further unit joins a run, so that other connections get their turn.
 const RUN_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// After this many reads of a group, `TIME` stands still. Or a script that names a key after it would always miss that.
+/// After this many reads of a group, `TIME` is frozen. A script that builds a key from it would otherwise never finish.
 const FRESH_TIMES_MAX: usize = 2;
 
 /// A script that still misses keys after this many reads, when its time is nearly over, is at fault, and not the cluster.
@@ -39,14 +39,14 @@ pub(super) enum Setback {
     Conflict(Bytes),
     /// The keys may be at other destinations than the layout says.
     Misplaced,
-    /// The unit at this place has gone over a limit, and has this answer if it is alone.
+    /// The unit at this index has exceeded a limit. It gets this reply if it is the first of its group.
     OverLimit(usize, Reply),
     Failed(Error),
 }
 
 impl Setback {
     /// Whether the first of this many units is too large for one read or write.
-    fn is_size_of_first(&self, units: usize) -> bool {
+    fn is_first_unit_too_large(&self, units: usize) -> bool {
         match self {
             Self::OverLimit(0, reply) => *reply == WRITE_TOO_LARGE,
             Self::Failed(error) => units == 1 && error.reason() == Reason::TooLarge,
@@ -100,7 +100,7 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
             Err(Setback::Misplaced) => return None,
             Err(setback)
                 if user.common.splits_across_slots
-                    && setback.is_size_of_first(count)
+                    && setback.is_first_unit_too_large(count)
                     && units[0].has_parts(group.layout.is_sharded) =>
             {
                 jobs[0].is_too_large = true;
@@ -143,7 +143,7 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
     None
 }
 
-fn want(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, bool)>) {
+fn add_wanted_keys(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, bool)>) {
     more.into_iter().for_each(|(key, needs_value)| *wanted.entry(key).or_default() |= needs_value);
 }
 
@@ -156,8 +156,8 @@ impl<'a> Group<'a> {
             return write.run(self).await;
         }
         let (mut needed, mut guessed) = (Wanted::with_capacity(units.len()), Wanted::new());
-        want(&mut needed, units.iter().flat_map(|unit| unit.keys_to_read()));
-        want(
+        add_wanted_keys(&mut needed, units.iter().flat_map(|unit| unit.keys_to_read()));
+        add_wanted_keys(
             &mut guessed,
             units.iter().flat_map(|unit| unit.keys_of_scripts()).map(|key| (key.clone(), true)),
         );
@@ -184,15 +184,15 @@ impl<'a> Group<'a> {
                 _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
                 (Some(Missed::Time), _) => {}
                 (Some(Missed::Keys { first, guesses }), _) => {
-                    want(&mut needed, [first]);
-                    want(&mut guessed, guesses);
+                    add_wanted_keys(&mut needed, [first]);
+                    add_wanted_keys(&mut guessed, guesses);
                 }
             }
             needs_read = true;
         }
     }
 
-    /// Guesses only save reads. They are dropped if the cluster refuses them.
+    /// Reads the needed and the guessed keys. Guesses only save reads, so they are dropped if the cluster refuses them.
     async fn read(
         &self,
         units: &[&Unit],
@@ -200,7 +200,7 @@ impl<'a> Group<'a> {
         guessed: &mut Wanted,
     ) -> Result<Snapshot, Setback> {
         if !guessed.is_empty() {
-            want(guessed, needed.iter().map(|(key, needs_value)| (key.clone(), *needs_value)));
+            add_wanted_keys(guessed, needed.iter().map(|(key, needs_value)| (key.clone(), *needs_value)));
             match snapshot::read(self.user, &self.client(), guessed, false).await {
                 Ok(Some(snapshot)) => return Ok(snapshot),
                 Err(error) if error.kind() != ErrorKind::Refused || units.len() > 1 => {
@@ -246,7 +246,7 @@ impl<'a> Group<'a> {
         let splits = self.user.common.splits_across_slots;
         let suits_shards = self.layout.is_sharded
             || !runner.has_left_slot && units.iter().all(|unit| unit.suits_shards(splits));
-        // Its deletion follows the write at once, so that the two can share a sync.
+        // Dropping the ticket deletes it right after the write, so that both can share a sync.
         self.ticket = None;
         let written = match (self.write(steps, suits_shards).await, units) {
             // Keys that regions share may take no condition.

@@ -32,9 +32,9 @@ pub(super) struct Lanes {
 
 #[derive(Default)]
 struct Lane {
-    /// Counts in the order of opening.
+    /// The lane's sequence number. Older lanes have lower numbers.
     number: u64,
-    /// Each job with the way back to its connection.
+    /// The waiting jobs, each with the mailbox that returns it to its connection.
     waiting: RefCell<Vec<(Job, Mailbox)>>,
     keys: RefCell<Vec<Bytes>>,
 }
@@ -48,16 +48,16 @@ impl Lane {
 
 impl Lanes {
     pub(super) fn have_key_of(&self, job: &Job) -> bool {
-        !self.of_keys.borrow().is_empty() && self.oldest(job).is_some()
+        !self.of_keys.borrow().is_empty() && self.oldest_lane_for(job).is_some()
     }
 
     /// The oldest lane that has a key of the job. Jobs move only to older lanes, so none is passed around for ever.
-    fn oldest(&self, job: &Job) -> Option<Rc<Lane>> {
+    fn oldest_lane_for(&self, job: &Job) -> Option<Rc<Lane>> {
         let of_keys = self.of_keys.borrow();
         job.keys().filter_map(|key| of_keys.get(key)).min_by_key(|lane| lane.number).cloned()
     }
 
-    fn enter(&self, lane: &Rc<Lane>, job: Job, back: Mailbox) {
+    fn add_job(&self, lane: &Rc<Lane>, job: Job, back: Mailbox) {
         let mut of_keys = self.of_keys.borrow_mut();
         for key in job.keys() {
             if !of_keys.insert(key.clone(), lane.clone()).is_some_and(|before| Rc::ptr_eq(&before, lane)) {
@@ -67,7 +67,7 @@ impl Lanes {
         lane.waiting.borrow_mut().push((job, back));
     }
 
-    fn release(&self, lane: &Rc<Lane>) {
+    fn release_keys(&self, lane: &Rc<Lane>) {
         let mut of_keys = self.of_keys.borrow_mut();
         for key in lane.keys.take() {
             if of_keys.get(&key).is_some_and(|holder| Rc::ptr_eq(holder, lane)) {
@@ -80,17 +80,17 @@ impl Lanes {
 /// Runs a job in the lane of its keys, which is opened if there is none.
 pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
     let (lanes, back) = (&user.lanes, Mailbox::default());
-    let lane = lanes.oldest(&job).unwrap_or_else(|| {
+    let lane = lanes.oldest_lane_for(&job).unwrap_or_else(|| {
         let lane = Rc::new(Lane { number: lanes.opened.replace(lanes.opened.get() + 1), ..Lane::default() });
-        user.common.executor.spawn(drive(user.clone(), lane.clone())).detach();
+        user.common.executor.spawn(run_lane_until_empty(user.clone(), lane.clone())).detach();
         lane
     });
-    lanes.enter(&lane, job, back.clone());
+    lanes.add_job(&lane, job, back.clone());
     back.take().await
 }
 
 /// Runs one group after the other, until no job waits.
-async fn drive(user: Rc<User>, lane: Rc<Lane>) {
+async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
     let (mut lost, mut losses, mut claim) = (None::<Bytes>, 0, None::<(Ticket<'_>, Slots, Instant)>);
     while !lane.waiting.borrow().is_empty() {
         // A claim lasts while the lane loses, as the writes that were under way still come in between. Others
@@ -122,22 +122,22 @@ async fn drive(user: Rc<User>, lane: Rc<Lane>) {
         lost = group::run(&user, &mut jobs, ticket).await;
         losses = if lost.is_some() { losses + 1 } else { 0 };
         if let Some(key) = &lost {
-            // The rival takes no turns. Apart from their neighbours, most commands cannot lose.
+            // The competing writer ignores tickets. So the jobs are split, as most commands cannot conflict when alone.
             if losses >= 2 * LOSSES_MAX {
                 jobs.iter_mut().for_each(|job| job.cut_at(key));
             }
-            // These cannot lose against another proxy, so they must not share the fate of those that can.
+            // Jobs that cannot conflict run alone, so that the conflicts of other jobs do not delay them.
             let blind = jobs.iter_mut().filter(|job| job.is_blind());
             join_all(blind.map(|job| group::run_alone(&user, job)).collect()).await;
         }
-        user.lanes.release(&lane);
+        user.lanes.release_keys(&lane);
         let later = lane.waiting.take();
         for (job, back) in jobs.into_iter().zip(backs).chain(later) {
             if job.is_over(&user) {
                 back.put(job);
             } else {
-                let older = user.lanes.oldest(&job).filter(|other| other.number < lane.number);
-                user.lanes.enter(older.as_ref().unwrap_or(&lane), job, back);
+                let older = user.lanes.oldest_lane_for(&job).filter(|other| other.number < lane.number);
+                user.lanes.add_job(older.as_ref().unwrap_or(&lane), job, back);
             }
         }
         yield_now().await;

@@ -1,6 +1,6 @@
-//! [`Mailbox`]: the way of a job back to its connection.
+//! [`Mailbox`]: returns a finished job to the connection that waits for it.
 //!
-//! Nearly every command needs one. A channel would do, but it allocates several times and is made for threads.
+//! Nearly every command needs a mailbox. A channel would do, but it allocates several times and is made for threads.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 
 use super::Job;
 
-/// For one job. Its clones are the same mailbox.
+/// Carries one job back to its connection. All clones share the same content.
 #[derive(Clone, Default)]
 pub(super) struct Mailbox(Rc<Content>);
 

@@ -39,15 +39,15 @@ pub(super) struct Job {
     pub(super) units: VecDeque<Unit>,
     /// Later units, which go back to the connection without being tried.
     deferred: VecDeque<Unit>,
-    /// The answers to the units that have left the front.
+    /// The replies to the units that are done, and were removed from the front of `units`.
     pub(super) replies: Vec<Reply>,
-    /// A key and the receipt of each write that was committed for them.
+    /// A key and the receipt of each write that was committed for the answered units.
     pub(super) written: Vec<(Bytes, Receipt)>,
     /// Why the cluster has not answered, if it has not.
     pub(super) failure: Option<Error>,
     /// Whether the first unit has to be divided.
     pub(super) is_too_large: bool,
-    /// How often another writer has come between its read and its write.
+    /// How often another writer has changed a key between the job's read and its write.
     conflicts: u32,
     /// The layout by which the units belong to the destination.
     layout: Layout,
@@ -109,7 +109,7 @@ impl Job {
         self.units.iter().any(Unit::may_write)
     }
 
-    /// Ends the job before its first unit with this key, or after it if that is the very first.
+    /// Defers all units from the first one that uses `key`. The job always keeps its very first unit.
     fn cut_at(&mut self, key: &Bytes) {
         if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|its| its == key)) {
             self.units.drain(at.max(1)..).rev().for_each(|unit| self.deferred.push_front(unit));

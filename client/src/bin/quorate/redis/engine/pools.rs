@@ -20,12 +20,12 @@ const POOL_BYTES_MAX: usize = 256 << 10;
 pub(super) struct Pools(RefCell<BTreeMap<(Destination, bool), Pool>>);
 
 struct Pool {
-    /// The jobs after the first, each with the way back to its connection.
+    /// The jobs after the first, each with the mailbox that returns it to its connection.
     joined: Vec<(Job, Mailbox)>,
     bytes: usize,
 }
 
-/// Offers a job to one group with others. It may come back without an answer.
+/// Tries to run a job in one group with the jobs of other connections. The job may come back unanswered.
 pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
     // A script may take long, or need further reads.
     if job.units.iter().flat_map(Unit::commands).any(|command| command.is_script()) {
@@ -47,12 +47,12 @@ pub(super) async fn run(user: &User, job: Job, writes: bool) -> Job {
     };
     match joined {
         Ok(back) => back.take().await,
-        Err(first) => Box::pin(lead(user, first, name)).await,
+        Err(first) => Box::pin(close_and_run_pool(user, first, name)).await,
     }
 }
 
 /// The connection that has opened a pool runs its group.
-async fn lead(user: &User, first: Job, name: (Destination, bool)) -> Job {
+async fn close_and_run_pool(user: &User, first: Job, name: (Destination, bool)) -> Job {
     yield_now().await;
     let pool = user.pools.0.borrow_mut().remove(&name).expect("only this closes the pool");
     let (mut jobs, backs): (Vec<_>, Vec<_>) = pool.joined.into_iter().unzip();

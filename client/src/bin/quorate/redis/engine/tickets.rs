@@ -34,11 +34,11 @@ const DIGITS: usize = 16;
 /// A [claim](super::claims) has this in place of a digest.
 const CLAIM: Digits = *b"claim-of-slots--";
 
-/// How long a key stays hot after a proxy has said that it loses.
+/// How long a key stays hot after a proxy has reported repeated conflicts on it.
 const HOT_TIME: Duration = Duration::from_secs(1);
 
-/// A ticket that is the first for longer is passed over, as its proxy may have died.
-const FIRST_TIME_MAX: Duration = Duration::from_millis(100);
+/// How long a ticket may head its queue before it is skipped, as its proxy may have died.
+const QUEUE_HEAD_TIME_MAX: Duration = Duration::from_millis(100);
 const TICKET_TTL: Duration = Duration::from_secs(2);
 
 /// How long a user goes without tickets after the cluster has refused them. Each refusal is a line in the log of a node.
@@ -48,7 +48,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 const QUEUES_MAX: usize = 1024;
 const QUEUE_LENGTH_MAX: usize = 256;
 
-/// For each slot, a number whose digits are in that slot.
+/// For each slot, a number whose decimal text hashes to that slot.
 static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     let mut tags = vec![0; SLOTS.into()];
     (0..110_000).for_each(|tag: u32| tags[slot_index(tag.to_string().as_bytes())] = tag);
@@ -78,7 +78,7 @@ pub(super) struct Tickets {
 
 #[derive(Default)]
 struct Board {
-    /// By the digests of their keys.
+    /// The queue of tickets for each hot key, by the key's digest.
     queues: RefCell<HashMap<Digits, Queue>>,
     claims: Claims,
     refused: Cell<Option<(Instant, Reason)>>,
@@ -105,16 +105,16 @@ impl Drop for Ticket<'_> {
 }
 
 impl Tickets {
-    /// Begins to watch. A proxy that always wins would not learn otherwise that others lose.
+    /// Starts to watch the tickets. Otherwise a proxy without conflicts would not learn that other proxies have them.
     pub(super) fn follow(&self, user: &User) {
         let mut follower = self.follower.borrow_mut();
-        if follower.as_ref().is_none_or(Task::is_finished) && self.board.refusal().is_none() {
+        if follower.as_ref().is_none_or(Task::is_finished) && self.board.recent_refusal().is_none() {
             let watch = user.client.watch(starting_with(PREFIX));
             *follower = Some(user.common.executor.spawn(self.board.clone().follow(watch, patience(user))));
         }
     }
 
-    /// One of these keys that is hot. Each proxy chooses the same.
+    /// Returns the smallest hot key among `keys`, so that each proxy chooses the same one.
     pub(super) fn hot<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> Option<&'a Bytes> {
         let mut queues = self.board.queues.borrow_mut();
         if queues.is_empty() {
@@ -153,7 +153,7 @@ impl Tickets {
         value: &str,
         wait: impl AsyncFnOnce(Digits),
     ) -> Option<Ticket<'a>> {
-        if let Some(reason) = self.board.refusal() {
+        if let Some(reason) = self.board.recent_refusal() {
             if reason == Reason::NotAllowed {
                 user.common.counts.refusals.count(NO_TICKETS);
             }
@@ -165,7 +165,7 @@ impl Tickets {
         let wait = async {
             match user.client.set(&ticket.key, value).ttl(TICKET_TTL).await {
                 Ok(_) => wait(own).await,
-                Err(error) if error.kind() == ErrorKind::Refused => self.board.refuse(error.reason()),
+                Err(error) if error.kind() == ErrorKind::Refused => self.board.note_refusal(error.reason()),
                 Err(_) => {}
             }
         };
@@ -174,7 +174,7 @@ impl Tickets {
     }
 }
 
-/// A wait for others takes at most a quarter of the time that a command has.
+/// The longest wait for the tickets of other proxies. It is at most a quarter of a command's timeout.
 pub(super) fn patience(user: &User) -> Duration {
     TICKET_TTL.min(user.client.deadline() / 4)
 }
@@ -205,11 +205,11 @@ impl Queue {
 }
 
 impl Board {
-    fn refuse(&self, reason: Reason) {
+    fn note_refusal(&self, reason: Reason) {
         self.refused.set(Some((Instant::now(), reason)));
     }
 
-    fn refusal(&self) -> Option<Reason> {
+    fn recent_refusal(&self) -> Option<Reason> {
         self.refused.get().filter(|(at, _)| at.elapsed() < REFUSED_PAUSE).map(|(_, reason)| reason)
     }
 
@@ -217,9 +217,9 @@ impl Board {
         while let Some(change) = watch.next().await {
             match change {
                 Ok(change) => self.note(&change, patience),
-                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(FIRST_TIME_MAX).await,
+                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(QUEUE_HEAD_TIME_MAX).await,
                 Err(error) if error.reason() == Reason::HistoryLost => return,
-                Err(error) => return self.refuse(error.reason()),
+                Err(error) => return self.note_refusal(error.reason()),
             }
         }
     }
@@ -248,18 +248,18 @@ impl Board {
 
     /// Waits until a ticket is the first, or the watch has failed to show it.
     async fn wait(&self, name: Digits, own: Digits) {
-        let shown_by = Instant::now() + FIRST_TIME_MAX;
+        let shown_by = Instant::now() + QUEUE_HEAD_TIME_MAX;
         loop {
             let (changed, until) = {
                 let (mut queues, now) = (self.queues.borrow_mut(), Instant::now());
                 let queue = queues.entry(name).or_insert_with(Queue::new);
                 let until = match queue.tickets.iter().position(|ticket| *ticket == own) {
                     Some(0) => return,
-                    Some(_) if queue.first_since + FIRST_TIME_MAX <= now => {
+                    Some(_) if queue.first_since + QUEUE_HEAD_TIME_MAX <= now => {
                         queue.change(|tickets| _ = tickets.pop_front());
                         continue;
                     }
-                    Some(_) => queue.first_since + FIRST_TIME_MAX,
+                    Some(_) => queue.first_since + QUEUE_HEAD_TIME_MAX,
                     None if shown_by <= now => return,
                     None => shown_by,
                 };

@@ -1,4 +1,4 @@
-//! [`Unit`]: what is atomic, and how it runs on an overlay.
+//! [`Unit`]: a command, script or transaction that is atomic, and how it runs on an overlay.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ pub(in crate::redis) const UNIT_TIME_MAX: Duration = Duration::from_secs(1);
 pub(in crate::redis) type Watched = IndexMap<Bytes, Option<Index>>;
 
 pub(in crate::redis) enum Unit {
-    /// A reply that is known already, and only waits for its place.
+    /// A reply that is known already, and only waits until the earlier replies are sent.
     Said(Reply),
     /// A command on keys, or a script.
     Command(Command),
@@ -62,19 +62,19 @@ impl Unit {
 
     /// The keys that the unit names. A script may use others, too.
     pub(in crate::redis) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.watched().chain(self.commands().flat_map(possible_keys))
+        self.watched().chain(self.commands().flat_map(valid_keys))
     }
 
-    /// Each with whether its value is certainly needed.
+    /// Returns the keys that the unit reads, each with whether its value is certainly needed.
     pub(super) fn keys_to_read(&self) -> impl Iterator<Item = (Bytes, bool)> {
         let reading = self.commands().filter(|command| command.reads());
         let named = reading
-            .flat_map(|command| possible_keys(command).map(|key| (key.clone(), command.uses_value(key))));
+            .flat_map(|command| valid_keys(command).map(|key| (key.clone(), command.uses_value(key))));
         self.watched().map(|key| (key.clone(), false)).chain(named)
     }
 
     pub(super) fn keys_of_scripts(&self) -> impl Iterator<Item = &Bytes> {
-        self.commands().filter(|command| command.is_script()).flat_map(possible_keys)
+        self.commands().filter(|command| command.is_script()).flat_map(valid_keys)
     }
 
     /// Whether the unit stays within one slot, or has to be atomic only for each. `splits` is `--split-across-slots`.
@@ -86,7 +86,7 @@ impl Unit {
             }
             Self::Transaction(transaction) => {
                 let has_no_slot =
-                    |command: &Command| command.is_script() && possible_keys(command).next().is_none();
+                    |command: &Command| command.is_script() && valid_keys(command).next().is_none();
                 splits
                     && transaction.0.is_empty()
                     && transaction.1.iter().all(|unit| unit.suits_shards(true))
@@ -138,8 +138,8 @@ fn script_of(command: &Command, scripts: Option<&Scripts>) -> Result<Rc<Source>,
     }
 }
 
-/// Only a script may name an impossible key, as long as it does not use it.
-fn possible_keys(command: &Command) -> impl Iterator<Item = &Bytes> {
+/// Returns the valid keys of a command. Only a script may name an invalid key, as long as it does not use the key.
+fn valid_keys(command: &Command) -> impl Iterator<Item = &Bytes> {
     command.keys().filter(|key| !command.is_script() || command.check(key).is_ok())
 }
 
@@ -166,14 +166,14 @@ impl Runner<'_> {
         if unit.commands().any(Command::is_script) {
             self.anchor = unit.keys().next().cloned();
         }
-        self.unit(unit)
+        self.run_unit(unit)
     }
 
-    fn unit(&mut self, unit: &Unit) -> Result<Reply, OverLimit> {
+    fn run_unit(&mut self, unit: &Unit) -> Result<Reply, OverLimit> {
         match unit {
             Unit::Said(reply) => Ok(reply.clone()),
             Unit::Command(command) => {
-                let reply = self.command(command)?;
+                let reply = self.run_command(command)?;
                 self.room = self.room.checked_sub(reply.weight()).ok_or(OverLimit(REPLY_TOO_LARGE))?;
                 Ok(reply)
             }
@@ -182,7 +182,7 @@ impl Runner<'_> {
                 if !watched.iter().all(|(key, revision)| self.overlay.is_unchanged(key, *revision)) {
                     return Ok(Reply::NullArray);
                 }
-                units.iter().map(|unit| self.check_time().and_then(|()| self.unit(unit))).collect()
+                units.iter().map(|unit| self.check_time().and_then(|()| self.run_unit(unit))).collect()
             }
         }
     }
@@ -191,13 +191,13 @@ impl Runner<'_> {
         if self.began.elapsed() > UNIT_TIME_MAX { Err(OverLimit(TRANSACTION_TOO_SLOW)) } else { Ok(()) }
     }
 
-    fn command(&mut self, command: &Command) -> Result<Reply, OverLimit> {
+    fn run_command(&mut self, command: &Command) -> Result<Reply, OverLimit> {
         let answer = match command.spec.action {
             Action::Reads(run) | Action::Changes(run) | Action::Overwrites(run) => {
                 run(&mut self.overlay, command)
             }
             Action::Constant(answer) => answer(command),
-            _ => self.script(command).unwrap_or_else(Ok).map(Ok)?,
+            _ => self.run_script(command).unwrap_or_else(Ok).map(Ok)?,
         };
         match answer {
             _ if self.overlay.bytes_written > REQUEST_BYTES_MAX => Err(OverLimit(WRITE_TOO_LARGE)),
@@ -206,16 +206,16 @@ impl Runner<'_> {
     }
 
     /// Runs `EVAL` or one of its like. The outer error says that the script has not begun.
-    fn script(&mut self, command: &Command) -> Result<Result<Reply, OverLimit>, Reply> {
+    fn run_script(&mut self, command: &Command) -> Result<Result<Reply, OverLimit>, Reply> {
         let (scripts, source) = self.scripts.zip(command.script.as_deref()).ok_or(NO_SCRIPTS)?;
         let (source, (keys, arguments)) = (&source.clone()?, command.keys_and_arguments()?);
         self.counts.scripts.update(|count| count + 1);
-        self.anchor = possible_keys(command).next().cloned().or(self.anchor.take());
+        self.anchor = valid_keys(command).next().cloned().or(self.anchor.take());
         let (mut over, mut database) = (None, command.database);
         let keys: Vec<_> = keys.iter().map(|key| key.slice(database.prefix().len()..)).collect();
         let ended = scripts.run(source, [&keys, arguments], command.seed, &mut |words, may_write| {
             let name = words.first().cloned().unwrap_or_default();
-            let called = match (&over, callable(words, database, may_write && command.may_write())) {
+            let called = match (&over, parse_script_call(words, database, may_write && command.may_write())) {
                 (Some(OverLimit(reply)), _) => return Reply::clone(reply),
                 (_, Err(reply)) => {
                     // The script may swallow this error, and Redis's words for it do not name the command.
@@ -227,13 +227,13 @@ impl Runner<'_> {
             if called.name() == "select" {
                 database = commands::selected(&called).unwrap_or(database);
             }
-            self.called(&called).unwrap_or_else(|limit| over.insert(limit).0.clone())
+            self.run_script_call(&called).unwrap_or_else(|limit| over.insert(limit).0.clone())
         });
         Ok(over.map_or(ended.map_err(OverLimit), Err))
     }
 
-    /// Runs a command of a script. Only now is it known which keys and values that uses.
-    fn called(&mut self, command: &Command) -> Result<Reply, OverLimit> {
+    /// Runs a command that a script has called. The keys and values that a script uses are known only now.
+    fn run_script_call(&mut self, command: &Command) -> Result<Reply, OverLimit> {
         for key in command.keys() {
             self.has_left_slot |=
                 !are_in_one_slot([key, self.anchor.get_or_insert_with(|| key.clone())].into_iter());
@@ -244,12 +244,12 @@ impl Runner<'_> {
                 self.overlay.need_value(key);
             }
         }
-        self.command(command)
+        self.run_command(command)
     }
 }
 
 /// Reads a command that a script has called.
-fn callable(words: Vec<Bytes>, database: Database, may_write: bool) -> Result<Command, Reply> {
+fn parse_script_call(words: Vec<Bytes>, database: Database, may_write: bool) -> Result<Command, Reply> {
     let refused = |why| Err(Reply::error(why));
     if words.first().and_then(|name| commands::find(name)).is_none() {
         return refused("ERR Unknown Redis command called from script");

@@ -25,10 +25,10 @@ use crate::redis::scripts::Scripts;
 /// How long a login waits for the first shard before it also asks the others.
 const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
 
-/// After this time, old nodes may have been upgraded.
+/// How long the proxy remembers that nodes run an older release. Afterwards they may have been upgraded.
 const OLD_NODES_TIME: Duration = Duration::from_secs(60);
 
-/// After this time, the map shows a move that has begun, or the move was taken back.
+/// How long the proxy assumes shards after a refused write across slots. By then the map shows any ongoing move.
 const SHARDS_TIME: Duration = Duration::from_secs(1);
 
 /// How long a command that is about to get `CROSSSLOT` waits for a newer map.
@@ -103,7 +103,7 @@ impl User {
         }
     }
 
-    /// Notes how a call has failed.
+    /// Records the time if a call has failed because the cluster does not know the user.
     pub(super) fn note(&self, error: &Error) {
         if is_unauthenticated(error) {
             self.refused.set(Some(Instant::now()));
@@ -117,7 +117,7 @@ impl User {
         checked.map(|()| self.refused.set(None)).inspect_err(|error| self.note(error))
     }
 
-    /// Ends only if a shard has taken or refused the user.
+    /// Asks all shards whether they know the user. Returns only when a shard has accepted or refused the user.
     async fn check_at_any_shard(&self) -> Result<(), Error> {
         Timer::after(FIRST_SHARD_WAIT).await;
         let router = internal::router(&self.client);

@@ -7,13 +7,13 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::redis::resp::Reply;
 
-/// Time on the processor, so that a busy machine does not end a short script.
+/// The most CPU time of one run. With wall-clock time, a busy machine could end a short script.
 const TIME_MAX: Duration = Duration::from_millis(250);
-/// To read that time takes a system call, which most scripts end too soon to need.
+/// The interval between readings of the CPU time. Each is a system call, which most scripts end too soon to need.
 const TIME_STEP: Duration = Duration::from_millis(5);
-/// For what Lua holds, and once more for all that a run hands out: its commands and its answer.
+/// The limit for Lua's memory, and separately for the commands and the answer that one run produces.
 pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
-/// Replies are converted, encoded and dropped by recursion.
+/// The deepest nesting of a script's answer, as replies are converted, encoded and dropped by recursion.
 pub(super) const ANSWER_DEPTH_MAX: usize = 100;
 
 #[derive(Clone, Copy)]
@@ -39,10 +39,10 @@ impl From<Limit> for Reply {
 #[derive(Default)]
 pub(super) struct Budget {
     next_reading: Cell<Option<Instant>>,
-    /// On the thread's clock, from the first reading on.
+    /// The thread's CPU time at which the run must end; none before the first reading of that clock.
     deadline: Cell<Option<Duration>>,
     bytes: Cell<usize>,
-    /// Once it is set, every step of the script fails.
+    /// The limit that the run has exceeded. Once it is set, every step of the script fails.
     pub(super) exceeded: Cell<Option<Limit>>,
 }
 

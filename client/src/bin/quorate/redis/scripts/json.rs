@@ -12,11 +12,11 @@ use super::budget::Budget;
 
 const DEPTH_MAX: usize = 1000;
 
-/// The strings of `cjson` may have any bytes. For the parser, those that JSON forbids become characters from here on.
-const DISGUISE: u32 = 0x10_ff00;
+/// `cjson` allows any bytes in strings. Bytes that JSON forbids are parsed as code points from this one on.
+const MAPPED_BYTES_START: u32 = 0x10_ff00;
 
 enum Problem {
-    /// The script may catch this.
+    /// An error that the script may catch.
     Invalid(String),
     Limit(mlua::Error),
 }
@@ -27,7 +27,7 @@ impl From<mlua::Error> for Problem {
     }
 }
 
-/// Its functions return a value, or nil and the text of an error.
+/// Returns the table of `cjson`. Its functions return a value, or nil and the text of an error.
 pub(super) fn library(lua: &Lua, budget: &Rc<Budget>) -> mlua::Result<Table> {
     let returned = |result| match result {
         Ok(value) => Ok((value, None)),
@@ -62,27 +62,27 @@ fn decode(lua: &Lua, budget: &Budget, text: &[u8]) -> Result<Value, Problem> {
     match parse(text, false) {
         Err(Problem::Invalid(_)) => {
             budget.spend(size_of::<char>() * text.len())?;
-            parse(disguised(text).as_bytes(), true)
+            parse(map_forbidden_bytes(text).as_bytes(), true)
         }
         decoded => decoded,
     }
 }
 
-fn disguised(text: &[u8]) -> String {
+fn map_forbidden_bytes(text: &[u8]) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
     let character = |&byte: &u8| {
         is_in_string ^= byte == b'"' && !is_escaped;
         is_escaped = byte == b'\\' && !is_escaped;
         let is_odd = is_in_string && !(b' '..=b'~').contains(&byte);
-        char::from_u32(DISGUISE + u32::from(byte)).filter(|_| is_odd).unwrap_or(byte.into())
+        char::from_u32(MAPPED_BYTES_START + u32::from(byte)).filter(|_| is_odd).unwrap_or(byte.into())
     };
     text.iter().map(character).collect()
 }
 
-fn revealed(text: &str) -> Vec<u8> {
+fn restore_forbidden_bytes(text: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     for character in text.chars() {
-        match u32::from(character).checked_sub(DISGUISE) {
+        match u32::from(character).checked_sub(MAPPED_BYTES_START) {
             Some(byte) => bytes.push(byte as u8),
             None => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
         }
@@ -94,7 +94,7 @@ fn revealed(text: &str) -> Vec<u8> {
 struct Decoder<'a> {
     lua: &'a Lua,
     budget: &'a Budget,
-    /// The parser carries only the text of an error.
+    /// Keeps the error of an exceeded limit, because the parser passes on only the text of an error.
     limit: &'a Cell<Option<mlua::Error>>,
     depth: usize,
     is_disguised: bool,
@@ -154,7 +154,7 @@ impl<'de> Visitor<'de> for Decoder<'_> {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
         let string = if self.is_disguised {
-            self.lua.create_string(revealed(text))
+            self.lua.create_string(restore_forbidden_bytes(text))
         } else {
             self.lua.create_string(text)
         };
@@ -183,7 +183,7 @@ struct Encoder<'a> {
     text: Vec<u8>,
 }
 
-fn cannot<T>(what: &str, why: &str) -> Result<T, Problem> {
+fn encode_error<T>(what: &str, why: &str) -> Result<T, Problem> {
     Err(Problem::Invalid(format!("Cannot serialise {what}: {why}")))
 }
 
@@ -255,7 +255,7 @@ fn array_length(table: &Table) -> Result<i64, Problem> {
         let (Value::Integer(index @ 1..), _) = pair? else { return Ok(0) };
         (last, count) = (last.max(index), count + 1);
     }
-    if last > 10 && last > 2 * count { cannot("table", "excessively sparse array") } else { Ok(last) }
+    if last > 10 && last > 2 * count { encode_error("table", "excessively sparse array") } else { Ok(last) }
 }
 
 /// Prints a number as C does with `%.14g`. `otherwise` says why any other value is refused.
@@ -264,7 +264,7 @@ fn number(value: &Value, otherwise: &str) -> Result<String, Problem> {
         Value::Integer(whole) if whole.unsigned_abs() < 10_u64.pow(14) => return Ok(whole.to_string()),
         Value::Integer(whole) => whole as f64,
         Value::Number(number) => number,
-        _ => return cannot(value.type_name(), otherwise),
+        _ => return encode_error(value.type_name(), otherwise),
     };
     let scientific = format!("{number:.13e}");
     let trimmed = |digits: &str| digits.trim_end_matches('0').trim_end_matches('.').to_owned();
@@ -275,6 +275,6 @@ fn number(value: &Value, otherwise: &str) -> Result<String, Problem> {
         Some((_, 13)) => Ok(format!("{number:.0}")),
         Some((_, exponent @ -4..13)) => Ok(trimmed(&format!("{number:.*}", (13 - exponent) as usize))),
         Some((digits, exponent)) => Ok(format!("{}e{exponent:+03}", trimmed(digits))),
-        None => cannot("number", "must not be NaN or Inf"),
+        None => encode_error("number", "must not be NaN or Inf"),
     }
 }

@@ -23,7 +23,7 @@ use super::resp::Reply;
 
 /// A longer script is refused. Nothing can interrupt the compiler.
 const SOURCE_BYTES_MAX: usize = 128 << 10;
-/// Beyond these, the scripts that were used least recently are dropped. Libraries then load them again.
+/// The limits of the script cache. The least recently used scripts are dropped, and libraries load them again.
 const KEPT_SCRIPTS_MAX: usize = 1000;
 const KEPT_SOURCE_BYTES_MAX: usize = 2 << 20;
 
@@ -32,7 +32,7 @@ type Call<'a> = dyn FnMut(Vec<Bytes>, bool) -> Reply + 'a;
 
 #[derive(Default)]
 pub(super) struct Scripts {
-    /// By their SHA-1 in lower-case hex.
+    /// The cached scripts, by their SHA-1 in lower-case hex.
     kept: RefCell<HashMap<Vec<u8>, Script>>,
     uses: Cell<u64>,
     interpreter: OnceCell<mlua::Result<Interpreter>>,
