@@ -56,7 +56,7 @@ pub(crate) struct AnswerRow {
     /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
     /// time until its end counts. None if the leader never failed.
     pub(crate) writes_stopped_s: Option<f64>,
-    /// A silent leader costs far more time than one whose connections close.
+    /// Whether the leader was paused. A silent leader stops writes far longer than one whose connections close.
     #[serde(skip)]
     pub(crate) leader_was_paused: bool,
     /// Whether writes went on before the end of each run in which the leader failed. None if it never failed.
@@ -72,11 +72,11 @@ pub(crate) struct AnswerRow {
     pub(crate) adds_us: Option<f64>,
     /// The lower end of the interval of `adds_us`.
     pub(crate) adds_low_us: Option<f64>,
-    /// The upper end of that interval.
+    /// The upper end of the interval of `adds_us`.
     pub(crate) adds_high_us: Option<f64>,
     /// Whether this quorum could go on under the load. None if the load had faults, or does not show it.
     pub(crate) sustained: Option<bool>,
-    /// Whether it sustains the load, and meets the goal of the plan. None without a goal.
+    /// Whether this quorum sustains the load and meets the plan's latency goal. None without a goal.
     pub(crate) keeps_goal: Option<bool>,
     /// Whether this is the quorum to take in its section.
     pub(crate) recommended: bool,
@@ -84,7 +84,7 @@ pub(crate) struct AnswerRow {
     pub(crate) leader: Option<u8>,
     /// The node whose copy completes the quorum.
     pub(crate) waits_for_node: Option<u8>,
-    /// The longest part of that node's lag.
+    /// The longest stage in the lag of the node whose copy completes the quorum.
     pub(crate) waits_for_stage: Option<Stage>,
     /// Number of voting members that were down, but not by a fault of the harness.
     pub(crate) nodes_down: u8,
@@ -130,7 +130,7 @@ impl AnswerRow {
         }
     }
 
-    /// Whether this quorum was measured, and nothing speaks against it.
+    /// Whether this quorum was measured, and neither fell behind the load nor missed the latency goal.
     pub(crate) fn fits(&self) -> bool {
         self.sustained.unwrap_or(self.writes_per_second.is_some()) && self.keeps_goal != Some(false)
     }
@@ -316,7 +316,7 @@ impl<'a> Quorum<'a> {
             healthy.map(|row| row.runs.iter().all(|run| run.keeps_up() && waits::keep_up(quorum, run)));
         let goal_us =
             goal.and_then(|goal| row?.median(|run| Some(run.latency_of_due(&run.writes, goal.percentile))));
-        let stops: Vec<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(|run| stops(run)).collect();
+        let stops: Vec<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(|run| stops_after_leader_failures(run)).collect();
         let figure = |figure| row?.figure(figure).map(rounded);
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
         AnswerRow {
@@ -364,7 +364,7 @@ struct Stop {
 }
 
 /// Returns how long writes stopped after each failure of the leader in a run.
-fn stops(run: &Run) -> Vec<Stop> {
+fn stops_after_leader_failures(run: &Run) -> Vec<Stop> {
     let failures = run.effects.iter().filter(|effect| effect.hit_leader);
     let stop = |effect: &FaultEffect| Stop {
         seconds: effect.without_writes_s.unwrap_or(run.duration_s - effect.t_s),

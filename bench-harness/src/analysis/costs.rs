@@ -27,7 +27,7 @@ pub(crate) struct Cost {
     pub(crate) baseline: usize,
     /// What the case adds to the median latency, in microseconds.
     pub(crate) p50_us: Difference,
-    /// What it adds to the acknowledged calls per second.
+    /// What the case adds to the acknowledged calls per second.
     pub(crate) per_second: Difference,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Difference {
 }
 
 impl Cost {
-    /// None if there are too few pairs.
+    /// Estimates how `row` differs from `baseline`. None if there are too few pairs of measurements.
     pub(super) fn of<'a>(row: &Row<'a>, baseline: &Row<'a>, plan: &Plan) -> Option<Self> {
         let of_repeat =
             |run: &&'a Run| Some([*run, *baseline.runs.iter().find(|its| its.repeat == run.repeat)?]);

@@ -87,7 +87,7 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
             if figure.percentile().is_some() && case.is_only_for_its_fault() {
                 continue;
             }
-            // In a place, the highest rate has a case of its own. It also has the calls for rare percentiles.
+            // An emulated topology has a separate case at full load. Rates and p99.9 are checked only in that case.
             let is_slow = !case.place.is_empty() && !case.receipts && case.load.arrivals != Arrivals::Closed;
             if is_slow && !is_of_faults && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9)
             {

@@ -31,12 +31,12 @@ pub fn merge(mut reports: Vec<Report>) -> Result<Report, Failure> {
     if others.is_empty() {
         return Ok(reports.remove(0));
     }
-    check(first, others).map_err(Failure::WrongUse)?;
+    check_mergeable(first, others).map_err(Failure::WrongUse)?;
     let runs: Result<Vec<_>, Failure> = first.runs.iter().map(|run| merge_runs(run, &reports)).collect();
     let generators = reports.len() as u32;
     Ok(Report {
         schema: first.schema,
-        state: state(&reports),
+        state: worst_state(&reports),
         error: reports.iter().find_map(|report| report.error.clone()),
         environment: first.environment.clone(),
         plan: Plan {
@@ -49,7 +49,7 @@ pub fn merge(mut reports: Vec<Report>) -> Result<Report, Failure> {
 }
 
 /// Whether these reports can be merged. An error is one sentence that gives the reason.
-fn check(first: &Report, others: &[Report]) -> Result<(), String> {
+fn check_mergeable(first: &Report, others: &[Report]) -> Result<(), String> {
     let reports = || std::iter::once(first).chain(others);
     let is_connected = |case: &Case| matches!(case.system, System::Connected(_));
     if !reports().flat_map(|report| &report.plan.cases).all(is_connected) {
@@ -86,7 +86,7 @@ fn check(first: &Report, others: &[Report]) -> Result<(), String> {
 }
 
 /// The worst state that any of the reports has.
-fn state(reports: &[Report]) -> State {
+fn worst_state(reports: &[Report]) -> State {
     let all = || reports.iter().map(|report| report.state);
     let worst = [State::Failed, State::Interrupted, State::Running].into_iter();
     worst.into_iter().find(|state| all().any(|one| one == *state)).unwrap_or(State::Complete)
@@ -122,17 +122,17 @@ fn merge_runs(first: &Run, reports: &[Report]) -> Result<Run, Failure> {
     if (1..runs.len()).any(|at| runs[..at].iter().any(|earlier| is_twin(earlier, runs[at]))) {
         return Err(Failure::WrongUse(format!("{name} comes twice: name the report of each generator once")));
     }
-    if !overlap(&runs) {
+    if !overlap_enough(&runs) {
         return Err(Failure::WrongUse(format!(
             "{name} was not measured at the same time on all machines: check that their clocks agree, and \
              start all measurements together, with --in-order if the plan repeats cases"
         )));
     }
-    Ok(sum(first, &runs).with_context(|| format!("{name} cannot be merged"))?)
+    Ok(sum_runs(first, &runs).with_context(|| format!("{name} cannot be merged"))?)
 }
 
 /// Whether the runs were measured at the same time for long enough to be merged.
-fn overlap(runs: &[&Run]) -> bool {
+fn overlap_enough(runs: &[&Run]) -> bool {
     let end = |run: &&Run| run.began_unix_ms as f64 + run.duration_s * 1e3;
     let begin = runs.iter().map(|run| run.began_unix_ms as f64).fold(0.0, f64::max);
     let together_ms = runs.iter().map(end).fold(f64::INFINITY, f64::min) - begin;
@@ -144,7 +144,7 @@ fn longest_s(runs: &[&Run]) -> f64 {
 }
 
 /// Adds up the results of the runs. Times in the result count from the beginning of the earliest run.
-fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
+fn sum_runs(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
     let others = &runs[1..];
     let began_unix_ms = runs.iter().map(|run| run.began_unix_ms).min().unwrap_or(first.began_unix_ms);
     let writes = others.iter().try_fold(first.writes.clone(), |sum, run| added_calls(&sum, &run.writes))?;
@@ -161,14 +161,14 @@ fn sum(first: &Run, runs: &[&Run]) -> anyhow::Result<Run> {
         interrupted: runs.iter().any(|run| run.interrupted),
         reads,
         generator,
-        seconds: seconds(runs, began_unix_ms),
+        seconds: merge_seconds(runs, began_unix_ms),
         harness: None,
         machine: None,
         others_share: None,
-        verified: verified(runs),
+        verified: merge_verified(runs),
         slices: Vec::new(),
         restart: None,
-        receipts: receipts(runs)?,
+        receipts: merge_receipts(runs)?,
         ids: runs.iter().flat_map(|run| run.ids.clone()).collect(),
         reads_missed: runs.iter().map(|run| run.reads_missed).sum(),
         stall_max_us: runs.iter().filter_map(|run| run.stall_max_us).max(),
@@ -207,7 +207,7 @@ fn stops(runs: &[&Run], began_unix_ms: u64) -> Option<Vec<Stop>> {
     Some(worst.stops.as_ref()?.iter().map(|stop| Stop { t_s: stop.t_s + later_s, ..*stop }).collect())
 }
 
-fn receipts(runs: &[&Run]) -> anyhow::Result<Option<Vec<Copies>>> {
+fn merge_receipts(runs: &[&Run]) -> anyhow::Result<Option<Vec<Copies>>> {
     let mut sums: Vec<Copies> = Vec::new();
     for more in runs.iter().flat_map(|run| run.receipts.iter().flatten()) {
         match sums.iter_mut().find(|sum| sum.copies == more.copies) {
@@ -247,7 +247,7 @@ fn added_generators(one: &Generator, other: &Generator) -> anyhow::Result<Genera
 
 /// Calls and latencies of all runs together, for each second. The runs began at different times, so their
 /// seconds are matched to the nearest whole second.
-fn seconds(runs: &[&Run], began_unix_ms: u64) -> Vec<Second> {
+fn merge_seconds(runs: &[&Run], began_unix_ms: u64) -> Vec<Second> {
     let mut all = Vec::new();
     for run in runs {
         let offset = (run.began_unix_ms - began_unix_ms + 500) as usize / 1_000;
@@ -270,7 +270,7 @@ fn seconds(runs: &[&Run], began_unix_ms: u64) -> Vec<Second> {
 
 /// Combines the results of the runs' checks for lost writes and differing replicas. A problem that any check
 /// found is always returned. Otherwise the result is None if some run was not checked.
-fn verified(runs: &[&Run]) -> Option<Verified> {
+fn merge_verified(runs: &[&Run]) -> Option<Verified> {
     let checked: Vec<_> = runs.iter().filter_map(|run| run.verified.as_ref()).collect();
     let mut sum = Verified::default();
     for one in &checked {

@@ -17,7 +17,7 @@ pub(crate) struct Column<'a> {
     pub(crate) cut: Option<Row<'a>>,
 }
 
-/// Empty unless the report is only of replication models.
+/// Returns a column for each replication model. Empty unless the report is only of replication models.
 pub(crate) fn columns(report: &Report) -> Vec<Column<'_>> {
     let (whole, cuts): (Vec<_>, Vec<_>) =
         rows(report).into_iter().partition(|row| row.case.faults.is_empty());
@@ -59,13 +59,13 @@ impl Column<'_> {
         self.fault_share(|its| share(its.lost_writes, writes(&its.places)))
     }
 
-    /// None for leaderless writes in one round, whose conflicts no node can see.
+    /// The share of writes that lost a conflict. None for one-round leaderless writes, whose conflicts no node sees.
     pub(crate) fn conflict_share(&self) -> Option<f64> {
         let share = self.fault_share(|its| share(its.conflicts, writes(&its.places)));
         share.filter(|_| self.replication.name != ReplicationModel::Leaderless)
     }
 
-    /// None for nodes that share nothing, as they are not meant to agree.
+    /// The share of calls with an anomaly. None for nodes that share nothing, as they are not meant to agree.
     fn fault_share(&self, of: impl Fn(&ModelMetrics) -> Option<f64>) -> Option<f64> {
         self.figure(of).filter(|_| self.replication.name != ReplicationModel::Unshared)
     }

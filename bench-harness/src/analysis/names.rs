@@ -11,7 +11,7 @@ const USUAL_KEYS: u64 = 100_000;
 /// Like [`settings_of`], in three ways: without the amount of load, with that alone, and with both.
 pub(super) fn settings_and_loads(cases: &[&Case]) -> [Vec<String>; 3] {
     let aspects: Vec<_> = cases.iter().map(|case| aspects(case)).collect();
-    let telling = telling(&aspects);
+    let telling = distinguishing_aspects(&aspects);
     let (load, setting): (Vec<_>, Vec<_>) = telling
         .into_iter()
         .partition(|number| aspects.iter().any(|aspects| aspects[*number].kind == AspectKind::Load));
@@ -33,7 +33,7 @@ pub(crate) fn common_settings(cases: &[&Case]) -> Vec<String> {
 /// text is empty if there are none.
 pub(crate) fn settings_of(cases: &[&Case]) -> Vec<String> {
     let aspects: Vec<_> = cases.iter().map(|case| aspects(case)).collect();
-    let telling = telling(&aspects);
+    let telling = distinguishing_aspects(&aspects);
     aspects.iter().map(|aspects| words(aspects, telling.iter())).collect()
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn settings_of(cases: &[&Case]) -> Vec<String> {
 /// the cases apart. Goes through the properties in order, and picks each one that separates two cases which
 /// the properties picked so far do not. So if two properties always change together, only the first is
 /// picked. Those that are usual in all cases come last, as names leave them out.
-fn telling(cases: &[Vec<Aspect>]) -> Vec<usize> {
+fn distinguishing_aspects(cases: &[Vec<Aspect>]) -> Vec<usize> {
     let mut telling: Vec<usize> = Vec::new();
     let mut numbers: Vec<_> = (0..cases.first().map_or(0, Vec::len)).collect();
     numbers.sort_by_key(|number| cases.iter().all(|case| case[*number].is_usual));

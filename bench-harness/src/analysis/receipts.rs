@@ -40,8 +40,8 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
     (1..=row.case.replicas).map(answer).collect()
 }
 
-/// Whether the runs show what this quorum would do. An outage spoils all, and a load that waits for the cluster's
-/// own n is sent too late to show a smaller one.
+/// Whether the runs show what this quorum would do. A run that lost its leader shows no quorum. A run that fell behind
+/// at the cluster's own quorum sent its writes too late to show a smaller quorum.
 pub(crate) fn shows(row: &Row<'_>, quorum: u8) -> bool {
     row.runs.iter().all(|run| run.kept_its_leader() && (quorum >= row.case.quorum || run.keeps_up()))
 }
@@ -59,7 +59,7 @@ pub(crate) fn missed(run: &Run, copies: u8) -> u64 {
     run.due(&run.writes).saturating_sub(times(run, copies).map_or(0, |times| times.count))
 }
 
-/// A write that did not get these copies is infinitely slow.
+/// A percentile of the time until writes had this many copies. A write that never had them is infinitely slow.
 fn latency_us(run: &Run, copies: u8, percentile: Percentile) -> f64 {
     times(run, copies)
         .map_or(f64::INFINITY, |times| times.of_due(percentile, times.count, run.due(&run.writes)))

@@ -55,7 +55,7 @@ pub(crate) fn rows(report: &Report) -> Vec<Row<'_>> {
         let baseline = rows.iter().find(|other| Some(other.case_number) == baseline);
         rows[position].cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
     }
-    name(&mut rows);
+    assign_names(&mut rows);
     by_section(rows)
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn sections<'r, 'a>(rows: &'r [Row<'a>]) -> impl Iterator<Item = &'r 
 }
 
 /// Sets the `section` and a unique `name` of each row.
-fn name(rows: &mut [Row<'_>]) {
+fn assign_names(rows: &mut [Row<'_>]) {
     let [settings, loads, all] = settings_and_loads(&rows.iter().map(|row| row.case).collect::<Vec<_>>());
     for (number, row) in rows.iter_mut().enumerate() {
         let named = |section: &str| match section {

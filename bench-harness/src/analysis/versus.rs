@@ -25,7 +25,7 @@ pub(crate) enum Quantity {
     Restart,
 }
 
-/// Where Quorate stands.
+/// Whether Quorate does better than Redis, about as well, or worse.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
     Ahead,
@@ -60,7 +60,7 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     }
     let mut lines = Vec::new();
     for (number, case) in cases.iter().enumerate().filter(|(_, case)| case.system == System::Quorate) {
-        let with_redis = |ours| Some([ours, beside(report, ours)?]);
+        let with_redis = |ours| Some([ours, paired_redis_run(report, ours)?]);
         let runs: Vec<_> = report.repeats_of(number).filter_map(with_redis).collect();
         let has_other_values = case.load.value_bytes != cases[0].load.value_bytes;
         let line = |quantity: &Quantity| Line::of(*quantity, case, has_other_values, &runs);
@@ -71,7 +71,7 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
 }
 
 /// The run of Redis that forms a pair with a run of Quorate.
-fn beside<'a>(report: &'a Report, ours: &Run) -> Option<&'a Run> {
+fn paired_redis_run<'a>(report: &'a Report, ours: &Run) -> Option<&'a Run> {
     let is_beside = |run: &&Run| run.repeat == ours.repeat && run.case.is_compared_with(&ours.case);
     report.runs.iter().filter(|run| run.case.system == REDIS).find(is_beside)
 }
@@ -117,7 +117,7 @@ impl Quantity {
 }
 
 impl<'a> Line<'a> {
-    /// None if there is no pair.
+    /// Compares one quantity between Quorate and Redis. None if no pair of runs has measured it.
     fn of(quantity: Quantity, case: &'a Case, has_other_values: bool, runs: &[[&'a Run; 2]]) -> Option<Self> {
         let samples =
             runs.iter().flat_map(|[ours, its]| quantity.samples(ours).into_iter().zip(quantity.samples(its)));

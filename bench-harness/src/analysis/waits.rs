@@ -10,9 +10,9 @@ use crate::model::report::{Follower, Run};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Wait<'a> {
     pub(crate) node: u8,
-    /// None for the leader.
+    /// The replica's measurements as a follower. None if the replica is the leader.
     pub(crate) follower: Option<&'a Follower>,
-    /// The longest part of its lag. None if it is down, or has acknowledged nothing.
+    /// The longest stage of the replica's lag. None if the replica is down, or has acknowledged nothing.
     pub(crate) stage: Option<Stage>,
     median_us: f64,
 }
@@ -26,7 +26,7 @@ pub(crate) enum Stage {
 }
 
 impl<'a> Wait<'a> {
-    /// None if the run has no lag.
+    /// Finds the replica whose copy completes `quorum`. None if the run has not measured lag.
     pub(crate) fn at(quorum: u8, run: &'a Run) -> Option<Self> {
         let leader = run.leader().filter(|_| run.case.shards.is_none())?;
         let own = Self {

@@ -52,7 +52,7 @@ pub fn main() -> ExitCode {
     // A panic in any thread ends the whole harness, and the kernel then ends the nodes. Otherwise the other
     // threads and the nodes could go on running.
     message::exit_on_panic(PROGRAM);
-    match harness(arguments) {
+    match run_command_line(arguments) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             message::say(PROGRAM, &failure);
@@ -61,7 +61,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
+fn run_command_line(arguments: Vec<OsString>) -> Result<(), Failure> {
     let options = match Options::read(arguments)? {
         ParsedCommandLine::Work(options) => options,
         ParsedCommandLine::Help(text) => return print(text),
@@ -78,7 +78,7 @@ fn harness(arguments: Vec<OsString>) -> Result<(), Failure> {
         Some(Command::Predict(options)) => predict(options),
         Some(Command::Versus(options)) => versus(options),
         Some(Command::Compare(options)) => compare(options),
-        Some(Command::Report(options)) => rewrite(options),
+        Some(Command::Report(options)) => rewrite_or_merge(options),
         Some(Command::Reference(reference)) => {
             print(reference.render::<Options>().map_err(Failure::WrongUse)?)
         }
@@ -101,14 +101,14 @@ fn measure(options: &Measure) -> Result<(), Failure> {
     if options.dry_run {
         return print(plan.json());
     }
-    let access = options.access(connects(&plan))?;
+    let access = options.access(uses_running_cluster(&plan))?;
     run(plan, &options.output_options, options.slo, &access).map(drop)
 }
 
-/// Measures every quorum: in emulated places, or in each shard of a running cluster.
+/// Measures every quorum: in emulated topologies, or in each shard of a running cluster.
 fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
     let (mut plan, access, mut down) = (options.plan(&[])?, options.access()?, Vec::new());
-    if connects(&plan) {
+    if uses_running_cluster(&plan) {
         plan = options.plan(&smol::block_on(connected::shards(&options.connect, &access))?)?;
     }
     plan.cases.retain_mut(|case| {
@@ -139,7 +139,7 @@ fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
     end
 }
 
-/// Carries out a subcommand that only makes a plan.
+/// Runs a subcommand's plan, or only prints the plan if `dry_run` is true.
 fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Result<(), Failure> {
     if dry_run {
         return print(plan.json());
@@ -173,7 +173,7 @@ fn compare(options: &Compare) -> Result<(), Failure> {
     let before = Report::load(first)?;
     let (name, figures) = (first.display().to_string(), options.figures());
     let show_as = |json: String, document: Document| {
-        show(match options.format {
+        print_or_warn(match options.format {
             CompareFormat::Table => terminal::render(&document, terminal::width()),
             CompareFormat::Markdown => markdown::render(&document),
             CompareFormat::Json => json,
@@ -205,13 +205,13 @@ fn compare_builds(options: &Compare) -> Result<(), Failure> {
 }
 
 /// Writes the files of a report again, or merges several reports into one.
-fn rewrite(options: &Merge) -> Result<(), Failure> {
+fn rewrite_or_merge(options: &Merge) -> Result<(), Failure> {
     let reports: Result<Vec<_>, _> = options.reports.iter().map(|path| Report::load(path)).collect();
     let report = merge::merge(reports?)?;
     let output = Output::prepare(options.directory())?;
     output.keep_earlier(&report)?.iter().for_each(|directory| say_kept(directory));
     output.save(&report)?;
-    show(render(options.format, options.verbose, &report));
+    print_or_warn(render(options.format, options.verbose, &report));
     message::say("Report", output.page().display());
     options.pages.write(&report)
 }
@@ -235,17 +235,17 @@ fn run(
 ) -> Result<Report, Failure> {
     check_open_files(&plan, raise_open_files()).map_err(Failure::WrongUse)?;
     systems::check(&plan, access)?;
-    smol::block_on(meet_clusters(&mut plan, access))?;
+    smol::block_on(read_cluster_settings(&mut plan, access))?;
     let interrupt = Interrupt::listen()?;
-    let (environment, _data) = look_around(output_options, &plan)?;
+    let (environment, _data) = inspect_machine(output_options, &plan)?;
     let output = Output::prepare(output_options.output.as_deref())?;
     let mut report = Report::new(environment, plan);
-    carry_on(&mut report, &output, output_options, goal, access, &interrupt)?;
+    measure_and_report(&mut report, &output, output_options, goal, access, &interrupt)?;
     Ok(report)
 }
 
-/// Gives the cases of running clusters their settings, and says what the operator has to know about n.
-async fn meet_clusters(plan: &mut Plan, access: &Access) -> Result<(), Failure> {
+/// Copies the settings of running clusters into their cases, and warns about changes of the write quorum (n).
+async fn read_cluster_settings(plan: &mut Plan, access: &Access) -> Result<(), Failure> {
     for cases in plan.cases.chunk_by_mut(|one, next| one.system == next.system) {
         let System::Connected(servers) = &cases[0].system else { continue };
         let found = ClusterInfo::ask(servers, access).await?;
@@ -284,7 +284,7 @@ async fn meet_clusters(plan: &mut Plan, access: &Access) -> Result<(), Failure> 
 }
 
 /// Whether a plan measures a cluster that is already running.
-fn connects(plan: &Plan) -> bool {
+fn uses_running_cluster(plan: &Plan) -> bool {
     plan.cases.iter().any(|case| matches!(case.system, System::Connected(_)))
 }
 
@@ -294,12 +294,12 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     let output_options = &options.output_options;
     let mut report = Report::load(directory)?;
     report.plan.check().map_err(Failure::WrongUse)?;
-    let access = options.access(connects(&report.plan))?;
+    let access = options.access(uses_running_cluster(&report.plan))?;
     systems::check(&report.plan, &access)?;
-    smol::block_on(meet_clusters(&mut report.plan.clone(), &access))?;
+    smol::block_on(read_cluster_settings(&mut report.plan.clone(), &access))?;
     let interrupt = Interrupt::listen()?;
     let output = Output::prepare(Some(directory))?;
-    let (now, _data) = look_around(output_options, &report.plan)?;
+    let (now, _data) = inspect_machine(output_options, &report.plan)?;
     if (&now.commit, &now.profile, &now.cpu)
         != (&report.environment.commit, &report.environment.profile, &report.environment.cpu)
     {
@@ -309,10 +309,10 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     }
     let goal = unfinished_search(&report);
     report.reopen();
-    carry_on(&mut report, &output, output_options, goal, &access, &interrupt)
+    measure_and_report(&mut report, &output, output_options, goal, &access, &interrupt)
 }
 
-fn carry_on(
+fn measure_and_report(
     report: &mut Report,
     output: &Output,
     output_options: &OutputOptions,
@@ -330,14 +330,14 @@ fn carry_on(
     if matches!(output_options.format, Format::Json | Format::Csv) {
         warn(views::troubles(report));
     }
-    // A refusal has its one sentence, and needs no empty table.
+    // After a usage error without any runs, only the error is printed, and no empty table.
     if report.runs.is_empty()
         && output_options.format == Format::Table
         && matches!(end, Err(Failure::WrongUse(_)))
     {
         return end;
     }
-    show(render(output_options.format, output_options.verbose, report));
+    print_or_warn(render(output_options.format, output_options.verbose, report));
     if output.page().is_file() {
         message::say("Report", output.page().display());
     }
@@ -347,7 +347,7 @@ fn carry_on(
 
 /// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.
 /// Also returns the directories that it created for the data. Dropping that value removes the empty ones.
-fn look_around(
+fn inspect_machine(
     output_options: &OutputOptions,
     plan: &Plan,
 ) -> Result<(Environment, CreatedDirectories), Failure> {
@@ -391,7 +391,7 @@ fn render(format: Format, verbose: bool, report: &Report) -> String {
 
 /// Prints a result. A failure to print it causes only a warning, as the report or the exit code also has the
 /// result.
-fn show(text: impl AsRef<[u8]>) {
+fn print_or_warn(text: impl AsRef<[u8]>) {
     warn(print(text).err());
 }
 

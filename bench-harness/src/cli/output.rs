@@ -20,7 +20,7 @@ use crate::views::{self, csv, markdown};
 type Writer = fn(&Report) -> String;
 
 /// The files that are written beside the JSON file, each with the function that renders it.
-const OTHERS: [(&str, Writer); 7] = [
+const DERIVED_FILES: [(&str, Writer); 7] = [
     ("quorums.csv", csv::quorums),
     ("report.csv", csv::runs),
     ("seconds.csv", csv::seconds),
@@ -32,7 +32,7 @@ const OTHERS: [(&str, Writer); 7] = [
 
 /// Free space in bytes that the harness requires before it measures. It is enough for a small report in all
 /// formats.
-const ROOM_BYTES: usize = 1 << 20;
+const FREE_BYTES_MIN: usize = 1 << 20;
 
 /// If several reports begin in the same second, the names of their directories are numbered up to this
 /// number.
@@ -71,7 +71,7 @@ impl Output {
         // Without this test write, a full disk would be noticed only after the first run.
         let try_out = |directory: &Path| {
             let mut temporary = tempfile::tempfile_in(directory)?;
-            temporary.write_all(&vec![0; ROOM_BYTES])?;
+            temporary.write_all(&vec![0; FREE_BYTES_MIN])?;
             temporary.sync_data()
         };
         let tried = made.and_then(|(directory, made)| {
@@ -115,7 +115,7 @@ impl Output {
             }
             let (directory, made) =
                 new_directory(&self.directory, &name_of(fs::metadata(&file)?.modified()?))?;
-            for name in [FILE].into_iter().chain(OTHERS.map(|(name, _)| name)) {
+            for name in [FILE].into_iter().chain(DERIVED_FILES.map(|(name, _)| name)) {
                 match fs::rename(self.directory.join(name), directory.join(name)) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
@@ -137,14 +137,14 @@ impl Output {
     /// because all other files can be made from it.
     pub fn save(&self, report: &Report) -> Result<(), Failure> {
         self.replace(FILE, &views::report_json(report))?;
-        OTHERS.iter().try_for_each(|(name, write)| self.replace(name, &write(report)))
+        DERIVED_FILES.iter().try_for_each(|(name, write)| self.replace(name, &write(report)))
     }
 
     fn replace(&self, name: &str, text: &str) -> Result<(), Failure> {
         let file = self.directory.join(name);
         let write = || {
             let mut temporary =
-                tempfile::Builder::new().permissions(readable()).tempfile_in(&self.directory)?;
+                tempfile::Builder::new().permissions(report_permissions()).tempfile_in(&self.directory)?;
             temporary.write_all(text.as_bytes())?;
             temporary.persist(&file).map_err(io::Error::from)
         };
@@ -172,7 +172,7 @@ fn is_full(error: &io::Error) -> bool {
 
 /// Permissions of report files. Each file begins as a temporary file, which normally only its owner can read.
 /// These permissions let the umask decide who can read it.
-fn readable() -> fs::Permissions {
+fn report_permissions() -> fs::Permissions {
     use std::os::unix::fs::PermissionsExt;
     fs::Permissions::from_mode(0o666)
 }
@@ -234,7 +234,7 @@ pub(crate) mod tests {
         report.environment.time = "2027-01-01T00:00:00Z".to_owned();
         let kept = output.keep_earlier(&report).unwrap().expect("another one is there");
         assert_eq!(Report::load(&kept).unwrap(), earlier);
-        assert_eq!(fs::read_dir(&kept).unwrap().count(), 1 + OTHERS.len());
+        assert_eq!(fs::read_dir(&kept).unwrap().count(), 1 + DERIVED_FILES.len());
         assert!(kept.starts_with(directory.path()) && !output.file().exists());
         // A file with the report's name is kept even if it is not a report.
         fs::write(output.file(), "notes").unwrap();

@@ -12,13 +12,13 @@ use crate::views::{Document, markdown, versus};
 
 type View = fn(&Report) -> Option<Document>;
 
-/// The lines after which a part begins, each with what is written there.
+/// The marker lines that begin a generated part of a page, each with the function that renders the part.
 const PARTS: [(&str, View); 2] = [
     ("<!-- bench-harness writes this headline. -->", versus::headline),
     ("<!-- bench-harness writes this table. -->", versus::table),
 ];
 
-/// The line before which a part ends.
+/// The marker line that ends a generated part of a page.
 const END: &str = "<!-- End of what bench-harness writes. -->";
 
 /// The largest size of a page, in bytes.

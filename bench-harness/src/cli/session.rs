@@ -130,9 +130,9 @@ impl Session<'_> {
         };
         let (runs, end) = run::run(steps, &context).await;
         drop(progress);
-        // No other failure may hide a loss.
-        let end = match (loss(&runs), end) {
-            (Some(loss), _) => Err(Failure::Lost(format!("{loss}{}", kept(work_dir, case)))),
+        // Lost writes are reported in preference to any other failure.
+        let end = match (describe_loss(&runs), end) {
+            (Some(loss), _) => Err(Failure::Lost(format!("{loss}{}", keep_work_dir(work_dir, case)))),
             (None, Err(Failure::Run(_))) if plan.nodes_max() > 0 && is_full(self.data_dir) => {
                 Err(Failure::WrongUse(format!(
                     "{case}: the disk of --data-dir {} is full: free some space, or choose another \
@@ -141,7 +141,7 @@ impl Session<'_> {
                 )))
             }
             (None, Err(Failure::Run(error))) => {
-                Err(anyhow::anyhow!("{case}: {error:#}{}", kept(work_dir, case)).into())
+                Err(anyhow::anyhow!("{case}: {error:#}{}", keep_work_dir(work_dir, case)).into())
             }
             (None, end) => end,
         };
@@ -193,7 +193,7 @@ fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
 }
 
 /// What was lost, if a run has lost writes.
-fn loss(runs: &[Run]) -> Option<String> {
+fn describe_loss(runs: &[Run]) -> Option<String> {
     let run = runs.iter().find(|run| run.has_lost())?;
     let Verified { keys, lost, differing, first, .. } = run.verified.as_ref()?;
     let what = match first {
@@ -204,7 +204,7 @@ fn loss(runs: &[Run]) -> Option<String> {
 }
 
 /// Keeps the data of the nodes that the harness has started, and returns a line that says where.
-fn kept(work_dir: WorkDir, case: &Case) -> String {
+fn keep_work_dir(work_dir: WorkDir, case: &Case) -> String {
     match case.system {
         System::Connected(_) => String::new(),
         _ => format!("\nthe nodes' data and logs are kept in {}", work_dir.keep().display()),
@@ -225,7 +225,7 @@ mod tests {
         lossy.verified = Some(Verified { keys: 99_512, lost: 1, first, ..Verified::default() });
         let work_dir = WorkDir::new(parent.path()).unwrap();
         let path = work_dir.path().to_owned();
-        let what = loss(&[lossy]).unwrap() + &kept(work_dir, &case(2));
+        let what = describe_loss(&[lossy]).unwrap() + &keep_work_dir(work_dir, &case(2));
         assert!(what.contains("1 of 99512 keys") && what.contains("node 3, key 5: gone"), "{what}");
         assert!(path.is_dir() && what.ends_with(&path.display().to_string()), "{what}");
     }
@@ -234,7 +234,7 @@ mod tests {
     fn a_difference_between_replicas_is_a_loss() {
         let mut differing = run(2);
         differing.verified = Some(Verified { differing: vec![2], ..Verified::default() });
-        assert!(loss(&[run(2)]).is_none() && loss(&[run(2), differing]).is_some());
+        assert!(describe_loss(&[run(2)]).is_none() && describe_loss(&[run(2), differing]).is_some());
     }
 
     #[test]

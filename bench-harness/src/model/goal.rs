@@ -19,7 +19,7 @@ pub struct LatencyGoal {
 }
 
 /// The name of each percentile on the command line.
-const GOALS: [(&str, Percentile); 5] = [
+const PERCENTILE_NAMES: [(&str, Percentile); 5] = [
     ("p50", Percentile::P50),
     ("p90", Percentile::P90),
     ("p99", Percentile::P99),
@@ -35,7 +35,7 @@ impl LatencyGoal {
 
     /// The name of the percentile.
     pub fn name(&self) -> &'static str {
-        GOALS.into_iter().find(|(_, percentile)| *percentile == self.percentile).expect("all are listed").0
+        PERCENTILE_NAMES.into_iter().find(|(_, percentile)| *percentile == self.percentile).expect("all are listed").0
     }
 }
 
@@ -59,7 +59,7 @@ impl FromStr for LatencyGoal {
             || format!("{text:?} is not a goal: write for example p99=5ms, with p50, p90, p99, p99.9 or max");
         let (name, at_most) = text.split_once('=').ok_or_else(advice)?;
         let (_, percentile) =
-            GOALS.into_iter().find(|(known, _)| *known == name.trim()).ok_or_else(advice)?;
+            PERCENTILE_NAMES.into_iter().find(|(known, _)| *known == name.trim()).ok_or_else(advice)?;
         let at_most = parse_duration(at_most.trim())?;
         if at_most.is_zero() {
             return Err(advice());

@@ -37,7 +37,7 @@ const DURATION_HOURS_MAX: f64 = 1_000.0;
 /// would be unclear. The error tells the user what to write.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let advice = || format!("{text:?} is not a duration: write a number and a unit, like 10s, 100ms or 2m");
-    let (number, unit) = split(text).ok_or_else(advice)?;
+    let (number, unit) = split_number_and_unit(text).ok_or_else(advice)?;
     let (_, unit_us) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(advice)?;
     let micros = number * *unit_us as f64;
     if micros > DURATION_HOURS_MAX * 3.6e9 {
@@ -68,7 +68,7 @@ pub fn format_duration(duration: Duration) -> String {
 /// write.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let advice = || format!("{text:?} is not a size: write a number and a unit, like 100B, 1KiB or 1MB");
-    let (number, unit) = split(text).ok_or_else(advice)?;
+    let (number, unit) = split_number_and_unit(text).ok_or_else(advice)?;
     let (_, unit_bytes) =
         SIZE_UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit)).ok_or_else(advice)?;
     let bytes = number * *unit_bytes as f64;
@@ -92,7 +92,7 @@ pub fn parse_rate(text: &str) -> Result<u64, String> {
     let refused = |why| format!("{text:?} {why}: write for example 10MB/s for bytes, or 80Mbit/s for bits");
     let advice = || refused("is not a rate");
     let amount = text.strip_suffix("/s").or_else(|| text.strip_suffix("ps"));
-    let (number, unit) = amount.and_then(split).ok_or_else(advice)?;
+    let (number, unit) = amount.and_then(split_number_and_unit).ok_or_else(advice)?;
     let (prefix, counted) = unit.split_at(unit.find(['b', 'B']).unwrap_or(0));
     let (_, factor) =
         RATE_PREFIXES.iter().find(|(name, _)| name.eq_ignore_ascii_case(prefix)).ok_or_else(advice)?;
@@ -116,7 +116,7 @@ pub fn format_bytes(bytes: u64) -> String {
 }
 
 /// Splits a text such as `10ms` into its number and its unit. The number has no sign.
-fn split(text: &str) -> Option<(f64, &str)> {
+fn split_number_and_unit(text: &str) -> Option<(f64, &str)> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let number: f64 = text[..end].parse().ok()?;

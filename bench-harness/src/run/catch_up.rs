@@ -23,14 +23,14 @@ pub(super) fn catch_ups<'a>(
     };
     let mut found = Vec::new();
     for (number, InjectedFault { t_s, action, .. }) in injected.iter().enumerate() {
-        for node in let_go(action, nodes) {
+        for node in nodes_released_by(action, nodes) {
             let usual =
                 most_before(node).or_else(|| nodes.iter().filter_map(|other| most_before(*other)).max());
             let usual = usual.unwrap_or(0);
             // A new leader does not know what a follower lacks until the follower has answered. Until then,
             // the leader counts only the entries since its own election. So the last sample of the lag may be
             // too low, and the highest sample since the fault began is used instead.
-            let held_up = injected[..number].iter().rfind(|earlier| names(&earlier.action, node));
+            let held_up = injected[..number].iter().rfind(|earlier| action_targets_node(&earlier.action, node));
             let since_s = held_up.map_or(first_s, |fault| fault.t_s);
             let meanwhile = samples(node).iter().filter(|sample| (since_s..=*t_s).contains(&sample.t_s));
             let Some(then) = meanwhile.max_by_key(|sample| sample.entries) else { continue };
@@ -45,13 +45,13 @@ pub(super) fn catch_ups<'a>(
     found
 }
 
-fn names(action: &Action, node: u8) -> bool {
+fn action_targets_node(action: &Action, node: u8) -> bool {
     action.nodes().contains(&FaultTarget::Node(node))
 }
 
 /// Returns the nodes that can catch up after this action, because it ends a fault of theirs. Empty if it ends
 /// no fault.
-fn let_go(action: &Action, nodes: &[u8]) -> Vec<u8> {
+fn nodes_released_by(action: &Action, nodes: &[u8]) -> Vec<u8> {
     match action {
         Action::Resume(FaultTarget::Node(node))
         | Action::Restart(FaultTarget::Node(node))

@@ -20,10 +20,10 @@ use crate::systems::generator::{Journal, Notes};
 use crate::systems::resources::{Sample, Snapshot};
 
 /// Time between two checks whether a fault is due, or whether the harness was asked to stop.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// After this time a load has the figures of its first second.
-const FIRST_FIGURES: Duration = Duration::from_millis(1_500);
+/// A load has reported the rate and latency of its first second by this time after its start.
+const FIRST_FIGURES_DELAY: Duration = Duration::from_millis(1_500);
 
 /// The state of a system at the beginning or at the end of a run.
 pub(super) struct SystemState {
@@ -48,23 +48,23 @@ impl Stage {
         let journal = || Journal::new(&case.load, Instant::now());
         let notes = (!case.faults.is_empty()).then(|| self.generator.note(Notes::new(journal())));
         if !case.load.warmup.is_zero() {
-            let (control, since) = self.begin(case, case.load.warmup, context).await;
+            let (control, since) = self.begin_load(case, case.load.warmup, context).await;
             self.observe(&control, since, case.load.warmup, None, context).await?;
             self.record = Some(self.finish_load(context).await?.record);
         }
         context.interrupt.check()?;
 
-        // The pulse would take its share of a slow link or disk.
+        // The extra writes that time a failover would burden a slow link or disk, so only other faults get them.
         let can_fail_over =
             case.faults.iter().any(|fault| !fault.action.is_end() && !fault.action.is_slowness());
         let nodes = self.system.nodes().filter(|_| can_fail_over);
         let pulse = nodes.map(|nodes| pulse::start(nodes, self.orders.clone())).transpose()?;
         self.system.take_receipts();
-        let mut tally = Tally::new(step, case, self.system.nodes(), self.state().await, notes.clone());
-        // The journal forgets the warm-up.
+        let mut tally = Tally::new(step, case, self.system.nodes(), self.system_state().await, notes.clone());
+        // A new journal replaces the one that has recorded the calls of the warm-up.
         notes.iter().for_each(|notes| *notes.journal() = journal());
         self.orders.give(Order::Measure(step.case));
-        let (control, since) = self.begin(case, case.load.duration, context).await;
+        let (control, since) = self.begin_load(case, case.load.duration, context).await;
         let mut observed = self.observe(&control, since, case.load.duration, Some(&mut tally), context).await;
         tally.surges.iter().for_each(|surge| surge.generator.stop());
         self.orders.give(if case.faults.is_empty() { Order::Wait } else { Order::Stop });
@@ -74,7 +74,7 @@ impl Stage {
 
         // Calls that are still unanswered can succeed on slow links and disks, but not while nodes are stopped or
         // cut off. What the nodes do after such a fault has ended is no part of the run.
-        let early = if case.faults.is_empty() { None } else { Some(self.state().await) };
+        let early = if case.faults.is_empty() { None } else { Some(self.system_state().await) };
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.end_standstills(cluster))?;
         if observed.is_ok() {
             observed = self.drain(case.load.deadline, context).await;
@@ -83,7 +83,7 @@ impl Stage {
         for surge in std::mem::take(&mut tally.surges) {
             surge.add_to(&mut load).await?;
         }
-        let end = if let Some(early) = early { early } else { self.state().await };
+        let end = if let Some(early) = early { early } else { self.system_state().await };
 
         let pulse = pulse.map(|pulse| pulse.finish()).transpose()?.unwrap_or_default();
         let pulse: Vec<_> = pulse.into_iter().filter_map(|at| at.checked_duration_since(since)).collect();
@@ -97,7 +97,7 @@ impl Stage {
     }
 
     /// Begins a load. Returns its handle, and when it began.
-    async fn begin(&mut self, case: &Case, length: Duration, context: &RunContext<'_>) -> (Control, Instant) {
+    async fn begin_load(&mut self, case: &Case, length: Duration, context: &RunContext<'_>) -> (Control, Instant) {
         let control = self.generator.begin(&case.load, length, context.plan.seed, self.record.take());
         while control.measuring_since().is_none() && !self.generator.is_idle() {
             Timer::after(Duration::from_millis(1)).await;
@@ -118,16 +118,16 @@ impl Stage {
         let (end, mut shown) = (since + length, since);
         while shown < end && !self.generator.is_idle() && !context.interrupt.requested() {
             self.system.watch().await?;
-            let mut wake = end.min(Instant::now() + LOOK);
+            let mut wake = end.min(Instant::now() + POLL_INTERVAL);
             if let Some(tally) = &mut tally {
                 tally.sampler.sample_if_due(since).await;
-                self.inject(tally, control, since, context.plan.seed).await?;
+                self.inject_due_faults(tally, control, since, context.plan.seed).await?;
                 wake = self.faults.next_at().map_or(wake, |at| wake.min(since + at)).min(tally.sampler.next);
             }
             Timer::at(wake).await;
             let (now, live) = (Instant::now(), control.live());
             let warming = || LoadState { is_warmup: true, live, ..LoadState::default() };
-            let has_just_begun = now < since + FIRST_FIGURES;
+            let has_just_begun = now < since + FIRST_FIGURES_DELAY;
             let state =
                 || LoadState { has_just_begun, ..tally.as_ref().map_or_else(warming, |its| its.shown(live)) };
             context.progress.advance(now - shown, state);
@@ -142,7 +142,7 @@ impl Stage {
     }
 
     /// Carries out the faults that are due.
-    async fn inject(
+    async fn inject_due_faults(
         &mut self,
         tally: &mut Tally<'_>,
         load: &Control,
@@ -184,7 +184,7 @@ impl Stage {
         Ok(())
     }
 
-    async fn state(&self) -> SystemState {
+    async fn system_state(&self) -> SystemState {
         // Nodes that answer do so at once, but the wait for a silent one is long.
         let (at, statuses) = (Instant::now(), self.system.statuses().await);
         SystemState { at, statuses, resources: Snapshot::take(self.system.processes()) }

@@ -1,7 +1,7 @@
 //! Computes what each fault did to the writes.
 //!
 //! If writes stop or fail, the latest fault counts as the reason. But a fault also affects writes that were
-//! sent shortly before it. So gaps and failures that begin up to [`SHORTLY`] before a fault belong to that
+//! sent shortly before it. So gaps and failures that begin up to [`FAULT_MARGIN`] before a fault belong to that
 //! fault, too.
 
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::systems::generator::Journal;
 
 /// A fault may affect writes that were sent up to this long before it. This is longer than a write usually
 /// takes, and shorter than the time between two faults.
-const SHORTLY: Duration = Duration::from_millis(100);
+const FAULT_MARGIN: Duration = Duration::from_millis(100);
 
 /// Returns what each fault did to the writes, in the order of the faults. `pulse` has the times at which the
 /// small extra writes of [`pulse`](super::probes::pulse) were acknowledged.
@@ -31,7 +31,7 @@ pub(super) fn effects(
     let gaps = common_gaps(&load.gaps, pulse, load.elapsed);
     let effect = |(number, fault): (usize, &InjectedFault)| {
         let next = injected.get(number + 1).map(|next| next.began);
-        let failed = load.failed_writes.iter().filter(|failed| reason(injected, failed) == Some(number));
+        let failed = load.failed_writes.iter().filter(|failed| causing_fault(injected, failed) == Some(number));
         let (refused, unknown) = failed
             .fold((0, 0), |(refused, unknown), failed| (refused + failed.refused, unknown + failed.unknown));
         let longest_s = |gaps| longest_gap(gaps, load.elapsed, fault.began, next).map(rounded_s);
@@ -81,26 +81,26 @@ fn longest_gap(gaps: &[Gap], elapsed: Duration, fault: Duration, next: Option<Du
     let mut longest = Duration::ZERO;
     for gap in gaps {
         let end = gap.end.unwrap_or(elapsed);
-        let is_of_next = gap.begin > fault + SHORTLY
-            && next.is_some_and(|next| gap.begin + SHORTLY >= next && end >= next);
+        let is_of_next = gap.begin > fault + FAULT_MARGIN
+            && next.is_some_and(|next| gap.begin + FAULT_MARGIN >= next && end >= next);
         if end < fault || is_of_next {
             continue;
         }
         // This gap began before the fault or shortly after it, and lasted until the end of the run. So no
         // write was acknowledged after the fault, apart from answers that were already on their way.
-        if gap.end.is_none() && gap.begin <= fault + SHORTLY {
+        if gap.end.is_none() && gap.begin <= fault + FAULT_MARGIN {
             return None;
         }
-        let begin = if gap.begin + SHORTLY >= fault { gap.begin } else { fault };
+        let begin = if gap.begin + FAULT_MARGIN >= fault { gap.begin } else { fault };
         longest = longest.max(end - begin);
     }
     Some(longest)
 }
 
 /// The position of the fault that made these writes fail. None if they failed before the first fault.
-fn reason(injected: &[InjectedFault], failed: &FailedWrites) -> Option<usize> {
+fn causing_fault(injected: &[InjectedFault], failed: &FailedWrites) -> Option<usize> {
     let began_in_time = |fault: &InjectedFault| fault.began <= failed.last_ended;
-    let latest = |fault: &InjectedFault| began_in_time(fault) && fault.began <= failed.first_sent + SHORTLY;
+    let latest = |fault: &InjectedFault| began_in_time(fault) && fault.began <= failed.first_sent + FAULT_MARGIN;
     injected.iter().rposition(latest).or_else(|| injected.iter().position(began_in_time))
 }
 
@@ -116,7 +116,7 @@ fn new_leader(leaders: &[LeaderSeen], fault: Duration, next: Option<Duration>) -
 /// Seconds from a fault until all followers that fell behind because of it had caught up. None if no follower
 /// had to catch up, or if the run ended earlier. `later` has the faults after this one.
 fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[CatchUp]) -> Option<f64> {
-    let end = later.iter().find(|later| !fault.action.is_end() && ends(&later.action, &fault.action))?;
+    let end = later.iter().find(|later| !fault.action.is_end() && ends_fault(&later.action, &fault.action))?;
     let held_up = fault.action.nodes();
     let mut latest_s: Option<f64> = None;
     for catch_up in catch_ups {
@@ -129,7 +129,7 @@ fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[Catc
 }
 
 /// Whether `action` ends what `fault` has done to a node.
-fn ends(action: &Action, fault: &Action) -> bool {
+fn ends_fault(action: &Action, fault: &Action) -> bool {
     match (fault, action) {
         (Action::Kill(node), Action::Restart(back))
         | (Action::Pause(node), Action::Resume(back))
@@ -224,7 +224,7 @@ mod tests {
         let faults = [injected(1.0, "pause 2"), injected(2.5, "kill 1"), injected(5.0, "restart 1")];
         let position = |first_ms, last_ms| {
             let (first_sent, last_ended) = (ms(first_ms), ms(last_ms));
-            reason(&faults, &FailedWrites { first_sent, last_ended, refused: 1, unknown: 0 })
+            causing_fault(&faults, &FailedWrites { first_sent, last_ended, refused: 1, unknown: 0 })
         };
         assert_eq!(position(400, 420), None);
         assert_eq!(position(400, 1_200), Some(0), "a slow write");

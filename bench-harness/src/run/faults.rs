@@ -116,7 +116,7 @@ impl Faults {
         if !is_due || fault.action.nodes().into_iter().any(|node| named.number(node).is_none()) {
             return None;
         }
-        // A surge between a fault and its end must not change which node is meant.
+        // A load surge between a fault and its end must not change which nodes `leader` and `follower` stand for.
         if !matches!(fault.action, Action::Surge(_)) {
             self.named = named;
         }

@@ -17,7 +17,7 @@ use smol::Timer;
 use crate::model::failure::Failure;
 
 /// How often waiting code checks for a request to stop.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Whether the harness was asked to stop. Clones share this state.
 #[derive(Clone, Debug, Default)]
@@ -63,7 +63,7 @@ impl Interrupt {
         let work = async { work.await.map_err(Into::into) };
         let interrupted = async {
             while !self.requested() {
-                Timer::after(POLL).await;
+                Timer::after(POLL_INTERVAL).await;
             }
             Err(Failure::Interrupted)
         };

@@ -70,7 +70,7 @@ pub async fn run(steps: &[Step], context: &RunContext<'_>) -> (Vec<Run>, Result<
         match stage.end(&mut runs, context).await {
             Ok(()) => {}
             Err(error) if end.is_ok() && !runs.iter().any(Run::has_lost) => end = Err(error.into()),
-            // A loss, or what ended the measurement, is the error. What is left in a cluster is told, too.
+            // Lost writes or an earlier failure stay the main error, so a failed clean-up is only a warning.
             Err(error) => context.progress.warn(format!("{error:#}")),
         }
     }
@@ -78,7 +78,7 @@ pub async fn run(steps: &[Step], context: &RunContext<'_>) -> (Vec<Run>, Result<
     (runs, end)
 }
 
-/// Starts the systems, which it leaves in `stages` with their runs, and measures them.
+/// Starts the systems and measures them. The systems and their runs stay in `stages`, even after a failure.
 async fn measure(steps: &[Step], stages: &mut Vec<Stage>, context: &RunContext<'_>) -> Result<(), Failure> {
     let plan = context.plan;
     let clusters = plan.clusters(steps.iter().map(|step| step.case));

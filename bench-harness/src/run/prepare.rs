@@ -16,7 +16,7 @@ use crate::systems::resources::{Resources, Snapshot};
 const FILL_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// How often to check whether all keys are written.
-const LOOK: Duration = Duration::from_millis(5);
+const FILL_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A process rests if in this time it uses less than [`REST_CPU_SHARE`] of a core, and writes less than
 /// [`REST_WRITE_BYTES`] to the disk.
@@ -32,15 +32,15 @@ impl Stage {
     pub(super) async fn prepare(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
         if case.preparation == Some(Preparation::Restart) {
             let rss_empty_bytes = self.rss_at_rest().await?;
-            self.fill(case, context).await?;
+            self.write_all_keys(case, context).await?;
             let rss_filled_bytes = self.rss_at_rest().await?;
             context.progress.phase(&format!("restarting {}", case.system));
             let restart_us = self.system.restart().await?.as_micros() as u64;
             self.restart = Some(Restart { rss_empty_bytes, rss_filled_bytes, restart_us });
-            // The connections have ended with the servers.
+            // The restart has closed the load generator's connections, so a new generator is needed.
             self.generator = self.system.generator(&case.load)?;
         } else if case.is_filled() {
-            self.fill(case, context).await?;
+            self.write_all_keys(case, context).await?;
             self.rest(BACKGROUND_TIME_MAX).await?;
         }
         self.start_probes(case)
@@ -48,7 +48,7 @@ impl Stage {
 
     /// Writes every key of a load. A single client takes the keys in their order, so none is missing when as
     /// many writes have succeeded as there are keys, and none has failed.
-    async fn fill(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
+    async fn write_all_keys(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
         context.progress.phase("writing all keys");
         let load = &case.load;
         let writes = Load {
@@ -63,7 +63,7 @@ impl Stage {
         let (mut written, mut progressed) = (0, Instant::now());
         while written < load.keys && progressed.elapsed() < load.deadline && !self.generator.is_idle() {
             self.system.watch().await?;
-            Timer::after(LOOK).await;
+            Timer::after(FILL_POLL_INTERVAL).await;
             if control.acknowledged() > written {
                 (written, progressed) = (control.acknowledged(), Instant::now());
             }

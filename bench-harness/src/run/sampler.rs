@@ -19,7 +19,7 @@ use crate::systems::quorate::members;
 use crate::systems::quorate::nodes::Nodes;
 
 /// Time between two samples of the followers' lag.
-const SAMPLE: Duration = Duration::from_millis(100);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long the leader may take to answer before a sample is left out.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(200);
@@ -54,7 +54,7 @@ impl Sampler {
         }
     }
 
-    /// Takes note of the leader at the beginning of a run. It is no new leader of the measured time.
+    /// Records which node leads at the beginning of a run, without counting that as a change of leader.
     pub(super) fn begin(&mut self, statuses: &BTreeMap<u8, NodeStatus>) {
         if let Some(leader) = members::leader_of(statuses).filter(|leader| self.clients.contains_key(leader))
         {
@@ -71,13 +71,13 @@ impl Sampler {
     /// request goes to another node, as the leadership will change.
     pub(super) fn done(&mut self, action: &Action) {
         if stopped_node(action).is_some_and(|node| self.asked == Some(node)) {
-            self.look_elsewhere(None);
+            self.choose_next_node(None);
         }
     }
 
     pub(super) async fn sample_if_due(&mut self, since: Instant) {
         let Some((node, client)) = self.asked.and_then(|node| self.clients.get_key_value(&node)) else {
-            self.next = Instant::now() + SAMPLE;
+            self.next = Instant::now() + SAMPLE_INTERVAL;
             return;
         };
         if Instant::now() < self.next {
@@ -88,17 +88,17 @@ impl Sampler {
         let view = status.as_ref().map(NodeStatus::view);
         match &view {
             Some(view) if view.role == Role::Leader && view.term >= self.term => {
-                self.lead(since, node, view.term);
-                self.sample(since, &view.followers);
+                self.note_leader(since, node, view.term);
+                self.record_lag(since, &view.followers);
                 self.log_ends.push((Instant::now(), view.last));
             }
-            Some(view) => self.look_elsewhere(view.leader.as_ref().map(|hint| hint.node.get())),
-            None => self.look_elsewhere(None),
+            Some(view) => self.choose_next_node(view.leader.as_ref().map(|hint| hint.node.get())),
+            None => self.choose_next_node(None),
         }
-        self.next = (self.next + SAMPLE).max(asked);
+        self.next = (self.next + SAMPLE_INTERVAL).max(asked);
     }
 
-    fn sample(&mut self, since: Instant, followers: &[FollowerStatus<'_>]) {
+    fn record_lag(&mut self, since: Instant, followers: &[FollowerStatus<'_>]) {
         // Times of samples are rounded down, and times of actions are rounded up. So a sample that was taken
         // before an action never appears after it.
         let t_s = (since.elapsed().as_secs_f64() * 1e3).floor() / 1e3;
@@ -114,7 +114,7 @@ impl Sampler {
     }
 
     /// Records that `node` has reported to lead in `term`.
-    fn lead(&mut self, since: Instant, node: u8, term: Term) {
+    fn note_leader(&mut self, since: Instant, node: u8, term: Term) {
         self.leads = true;
         self.asked = Some(node);
         if term > self.term {
@@ -126,7 +126,7 @@ impl Sampler {
 
     /// Selects the node to ask next. This is `hint`, the leader according to the node that was asked last, or
     /// else the next node in turn.
-    fn look_elsewhere(&mut self, hint: Option<u8>) {
+    fn choose_next_node(&mut self, hint: Option<u8>) {
         self.leads = false;
         let hint = hint.filter(|hint| self.asked != Some(*hint) && self.clients.contains_key(hint));
         let after = self.asked.and_then(|asked| self.clients.range(asked + 1..).next());
@@ -137,7 +137,7 @@ impl Sampler {
     /// Records which node led at the end of the measured time.
     pub(super) fn see_leader(&mut self, since: Instant, statuses: &BTreeMap<u8, NodeStatus>) {
         if let Some(leader) = members::leader_of(statuses) {
-            self.lead(since, leader, statuses[&leader].view().term);
+            self.note_leader(since, leader, statuses[&leader].view().term);
         }
     }
 

@@ -8,7 +8,7 @@ use super::stage::Stage;
 use crate::model::failure::Failure;
 use crate::model::report::{Slice, tenths};
 
-/// Gives each run of these stages a slice in every round.
+/// Loads the cases in turn, in short time slices. Each round gives every case one slice, in random order.
 pub(super) async fn measure(stages: &mut [Stage], context: &RunContext<'_>) -> Result<(), Failure> {
     let plan = context.plan;
     let runs = stages.iter().enumerate().flat_map(|(stage, its)| {

@@ -1,7 +1,7 @@
 //! Searches for the highest rate that meets a latency goal, and gives no answer if the results contradict
 //! each other.
 //!
-//! The search begins with the rate `FIRST`. It doubles the rate until one misses the goal, or halves it until
+//! The search begins with the rate `FIRST_RATE`. It doubles the rate until one misses the goal, or halves it until
 //! one meets the goal. Then it narrows the gap between the highest rate that kept the goal and the lowest one
 //! that missed it. A rate that misses the goal is tried again, and counts as missed only if it misses the
 //! goal twice.
@@ -19,18 +19,18 @@ use crate::model::report::{Goal, Percentile, Trial};
 use crate::model::units::{show_count, show_us};
 
 /// The first rate that is tried, in calls per second.
-const FIRST: f64 = 1_000.0;
+const FIRST_RATE: f64 = 1_000.0;
 
 /// The search ends when the lowest rate that missed the goal is at most this many times the highest rate that
 /// met it.
-const CLOSE: f64 = 1.05;
+const CONVERGED_RATIO: f64 = 1.05;
 
 /// The search treats it as a contradiction if a rate meets the latency goal although a much lower rate missed
 /// it. "Much lower" means by at least this factor. Between closer rates, such a result may be chance.
-const APART: f64 = 1.5;
+const CONTRADICTION_RATIO: f64 = 1.5;
 
 /// A rate is not tried again once it has met the latency goal this often, or missed the goal this often.
-const TRIES: u32 = 2;
+const TRIES_FOR_VERDICT: u32 = 2;
 
 /// If the runs of a search contradict each other, the search begins again. After this many searches, it gives
 /// up.
@@ -40,11 +40,11 @@ const SEARCHES_MAX: u32 = 2;
 const TRIALS_MAX: u32 = 60;
 
 /// Lowest and highest rate that are tried.
-const RATES: (f64, f64) = (1.0, 5_000_000.0);
+const RATE_RANGE: (f64, f64) = (1.0, 5_000_000.0);
 
 /// Safety factor for the number of calls that a run is planned to make. Calls are scheduled at random times,
 /// so a run can get fewer than planned.
-const SPARE: f64 = 1.1;
+const CALLS_SAFETY_FACTOR: f64 = 1.1;
 
 /// Longest run of a search, unless the user asked for longer ones. At low rates, runs are made longer so that
 /// they have enough calls.
@@ -72,15 +72,15 @@ struct Tally {
 
 impl Default for Search {
     fn default() -> Self {
-        Self::new(RATES.0)
+        Self::new(RATE_RANGE.0)
     }
 }
 
 impl Search {
     /// A search that tries no rate below `lowest`.
     pub fn new(lowest: f64) -> Self {
-        let lowest = three_digits(lowest.clamp(RATES.0, RATES.1));
-        let first = FIRST.max(lowest);
+        let lowest = three_digits(lowest.clamp(RATE_RANGE.0, RATE_RANGE.1));
+        let first = FIRST_RATE.max(lowest);
         Self { lowest, first, tallies: Vec::new(), checked: Vec::new(), trials: 0, contradictions: 0 }
     }
 
@@ -90,20 +90,20 @@ impl Search {
             return None;
         }
         let open = self.tallies.iter().find(|tally| tally.verdict().is_none());
-        open.map(|tally| tally.rate).or_else(|| self.narrow()).or_else(|| self.check())
+        open.map(|tally| tally.rate).or_else(|| self.next_search_rate()).or_else(|| self.next_check_rate())
     }
 
     /// Records whether a rate kept the goal.
     pub fn tried(&mut self, rate: f64, kept: bool) {
-        match self.narrow() {
+        match self.next_search_rate() {
             Some(_) => self.checked.clear(),
             None => self.checked.push(rate),
         }
         self.trials += 1;
-        count(&mut self.tallies, rate, kept);
+        count_trial(&mut self.tallies, rate, kept);
         if contradiction(&self.tallies).is_some() {
             *self = Self {
-                first: self.kept().map_or(self.first, |best| best.rate),
+                first: self.highest_kept().map_or(self.first, |best| best.rate),
                 trials: self.trials,
                 contradictions: self.contradictions + 1,
                 ..Self::new(self.lowest)
@@ -113,7 +113,7 @@ impl Search {
 
     /// The highest rate that kept the goal. None if no rate did, or if the runs contradict each other.
     pub fn best(&self) -> Option<f64> {
-        self.kept().map(|best| best.rate).filter(|_| !self.has_given_up())
+        self.highest_kept().map(|best| best.rate).filter(|_| !self.has_given_up())
     }
 
     fn has_given_up(&self) -> bool {
@@ -123,38 +123,38 @@ impl Search {
     /// The next rate to try: between the highest rate that kept the goal and the lowest rate that missed it.
     /// If all rates so far kept the goal, a higher rate is tried, and if all missed it, a lower one. None if
     /// the two rates are close enough, or if the lowest or highest possible rate was tried.
-    fn narrow(&self) -> Option<f64> {
-        let rate = match (self.kept().map(|best| best.rate), self.missed()) {
+    fn next_search_rate(&self) -> Option<f64> {
+        let rate = match (self.highest_kept().map(|best| best.rate), self.lowest_missed()) {
             (None, None) => self.first,
             (Some(kept), None) => kept * 2.0,
             (None, Some(missed)) => missed / 2.0,
-            (Some(kept), Some(missed)) if missed / kept <= CLOSE => return None,
+            (Some(kept), Some(missed)) if missed / kept <= CONVERGED_RATIO => return None,
             (Some(kept), Some(missed)) => (kept * missed).sqrt(),
         };
-        let rate = three_digits(rate.clamp(self.lowest, RATES.1));
+        let rate = three_digits(rate.clamp(self.lowest, RATE_RANGE.1));
         self.tallies.iter().all(|tally| tally.rate != rate).then_some(rate)
     }
 
     /// The next rate to try in order to check the result of the search: the found rate itself, a lower and a
     /// higher one.
-    fn check(&self) -> Option<f64> {
-        let best = self.kept()?;
-        if best.kept < TRIES {
+    fn next_check_rate(&self) -> Option<f64> {
+        let best = self.highest_kept()?;
+        if best.kept < TRIES_FOR_VERDICT {
             return Some(best.rate);
         }
-        let others = [Some(best.rate / APART), self.missed().map(|missed| missed * APART)];
+        let others = [Some(best.rate / CONTRADICTION_RATIO), self.lowest_missed().map(|missed| missed * CONTRADICTION_RATIO)];
         let mut others = others.into_iter().flatten().map(three_digits);
-        others.find(|rate| (self.lowest..=RATES.1).contains(rate) && !self.checked.contains(rate))
+        others.find(|rate| (self.lowest..=RATE_RANGE.1).contains(rate) && !self.checked.contains(rate))
     }
 
     /// The highest of the rates that have kept the goal so far.
-    fn kept(&self) -> Option<Tally> {
+    fn highest_kept(&self) -> Option<Tally> {
         let kept = self.tallies.iter().filter(|tally| tally.verdict() == Some(true)).copied();
         kept.max_by(|one, other| one.rate.total_cmp(&other.rate))
     }
 
     /// The lowest of the rates that have missed the goal so far.
-    fn missed(&self) -> Option<f64> {
+    fn lowest_missed(&self) -> Option<f64> {
         let missed = self.tallies.iter().filter(|tally| tally.verdict() == Some(false));
         missed.map(|tally| tally.rate).reduce(f64::min)
     }
@@ -164,14 +164,14 @@ impl Tally {
     /// Whether the rate meets the goal. None if it must be tried again.
     fn verdict(&self) -> Option<bool> {
         match (self.kept, self.missed) {
-            (_, 0) | (TRIES.., _) => Some(true),
-            (_, TRIES..) => Some(false),
+            (_, 0) | (TRIES_FOR_VERDICT.., _) => Some(true),
+            (_, TRIES_FOR_VERDICT..) => Some(false),
             _ => None,
         }
     }
 }
 
-fn count(tallies: &mut Vec<Tally>, rate: f64, kept: bool) {
+fn count_trial(tallies: &mut Vec<Tally>, rate: f64, kept: bool) {
     let position = tallies.iter().position(|tally| tally.rate == rate).unwrap_or_else(|| {
         tallies.push(Tally { rate, kept: 0, missed: 0 });
         tallies.len() - 1
@@ -185,46 +185,46 @@ fn count(tallies: &mut Vec<Tally>, rate: f64, kept: bool) {
 /// The lowest rate that missed the goal and the highest one that met it, if they contradict each other.
 fn contradiction(tallies: &[Tally]) -> Option<(f64, f64)> {
     let rates = |is_so: fn(&&Tally) -> bool| tallies.iter().filter(is_so).map(|tally| tally.rate);
-    let missed = rates(|tally| tally.missed >= TRIES).reduce(f64::min)?;
+    let missed = rates(|tally| tally.missed >= TRIES_FOR_VERDICT).reduce(f64::min)?;
     let kept = rates(|tally| tally.kept > 0).reduce(f64::max)?;
-    // The rates are rounded, so two rates that contradict each other may be slightly closer than `APART`.
-    (kept * CLOSE >= missed * APART).then_some((missed, kept))
+    // The rates are rounded, so two rates that contradict each other may be slightly closer than `CONTRADICTION_RATIO`.
+    (kept * CONVERGED_RATIO >= missed * CONTRADICTION_RATIO).then_some((missed, kept))
 }
 
 /// The result of a search in one sentence.
 pub fn sentence(goal: &Goal) -> String {
     let Goal { goal, per_second, trials } = goal;
     let mut tallies = Vec::new();
-    trials.iter().for_each(|trial| count(&mut tallies, trial.asked_per_second, trial.kept));
+    trials.iter().for_each(|trial| count_trial(&mut tallies, trial.asked_per_second, trial.kept));
     tallies.sort_by(|one, other| one.rate.total_cmp(&other.rate));
     let met_in = |tally: &Tally| format!("{} of {}", tally.kept, tally.kept + tally.missed);
     if let Some(best) = per_second {
         let answer = tallies.iter().find(|tally| tally.rate == *best);
         let next = tallies.iter().find(|tally| tally.rate > *best && tally.missed > tally.kept);
         let runs = answer.map(|tally| format!(", which met it in {} runs", met_in(tally)));
-        let next = next.map(|tally| format!("; {} met it in {}", calls(tally.rate), met_in(tally)));
+        let next = next.map(|tally| format!("; {} met it in {}", show_rate(tally.rate), met_in(tally)));
         let [runs, next] = [runs, next].map(Option::unwrap_or_default);
-        return format!("The maximum throughput that meets {goal} is {}{runs}{next}.", calls(*best));
+        return format!("The maximum throughput that meets {goal} is {}{runs}{next}.", show_rate(*best));
     }
     if let Some((missed, kept)) = contradiction(&tallies) {
         return format!(
             "There is no answer for {goal}, as {} met it and {} missed it: search again on a quiet machine, or \
              with a longer --duration.",
-            calls(kept),
-            calls(missed)
+            show_rate(kept),
+            show_rate(missed)
         );
     }
     let lowest = trials.iter().min_by(|one, other| one.asked_per_second.total_cmp(&other.asked_per_second));
     match (lowest, tallies.iter().rfind(|tally| tally.kept > 0)) {
         (Some(trial), None) => format!(
             "No rate that was tried meets {goal}: the lowest was {}, with {}.",
-            calls(trial.asked_per_second),
+            show_rate(trial.asked_per_second),
             outcome(goal, trial)
         ),
         (_, Some(best)) => {
             format!(
                 "There is no answer for {goal} yet: {} met it in {} runs, and more runs are needed.",
-                calls(best.rate),
+                show_rate(best.rate),
                 met_in(best)
             )
         }
@@ -243,7 +243,7 @@ pub fn outcome(goal: &str, trial: &Trial) -> String {
     }
 }
 
-fn calls(rate: f64) -> String {
+fn show_rate(rate: f64) -> String {
     if rate < 100.0 {
         format!("{rate} calls/s")
     } else {
@@ -269,7 +269,7 @@ impl RunLength {
         // The goal is about the latency of writes, or of reads if there are no writes. Only these calls
         // count.
         let counted = if load.reads < 1.0 { 1.0 - load.reads } else { 1.0 };
-        Self { asked: load.duration, calls: needed / counted * SPARE }
+        Self { asked: load.duration, calls: needed / counted * CALLS_SAFETY_FACTOR }
     }
 
     /// How long to measure this rate.
@@ -317,7 +317,7 @@ mod tests {
         for limit in [1.0, 1.5, 17.0, 999.0, 1_000.0, 1_001.0, 37_123.0, 900_000.0, 9e6] {
             let (search, _) = search(|rate, _| rate <= limit);
             let best = search.best().expect("some rate keeps it");
-            assert!(best <= limit && best * 1.06 >= limit.min(RATES.1), "{best} of {limit}");
+            assert!(best <= limit && best * 1.06 >= limit.min(RATE_RANGE.1), "{best} of {limit}");
             assert!(search.trials <= TRIALS_MAX / 2 + 2, "{}", search.trials);
         }
     }

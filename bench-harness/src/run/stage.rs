@@ -20,7 +20,7 @@ use crate::systems::{self, RunningSystem};
 const INTERRUPTED_MAX: Duration = Duration::from_secs(5);
 
 /// How often to check whether the last calls have ended.
-const LOOK: Duration = Duration::from_millis(4);
+const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
 /// With the pauses between their slices, distant clusters take up to this many times as long as their load.
 const SLICES_SLOWDOWN: u32 = 10;
@@ -29,9 +29,9 @@ pub(super) struct Stage {
     pub(super) system: Box<dyn RunningSystem>,
     pub(super) generator: Generator,
     pub(super) faults: Faults,
-    /// All writes so far. The generator has them during a load.
+    /// The record of all writes so far. None during a load, when the load generator owns the record.
     pub(super) record: Option<Record>,
-    /// What the preparation has measured.
+    /// The restart time and memory use, if the servers were restarted before the load.
     pub(super) restart: Option<Restart>,
     pub(super) orders: Orders,
     /// The runs so far. They count as interrupted until they are verified.
@@ -72,9 +72,9 @@ impl Stage {
     /// Makes the system ready for a load of `case`.
     pub(super) async fn settle(&mut self, case: &Case, context: &RunContext<'_>) -> Result<(), Failure> {
         context.interrupt.or(self.system.catch_up()).await?;
-        // A change of the quorum is not dropped at an interrupt, as it could then overtake its undoing.
+        // Ctrl-C must not cancel a quorum change, which could then take effect after the quorum is restored.
         self.system.settle(case).await?;
-        // The first writes would otherwise wait behind that change at a slow follower.
+        // The first writes would otherwise queue after the quorum change at a slow follower.
         context.interrupt.or(self.system.catch_up()).await
     }
 
@@ -83,7 +83,7 @@ impl Stage {
         let deadline = Instant::now() + time;
         while !self.generator.is_idle() && Instant::now() < deadline && !context.interrupt.requested() {
             self.system.watch().await?;
-            Timer::after(LOOK).await;
+            Timer::after(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -93,8 +93,8 @@ impl Stage {
         self.generator.stop();
         let mut interrupted = Duration::ZERO;
         while !self.generator.is_idle() && interrupted < INTERRUPTED_MAX {
-            Timer::after(LOOK).await;
-            interrupted += if context.interrupt.requested() { LOOK } else { Duration::ZERO };
+            Timer::after(POLL_INTERVAL).await;
+            interrupted += if context.interrupt.requested() { POLL_INTERVAL } else { Duration::ZERO };
         }
         if !self.generator.is_idle() {
             self.undo_faults()?;
@@ -117,7 +117,7 @@ impl Stage {
 
     /// Ends the system, and moves its runs to `runs`.
     pub(super) async fn end(mut self, runs: &mut Vec<Run>, context: &RunContext<'_>) -> anyhow::Result<()> {
-        // The load and the probes still run only after a failure, and that is the one to tell.
+        // The load and the probes still run here only after a failure. That failure is reported, not this error.
         let _ = self.stop_writing().await;
         for mut run in self.runs {
             run.restart = self.restart;

@@ -11,15 +11,15 @@ use crate::model::report::Stop;
 /// A report keeps this many stops of a run.
 const STOPS_MAX: usize = 32;
 
-/// The stops of a load without a journal. They can be too long by the time between two calls.
+/// Estimates when writes stopped in a load without a journal. A stop can be too long by the time between two calls.
 pub(super) fn of_writes(load: &load::Report) -> Vec<Gap> {
     let call_max = Duration::from_nanos(load.writes.service_ns.max());
-    let stops = load.gaps.iter().map(|gap| within(*gap, load.elapsed, call_max, &load.failed_writes));
+    let stops = load.gaps.iter().map(|gap| stop_in_gap(*gap, load.elapsed, call_max, &load.failed_writes));
     stops.filter(|stop| length(stop, load.elapsed) >= GAP_MIN).collect()
 }
 
-/// A gap between two acknowledgements is a stop from its first write on. That one has failed, or waited to the end.
-fn within(gap: Gap, elapsed: Duration, call_max: Duration, failed: &[FailedWrites]) -> Gap {
+/// Trims a gap between two acknowledgements, so that it begins with the first write that failed or waited in it.
+fn stop_in_gap(gap: Gap, elapsed: Duration, call_max: Duration, failed: &[FailedWrites]) -> Gap {
     let waiting = gap.end.unwrap_or(elapsed).saturating_sub(call_max);
     let failing = failed.iter().find(|failed| failed.last_ended > gap.begin);
     Gap { begin: failing.map_or(waiting, |failed| failed.first_sent.min(waiting)).max(gap.begin), ..gap }
@@ -57,7 +57,7 @@ mod tests {
                 unknown: 1,
             };
             let gap = Gap { begin: s(10), end: Some(s(110)) };
-            length(&within(gap, s(120), s(2), &Vec::from_iter(sent_s.iter().map(failed))), s(120)).as_secs()
+            length(&stop_in_gap(gap, s(120), s(2), &Vec::from_iter(sent_s.iter().map(failed))), s(120)).as_secs()
         };
         assert_eq!([&[9, 50][..], &[1, 30], &[1, 115], &[]].map(stopped_s), [100, 80, 2, 2]);
     }

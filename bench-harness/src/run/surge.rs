@@ -11,7 +11,7 @@ use crate::systems::generator::{Generator, Notes};
 
 pub(super) struct Surge {
     pub(super) generator: Generator,
-    /// Counted from the beginning of the run.
+    /// When the surge began, counted from the beginning of the run.
     began: Duration,
 }
 
@@ -47,7 +47,7 @@ impl Surge {
             }
         }
         sum.taken = sum.taken.max(self.began + more.taken);
-        // Calls that were not made by the end of the surge are no part of it.
+        // Calls that were due but not sent by the end of the surge do not count as scheduled.
         sum.scheduled += more.issued;
         sum.issued += more.issued;
         sum.generator.schedule_lag_ns += more.generator.schedule_lag_ns;

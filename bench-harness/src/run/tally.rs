@@ -1,4 +1,4 @@
-//! Makes a run out of what the load, the sampler and the nodes have seen.
+//! Builds the result of a run from the measurements of the load generator, the lag sampler and the nodes.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -33,7 +33,7 @@ pub(super) struct Tally<'a> {
     /// The numbers of the nodes. None unless the system is one cluster of Quorate.
     nodes: Option<BTreeSet<u8>>,
     pub(super) sampler: Sampler,
-    /// None without faults.
+    /// The shared journal of all calls. None if the case has no faults.
     pub(super) notes: Option<Notes>,
     pub(super) surges: Vec<Surge>,
     pub(super) injected: Vec<InjectedFault>,
@@ -105,10 +105,10 @@ impl<'a> Tally<'a> {
             began_unix_ms: self.began.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
             duration_s: (load.taken.as_secs_f64() * 1e3).round() / 1e3,
             interrupted: true,
-            writes: calls(&load.writes, load.taken),
-            reads: (self.case.load.reads > 0.0).then(|| calls(&load.reads, load.taken)),
-            generator: generator(load),
-            seconds: seconds(load, answered),
+            writes: summarize_calls(&load.writes, load.taken),
+            reads: (self.case.load.reads > 0.0).then(|| summarize_calls(&load.reads, load.taken)),
+            generator: summarize_generator(load),
+            seconds: summarize_seconds(load, answered),
             followers,
             nodes: self.nodes(load.writes.acknowledged, &resources, &end)?,
             harness: resources.harness,
@@ -144,7 +144,7 @@ impl<'a> Tally<'a> {
         let mut followers = lag::between(self.begin.statuses.get(&leader).filter(is_same_term), status)?;
         for (follower, now) in followers.iter_mut().zip(status.view().followers) {
             follower.down &= !end.statuses.contains_key(&follower.node);
-            // A node that was down all the time by itself has no lag.
+            // No lag is reported for a node that was down for the whole of a run without injected faults.
             if follower.lag_us.is_some() || !follower.down || !self.injected.is_empty() {
                 let held = status.view().last.saturating_sub(now.entries_behind);
                 lag::add_lacked(follower, held, &self.sampler.log_ends, end.at)?;
@@ -186,7 +186,7 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Fails if no call succeeded. For a replication model that is cut, that is a result.
+/// Fails if no call succeeded, unless the run cut off a site of a replication model on purpose.
 pub(super) fn check_acknowledged(run: &Run) -> anyhow::Result<()> {
     let is_cut = matches!(run.case.system, System::ReplicationModel(_)) && !run.events.is_empty();
     if run.all_calls().all(|calls| calls.acknowledged == 0) && !is_cut {
@@ -195,7 +195,7 @@ pub(super) fn check_acknowledged(run: &Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn calls(calls: &load::Calls, taken: Duration) -> Calls {
+fn summarize_calls(calls: &load::Calls, taken: Duration) -> Calls {
     Calls {
         acknowledged: calls.acknowledged,
         refused: calls.refused,
@@ -207,7 +207,7 @@ fn calls(calls: &load::Calls, taken: Duration) -> Calls {
     }
 }
 
-fn generator(load: &load::Report) -> Generator {
+fn summarize_generator(load: &load::Report) -> Generator {
     Generator {
         scheduled: load.scheduled,
         issued: load.issued,
@@ -218,7 +218,7 @@ fn generator(load: &load::Report) -> Generator {
     }
 }
 
-fn seconds(load: &load::Report, answered: &[u64]) -> Vec<Second> {
+fn summarize_seconds(load: &load::Report, answered: &[u64]) -> Vec<Second> {
     let second = |(second, answered): (&load::Second, &u64)| {
         let load::Second { writes, reads, refused, unknown, p50_us, p99_us, max_us } = *second;
         Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered: *answered }

@@ -10,7 +10,7 @@ use quorate_protocol::user::name_in_token;
 use super::quorate::cluster::Program;
 use crate::model::failure::Failure;
 
-/// The means and permissions of the harness.
+/// The credentials, permissions and programs with which the harness reaches a system.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
     /// The token for a running cluster that has users.
@@ -24,7 +24,7 @@ pub struct Access {
 }
 
 impl Access {
-    /// What reaches a running cluster. The environment has what is not given, as for `quorate`.
+    /// Finds the certificates and the access token for a running cluster. Environment variables supply the defaults.
     pub fn find(certificates: Option<&Path>, token_file: Option<&Path>) -> Result<Self, Failure> {
         let variable = env::var_os(TLS_VARIABLE).filter(|its| !its.is_empty()).map(PathBuf::from);
         let certificates = certificates.map(Path::to_owned).or(variable);
@@ -42,7 +42,7 @@ impl Access {
 const TLS_VARIABLE: &str = "QUORATE_TLS";
 
 /// The environment variable that holds the token itself.
-const VARIABLE: &str = "QUORATE_TOKEN";
+const TOKEN_VARIABLE: &str = "QUORATE_TOKEN";
 
 /// The largest size of the file with the token, in bytes. A token is far shorter.
 const FILE_BYTES_MAX: u64 = 4 << 10;
@@ -54,8 +54,8 @@ pub struct Token(pub(crate) String);
 impl Token {
     /// The token in `file`, or else the one in the environment. None if there is neither.
     pub fn find(file: Option<&Path>) -> Result<Option<Self>, Failure> {
-        let source = file.map_or(VARIABLE.to_owned(), |file| format!("--token-file {}", file.display()));
-        let text = match (file, env::var_os(VARIABLE)) {
+        let source = file.map_or(TOKEN_VARIABLE.to_owned(), |file| format!("--token-file {}", file.display()));
+        let text = match (file, env::var_os(TOKEN_VARIABLE)) {
             (Some(file), _) => text::read(file, FILE_BYTES_MAX)
                 .map_err(|error| Failure::WrongUse(format!("{source} cannot be read: {error}")))?,
             (None, Some(text)) if !text.is_empty() => text.to_string_lossy().into_owned(),

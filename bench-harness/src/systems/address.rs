@@ -44,21 +44,21 @@ const LINK_PORTS_PER_NODE: u16 = 16;
 const NODES_MAX: u16 = quorate_protocol::limits::REPLICAS_MAX as u16;
 
 /// Number of ports in a cluster's port range.
-const PORTS: u16 = 500;
+const PORTS_PER_RANGE: u16 = 500;
 
 /// How many random loopback addresses a new cluster tries with each port range. Other clusters may already
 /// use some of these addresses.
 const ATTEMPTS_PER_PORT: u32 = 4;
 
 /// How many port ranges are tried before the search fails.
-const FIRST_PORTS: u16 = 50;
+const PORT_RANGES_MAX: u16 = 50;
 
 const _: () = assert!(CLIENT_PORTS + NODES_MAX < HTTP_PORTS && HTTP_PORTS + NODES_MAX < PEER_PORTS);
 const _: () = assert!(PEER_PORTS + NODES_MAX < FRONT_PORTS && FRONT_PORTS + NODES_MAX < LINK_PORTS);
 // All ports of a cluster must differ and lie in its port range. The last range must end below 65536.
 const _: () = assert!(NODES_MAX < LINK_PORTS_PER_NODE);
-const _: () = assert!(LINK_PORTS + LINK_PORTS_PER_NODE * NODES_MAX + NODES_MAX < PORTS);
-const _: () = assert!(FIRST_PORT as u32 + FIRST_PORTS as u32 * PORTS as u32 <= u16::MAX as u32);
+const _: () = assert!(LINK_PORTS + LINK_PORTS_PER_NODE * NODES_MAX + NODES_MAX < PORTS_PER_RANGE);
+const _: () = assert!(FIRST_PORT as u32 + PORT_RANGES_MAX as u32 * PORTS_PER_RANGE as u32 <= u16::MAX as u32);
 
 /// A loopback address that no other cluster can use until this value is dropped.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub(crate) struct Reservation {
 impl Reservation {
     /// Reserves an address on which all ports that `replicas` nodes need are free.
     pub(crate) fn take(replicas: u8) -> anyhow::Result<Self> {
-        Self::take_at((0..FIRST_PORTS).map(|index| FIRST_PORT + index * PORTS), replicas)
+        Self::take_at((0..PORT_RANGES_MAX).map(|index| FIRST_PORT + index * PORTS_PER_RANGE), replicas)
     }
 
     fn take_at(first_ports: impl IntoIterator<Item = u16>, replicas: u8) -> anyhow::Result<Self> {
@@ -196,7 +196,7 @@ mod tests {
     fn a_program_that_listens_on_all_addresses_is_avoided() {
         let somebody = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         let taken = somebody.local_addr().unwrap().port() - 1;
-        let reservation = Reservation::take_at([taken, FIRST_PORT, FIRST_PORT + PORTS], 1).unwrap();
+        let reservation = Reservation::take_at([taken, FIRST_PORT, FIRST_PORT + PORTS_PER_RANGE], 1).unwrap();
         assert_ne!(reservation.first_port, taken);
     }
 
@@ -218,7 +218,7 @@ mod tests {
             let own = [reservation.client(node), reservation.http(node), reservation.peer(node)];
             for address in links.chain(own) {
                 assert!(taken.insert(address.port()), "{address}");
-                assert!(address.port() < reservation.first_port + PORTS, "{address}");
+                assert!(address.port() < reservation.first_port + PORTS_PER_RANGE, "{address}");
             }
         }
     }

@@ -77,13 +77,13 @@ impl Drop for CreatedDirectories {
 
 /// Free space that the harness requires for each node, in bytes. A node reserves space for its log ahead of
 /// time: while it appends to one log file, it fills the next file with zeros.
-const NODE_BYTES: u64 = 192 << 20;
+const FREE_BYTES_PER_NODE: u64 = 192 << 20;
 
 /// Checks that `directory` has enough free space for this number of nodes. The error tells the user
 /// what to do.
 pub fn check_space(directory: &Path, nodes: u64) -> Result<(), String> {
     let Some(free) = free_bytes(directory) else { return Ok(()) };
-    enough(free, nodes).map_err(|needed| {
+    check_free_bytes(free, nodes).map_err(|needed| {
         format!(
             "--data-dir {} has {} free, but the data of {} needs {}: free some space, or choose another \
              --data-dir",
@@ -97,7 +97,7 @@ pub fn check_space(directory: &Path, nodes: u64) -> Result<(), String> {
 
 /// Whether the disk is nearly full, which may be why a node has ended.
 pub fn is_full(directory: &Path) -> bool {
-    free_bytes(directory).is_some_and(|free| free < NODE_BYTES / 2)
+    free_bytes(directory).is_some_and(|free| free < FREE_BYTES_PER_NODE / 2)
 }
 
 /// Free space in bytes. None if the system does not say.
@@ -106,8 +106,8 @@ fn free_bytes(directory: &Path) -> Option<u64> {
     space.f_bavail.checked_mul(space.f_frsize)
 }
 
-fn enough(free: u64, nodes: u64) -> Result<(), u64> {
-    let needed = NODE_BYTES * nodes;
+fn check_free_bytes(free: u64, nodes: u64) -> Result<(), u64> {
+    let needed = FREE_BYTES_PER_NODE * nodes;
     if free < needed { Err(needed) } else { Ok(()) }
 }
 
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn little_space_is_refused_before_anything_is_started() {
-        assert_eq!(enough(3 * NODE_BYTES, 3), Ok(()));
-        assert_eq!(enough(3 * NODE_BYTES - 1, 3), Err(3 * NODE_BYTES));
+        assert_eq!(check_free_bytes(3 * FREE_BYTES_PER_NODE, 3), Ok(()));
+        assert_eq!(check_free_bytes(3 * FREE_BYTES_PER_NODE - 1, 3), Err(3 * FREE_BYTES_PER_NODE));
         // The free space of a missing directory is unknown.
         check_space(Path::new("/no/such/directory"), 3).unwrap();
     }

@@ -73,7 +73,7 @@ pub trait RunningSystem {
         })
     }
 
-    /// The times to each number of copies since the last call, if the writes of the load ask for receipts.
+    /// Takes the recorded times until writes had 1, 2 and more copies. None unless the load asks for receipts.
     fn take_receipts(&self) -> Option<Vec<Copies>> {
         None
     }
@@ -88,7 +88,7 @@ pub trait RunningSystem {
         bail!("the harness cannot add a shard to this system")
     }
 
-    /// Cuts a place off from the others, until the system is verified.
+    /// Cuts a site off from the other sites, until the system is verified.
     fn isolate(&mut self, _place: u8) -> anyhow::Result<()> {
         bail!("this system has no sites")
     }

@@ -14,7 +14,7 @@ use crate::model::report::{Follower, Report, Run};
 use crate::model::statistics::PAIRS_MIN;
 use crate::model::units::{counted, listed, us, without_writes};
 
-/// Which quorum to take.
+/// Returns the sentences that recommend a quorum.
 pub(super) fn choice(report: &Report) -> String {
     let rows = answer::rows(report);
     if let Some(best) = safest(report, &rows) {
@@ -83,7 +83,7 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
     }
 }
 
-/// What each quorum survives, unless the choice has said it.
+/// Says which failures each quorum survives, unless the recommendation has already said so.
 pub(super) fn survivals(report: &Report) -> Vec<String> {
     let mut rows = answer::rows(report);
     let size = |row: &AnswerRow| (row.replicas, row.quorum);

@@ -17,20 +17,20 @@ pub(super) fn write_all(document: &mut Document, rows: &[Row<'_>]) {
     }
     for row in rows {
         let mut details = Document::default();
-        case(&mut details, row);
+        write_case(&mut details, row);
         document.add(Block::Folded(row.name.clone(), details));
     }
 }
 
-fn case(document: &mut Document, row: &Row<'_>) {
+fn write_case(document: &mut Document, row: &Row<'_>) {
     document.text(format!("{}; {}.", row.case, row.case.load));
     if let slices @ 1.. = row.typical().slices.len() {
         document
             .text(format!("Compared in {}, between those of other cases.", counted(slices as u64, "slice")));
     }
-    faults(document, row);
+    write_faults(document, row);
     if row.runs.len() > 1 {
-        repeats(document, row);
+        write_repeats(document, row);
         let rate = match row.runs.len() {
             2 => "the lower one",
             runs if runs % 2 == 0 => "the lower of the two in the middle",
@@ -39,15 +39,15 @@ fn case(document: &mut Document, row: &Row<'_>) {
         document.text(format!("What follows is of repeat {}, whose rate is {rate}.", row.typical().repeat));
     }
     let run = row.typical();
-    outcomes(document, run);
+    write_outcomes(document, run);
     // A closed loop has no schedule that the generator could miss.
     if !row.is_closed() {
-        generator(document, run);
+        write_generator(document, run);
     }
-    followers(document, run);
-    nodes(document, run);
-    machine(document, run);
-    floor(document, run);
+    write_followers(document, run);
+    write_nodes(document, run);
+    write_machine(document, run);
+    write_latency_floor(document, run);
     document.list(run.catch_ups.iter().map(|way_back| format!("{}.", catch_up(way_back))));
     if let Some(peer) = &run.peer {
         document.text(format!(
@@ -59,7 +59,7 @@ fn case(document: &mut Document, row: &Row<'_>) {
 }
 
 /// Adds what each fault did to the writes. Reports of version 0.1.0 only have the faults themselves.
-fn faults(document: &mut Document, row: &Row<'_>) {
+fn write_faults(document: &mut Document, row: &Row<'_>) {
     let events = |run: &Run| -> Vec<String> {
         let words = run.events.iter().map(|event| fault_in_words(run, event.t_s, &event.what));
         words.map(|words| format!("Injected fault: {words}.")).collect()
@@ -103,15 +103,15 @@ fn faults(document: &mut Document, row: &Row<'_>) {
     );
 }
 
-fn repeats(document: &mut Document, row: &Row<'_>) {
+fn write_repeats(document: &mut Document, row: &Row<'_>) {
     let lines = row.runs.iter().map(|run| {
         let latency = &run.writes.latency_us;
-        [run.repeat.to_string(), count(Some(run.writes.per_second)), of(latency, P50), of(latency, P99)]
+        [run.repeat.to_string(), count(Some(run.writes.per_second)), show_percentile(latency, P50), show_percentile(latency, P99)]
     });
     document.table("Repeats", ["repeat", "writes/s", "p50", "p99"], lines);
 }
 
-fn outcomes(document: &mut Document, run: &Run) {
+fn write_outcomes(document: &mut Document, run: &Run) {
     let line = |kind: &str, calls: &Calls| {
         let latency = &calls.latency_us;
         [
@@ -120,7 +120,7 @@ fn outcomes(document: &mut Document, run: &Run) {
             show_count(calls.refused),
             show_count(calls.unknown),
             mean(latency),
-            of(latency, Max),
+            show_percentile(latency, Max),
         ]
     };
     let lines = std::iter::once(line("writes", &run.writes))
@@ -131,7 +131,7 @@ fn outcomes(document: &mut Document, run: &Run) {
     document.list(reasons.map(|(reason, calls)| format!("{}: {reason}", show_count(*calls))));
 }
 
-fn generator(document: &mut Document, run: &Run) {
+fn write_generator(document: &mut Document, run: &Run) {
     let generator = &run.generator;
     let judged = match generator.fell_behind {
         true => "It fell behind, and may have shaped the results.",
@@ -145,12 +145,12 @@ fn generator(document: &mut Document, run: &Run) {
             show_count(generator.issued),
             show_count(generator.waited_for_slot),
             show_count(generator.late),
-            of(&generator.schedule_lag_us, P99),
+            show_percentile(&generator.schedule_lag_us, P99),
         ),
     );
 }
 
-fn followers(document: &mut Document, run: &Run) {
+fn write_followers(document: &mut Document, run: &Run) {
     if run.followers.is_empty() {
         return;
     }
@@ -165,10 +165,10 @@ fn followers(document: &mut Document, run: &Run) {
             mean(stages.map(|stages| &stages.disk_us)),
             mean(stages.map(|stages| &stages.sync_us)),
             mean(stages.map(|stages| &stages.apply_us)),
-            of(lag, Max),
+            show_percentile(lag, Max),
             show_bytes(follower.bytes_behind_max),
-            of(follower.visible_us.as_ref(), P50),
-            of(follower.visible_us.as_ref(), P99),
+            show_percentile(follower.visible_us.as_ref(), P50),
+            show_percentile(follower.visible_us.as_ref(), P99),
         ]
     });
     let header = [
@@ -187,7 +187,7 @@ fn followers(document: &mut Document, run: &Run) {
     document.table("Lag of each follower: the means of its parts, and the most bytes behind", header, lines);
 }
 
-fn nodes(document: &mut Document, run: &Run) {
+fn write_nodes(document: &mut Document, run: &Run) {
     if run.nodes.is_empty() {
         return;
     }
@@ -226,13 +226,13 @@ fn node_cells(node: &Node, duration_s: f64) -> [String; 10] {
         or_dash(node.disk_bytes_per_write.map(|bytes| show_bytes(bytes.round() as u64))),
         or_dash(log.map(|log| show_count(log.syncs))),
         or_dash(log.filter(|log| log.syncs > 0).map(|log| format!("{:.1}", log.batch_entries.mean))),
-        of(log.map(|log| &log.sync_us), P50),
-        of(log.map(|log| &log.sync_us), P99),
+        show_percentile(log.map(|log| &log.sync_us), P50),
+        show_percentile(log.map(|log| &log.sync_us), P99),
         or_dash(log.map(|log| format!("{} %", percent(log.busy)))),
     ]
 }
 
-fn machine(document: &mut Document, run: &Run) {
+fn write_machine(document: &mut Document, run: &Run) {
     let Some(machine) = &run.machine else { return };
     let harness = run.harness.as_ref().map_or(String::new(), |harness| {
         format!(" The harness itself used {:.1} s of CPU time.", harness.cpu_s())
@@ -251,7 +251,7 @@ fn machine(document: &mut Document, run: &Run) {
     );
 }
 
-fn floor(document: &mut Document, run: &Run) {
+fn write_latency_floor(document: &mut Document, run: &Run) {
     let Some(floor) = &run.floor else { return };
     let parts: Vec<_> =
         floor.parts.iter().map(|part| format!("{} {}", part.name, us(Some(part.us as f64)))).collect();
@@ -263,7 +263,7 @@ fn floor(document: &mut Document, run: &Run) {
 }
 
 /// Formats a percentile of times in microseconds. Returns a dash if there were too few values for it.
-fn of<'a>(times: impl Into<Option<&'a Distribution>>, percentile: Percentile) -> String {
+fn show_percentile<'a>(times: impl Into<Option<&'a Distribution>>, percentile: Percentile) -> String {
     us(times.into().and_then(|times| times.known(percentile)))
 }
 

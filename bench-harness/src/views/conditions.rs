@@ -6,11 +6,11 @@ use crate::model::units::{counted, format_duration, show_bytes, show_us};
 
 pub(super) fn write(document: &mut Document, report: &Report) {
     document.add(Block::Heading("Machine and plan".to_owned()));
-    environment(document, report);
-    plan(document, report);
+    write_environment(document, report);
+    write_plan(document, report);
 }
 
-fn environment(document: &mut Document, report: &Report) {
+fn write_environment(document: &mut Document, report: &Report) {
     let here = &report.environment;
     let yes_or_no = |answer: Option<bool>| match answer {
         None => "unknown",
@@ -71,7 +71,7 @@ fn environment(document: &mut Document, report: &Report) {
     document.list(lines.map(|(condition, value)| format!("{condition}: {value}")));
 }
 
-fn plan(document: &mut Document, report: &Report) {
+fn write_plan(document: &mut Document, report: &Report) {
     let plan = &report.plan;
     let how = match (&report.goal, plan.slicing, plan.shuffle) {
         (Some(goal), ..) => format!("the rates that a search for {} has tried", goal.goal),

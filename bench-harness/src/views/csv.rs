@@ -164,7 +164,7 @@ const SECOND_LAST: [Column<Second>; 1] = [("answered", |second| second.answered.
 pub fn quorums(report: &Report) -> String {
     let names = QUORUM.iter().map(|(name, _)| (*name).to_owned()).collect();
     let rows = answer::rows(report);
-    written(names, rows.iter().map(|row| QUORUM.iter().map(|(_, value)| value(row)).collect()))
+    render_csv(names, rows.iter().map(|row| QUORUM.iter().map(|(_, value)| value(row)).collect()))
 }
 
 /// Formats one line for each run.
@@ -182,7 +182,7 @@ pub fn runs(report: &Report) -> String {
         CASE.iter().chain(&RUN).map(|(_, value)| value(run)).chain(of_followers).chain(last).collect()
     });
     let last = RUN_LAST.iter().map(|(name, _)| (*name).to_owned());
-    written(names.chain(of_followers).chain(last).collect(), lines)
+    render_csv(names.chain(of_followers).chain(last).collect(), lines)
 }
 
 /// Formats one line for each second of each run. For each follower, the line has the highest lag within the
@@ -205,7 +205,7 @@ pub fn seconds(report: &Report) -> String {
         })
     });
     let last = SECOND_LAST.iter().map(|(name, _)| (*name).to_owned());
-    written(names.chain(of_followers).chain(last).collect(), lines)
+    render_csv(names.chain(of_followers).chain(last).collect(), lines)
 }
 
 /// Returns the highest number of entries that a follower was behind within a second, and its highest lag.
@@ -228,7 +228,7 @@ fn follower_nodes(report: &Report) -> Vec<u8> {
     nodes
 }
 
-fn written(names: Vec<String>, lines: impl Iterator<Item = Vec<String>>) -> String {
+fn render_csv(names: Vec<String>, lines: impl Iterator<Item = Vec<String>>) -> String {
     let mut writer = Writer::from_writer(Vec::new());
     for line in std::iter::once(names).chain(lines) {
         writer.write_record(line).expect("all lines have a field for each name, and a Vec takes every byte");

@@ -8,7 +8,7 @@ use crate::model::report::{Goal, Report, Run};
 use crate::model::units::count;
 use crate::run::slo;
 
-const WRITES: [&Figure; 9] = [
+const WRITE_FIGURES: [&Figure; 9] = [
     &figures::WRITES_PER_S,
     &figures::WRITE_P50,
     &figures::WRITE_P90,
@@ -20,7 +20,7 @@ const WRITES: [&Figure; 9] = [
     &figures::SYNCS,
 ];
 
-const OTHERS: [&Figure; 7] = [
+const LAG_AND_READ_FIGURES: [&Figure; 7] = [
     &figures::LAG_P50,
     &figures::LAG_P99,
     &figures::LAG_MAX,
@@ -69,11 +69,11 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
     }
     document.add(Block::Heading("All cases".to_owned()));
     let more = |row: &Row<'_>| [count(row.times_floor()), row.verified()];
-    table(document, "Writes", rows, &WRITES, ["× lower bound", "keys verified"], more);
+    table(document, "Writes", rows, &WRITE_FIGURES, ["× lower bound", "keys verified"], more);
     let behind = |run: &&Run| run.followers.iter().map(|follower| follower.entries_behind_max).max();
     let more =
         |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];
-    table(document, "Lag and reads", rows, &OTHERS, ["entries behind"], more);
+    table(document, "Lag and reads", rows, &LAG_AND_READ_FIGURES, ["entries behind"], more);
     document.list(report.goal.iter().map(tried).chain(remarks::of_rows(rows)));
     document.add(Block::Terms(TERMS.into()));
 }

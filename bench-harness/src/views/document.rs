@@ -22,7 +22,7 @@ pub(super) enum Block {
     Terms(Vec<(&'static str, &'static str)>),
     /// Small charts that are read together, and their legend. Only a page shows them.
     Picture(Vec<String>, String),
-    /// Only a page shows these.
+    /// Charts with their explanations. Only the HTML page shows them.
     Charts(Vec<Figure>),
     /// A part that a page shows only on request, with its title.
     Folded(String, Document),
@@ -91,7 +91,7 @@ impl Table {
         self.sections.iter().flat_map(|(_, lines)| lines)
     }
 
-    /// The table with only its first column, and these.
+    /// Returns a copy of the table with only its first column and the given `columns`.
     pub(super) fn with_columns(&self, columns: &[usize]) -> Self {
         let kept =
             |line: &Vec<String>| [0].iter().chain(columns).map(|column| line[*column].clone()).collect();

@@ -45,7 +45,7 @@ pub(super) fn sentence(report: &Report) -> String {
         Question::Speed => of_each(speed),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
         Question::Versus => versus::sentence(report)
-            .unwrap_or_else(|| of_each(|group| stores(group).or_else(|| speed(group)))),
+            .unwrap_or_else(|| of_each(|group| compare_stores(group).or_else(|| speed(group)))),
         Question::Builds => of_each(builds),
         Question::Scale => scale::sentence(&lines(report)),
         Question::Models => models::conclusion(&columns(report)).join(" "),
@@ -64,7 +64,7 @@ pub(super) fn with_costs(report: &Report) -> String {
     troubles(report).into_iter().take(1).chain([sentence(report)]).chain(costs).collect::<Vec<_>>().join(" ")
 }
 
-/// What each case did while it was too slow, and afterwards.
+/// Describes the goodput of each case during an overload or a slowdown, and its recovery afterwards.
 fn slowness(group: &Group<'_>) -> Option<String> {
     let of_line = |Line { row, name, .. }: &Line<'_>| {
         let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
@@ -78,7 +78,7 @@ fn slowness(group: &Group<'_>) -> Option<String> {
         };
         Some(format!(
             "Goodput during the fault{name}{}: {goodput}{offered} calls a second.{recovery}",
-            with(group)
+            title_suffix(group)
         ))
     };
     group.lines.iter().filter_map(of_line).reduce(|one, other| format!("{one} {other}"))
@@ -104,7 +104,7 @@ fn speed(group: &Group<'_>) -> Option<String> {
         lines.sort_by(|one, other| one.0.total_cmp(&other.0));
         let [least, most] =
             [lines.first()?, lines.last()?].map(|(us, name)| format!("{} ({name})", latency.show(*us)));
-        return Some(format!("The median {call} takes from {least} to {most}{}.", with(group)));
+        return Some(format!("The median {call} takes from {least} to {most}{}.", title_suffix(group)));
     }
     let stop = first
         .figure(&STOPPED)
@@ -116,17 +116,17 @@ fn speed(group: &Group<'_>) -> Option<String> {
     Some(format!(
         "{stop}At {} {call}s a second{}, the median {call} takes {}{lag}.",
         first.shown(rate),
-        with(group),
+        title_suffix(group),
         latency.show(first.figure(latency)?)
     ))
 }
 
 /// How Quorate differs from each other store. Its proxy stands in for Redis, and is compared with that.
-fn stores(group: &Group<'_>) -> Option<String> {
+fn compare_stores(group: &Group<'_>) -> Option<String> {
     let row = |system: System| group.lines.iter().map(|line| &line.row).find(|row| row.case.system == system);
     let proxy = System::Peer(PeerKind::Proxy);
     let compared = |subject: &str, ours: &Row<'_>, is_other: &dyn Fn(&System) -> bool| {
-        // At a given rate all stores answer as many calls.
+        // In an open loop all stores get the same rate, so their latency is compared instead of their throughput.
         let is_closed = ours.case.load.arrivals == Arrivals::Closed;
         let ratio = |line: &Line<'_>| {
             let ratios = ours.runs.iter().zip(&line.row.runs).map(|(ours, its)| match is_closed {
@@ -142,7 +142,7 @@ fn stores(group: &Group<'_>) -> Option<String> {
         let ratios: Vec<_> =
             group.lines.iter().filter(|line| is_other(&line.row.case.system)).filter_map(ratio).collect();
         let figure = if is_closed { "throughput" } else { "median latency" };
-        (!ratios.is_empty()).then(|| format!("{subject}'s {figure}{} is {}.", with(group), listed(&ratios)))
+        (!ratios.is_empty()).then(|| format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&ratios)))
     };
     let of_proxy = row(proxy.clone())
         .and_then(|ours| compared("The Redis proxy", ours, &|its| *its == System::Peer(PeerKind::Redis)));
@@ -154,7 +154,7 @@ fn stores(group: &Group<'_>) -> Option<String> {
 /// How this build differs from another one.
 fn builds(group: &Group<'_>) -> Option<String> {
     let Some(cost) = group.lines.get(1)?.row.cost else {
-        return Some(format!("There is no verdict{}: it needs --repeats {PAIRS_MIN} or more.", with(group)));
+        return Some(format!("There is no verdict{}: it needs --repeats {PAIRS_MIN} or more.", title_suffix(group)));
     };
     let change =
         |its: Estimate| format!("{:+.1} % ± {:.1} %", its.amount * 100.0, (its.high - its.amount) * 100.0);
@@ -164,9 +164,9 @@ fn builds(group: &Group<'_>) -> Option<String> {
         (false, true) => "This build is faster",
         (false, false) => "The builds may be equally fast",
     };
-    Some(format!("{verdict}{}: median {}, calls/s {}.", with(group), change(latency), change(rate)))
+    Some(format!("{verdict}{}: median {}, calls/s {}.", title_suffix(group), change(latency), change(rate)))
 }
 
-fn with(group: &Group<'_>) -> String {
+fn title_suffix(group: &Group<'_>) -> String {
     if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) }
 }

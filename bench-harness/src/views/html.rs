@@ -38,7 +38,7 @@ impl<T: Display> Display for Escaped<T> {
 }
 
 /// Keeps numbers and their units on one line by means of non-breaking spaces.
-fn unbroken(text: &str) -> String {
+fn with_non_breaking_spaces(text: &str) -> String {
     [" µs", " ms", " %", " s ", " →", " ±", "± "]
         .iter()
         .fold(text.to_owned(), |text, unit| text.replace(unit, &unit.replacen(' ', "\u{a0}", 1)))
@@ -63,7 +63,7 @@ pub(super) fn svg_file(svg: &str) -> String {
 }
 
 fn blocks(document: &Document) -> String {
-    let prose = |text: &str| Escaped(unbroken(text));
+    let prose = |text: &str| Escaped(with_non_breaking_spaces(text));
     let list = |class: &str, items: &[String]| {
         let items: String = items.iter().map(|item| format!("<li>{}</li>\n", prose(item))).collect();
         format!("<ul class=\"{class}\">\n{items}</ul>\n")

@@ -11,7 +11,7 @@ use crate::model::units::{
 };
 
 /// Writes go on during a cut if at least this share of them is acknowledged.
-const WENT_ON: f64 = 0.99;
+const AVAILABLE_SHARE_MIN: f64 = 0.99;
 
 pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
     document.add(Block::Lead("Choose a replication model by what you need most.".to_owned()));
@@ -85,14 +85,14 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
     let lines = [
         line("the fastest write in the slowest site", &|its| Some(its.slowest_us()? <= slowest(models[0]))),
         line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
-        // The other replication models may have none in a short run, but do not promise that.
+        // Only linearizable models qualify. Other models may avoid anomalies in a short run, but only by chance.
         line("no stale read, lost write or conflict", &|its| {
             let is_linearizable =
                 matches!(its.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
             Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
         }),
-        line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= WENT_ON)),
-        line("writes that go on when another site is lost", &|its| Some(its.went_on(CONNECTED)? >= WENT_ON)),
+        line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= AVAILABLE_SHARE_MIN)),
+        line("writes that go on when another site is lost", &|its| Some(its.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)),
     ];
     lines.into_iter().flatten().collect()
 }

@@ -31,10 +31,10 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
         .filter(|goal| runs().any(|run| run.due(&run.writes) < goal.percentile.values_needed()));
     let few =
         few.map(|goal| format!("So few writes leave {} to chance: choose a longer --duration.", goal.name()));
-    troubles(report).into_iter().chain(of_report(report)).chain(busy(&rows)).chain(late).chain(few).collect()
+    troubles(report).into_iter().chain(of_report(report)).chain(busy_warning(&rows)).chain(late).chain(few).collect()
 }
 
-/// A ratio.
+/// Formats a ratio, such as `1.50 ×`.
 pub(super) fn times(ratio: f64) -> String {
     format!("{ratio:.2} ×")
 }
@@ -55,7 +55,7 @@ pub(super) fn conditions(report: &Report) -> String {
 }
 
 /// Returns a warning if so little of the machine was left to the nodes that the results may be wrong.
-fn busy(rows: &[Row<'_>]) -> Option<String> {
+fn busy_warning(rows: &[Row<'_>]) -> Option<String> {
     let most = |share: fn(&Run) -> Option<f64>| {
         let shares = rows.iter().filter_map(|row| row.median(share));
         shares.reduce(f64::max).filter(|share| *share > BUSY_SHARE).map(percent)
@@ -189,13 +189,13 @@ fn problems(run: &Run) -> Vec<String> {
 /// Remarks on the faults of a run, and on their possible effects.
 fn events(run: &Run) -> Vec<String> {
     let mut remarks = Vec::new();
-    remarks.extend(calls(&run.writes, "write"));
-    remarks.extend(run.reads.as_ref().and_then(|reads| calls(reads, "read")));
+    remarks.extend(describe_failed_calls(&run.writes, "write"));
+    remarks.extend(run.reads.as_ref().and_then(|reads| describe_failed_calls(reads, "read")));
     if !run.events.is_empty() {
         let events: Vec<_> = run.events.iter().map(|event| fault(run, event)).collect();
         remarks.push(format!("injected faults: {}", events.join(", ")));
     }
-    remarks.extend(leaders(run));
+    remarks.extend(describe_leader_changes(run));
     remarks.extend(run.catch_ups.iter().map(catch_up));
     for follower in run.followers.iter().filter(|follower| follower.probes_failed > 0) {
         let failed = counted(follower.probes_failed, "probe");
@@ -218,7 +218,7 @@ fn fault(run: &Run, event: &Event) -> String {
 }
 
 /// Describes how many calls were not acknowledged, and why.
-fn calls(calls: &Calls, kind: &str) -> Option<String> {
+fn describe_failed_calls(calls: &Calls, kind: &str) -> Option<String> {
     let mut outcomes = Vec::new();
     if calls.refused > 0 {
         outcomes.push(format!("{} {kind}{} refused", show_count(calls.refused), plural(calls.refused)));
@@ -257,7 +257,7 @@ fn verified(verified: &Verified) -> Vec<String> {
 }
 
 /// Describes changes of the leader, and how they affect the results.
-fn leaders(run: &Run) -> Option<String> {
+fn describe_leader_changes(run: &Run) -> Option<String> {
     let is_of_a_cluster = run.peer.is_none() && !run.nodes.is_empty();
     if is_of_a_cluster && !run.nodes.iter().any(|node| node.leader) {
         return Some("there was no leader at the end of the run, so the lag is unknown".to_owned());

@@ -79,7 +79,7 @@ fn groups<'l, 'a>(lines: &'l [Line<'a>]) -> impl Iterator<Item = &'l [Line<'a>]>
     lines.chunk_by(|one, next| one.first.case_number == next.first.case_number)
 }
 
-/// What the last case of each group gives.
+/// Says how the last cluster size of each group compares with the first, in rate and memory.
 pub(super) fn sentence(lines: &[Line<'_>]) -> String {
     let of_group = |lines: &[Line<'_>]| {
         let line = lines.last().filter(|_| lines.len() > 1)?;

@@ -20,7 +20,7 @@ use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed,
 
 type Column = (&'static str, fn(&Line<'_>) -> String);
 
-/// The table leaves out those in which nothing was measured.
+/// The columns of the summary table. A column in which nothing was measured is left out.
 const COLUMNS: [Column; 21] = [
     ("", |line| line.name.clone()),
     ("median", |line| figures::WRITE_P50.show(line.row.write_median_us())),
@@ -28,7 +28,7 @@ const COLUMNS: [Column; 21] = [
     ("p99", |line| line.row.shown(&figures::WRITE_P99)),
     ("median lag", |line| line.row.shown(&figures::LAG_P50)),
     ("lag p99", |line| line.row.shown(&figures::LAG_P99)),
-    ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|_| !is_given(line)))),
+    ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|_| !is_offered_rate(line)))),
     ("max writes/s", |line| count(line.answer.as_ref().and_then(|answer| answer.highest_per_second))),
     ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
     ("read median", |line| line.row.shown(&figures::READ_P50)),
@@ -38,9 +38,9 @@ const COLUMNS: [Column; 21] = [
     (figures::GOODPUT.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::GOODPUT)),
     (figures::RECOVERY.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::RECOVERY)),
     ("caught up in", |line| line.row.shown(&figures::CATCH_UP)),
-    ("refused", |line| if_any(line, &figures::REFUSED)),
-    ("outcome unknown", |line| if_any(line, &figures::UNKNOWN)),
-    ("not sent", |line| if_any(line, &figures::UNSENT)),
+    ("refused", |line| shown_if_nonzero(line, &figures::REFUSED)),
+    ("outcome unknown", |line| shown_if_nonzero(line, &figures::UNKNOWN)),
+    ("not sent", |line| shown_if_nonzero(line, &figures::UNSENT)),
     ("disk per write", |line| of_disk(line, &figures::DISK_BYTES)),
     ("syncs per write", |line| of_disk(line, &figures::SYNCS)),
 ];
@@ -167,14 +167,14 @@ pub(super) fn signed(us: f64) -> String {
     format!("{}{}", if us.round() < 0.0 { "-" } else { "" }, show_us(us.abs().round() as u64))
 }
 
-/// Whether the rate of writes only repeats the rate at which a place has sent them.
-fn is_given(Line { row, .. }: &Line<'_>) -> bool {
+/// Whether the write rate in an emulated topology only repeats the offered rate, and so need not be shown.
+fn is_offered_rate(Line { row, .. }: &Line<'_>) -> bool {
     !row.is_closed() && !row.case.place.is_empty() && row.runs.iter().all(|run| run.keeps_up())
 }
 
-/// The tables of places and of slowness have no room for what the disk does. The details have it.
+/// Formats a figure of disk use. Tables of topologies and slowdowns lack the room, and leave it to the details.
 fn of_disk(line: &Line<'_>, figure: &Figure) -> String {
-    // The first process of PostgreSQL leaves its writes to others.
+    // PostgreSQL's disk use is unknown, as the measured main process leaves the writing to its child processes.
     let is_known = line.row.case.system != System::Peer(PeerKind::Postgres);
     shown_if(is_known && line.row.case.place.is_empty() && !line.row.case.has_slowness(), line, figure)
 }
@@ -183,6 +183,6 @@ fn shown_if(is_shown: bool, line: &Line<'_>, figure: &Figure) -> String {
     figure.show(line.row.figure(figure).filter(|_| is_shown))
 }
 
-fn if_any(line: &Line<'_>, figure: &Figure) -> String {
+fn shown_if_nonzero(line: &Line<'_>, figure: &Figure) -> String {
     figure.show(line.row.figure(figure).filter(|calls| *calls > 0.0))
 }

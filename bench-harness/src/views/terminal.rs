@@ -31,7 +31,7 @@ pub fn render(document: &Document, width: usize) -> String {
             }
             Block::Lead(prose) | Block::Text(prose) | Block::Note(prose) => wrapped(prose, width, 2),
             Block::Warnings(items) | Block::List(items) => lines(items),
-            Block::Table(table) => fitted(table, width),
+            Block::Table(table) => fit_table(table, width),
             Block::Terms(terms) => glossary(terms.iter().copied(), width),
             Block::Folded(title, inner) => wrapped(&format!("{title}:"), width, 2) + &render(inner, width),
             Block::Verbatim(lines) => lines.clone(),
@@ -48,16 +48,16 @@ pub fn render(document: &Document, width: usize) -> String {
 }
 
 /// Draws a table. If it is too wide, its columns are divided among several tables.
-fn fitted(table: &Table, width: usize) -> String {
+fn fit_table(table: &Table, width: usize) -> String {
     let columns: Vec<_> = (1..table.header.len()).collect();
     let widths = widths(table);
     let total = widths.iter().sum::<usize>() + columns.len();
     if total <= width || columns.len() < 2 {
-        return drawn(table, &widths, if total + columns.len() <= width { "  " } else { " " }, width);
+        return draw_table(table, &widths, if total + columns.len() <= width { "  " } else { " " }, width);
     }
     let (left, right) = columns.split_at(columns.len().div_ceil(2));
     let right = Table { caption: String::new(), ..table.with_columns(right) };
-    fitted(&table.with_columns(left), width) + "\n" + &fitted(&right, width)
+    fit_table(&table.with_columns(left), width) + "\n" + &fit_table(&right, width)
 }
 
 /// The width of each column: enough for its cells, and for its title in two lines.
@@ -70,7 +70,7 @@ fn widths(table: &Table) -> Vec<usize> {
     table.header.iter().enumerate().map(width).collect()
 }
 
-fn drawn(table: &Table, widths: &[usize], space: &str, width: usize) -> String {
+fn draw_table(table: &Table, widths: &[usize], space: &str, width: usize) -> String {
     let line = |cells: Vec<&str>| {
         let aligned = cells.iter().zip(widths).enumerate().map(|(column, (cell, &width))| match column {
             0 => format!("{cell:<width$}"),

@@ -7,10 +7,10 @@ use crate::model::report::{Run, Second};
 use crate::model::statistics::median;
 use crate::model::units::{show_count, us};
 
-/// The most lines of a run. In a longer one, each has several seconds.
+/// The number of timeline rows to aim for. In a longer run, each row covers several seconds.
 const LINES_MAX: usize = 20;
 
-/// A page has charts. Slowness changes from second to second, so a case with it also gets a table.
+/// Adds the charts over time, and a table of calls per second for each case with an overload or a slowdown.
 pub(super) fn write(document: &mut Document, rows: &[Row<'_>]) {
     document.add(Block::Charts(charts::timeline(rows)));
     for row in rows.iter().filter(|row| row.case.has_slowness()) {

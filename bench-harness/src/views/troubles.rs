@@ -13,8 +13,8 @@ use crate::model::units::{count, counted, named_nodes, show_count, show_us, us};
 const STALL_MIN_US: f64 = 500_000.0;
 const STALL_FACTOR: f64 = 4.0;
 
-/// The worst comes first.
-const KINDS: [fn(&Run) -> Option<String>; 11] = [
+/// The checks for problems in a run, the most serious first. Each returns a warning if it finds its problem.
+const TROUBLE_CHECKS: [fn(&Run) -> Option<String>; 11] = [
     lost,
     no_leader,
     call_backlog,
@@ -50,7 +50,7 @@ pub fn troubles(report: &Report) -> Vec<String> {
             more => format!("{trouble} ({name}; and {}).", counted(more as u64, "more case")),
         })
     };
-    KINDS.into_iter().filter_map(of_kind).collect()
+    TROUBLE_CHECKS.into_iter().filter_map(of_kind).collect()
 }
 
 /// The troubles of one run that its figures do not show.
@@ -102,7 +102,7 @@ fn call_backlog(run: &Run) -> Option<String> {
     };
     Some(format!(
         "A backlog grows: {who} cannot sustain {due} calls/s. It reached {done}, and the median latency {}{}",
-        rose(growth),
+        describe_growth(growth),
         cause.unwrap_or_default()
     ))
 }
@@ -116,7 +116,7 @@ fn follower_backlog(run: &Run) -> Option<String> {
         "A backlog grows: {} cannot sustain {} writes/s. Its lag {}, and it lacked {} writes at the end",
         waited(&Wait::of(follower)),
         count(Some(run.writes.per_second)),
-        rose(growth),
+        describe_growth(growth),
         show_count(follower.samples.last()?.entries)
     ))
 }
@@ -129,7 +129,7 @@ fn stuck(run: &Run) -> Option<String> {
         .then(|| format!("Node {node} was down at the end, {} behind the leader", show_us(last.lag_us)))
 }
 
-/// An overload that stays in the harness says little about the cluster.
+/// Warns if calls queued in the harness, so that the cluster got less than the planned rate.
 fn held_back(run: &Run) -> Option<String> {
     let waited = run.generator.waited_for_slot + run.unsent();
     let lacked_room = run.generator.waited_for_slot > 0;
@@ -141,14 +141,14 @@ fn held_back(run: &Run) -> Option<String> {
     })
 }
 
-fn rose(Growth { from_us, to_us }: Growth) -> String {
+fn describe_growth(Growth { from_us, to_us }: Growth) -> String {
     format!("rose from {} to {}", us(Some(from_us)), us(Some(to_us)))
 }
 
 fn failed(run: &Run) -> Option<String> {
     let why = run.main_failure().map(|why| format!(". The main reason: {why}")).unwrap_or_default();
     let [failed, due] = [run.failed(), run.generator.scheduled].map(show_count);
-    // The calls that a fault costs are its result, unless they spoil the other figures.
+    // Failed calls are expected during a fault, so they then cause a warning only if there are many.
     let is_trouble =
         run.has_many_failures() || (run.failed() > 0 && run.case.faults.is_empty() && !run.interrupted);
     is_trouble.then(|| format!("{failed} of {due} due calls were not acknowledged{why}"))

@@ -60,8 +60,8 @@ pub(super) fn differences(before: &Report, after: &Report) -> Vec<Remark> {
         let (before, after) = (before.plan.seed, after.plan.seed);
         remarks.push(Remark::note(format!("seed: {before} in A, {after} in B")));
     }
-    remarks.extend(state(before, "A"));
-    remarks.extend(state(after, "B"));
+    remarks.extend(incomplete_warning(before, "A"));
+    remarks.extend(incomplete_warning(after, "B"));
     remarks.sort_by_key(|remark| !remark.warning);
     remarks
 }
@@ -75,7 +75,7 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
             continue;
         }
         is_other_machine |= weight == Weight::Machine;
-        remarks.push(Remark { warning: weight != Weight::Note, text: differing(name, &before, &after) });
+        remarks.push(Remark { warning: weight != Weight::Note, text: difference_text(name, &before, &after) });
     }
     if is_other_machine {
         let text = "DIFFERENT MACHINES: a change may come from the machines, not from the code".to_owned();
@@ -85,7 +85,7 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
         let (before, after) = (probe(before), probe(after));
         let (low, high) = (before.min(after) as f64, before.max(after) as f64);
         if high > low * PROBE_RATIO_REMARKED {
-            remarks.push(Remark::note(differing(name, &show_us(before), &show_us(after))));
+            remarks.push(Remark::note(difference_text(name, &show_us(before), &show_us(after))));
         }
     }
     if before.profile == "debug" && after.profile == "debug" {
@@ -95,7 +95,7 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
     remarks
 }
 
-fn differing(name: &str, before: &str, after: &str) -> String {
+fn difference_text(name: &str, before: &str, after: &str) -> String {
     format!("{name}: {before} in A, {after} in B")
 }
 
@@ -105,7 +105,7 @@ fn commit(here: &Environment) -> String {
 }
 
 /// Returns a warning if some of the planned runs are missing from the report.
-fn state(report: &Report, name: &str) -> Option<Remark> {
+fn incomplete_warning(report: &Report, name: &str) -> Option<Remark> {
     let what = match report.state {
         State::Complete => return None,
         State::Running => "was never finished",

@@ -154,7 +154,7 @@ fn called_at_random(figures: &[Vec<f64>], runs: usize, group_runs: usize, alpha:
         random.shuffle(&mut order);
         [order[..group_runs].to_vec(), order[group_runs..2 * group_runs].to_vec()]
     });
-    called(figures, divisions, alpha)
+    count_differing_pairs(figures, divisions, alpha)
 }
 
 /// Compares each group of consecutive runs with every other. Returns for each figure, such as writes per
@@ -163,12 +163,12 @@ fn called_by_time(figures: &[Vec<f64>], runs: usize, group_runs: usize, alpha: f
     let group = |number: usize| (number * group_runs..(number + 1) * group_runs).collect::<Vec<_>>();
     let groups = runs / group_runs;
     let pairs = (0..groups).flat_map(|one| (one + 1..groups).map(move |other| [one, other]));
-    called(figures, pairs.map(|pair| pair.map(group)), alpha)
+    count_differing_pairs(figures, pairs.map(|pair| pair.map(group)), alpha)
 }
 
 /// Counts for each figure, such as writes per second, how many pairs of groups differ. A group is given by
 /// the positions of its runs.
-fn called(figures: &[Vec<f64>], pairs: impl Iterator<Item = [Vec<usize>; 2]>, alpha: f64) -> Vec<usize> {
+fn count_differing_pairs(figures: &[Vec<f64>], pairs: impl Iterator<Item = [Vec<usize>; 2]>, alpha: f64) -> Vec<usize> {
     let mut called = vec![0; figures.len()];
     for pair in pairs {
         let values = |figure: &Vec<f64>| {

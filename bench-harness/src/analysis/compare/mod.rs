@@ -168,7 +168,7 @@ impl Comparison {
             .zip(case_names)
             .map(|((before, after), name)| CaseComparison::of(name, before, after, figures, alpha))
             .collect();
-        correct(&mut compared, alpha);
+        correct_p_values(&mut compared, alpha);
         let judged = || compared.iter().flat_map(|case| &case.figures).filter(|figure| figure.p.is_some());
         let false_alarms: f64 =
             judged().map(|figure| false_alarms(figure.runs[0], figure.runs[1], alpha)).sum();
@@ -221,7 +221,7 @@ impl Comparison {
 
 /// Raises the p-values of the t test, because among many compared values some differ by chance. If a raised
 /// p-value exceeds `alpha`, its verdict becomes [`Verdict::NoDifferenceShown`].
-fn correct(cases: &mut [CaseComparison], alpha: f64) {
+fn correct_p_values(cases: &mut [CaseComparison], alpha: f64) {
     let figures = cases.iter_mut().flat_map(|case| &mut case.figures);
     let mut judged: Vec<_> = figures.filter(|figure| figure.p_corrected.is_some()).collect();
     let p: Vec<f64> = judged.iter().filter_map(|figure| figure.p_corrected).collect();
@@ -268,7 +268,7 @@ impl CaseComparison {
 
 impl FigureComparison {
     /// Compares the values of one figure, such as writes per second. The verdict does not yet consider how
-    /// many figures are compared. The function `correct` does that later. Returns None if one of the reports
+    /// many figures are compared. The function `correct_p_values` does that later. Returns None if one of the reports
     /// has no values.
     fn of(of: &'static Figure, before: &[f64], after: &[f64], alpha: f64) -> Option<Self> {
         let median = [median(before)?, median(after)?];

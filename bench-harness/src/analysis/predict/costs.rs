@@ -197,7 +197,7 @@ impl Costs {
             first.durability,
             first.load
         )];
-        remarks.extend(measured(&runs));
+        remarks.extend(measured_latency_remark(&runs));
         remarks.push(LEFT_OUT_OF_REPORTS.to_owned());
         let are_slow_together = first.system == System::Quorate;
         remarks.push(match are_slow_together {
@@ -239,7 +239,7 @@ impl Costs {
 
 /// Says how long writes took in these runs, so that readers can compare the prediction with it. None if there
 /// were no writes.
-fn measured(runs: &[&Run]) -> Option<String> {
+fn measured_latency_remark(runs: &[&Run]) -> Option<String> {
     let mut medians_us: BTreeMap<u8, Vec<f64>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.writes.latency_us.count > 0) {
         medians_us.entry(run.case.quorum).or_default().push(run.writes.latency_us.p50);

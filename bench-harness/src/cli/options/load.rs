@@ -89,7 +89,7 @@ pub struct LoadOptions {
 }
 
 impl LoadOptions {
-    /// Makes a run so short that it can be repeated often. What the user has chosen stays.
+    /// Shortens a run and its warm-up, so that the run can be repeated often. A given --duration or --warmup is kept.
     pub(super) fn shorten(&self, load: &mut Load, duration: Duration) {
         load.duration = if self.has("--duration") { load.duration } else { duration };
         load.warmup = if self.has("--warmup") { load.warmup } else { SHORT_WARMUP };

@@ -229,7 +229,7 @@ impl Measure {
         Ok(plan)
     }
 
-    /// What the harness needs and may do to reach a running cluster. Nothing, unless it `connects` to one.
+    /// The credentials and permissions for a running cluster. Empty if `connects` is false.
     pub fn access(&self, connects: bool) -> Result<Access, Failure> {
         if !connects {
             return Ok(Access::default());
@@ -348,7 +348,7 @@ impl Measure {
         if let Some(scenario) = self.scenario {
             case.faults = scenario.faults(&case, self.backlog);
         }
-        // Room takes memory and time, so only loads that are likely to be too high get it.
+        // More calls in flight cost memory and time, so only loads that are likely to queue get a higher limit.
         if self.load.in_flight.is_none() && (case.has_bandwidth() || case.has_slowness()) {
             case.load.make_room();
         }

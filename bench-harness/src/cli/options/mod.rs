@@ -229,7 +229,7 @@ impl Options {
     /// Parses a command line. Its first element is the name of the program.
     pub fn read(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedCommandLine, Failure> {
         let arguments: Vec<_> = arguments.into_iter().collect();
-        // Errors and reports repeat arguments.
+        // Errors and reports quote arguments, so they would reveal an access token in an argument.
         if arguments.iter().any(|argument| has_token(&argument.to_string_lossy())) {
             let why = "an argument has the access token of a user, and others may see it there: put it into a file, and \
                        add --token-file FILE";

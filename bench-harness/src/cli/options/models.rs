@@ -13,7 +13,7 @@ use crate::model::plan::{
 };
 use crate::model::units::parse_duration;
 
-/// Conflicts and stale reads need calls that overlap, so a slice is long beside a round trip.
+/// The length of a time slice. It spans many round trips, as conflicts and stale reads need overlapping calls.
 const SLICE: Duration = Duration::from_millis(500);
 
 const HELP: &str = "\
@@ -60,7 +60,7 @@ pub struct Models {
 }
 
 impl Models {
-    /// Makes a plan in which the replication models run in slices, and each then has a cut.
+    /// Makes a plan that measures the replication models in interleaved slices, and then with one site cut off.
     pub fn plan(&self) -> Result<Plan, Failure> {
         // With ABD a call crosses a link four times, and the first one has to connect, too.
         let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();

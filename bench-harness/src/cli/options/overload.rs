@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::load::LoadOptions;
 use crate::model::plan::{Arrivals, Case, LinkSettings, NodeLink, Scenario, ValueBytes};
 
-/// The default of the client library.
+/// The timeout of each call. It equals the default of the client library.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 const DURATION: Duration = Duration::from_secs(20);
@@ -17,11 +17,11 @@ const VALUE_BYTES: u64 = 4 << 10;
 /// The share of the links that the load fills without the fault.
 const LOAD_SHARE: f64 = 0.7;
 
-/// About what a write with a short key takes on a link, besides its value.
+/// The approximate bytes that a write with a short key takes on a link, besides its value.
 const WRITE_OVERHEAD_BYTES: u64 = 80;
 
 impl LoadOptions {
-    /// Fills in what the user has not chosen.
+    /// Sets the scenario's link limits and load, except for options that the user has given.
     pub(super) fn fit_to_overload(&self, case: &mut Case) -> Result<(), String> {
         if !case.has_bandwidth() {
             let unnamed = (2..=case.replicas).filter(|node| case.links.iter().all(|its| its.node != *node));

@@ -22,7 +22,7 @@ pub(super) fn read(file: &Path) -> Result<Plan, String> {
         return Err(format!("the file is empty: {advice}"));
     }
     let plan: Plan =
-        serde_json::from_str(&text).map_err(|error| format!("{}; {advice}", not_a_plan(&text, &error)))?;
+        serde_json::from_str(&text).map_err(|error| format!("{}; {advice}", describe_parse_error(&text, &error)))?;
     plan.check().map_err(|error| {
         let case = plan.cases.iter().position(|case| case.check().as_ref() == Err(&error));
         let error = case.and_then(|case| reads_in_percent(&plan.cases[case])).unwrap_or(error);
@@ -38,15 +38,15 @@ pub(super) fn read(file: &Path) -> Result<Plan, String> {
 }
 
 /// Describes why the text is not a plan, with the line and the column of the error.
-fn not_a_plan(text: &str, error: &serde_json::Error) -> String {
+fn describe_parse_error(text: &str, error: &serde_json::Error) -> String {
     let reason = error.to_string();
     // `serde_json` ends its message with the line and column. They are moved to the front, as they would
     // otherwise seem to belong to the last words of the reason.
     let reason = reason.rsplit_once(" at line ").map_or(reason.as_str(), |(reason, _)| reason);
     let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
     let has_begun = text.trim_start().starts_with(['{', '[']) || !text.contains('{');
-    let cause = hint(line, error).map(str::to_owned).or_else(|| match has_begun {
-        true => text::stray(line).or_else(|| not_a_value(line, error).map(str::to_owned)),
+    let cause = json_mistake_hint(line, error).map(str::to_owned).or_else(|| match has_begun {
+        true => text::stray(line).or_else(|| bad_value_hint(line, error).map(str::to_owned)),
         false => Some("a plan begins with '{', so remove all text before that".to_owned()),
     });
     let cause = cause.map_or_else(String::new, |cause| format!("; {cause}"));
@@ -58,7 +58,7 @@ fn not_a_plan(text: &str, error: &serde_json::Error) -> String {
 }
 
 /// Names the cause of an error in this line, if it is a usual mistake in JSON that is written by hand.
-fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
+fn json_mistake_hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
     const SEPARATORS: [char; 4] = [',', '_', '\'', ' '];
     let reason = error.to_string();
     let expects_number =
@@ -82,7 +82,7 @@ fn hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
 }
 
 /// Says what to write instead of a value that JSON does not know, or that its field does not take.
-fn not_a_value(line: &str, error: &serde_json::Error) -> Option<&'static str> {
+fn bad_value_hint(line: &str, error: &serde_json::Error) -> Option<&'static str> {
     let reason = error.to_string();
     if !reason.starts_with("expected value") && !reason.starts_with("expected ident") {
         return None;

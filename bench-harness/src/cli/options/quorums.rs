@@ -27,7 +27,7 @@ const FEW_CLIENTS: u32 = 8;
 /// How many unanswered calls each client may have. While the highest rate is measured, it has as many.
 const IN_FLIGHT: u32 = 64;
 
-/// The defaults in an emulated place.
+/// The default rate, number of keys and duration in an emulated topology.
 const RATE: f64 = 1_000.0;
 const KEYS: u64 = 100_000;
 const DURATION: Duration = Duration::from_secs(3);
@@ -170,8 +170,8 @@ impl QuorumSweep {
             ));
         }
         let (cases, slicing) = match self.connect.is_empty() {
-            true => (self.emulated().map_err(Failure::WrongUse)?, Some(Slicing::USUAL)),
-            false => (self.connected(shards), None),
+            true => (self.emulated_cases().map_err(Failure::WrongUse)?, Some(Slicing::USUAL)),
+            false => (self.connected_cases(shards), None),
         };
         let mut plan = Plan { repeats: self.repeats, slicing, slo: self.slo, ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
@@ -214,7 +214,7 @@ impl QuorumSweep {
     }
 
     /// A case for the running cluster, or for each of its shards. Its settings are read from it later.
-    fn connected(&self, shards: &[(ShardId, Vec<String>)]) -> Vec<Case> {
+    fn connected_cases(&self, shards: &[(ShardId, Vec<String>)]) -> Vec<Case> {
         let modest = (CONNECTED_BYTES_PER_SECOND / self.value_size.max as f64).ceil().min(CONNECTED_RATE);
         let duration = (CONNECTED_DURATION / shards.len().max(1) as u32).max(SHARD_DURATION_MIN);
         let in_flight = self.rate.unwrap_or(modest) * CONNECTED_IN_FLIGHT_S / f64::from(CONNECTED_CLIENTS);
@@ -236,12 +236,12 @@ impl QuorumSweep {
     }
 
     /// The cases that fill every column of the report's summary table.
-    fn emulated(&self) -> Result<Vec<Case>, String> {
+    fn emulated_cases(&self) -> Result<Vec<Case>, String> {
         let quorums = match &self.quorum {
             Quorum::All => (1..=self.replicas).collect(),
             Quorum::List(quorums) => quorums.clone(),
         };
-        let places = self.places()?;
+        let places = self.topology_cases()?;
         let highest = places.iter().cloned().map(|mut case| {
             (case.load.clients, case.load.arrivals) = (CLIENTS, Arrivals::Closed);
 
@@ -256,7 +256,7 @@ impl QuorumSweep {
     }
 
     /// For each place, the case that measures latency and lag. It has no probes, which would be much of its load.
-    fn places(&self) -> Result<Vec<Case>, String> {
+    fn topology_cases(&self) -> Result<Vec<Case>, String> {
         let case = Case {
             volume: self.volume,
             ..Case::new(self.replicas, 1, self.durability, self.load(RATE, KEYS, DURATION))
@@ -264,7 +264,7 @@ impl QuorumSweep {
         let mut known: Vec<Topology> =
             Topology::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
         known.retain(|place| place.of(&case).is_ok());
-        // A limit that suits one place fails in another.
+        // A --fail-if limit that suits one topology fails in another, so only the first topology is kept.
         if !self.output_options.fail_if.is_empty() {
             known.truncate(1);
         }

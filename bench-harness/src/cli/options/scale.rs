@@ -16,11 +16,11 @@ use crate::model::units::parse_duration;
 /// Large values fill a link with few calls, so that the processors have time to spare.
 const VALUE_BYTES: u64 = 4 << 10;
 
-/// These calls keep several nodes busy, and their queue at a single node is short beside a run.
+/// The clients and their calls in flight are enough to keep several nodes busy, but queue only briefly at one node.
 const CLIENTS: u32 = 4;
 const IN_FLIGHT: u32 = 12;
 
-/// Highest number of keys for the reads. They do not measure memory.
+/// Highest number of keys in the read cases. Few keys suffice, as these cases do not measure memory.
 const READ_KEYS_MAX: u64 = 1_000;
 
 const HELP: &str = "\

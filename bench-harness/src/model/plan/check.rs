@@ -43,7 +43,7 @@ const RUNS_MAX: u64 = 10_000;
 /// from the follower.
 const PROBES_MAX: u64 = 1_000;
 
-/// Highest number of characters in the name of a place.
+/// Highest number of characters in the name of a topology.
 const TOPOLOGY_LETTERS_MAX: usize = 30;
 
 /// Number of files that the harness or a node may open besides the connections of the clients.
@@ -61,7 +61,7 @@ impl Plan {
         if self.cases.is_empty() {
             return Err("the plan has no case to measure: make a new plan with --dry-run".to_owned());
         }
-        range("repeats", self.repeats.into(), 1, RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64)?;
+        check_range("repeats", self.repeats.into(), 1, RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64)?;
         if self.case_repeats.len() > self.cases.len()
             || self.case_repeats.iter().any(|repeats| !(1..=self.repeats).contains(repeats))
         {
@@ -88,12 +88,12 @@ impl Case {
     /// Checks whether the case can be run. The error is one sentence that says what to change.
     pub fn check(&self) -> Result<(), String> {
         self.load.check()?;
-        range("probes", self.probes_per_second.into(), 0, PROBES_MAX)?;
+        check_range("probes", self.probes_per_second.into(), 0, PROBES_MAX)?;
         self.check_shards()?;
         let is_connected = matches!(self.system, System::Connected(_));
         if let Some(bytes) = self.load.key_bytes {
             let least = if is_connected { CONNECTED_KEY_BYTES_MIN } else { KEY_BYTES_MIN };
-            range("key-size", bytes, least, KEY_BYTES_MAX as u64)?;
+            check_range("key-size", bytes, least, KEY_BYTES_MAX as u64)?;
         }
         if self.receipts && !is_connected {
             return Err("the field \"receipts\" needs a running cluster: leave it out".to_owned());
@@ -112,7 +112,7 @@ impl Case {
                 ));
             }
         }
-        // The name stands in tables and spreadsheets.
+        // The topology's name appears in tables and spreadsheets, so it must be short and plain.
         let is_name = self.place.starts_with(char::is_alphanumeric)
             && self.place.chars().all(|letter| letter.is_alphanumeric() || " -".contains(letter));
         if !self.place.is_empty() && (!is_name || self.place.chars().count() > TOPOLOGY_LETTERS_MAX) {
@@ -168,7 +168,7 @@ impl Case {
                 "--link, --fault and --scenario need Quorate nodes: do not combine them with --target {peer}"
             ));
         }
-        range("clients", self.load.clients.into(), 1, peer.clients_max().into())
+        check_range("clients", self.load.clients.into(), 1, peer.clients_max().into())
     }
 
     /// Whether `node` is certain to be the leader. This is so if the fault calls it `leader`, or if its
@@ -250,7 +250,7 @@ impl Case {
     fn check_surge(&self, fault: &Fault) -> Result<(), String> {
         let Action::Surge(times) = fault.action else { return Ok(()) };
         let added = self.load.added_by_surge(times);
-        // The seconds of a surge are added to those of the run.
+        // A surge must begin at a full second, as its per-second counts are added to those of the run.
         let is_aligned = matches!(fault.trigger, Trigger::At(time) if time.subsec_nanos() == 0);
         let wrong = match added {
             _ if self.load.arrivals == Arrivals::Closed => "multiplies the rate of the load: choose a --rate",
@@ -307,8 +307,8 @@ impl StoppedNodes {
 impl Load {
     fn check(&self) -> Result<(), String> {
         let (clients, in_flight) = (u64::from(self.clients), u64::from(self.in_flight));
-        range("clients", clients, 1, CLIENTS_MAX)?;
-        range("in-flight", in_flight, 1, IN_FLIGHT_MAX)?;
+        check_range("clients", clients, 1, CLIENTS_MAX)?;
+        check_range("in-flight", in_flight, 1, IN_FLIGHT_MAX)?;
         if clients * in_flight > IN_FLIGHT_TOTAL_MAX {
             return Err(format!(
                 "--clients {clients} times --in-flight {in_flight} is {} unanswered calls: choose lower numbers, \
@@ -316,10 +316,10 @@ impl Load {
                 clients * in_flight
             ));
         }
-        range("keys", self.keys, 1, KEYS_MAX)?;
+        check_range("keys", self.keys, 1, KEYS_MAX)?;
         let (least, most) = (VALUE_BYTES_MIN as u64, limits::VALUE_BYTES_MAX as u64);
-        range("value-size", self.value_bytes.min, least, most)?;
-        range("value-size", self.value_bytes.max, self.value_bytes.min, most)?;
+        check_range("value-size", self.value_bytes.min, least, most)?;
+        check_range("value-size", self.value_bytes.max, self.value_bytes.min, most)?;
         if !(0.0..=1.0).contains(&self.reads) {
             return Err(format!("--reads {} is out of range: choose from 0% to 100%", self.reads));
         }
@@ -343,7 +343,7 @@ impl Load {
     }
 }
 
-fn range(name: &str, number: u64, min: u64, max: u64) -> Result<(), String> {
+fn check_range(name: &str, number: u64, min: u64, max: u64) -> Result<(), String> {
     match (min..=max).contains(&number) {
         true => Ok(()),
         false => Err(format!("--{name} {number} is out of range: choose a number from {min} to {max}")),

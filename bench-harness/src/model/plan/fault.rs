@@ -249,14 +249,14 @@ fn parse_action(words: &[&str]) -> Result<Option<Action>, String> {
         ["isolate", node] => Action::Isolate(parse_node(node)?),
         ["volume", node, "restore"] => Action::Volume(parse_node(node)?, None),
         ["volume", node, volume] => Action::Volume(parse_node(node)?, Some(volume.parse()?)),
-        ["surge", times] => Action::Surge(parse_times(times)?),
+        ["surge", times] => Action::Surge(parse_surge_factor(times)?),
         ["heal"] => Action::Heal,
         ["add-shard"] => Action::AddShard,
         _ => return Ok(None),
     }))
 }
 
-fn parse_times(text: &str) -> Result<f64, String> {
+fn parse_surge_factor(text: &str) -> Result<f64, String> {
     let times = text.strip_suffix(['x', '×']).and_then(|number| number.parse().ok());
     times.filter(|times| (1.0..=SURGE_MAX).contains(times)).ok_or_else(|| {
         format!("{text:?} is not a surge: write a factor up to {SURGE_MAX}x, such as 5x, or 1x to end it")

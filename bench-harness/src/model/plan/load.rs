@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::check::IN_FLIGHT_MAX;
 use crate::model::units::{counted, duration_text, format_bytes, parse_bytes, show_bytes, text};
 
-/// The most open calls, and bytes of their values, for which the harness makes room by itself.
-const ROOM_CALLS_MAX: u64 = 1 << 16;
-const ROOM_BYTES_MAX: u64 = 1 << 30;
+/// Limits on the calls in flight, and on the bytes of their values, when the harness raises `in_flight` by itself.
+const OPEN_CALLS_MAX: u64 = 1 << 16;
+const OPEN_BYTES_MAX: u64 = 1 << 30;
 
-/// Random arrivals need this much more room than even ones.
-const ROOM_MARGIN: f64 = 1.25;
+/// Safety factor for the calls in flight, as randomly spaced calls come in bursts.
+const BURST_MARGIN: f64 = 1.25;
 
 /// The load on a cluster.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -66,13 +66,13 @@ impl Load {
     /// turns into a closed one, and its due calls pile up in the harness.
     pub fn make_room(&mut self) {
         let Arrivals::Open { per_second, .. } = self.arrivals else { return };
-        let calls = (per_second * self.deadline.as_secs_f64() * ROOM_MARGIN) as u64;
-        let calls = calls.min(ROOM_CALLS_MAX).min(ROOM_BYTES_MAX / self.value_bytes.max.max(1));
+        let calls = (per_second * self.deadline.as_secs_f64() * BURST_MARGIN) as u64;
+        let calls = calls.min(OPEN_CALLS_MAX).min(OPEN_BYTES_MAX / self.value_bytes.max.max(1));
         self.in_flight =
             self.in_flight.max(calls.div_ceil(self.clients.max(1).into()).min(IN_FLIGHT_MAX) as u32);
     }
 
-    /// The further load with which this one has so many `times` its rate. None if it needs none, or has no rate.
+    /// The extra load that multiplies this load's rate by `times`. None for a closed loop, or if `times` is at most 1.
     pub fn added_by_surge(&self, times: f64) -> Option<Self> {
         let Arrivals::Open { per_second, spacing } = self.arrivals else { return None };
         let mut added = Self {

@@ -46,7 +46,7 @@ use crate::model::units::{counted, format_duration, optional_duration};
 /// Version of the format of plan files.
 pub const VERSION: u32 = 2;
 
-/// What a node needs for a key of the usual size with a TTL, besides its value.
+/// The memory that a node needs for a key of the usual size with a TTL, besides its value.
 const KEY_OVERHEAD_BYTES: u64 = 128;
 
 /// Everything that the harness will measure.
@@ -163,7 +163,7 @@ pub enum System {
     /// A cluster of another build of Quorate, that the harness starts. The text is only its name: no plan can
     /// make the harness run a program.
     Build(String),
-    /// Nodes and clients in three places, with one replication model.
+    /// Nodes and clients in three sites, with one replication model.
     #[serde(rename = "style")]
     ReplicationModel(Replication),
 }
@@ -294,7 +294,8 @@ impl Case {
         self.leadership.server_options().into_iter().chain(busy_poll).chain(volume).collect()
     }
 
-    /// Whether this case only shows how long writes stop after a fault. Other cases have the figures of its place or style.
+    /// Whether this case only shows how long writes stop after a fault. Other cases measure the latency and throughput
+    /// of its topology or replication model.
     pub fn is_only_for_its_fault(&self) -> bool {
         !self.faults.is_empty()
             && (!self.place.is_empty() || matches!(self.system, System::ReplicationModel(_)))

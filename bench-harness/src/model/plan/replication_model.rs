@@ -36,11 +36,11 @@ pub enum ReplicationModel {
     Unshared,
     /// One cluster.
     Leader,
-    /// Three regions of one node. Each client calls its own.
+    /// Three regions of one node each. Each client calls the region in its own site.
     MultiLeader,
-    /// The same regions. Each client calls all, and the last writer wins.
+    /// Three regions of one node each. Each client calls all regions, and the last writer wins.
     Leaderless,
-    /// The same, but in two rounds.
+    /// Leaderless replication in two rounds (the ABD algorithm), which makes calls linearizable.
     Abd,
 }
 

@@ -7,10 +7,10 @@ use super::{Action, Case, Fault, FaultTarget, Trigger};
 use crate::model::plan::LinkSettings;
 
 /// Delay that a slow disk adds to each sync, and a slow link to each message.
-const SLOW: Duration = Duration::from_millis(10);
+const ADDED_DELAY: Duration = Duration::from_millis(10);
 
 /// `overload` multiplies the load by this factor, and `slow-leader` divides the bandwidth by it.
-const OVERLOAD: u64 = 5;
+const OVERLOAD_FACTOR: u64 = 5;
 
 /// A named scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -57,12 +57,12 @@ impl Scenario {
             Self::FollowerRestart => from_to(Action::Kill(node), Action::Restart(node)),
             Self::FollowerCut => from_to(Action::Isolate(node), Action::Heal),
             Self::OneWayCut => from_to(Action::Cut { from: leader, to: node }, Action::Heal),
-            Self::SlowDisk => from_to(Action::SlowSync(node, SLOW), Action::SlowSync(node, Duration::ZERO)),
-            Self::SlowLink => from_to(Action::Link(node, LinkSettings::delay(SLOW)), Action::Heal),
+            Self::SlowDisk => from_to(Action::SlowSync(node, ADDED_DELAY), Action::SlowSync(node, Duration::ZERO)),
+            Self::SlowLink => from_to(Action::Link(node, LinkSettings::delay(ADDED_DELAY)), Action::Heal),
             Self::LeaderKill => from_to(Action::Kill(leader), Action::Restart(leader)),
             Self::LeaderPause => from_to(Action::Pause(leader), Action::Resume(leader)),
             Self::Overload => {
-                let mut faults = from_to(Action::Surge(OVERLOAD as f64), Action::Surge(1.0));
+                let mut faults = from_to(Action::Surge(OVERLOAD_FACTOR as f64), Action::Surge(1.0));
                 faults[0].trigger = Trigger::At(Duration::from_secs(quarter.as_secs()));
                 faults
             }
@@ -70,7 +70,7 @@ impl Scenario {
                 let links = case.links.iter().map(|its| its.link);
                 let usual =
                     links.min_by_key(|link| link.bytes_per_second.unwrap_or(u64::MAX)).unwrap_or_default();
-                let rate = usual.bytes_per_second.unwrap_or(Self::BYTES_PER_SECOND) / OVERLOAD;
+                let rate = usual.bytes_per_second.unwrap_or(Self::BYTES_PER_SECOND) / OVERLOAD_FACTOR;
                 let slow = LinkSettings { bytes_per_second: Some(rate.max(*RATES.start())), ..usual };
                 from_to(Action::Link(leader, slow), Action::Heal)
             }

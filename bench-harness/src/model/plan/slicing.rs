@@ -17,7 +17,7 @@ use crate::model::units::duration_text;
 /// How often a report may show any difference that is only chance, among the cases with one load.
 const ALPHA: f64 = 0.01;
 
-/// The slices of a case last this part of its continuous run.
+/// All slices of a case together last as long as its continuous run, divided by this number.
 const SLICED_PART: u32 = 2;
 
 /// Lowest number of rounds.
@@ -42,7 +42,7 @@ pub struct Slicing {
 }
 
 impl Slicing {
-    /// The longest turn.
+    /// The longest time slice.
     pub const LENGTH_MAX: Duration = Duration::from_secs(1);
 
     /// The usual slices.
@@ -65,15 +65,15 @@ impl Slicing {
 }
 
 impl Case {
-    /// Whether the two cases are compared with each other: they have the same load, faults and place.
+    /// Whether the two cases are compared with each other: they have the same load, faults and topology.
     pub fn is_compared_with(&self, other: &Self) -> bool {
         (&self.load, &self.faults, &self.place) == (&other.load, &other.faults, &other.place)
     }
 
     /// Whether the two cases can take their slices on one cluster, whose quorum is changed while it runs.
     pub fn shares_cluster_with(&self, other: &Self) -> bool {
-        // A cluster with a configured leader refuses such a change, and the proxy cannot follow encrypted
-        // links through it.
+        // A cluster with a configured leader refuses a quorum change. After such a change, the proxy could no longer
+        // tell encrypted links apart.
         let keeps_quorum = matches!(self.system, System::Peer(_))
             || self.leadership.leader.is_some()
             || (self.tls && self.needs_proxy());

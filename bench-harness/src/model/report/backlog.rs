@@ -19,12 +19,12 @@ const CALLS_PER_FAILURE: u64 = 100;
 pub struct Growth {
     /// The first wait, in microseconds.
     pub from_us: f64,
-    /// The last one.
+    /// The last wait, in microseconds.
     pub to_us: f64,
 }
 
 impl Growth {
-    /// The shortest wait of the last third counts, so that a stall which has passed is no growth.
+    /// Detects growth in a series of waits. The shortest wait of the last third counts, so a past stall is ignored.
     fn of(waits_us: &[f64]) -> Option<Self> {
         let (from_us, to_us) = (*waits_us.first()?, *waits_us.last()?);
         let third = (waits_us.len() / 3).max(1);
@@ -69,7 +69,7 @@ impl Run {
         Growth::of(&lags_us).filter(|_| is_behind)
     }
 
-    /// Whether so many of the due calls have failed that the figures are only those of the lucky ones.
+    /// Whether so many of the due calls have failed that the figures of the successful calls are misleading.
     pub fn has_many_failures(&self) -> bool {
         self.failed().saturating_mul(CALLS_PER_FAILURE) > self.generator.scheduled
     }
@@ -79,12 +79,12 @@ impl Run {
         !self.has_many_failures() && self.call_backlog().is_none()
     }
 
-    /// Whether all nodes could have gone on like this.
+    /// Whether the load could have gone on: few calls failed, and no backlog grew in the calls or at a follower.
     pub fn is_sustained(&self) -> bool {
         self.keeps_up() && self.followers.iter().all(|follower| self.backlog_of(follower).is_none())
     }
 
-    /// The backlog after a fault is the fault's, and the run has the catch-up as a figure of its own.
+    /// Whether the last planned action ends a fault. A backlog then comes from the fault, and not from the load.
     fn ends_a_fault(&self) -> bool {
         self.case.faults.last().is_some_and(|fault| fault.action.is_end())
     }

@@ -11,11 +11,11 @@ const ENDLESS_MIN_S: f64 = 1.0;
 /// A time in which writes waited or failed, and none succeeded. In a load without writes, reads count instead.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Stop {
-    /// When it began, in seconds since the measured time began.
+    /// When the stop began, in seconds since the measured time began.
     pub t_s: f64,
-    /// How long it lasted within the measured time.
+    /// How long the stop lasted within the measured time, in seconds.
     pub duration_s: f64,
-    /// False if the run ended first.
+    /// False if the run ended before calls succeeded again.
     pub ended: bool,
 }
 
@@ -46,7 +46,8 @@ pub struct FaultEffect {
     pub failover_s: Option<f64>,
     /// Calls that were made per second. None if the next fault came within 100 ms.
     pub offered_per_second: Option<f64>,
-    /// Calls per second that succeeded within the timeout of when they were due. None like the field before.
+    /// Calls per second that succeeded within the timeout of when they were due. None if the next fault came within 100
+    /// ms.
     pub goodput_per_second: Option<f64>,
     /// Seconds until calls went on, and no new one failed. None if the next fault or the end of the run came first.
     pub recovery_s: Option<f64>,

@@ -135,7 +135,7 @@ pub struct Run {
     /// The slices that followed the run, one for each round. Before release 0.1.3 the run consisted of them.
     #[serde(default, rename = "turns")]
     pub slices: Vec<Slice>,
-    /// What the keys took in memory, and in a restart. None unless the case's preparation is a restart.
+    /// The memory that the keys took, and the restart time. None unless the case's preparation is a restart.
     #[serde(default)]
     pub restart: Option<Restart>,
     /// The shards after the run. Empty if the case has none, or the run was not verified.
@@ -166,7 +166,7 @@ pub struct Run {
 pub struct Restart {
     /// Resident memory of the largest server before the first write, in bytes.
     pub rss_empty_bytes: u64,
-    /// The same when all keys were written and the servers were at rest, before they were killed.
+    /// Resident memory of the largest server in bytes, when all keys were written and the servers were idle.
     pub rss_filled_bytes: u64,
     /// Time from the start of the killed servers until they answered a read, in microseconds.
     pub restart_us: u64,
@@ -177,9 +177,9 @@ pub struct Restart {
 pub struct Slice {
     /// Acknowledged writes per second. If the load has only reads, these count instead.
     pub per_second: f64,
-    /// Their median latency in microseconds. None if there were none.
+    /// Median latency of the slice's calls in microseconds. None if there were no calls.
     pub p50_us: Option<f64>,
-    /// The 99th percentile of their latency in microseconds. None if there were none.
+    /// 99th percentile of the latency of the slice's calls in microseconds. None if there were no calls.
     #[serde(default)]
     pub p99_us: Option<f64>,
 }

@@ -13,7 +13,7 @@ pub struct Shard {
     pub slots: usize,
     /// Number of its keys.
     pub keys: u64,
-    /// The memory of its leader's store, as that estimates it.
+    /// The memory of the store on the shard's leader, by the store's own estimate.
     pub store_memory_bytes: u64,
 }
 
@@ -24,10 +24,10 @@ pub struct Rebalance {
     pub duration_s: f64,
     /// The longest latency of the calls that were due in the seconds of the rebalance, in microseconds.
     pub pause_max_us: Option<u64>,
-    /// The same for the seconds before it.
+    /// The longest latency of the calls that were due before the rebalance, in microseconds.
     pub pause_max_before_us: Option<u64>,
     /// The acknowledged calls per second during the rebalance, as a part of those before it.
     pub rate_share: Option<f64>,
-    /// The same for the time after it.
+    /// The acknowledged calls per second after the rebalance, as a fraction of those before the rebalance.
     pub rate_after_share: Option<f64>,
 }

@@ -34,10 +34,10 @@ pub struct Shift {
 
 /// The median. For an even count this is the mean of the two middle numbers. None if there are no numbers.
 pub fn median(numbers: &[f64]) -> Option<f64> {
-    middle(&sorted(numbers.to_vec()))
+    median_of_sorted(&sorted(numbers.to_vec()))
 }
 
-fn middle(sorted: &[f64]) -> Option<f64> {
+fn median_of_sorted(sorted: &[f64]) -> Option<f64> {
     let upper = sorted.get(sorted.len() / 2)?;
     let lower = sorted[(sorted.len() - 1) / 2];
     Some((lower + upper) / 2.0)
@@ -58,7 +58,7 @@ fn sorted(mut numbers: Vec<f64>) -> Vec<f64> {
 pub fn spread(numbers: &[f64]) -> Option<f64> {
     let sorted = sorted(numbers.to_vec());
     let [least, .., greatest] = sorted.as_slice() else { return None };
-    let median = middle(&sorted)?;
+    let median = median_of_sorted(&sorted)?;
     (median > 0.0).then(|| (greatest - least) / median)
 }
 
@@ -138,7 +138,7 @@ pub fn shift(before: &[f64], after: &[f64], alpha: f64) -> Option<Shift> {
     }
     let pairs = after.iter().flat_map(|after| before.iter().map(move |before| (after / before).ln()));
     let pairs = sorted(pairs.collect());
-    let ratio = middle(&pairs)?.exp();
+    let ratio = median_of_sorted(&pairs)?.exp();
     let interval = Critical::of(before.len(), after.len(), alpha)
         .map(|critical| (pairs[critical.rank - 1].exp(), pairs[pairs.len() - critical.rank].exp()));
     Some(Shift { ratio, interval })
@@ -183,7 +183,7 @@ impl Critical {
     fn of(before: usize, after: usize, alpha: f64) -> Option<Self> {
         // `pairs` is a value of the test statistic U: the number of pairs of an earlier and a later run in
         // which the earlier run has the higher value.
-        let below = tail(before, after);
+        let below = u_statistic_cdf(before, after);
         let rank = (0..before * after).take_while(|pairs| 2.0 * below(*pairs) <= alpha).count();
         (rank > 0 && can_show(before, after, alpha)).then(|| Self { rank, alpha: 2.0 * below(rank - 1) })
     }
@@ -191,7 +191,7 @@ impl Critical {
 
 /// Returns a function of u: the probability that the test statistic U is at most u, if nothing changed and no
 /// values are equal.
-fn tail(before: usize, after: usize) -> Box<dyn Fn(usize) -> f64> {
+fn u_statistic_cdf(before: usize, after: usize) -> Box<dyn Fn(usize) -> f64> {
     let total = before + after;
     if total > EXACT_RUNS_MAX {
         let pairs = (before * after) as f64;

@@ -85,7 +85,7 @@ impl Writes {
         // If the write fails, the copies that were reported before the error stay recorded.
         while let Some(Ok(receipt)) = receipts.next().await {
             let holders = receipt.holders.len() as u8;
-            // After the run, the harness undoes its faults.
+            // Copies that arrive after the run do not count, as the harness has undone its faults by then.
             if self.orders.case() == Some(case) {
                 let mut times = self.times.borrow_mut();
                 (copies + 1..=holders)

@@ -14,7 +14,7 @@ use hdrhistogram::Histogram;
 use smol::Timer;
 
 /// How often an idle thread checks whether to stop.
-const STOP_CHECK: Duration = Duration::from_millis(20);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// What the probes of one cluster are to do. Clones share this state.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +55,7 @@ impl Orders {
             if now >= time {
                 return true;
             }
-            Timer::at(time.min(now + STOP_CHECK)).await;
+            Timer::at(time.min(now + STOP_CHECK_INTERVAL)).await;
         }
         false
     }

@@ -24,7 +24,7 @@ const CALL_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// If a read does not find the key yet, the probe pauses before it reads again. The pause is the time since
 /// the write, divided by this number. So pauses add only a small fraction to the measured time.
-const PAUSE_PART: u32 = 16;
+const PAUSE_DIVISOR: u32 = 16;
 
 /// The results of the probes of one follower in one case.
 #[derive(Clone, Debug)]
@@ -110,7 +110,7 @@ impl Probe {
             if elapsed >= VISIBLE_TIME_MAX || orders.is_stopped() {
                 return None;
             }
-            Timer::after(elapsed / PAUSE_PART).await;
+            Timer::after(elapsed / PAUSE_DIVISOR).await;
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct LoadState {
     pub is_warmup: bool,
     /// Rate and latency of the calls in the last second.
     pub live: Live,
-    /// Whether this load is too young for figures, though the measurement may be older.
+    /// Whether the current load began too recently to have reported a rate and a latency.
     pub has_just_begun: bool,
     /// Each follower with its lag in entries and in microseconds.
     pub lag: Vec<(u8, u64, u64)>,
@@ -101,14 +101,14 @@ impl Progress {
 
     /// Shows what the harness does while the load generator does not run, such as "verifying".
     pub fn phase(&self, phase: &str) {
-        self.tell(Update::Phase(phase.to_owned()));
+        self.send_update(Update::Phase(phase.to_owned()));
     }
 
     /// Takes note that the load generator has run for some more `time`. Once a second, shows its `state`.
     pub fn advance(&self, time: Duration, state: impl FnOnce() -> LoadState) {
         let before = self.elapsed.replace(self.elapsed.get() + time);
         if self.elapsed.get().as_secs() > before.as_secs() {
-            self.tell(Update::Load(LoadState { elapsed: self.elapsed.get(), ..state() }));
+            self.send_update(Update::Load(LoadState { elapsed: self.elapsed.get(), ..state() }));
         }
     }
 
@@ -118,7 +118,7 @@ impl Progress {
     }
 
     /// Sends an update to the display, or drops it if too many are waiting.
-    fn tell(&self, update: Update) {
+    fn send_update(&self, update: Update) {
         let _ = self.updates.as_ref().map(|display| display.try_send(update));
     }
 }
@@ -126,14 +126,14 @@ impl Progress {
 impl View {
     fn open(case: String, total: Duration, live: bool) -> Self {
         if !stderr().is_terminal() {
-            return Self::Lines(short(&case), Duration::ZERO);
+            return Self::Lines(short_name(&case), Duration::ZERO);
         }
         if live && let Ok(screen) = Screen::open(case.clone(), total) {
             return Self::Screen(Box::new(screen));
         }
         // A terminal that cannot show a full screen may still show a bar.
-        let bar = bar(short(&case), total);
-        if bar.is_hidden() { Self::Lines(short(&case), Duration::ZERO) } else { Self::Bar(bar) }
+        let bar = bar(short_name(&case), total);
+        if bar.is_hidden() { Self::Lines(short_name(&case), Duration::ZERO) } else { Self::Bar(bar) }
     }
 
     fn show(&mut self, update: Update) {
@@ -141,13 +141,13 @@ impl View {
             (Self::Bar(bar), Update::Phase(phase)) => bar.set_message(phase),
             (Self::Bar(bar), Update::Load(state)) => {
                 bar.set_position(state.elapsed.as_millis() as u64);
-                bar.set_message(words(&state));
+                bar.set_message(progress_text(&state));
             }
             (Self::Lines(case, _), Update::Phase(phase)) => message::say(case, phase),
             (Self::Lines(_, due), Update::Load(state)) if state.is_warmup || state.elapsed < *due => {}
             (Self::Lines(case, due), Update::Load(state)) => {
                 *due = state.elapsed + LINE_INTERVAL;
-                message::say(case, words(&state));
+                message::say(case, progress_text(&state));
             }
             (Self::Screen(screen), Update::Phase(phase)) => screen.phase(&phase),
             (Self::Screen(screen), Update::Load(state)) => screen.load(&state),
@@ -163,7 +163,7 @@ fn bar(case: String, total: Duration) -> ProgressBar {
     bar.with_style(style).with_prefix(case)
 }
 
-fn words(state: &LoadState) -> String {
+fn progress_text(state: &LoadState) -> String {
     let phase = if state.is_warmup { "warm-up" } else { "measuring" };
     let load = match state.figures() {
         None => String::new(),
@@ -176,7 +176,7 @@ fn words(state: &LoadState) -> String {
 }
 
 /// The name of a case, shortened so that the progress fits beside it on one line.
-fn short(case: &str) -> String {
+fn short_name(case: &str) -> String {
     const LETTERS: usize = 30;
     match case.char_indices().nth(LETTERS) {
         Some(_) => case.chars().take(LETTERS - 1).chain(['…']).collect(),
@@ -211,7 +211,7 @@ mod tests {
     fn a_line_fits_a_terminal() {
         let live = Live { per_second: 1_234_567.0, p50_us: 1, p99_us: 123_456 };
         let state = LoadState { elapsed: Duration::from_secs(3600), live, ..LoadState::default() };
-        let line = format!("{}: {}", short("[12/12] quorum 2 of 3, fsync, link 3 = 10ms"), words(&state));
+        let line = format!("{}: {}", short_name("[12/12] quorum 2 of 3, fsync, link 3 = 10ms"), progress_text(&state));
         assert_eq!(line, "[12/12] quorum 2 of 3, fsync,…: measuring 3600 s, 1,234,567 calls/s, p99 123 ms");
         assert!(line.chars().count() <= WIDTH, "{line}");
     }
@@ -219,11 +219,11 @@ mod tests {
     #[test]
     fn a_load_that_is_not_answered_is_told_and_one_that_has_just_begun_is_not() {
         let at =
-            |seconds| words(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() });
+            |seconds| progress_text(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() });
         assert_eq!([at(1), at(2)], ["measuring 1 s", "measuring 2 s, no call was answered"]);
         let first =
             LoadState { elapsed: Duration::from_secs(2), has_just_begun: true, ..LoadState::default() };
-        assert_eq!(words(&first), "measuring 2 s");
+        assert_eq!(progress_text(&first), "measuring 2 s");
     }
 
     #[test]

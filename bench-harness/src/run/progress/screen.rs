@@ -16,25 +16,25 @@ use super::LoadState;
 use crate::model::units::{show_count, show_us};
 
 /// The bar charts cover at most this many seconds of the run, even if the screen has room for more.
-const SECONDS: usize = 300;
+const SECONDS_SHOWN_MAX: usize = 300;
 
 /// How many faults are listed: the latest ones.
-const EVENTS: usize = 5;
+const EVENTS_SHOWN_MAX: usize = 5;
 
 /// Width of the scale to the left of the bars, in characters.
 const SCALE: usize = 10;
 
 /// Lowest number of characters between two marks on the time axis.
-const MARK: usize = 10;
+const MARK_SPACING_MIN: usize = 10;
 
 /// Characters for the top of a bar, from empty to full height in steps of one eighth.
 const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
 /// Switches to the terminal's alternate screen and hides the cursor.
-const ENTER: &str = "\x1b[?1049h\x1b[?25l";
+const ENTER_SCREEN: &str = "\x1b[?1049h\x1b[?25l";
 
 /// Switches back to the normal screen and shows the cursor.
-const LEAVE: &str = "\x1b[?1049l\x1b[?25h";
+const LEAVE_SCREEN: &str = "\x1b[?1049l\x1b[?25h";
 
 /// The content of the screen.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ struct Picture {
     total: Duration,
     phase: String,
     state: LoadState,
-    /// Rate and latency of the calls in each of the latest seconds, at most [`SECONDS`].
+    /// Rate and latency of the calls in each of the latest seconds, at most [`SECONDS_SHOWN_MAX`].
     seconds: VecDeque<Live>,
     /// Number of seconds so far, including those that `seconds` no longer has.
     count: usize,
@@ -77,7 +77,7 @@ impl Screen {
     }
 
     fn open_on(terminal: Term, case: String, total: Duration) -> io::Result<Self> {
-        terminal.write_str(ENTER)?;
+        terminal.write_str(ENTER_SCREEN)?;
         Ok(Self { terminal, picture: Picture { case, total, ..Picture::default() } })
     }
 
@@ -110,7 +110,7 @@ impl Drop for Screen {
         // cursor into the panic's message.
         if !thread::panicking() {
             // An error is ignored, as nothing can be done about it.
-            let _ = self.terminal.write_str(LEAVE);
+            let _ = self.terminal.write_str(LEAVE_SCREEN);
         }
     }
 }
@@ -121,7 +121,7 @@ fn leave_on_panic() {
     SET.call_once(|| {
         let print = panic::take_hook();
         panic::set_hook(Box::new(move |panic| {
-            let _ = Term::stderr().write_str(LEAVE);
+            let _ = Term::stderr().write_str(LEAVE_SCREEN);
             print(panic);
         }));
     });
@@ -131,7 +131,7 @@ impl Picture {
     fn add(&mut self, state: &LoadState) {
         self.phase = if state.is_warmup { "warm-up" } else { "measuring" }.to_owned();
         if let Some(live) = state.figures() {
-            if self.seconds.len() == SECONDS {
+            if self.seconds.len() == SECONDS_SHOWN_MAX {
                 self.seconds.pop_front();
             }
             self.seconds.push_back(live);
@@ -149,7 +149,7 @@ impl Picture {
                 format!("node {node}: {} entries behind, {}", show_count(*entries), show_us(*lag_us))
             })
             .collect();
-        below.extend_from_slice(&events[events.len().saturating_sub(EVENTS)..]);
+        below.extend_from_slice(&events[events.len().saturating_sub(EVENTS_SHOWN_MAX)..]);
         below.push("Ctrl-C ends the run and keeps what was measured".to_owned());
 
         let (elapsed_s, total_s) = (elapsed.as_secs(), self.total.as_secs());
@@ -212,7 +212,7 @@ impl TimeAxis {
     /// An axis for a run of `total` seconds, of which `count` have passed.
     fn new(count: usize, total: usize, columns: usize) -> Self {
         let columns = columns.max(1);
-        let seconds = total.clamp(1, columns.min(SECONDS));
+        let seconds = total.clamp(1, columns.min(SECONDS_SHOWN_MAX));
         Self { first: count.saturating_sub(seconds), seconds, columns }
     }
 
@@ -223,7 +223,7 @@ impl TimeAxis {
 
     /// The seconds that are marked, each with its column.
     fn marks(&self) -> impl Iterator<Item = (usize, usize)> {
-        let is_wide = |step: &usize| step * self.columns >= MARK * self.seconds;
+        let is_wide = |step: &usize| step * self.columns >= MARK_SPACING_MIN * self.seconds;
         let step = [1, 2, 5].into_iter().find(is_wide).unwrap_or(10);
         let marked = (self.first..self.first + self.seconds).filter(move |second| second % step == 0);
         marked.map(move |second| (second, ((second - self.first) * self.columns).div_ceil(self.seconds)))
@@ -334,7 +334,7 @@ Ctrl-C ends the run and keeps what was measured";
     fn any_size_has_room_for_what_fits_and_long_runs_for_their_last_seconds() {
         let mut picture = Picture { total: Duration::from_secs(1_000), ..Picture::default() };
         (0..1_000).for_each(|second| picture.add(&state(second, second as f64, u64::MAX)));
-        assert_eq!((picture.seconds.len(), picture.count), (SECONDS, 1_000));
+        assert_eq!((picture.seconds.len(), picture.count), (SECONDS_SHOWN_MAX, 1_000));
         for (rows, columns) in [(0, 0), (1, 1), (2, 3), (12, 12), (24, 80), (60, 1_000)] {
             let lines = picture.lines(rows, columns);
             assert!(lines.len() <= rows, "{lines:?}");
@@ -351,7 +351,7 @@ Ctrl-C ends the run and keeps what was measured";
         screen.phase("starting");
         drop(screen);
         let written = read_to_string(file.path()).unwrap();
-        assert!(written.starts_with(ENTER) && written.ends_with(LEAVE), "{written:?}");
+        assert!(written.starts_with(ENTER_SCREEN) && written.ends_with(LEAVE_SCREEN), "{written:?}");
         assert!(written.contains("a case: starting"), "{written:?}");
     }
 

@@ -48,11 +48,11 @@ impl Environment {
             os: system.sysname().to_string_lossy().into_owned(),
             kernel: system.release().to_string_lossy().into_owned(),
             cpu: machine::cpu_model(&cpuinfo),
-            cpu_governor: known(&read("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor")),
+            cpu_governor: text_or_unknown(&read("/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor")),
             cores: std::thread::available_parallelism().map_or(0, usize::from),
             memory_bytes: machine::memory_bytes(&read("/proc/meminfo")),
             virtual_machine: machine::is_virtual(&cpuinfo),
-            machine: known(&format!(
+            machine: text_or_unknown(&format!(
                 "{} {}",
                 read("/sys/class/dmi/id/sys_vendor").trim(),
                 read("/sys/class/dmi/id/product_name").trim()
@@ -79,7 +79,7 @@ fn read(path: &str) -> String {
 }
 
 /// The trimmed text, or "unknown" if it is empty.
-fn known(text: &str) -> String {
+fn text_or_unknown(text: &str) -> String {
     let text = text.trim();
     if text.is_empty() { UNKNOWN } else { text }.to_owned()
 }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn what_the_machine_does_not_tell_is_unknown() {
-        assert_eq!([" \n", "performance\n", ""].map(known), ["unknown", "performance", "unknown"]);
+        assert_eq!([" \n", "performance\n", ""].map(text_or_unknown), ["unknown", "performance", "unknown"]);
         assert_eq!(read("/no/such/file"), "");
     }
 

@@ -10,17 +10,17 @@ use quorate_client::load::{GAP_MIN, GAPS_MAX, Gap};
 
 use crate::model::plan::Load;
 
-/// Failures are over only if the calls of this much time have succeeded after them.
-const CALM_MIN: Duration = Duration::from_secs(1);
+/// A system counts as recovered only if calls have succeeded for this long after the last failed call.
+const RECOVERED_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// A shorter phase has no rates, as they would be chance.
+/// The shortest phase for which call rates are reported. The rates of a shorter phase would be mostly noise.
 const PHASE_MIN: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(crate) struct Journal {
     start: Instant,
     timeout: Duration,
-    /// Stops are those of writes if there are any, as reads at a follower would hide them.
+    /// Whether the load has writes. If so, only writes count for outages, which reads at a follower would hide.
     has_writes: bool,
     open: u64,
     /// Since when calls have waited or failed, and none has succeeded.
@@ -39,9 +39,9 @@ pub(crate) struct Phase {
     made: u64,
     /// Calls that succeeded in this phase, within the timeout of when they were due.
     good: u64,
-    /// When the latest of them was due.
+    /// When the latest call that succeeded in time was due.
     last_good: Option<Instant>,
-    /// The same for all other calls that ended.
+    /// When the latest call that failed or succeeded too late was due.
     last_bad: Option<Instant>,
 }
 
@@ -134,7 +134,7 @@ impl Journal {
             .find(|stop| stop.start <= phase.begin && stop.end >= phase.begin + GAP_MIN)
             .map(|stop| stop.end);
         last_bad
-            .is_none_or(|last_bad| last_good >= last_bad + CALM_MIN)
+            .is_none_or(|last_bad| last_good >= last_bad + RECOVERED_TIME_MIN)
             .then(|| last_bad.max(went_on).unwrap_or(phase.begin) - phase.begin)
     }
 }

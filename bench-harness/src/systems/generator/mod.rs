@@ -47,7 +47,7 @@ impl Generator {
                         })
                         .run(&workload, &control, record),
                 };
-                // If nobody waits for the report, no further order comes either.
+                // Sending fails only if the `Generator` was dropped, which also ends this loop.
                 let _ = report.send_blocking(ended);
             }
         };
@@ -56,7 +56,7 @@ impl Generator {
         Ok(Self { prefix, control: None, notes, orders, reports })
     }
 
-    /// Notes the calls of all further loads, and returns where. The first notes that it was given stay.
+    /// Records the calls of all further loads in `notes`, unless notes were set before. Returns the notes in use.
     pub(crate) fn note(&self, notes: Notes) -> Notes {
         self.notes.get_or_init(|| notes).clone()
     }

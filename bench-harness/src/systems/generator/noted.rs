@@ -21,8 +21,8 @@ impl Notes {
         Self { journal: Arc::new(Mutex::new(journal)), write_prefix: Vec::new() }
     }
 
-    /// For a further load. It reads the keys of the first, but writes behind this prefix, so that the first can still
-    /// be verified.
+    /// Returns notes for an additional load that shares this journal. That load prepends `write_prefix` to the keys
+    /// that it writes, so that the data of the main load can still be verified.
     pub(crate) fn beside(&self, write_prefix: Vec<u8>) -> Self {
         Self { journal: self.journal.clone(), write_prefix }
     }
@@ -32,7 +32,7 @@ impl Notes {
     }
 }
 
-/// A target, or one of its connections.
+/// Wraps a target or one of its connections, and records each call in the journal.
 pub(super) struct Noted<T>(pub(super) T, pub(super) Notes);
 
 impl<T: Target> Target for Noted<&T> {

@@ -35,7 +35,7 @@ pub(super) struct Acknowledged {
 
 #[derive(Default)]
 pub(super) struct History {
-    /// In the order of their ends.
+    /// The acknowledged writes, in the order in which they ended.
     pub(super) writes: Vec<Call<Acknowledged>>,
     pub(super) failed_writes: Vec<Call<()>>,
     pub(super) reads: Vec<Call<Option<WriteId>>>,
@@ -100,7 +100,7 @@ impl History {
         index.by_key.keys().copied().filter(is_wrong).map(Vec::from).collect()
     }
 
-    /// The writes that come before an earlier one, in the order of any node or in that of the ranks.
+    /// The writes that lost against a write that had ended before they began, on any node or by revision or timestamp.
     fn lost(&self, index: &Writes<'_>) -> HashSet<WriteId> {
         let mut ranked: Vec<_> = self.writes.iter().filter(|write| write.result.rank.is_some()).collect();
         ranked.sort_by_key(|write| write.result.rank);

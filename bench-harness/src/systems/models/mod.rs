@@ -30,12 +30,12 @@ use clients::Clients;
 use history::{History, write_id};
 
 /// How long nodes may take to begin to serve, or to become equal.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Pause before nodes that differ are read again.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The shared keys.
+/// The prefix of the keys that all sites share.
 const PREFIX: KeyPrefix = KeyPrefix::DEFAULT;
 
 type Shared = Arc<Mutex<History>>;
@@ -79,10 +79,10 @@ impl Sites {
         }
         for cluster in &mut clusters {
             cluster.close_front();
-            cluster.wait_ready(PATIENCE).await?;
+            cluster.wait_ready(WAIT_TIME_MAX).await?;
             addresses.extend(cluster.addresses());
             for node in cluster.members().ids() {
-                nodes.push(cluster.client(node)?.with_deadline(PATIENCE));
+                nodes.push(cluster.client(node)?.with_deadline(WAIT_TIME_MAX));
             }
         }
         let (proxy, mut routes) = (Proxy::start(seed)?, Vec::new());
@@ -114,14 +114,14 @@ impl Sites {
         Ok(())
     }
 
-    /// Lets the node in place 1 lead, if there is one leader.
+    /// Transfers the leadership to the node in site 1, if all sites form one cluster.
     async fn place_leader(&mut self) -> anyhow::Result<()> {
         if let [cluster] = &mut self.clusters[..]
-            && cluster.wait_ready(PATIENCE).await? != 1
+            && cluster.wait_ready(WAIT_TIME_MAX).await? != 1
         {
-            let client = cluster.members().client_of_all()?.with_deadline(PATIENCE);
+            let client = cluster.members().client_of_all()?.with_deadline(WAIT_TIME_MAX);
             client.hand_over(NodeId::try_from(1).ok()).await.context("node 1 cannot be made the leader")?;
-            cluster.wait_ready(PATIENCE).await?;
+            cluster.wait_ready(WAIT_TIME_MAX).await?;
         }
         Ok(())
     }
@@ -165,9 +165,9 @@ impl Sites {
     }
 
     /// Waits until all nodes are equal, and notes their conflicts. Returns what node 1 holds, and the nodes that
-    /// still differ from it after [`PATIENCE`]. None if the nodes share nothing.
+    /// still differ from it after [`WAIT_TIME_MAX`]. None if the nodes share nothing.
     async fn converge(&mut self) -> anyhow::Result<Option<(Contents, Vec<u8>)>> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIME_MAX;
         while self.replication.name != ReplicationModel::Unshared {
             self.check_running()?;
             let mut all = Vec::new();
@@ -189,7 +189,7 @@ impl Sites {
                 }
                 return Ok(Some((all.swap_remove(0), differing)));
             }
-            Timer::after(POLL).await;
+            Timer::after(POLL_INTERVAL).await;
         }
         Ok(None)
     }

@@ -34,7 +34,7 @@ pub fn between(begin: Option<&NodeStatus>, end: &NodeStatus) -> anyhow::Result<V
 
 fn follower<'a>(before: Option<&FollowerStatus<'a>>, after: &FollowerStatus<'a>) -> anyhow::Result<Follower> {
     let gained = |of: fn(&FollowerStatus<'a>) -> &'a [u8]| {
-        window(before.map_or(&[], of), of(after)).map(|its| Distribution::of(&its))
+        histogram_gain(before.map_or(&[], of), of(after)).map(|its| Distribution::of(&its))
     };
     let lag_us = Some(gained(|its| its.lag_us)?).filter(|lag| lag.count > 0);
     let stages = Stages {
@@ -70,7 +70,7 @@ pub(crate) fn add_lacked(
 ) -> anyhow::Result<()> {
     let acknowledged = follower.lag_us.take().unwrap_or_default();
     let (mut ages_us, mut counted) =
-        (read(&[])?, log_ends.first().map_or(held, |(_, first)| held.max(*first)));
+        (decode_histogram(&[])?, log_ends.first().map_or(held, |(_, first)| held.max(*first)));
     for &(at, last) in log_ends {
         let age_us = (now - at).as_micros() as u64;
         // Younger entries are merely on their way, and would lower the lag.
@@ -100,16 +100,16 @@ pub fn log_usage(begin: Option<&NodeStatus>, end: &NodeStatus, time: Duration) -
         bytes: end.bytes - begin.bytes,
         busy: (busy * 1e3).round() / 1e3,
         batch_entries: Distribution::of(
-            &window(begin.batch_entries, end.batch_entries).with_context(unreadable)?,
+            &histogram_gain(begin.batch_entries, end.batch_entries).with_context(unreadable)?,
         ),
-        sync_us: Distribution::of(&window(begin.sync_us, end.sync_us).with_context(unreadable)?),
+        sync_us: Distribution::of(&histogram_gain(begin.sync_us, end.sync_us).with_context(unreadable)?),
     })
 }
 
 /// The values that a histogram gained from `before` to `after`. Both are serialised in HdrHistogram's V2
 /// format, or empty.
-fn window(before: &[u8], after: &[u8]) -> anyhow::Result<Histogram<u64>> {
-    let (before, mut after) = (read(before)?, read(after)?);
+fn histogram_gain(before: &[u8], after: &[u8]) -> anyhow::Result<Histogram<u64>> {
+    let (before, mut after) = (decode_histogram(before)?, decode_histogram(after)?);
     // The subtraction fails if the node restarted in between and counts from zero. Then all values of `after`
     // are new.
     let unchanged = after.clone();
@@ -119,7 +119,7 @@ fn window(before: &[u8], after: &[u8]) -> anyhow::Result<Histogram<u64>> {
     Ok(after)
 }
 
-fn read(serialised: &[u8]) -> anyhow::Result<Histogram<u64>> {
+fn decode_histogram(serialised: &[u8]) -> anyhow::Result<Histogram<u64>> {
     match serialised {
         [] => Ok(Histogram::new(3).expect("a histogram can have 3 significant digits")),
         _ => Deserializer::new().deserialize(&mut Cursor::new(serialised)).map_err(|_| {
@@ -149,27 +149,27 @@ mod tests {
     fn what_came_before_the_window_is_not_in_it() {
         let before = serialised([50_000_000]);
         let after = serialised([50_000_000].into_iter().chain(1..=1000));
-        let window = window(&before, &after).unwrap();
+        let window = histogram_gain(&before, &after).unwrap();
         assert_eq!((window.len(), window.value_at_quantile(0.5), window.max()), (1000, 500, 1000));
     }
 
     #[test]
     fn an_idle_window_has_no_lag() {
         let state = serialised([50_000_000]);
-        let window = window(&state, &state).unwrap();
+        let window = histogram_gain(&state, &state).unwrap();
         assert_eq!(window.len(), 0);
-        assert!(super::window(&[], &[]).unwrap().is_empty());
+        assert!(histogram_gain(&[], &[]).unwrap().is_empty());
     }
 
     #[test]
     fn after_a_restart_of_the_leader_the_later_state_counts() {
-        let window = window(&serialised([7, 7, 9]), &serialised([7, 100])).unwrap();
+        let window = histogram_gain(&serialised([7, 7, 9]), &serialised([7, 100])).unwrap();
         assert_eq!((window.len(), window.max()), (2, 100));
     }
 
     #[test]
     fn bytes_that_are_no_histogram_are_an_error() {
-        let error = window(&[], b"hello").unwrap_err().to_string();
+        let error = histogram_gain(&[], b"hello").unwrap_err().to_string();
         assert!(error.contains("a form that this harness does not know"), "{error}");
     }
 
@@ -180,7 +180,7 @@ mod tests {
             Vec::from_iter((0..=50).map(|tenth| (start + Duration::from_millis(100 * tenth), 10 * tenth)));
         let lag_ms = |held: u64| {
             let mut follower = crate::model::report::sample::run(2).followers.remove(0);
-            follower.lag_us = Some(Distribution::of(&read(&serialised((0..held).map(|_| 5_000))).unwrap()));
+            follower.lag_us = Some(Distribution::of(&decode_histogram(&serialised((0..held).map(|_| 5_000))).unwrap()));
             add_lacked(&mut follower, held, &log_ends, log_ends[50].0).unwrap();
             let lag = follower.lag_us.unwrap();
             [lag.min, lag.p50, lag.max].map(|us| us as u64 / 5_000 * 5)

@@ -20,7 +20,7 @@ pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 const APPLIED_ANSWER_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Pause before the nodes are asked again for their status.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The key for reads that only ask which log entry a node applied last. The answer to every read names this
 /// entry, even if the key does not exist. Every user may read this key.
@@ -53,7 +53,7 @@ impl Members {
         Self { certificates: access.certificates.clone(), token: access.token.clone(), ..self }
     }
 
-    /// These members, but for some.
+    /// Returns these members without the given nodes.
     pub(super) fn without(mut self, nodes: &[u8]) -> Self {
         self.nodes.retain(|node, _| !nodes.contains(node));
         self
@@ -147,7 +147,7 @@ impl Members {
             if Instant::now() >= deadline {
                 bail!("no node became leader within {}", format_duration(patience));
             }
-            Timer::after(POLL).await;
+            Timer::after(POLL_INTERVAL).await;
         }
     }
 
@@ -172,7 +172,7 @@ impl Members {
             if status.view().applied >= last || Instant::now() >= deadline {
                 break (leader, last);
             }
-            Timer::after(POLL).await;
+            Timer::after(POLL_INTERVAL).await;
         };
         for node in self.ids() {
             wait_applied(&self.client(node)?, commit, patience, check)
@@ -228,7 +228,7 @@ pub(crate) async fn wait_applied(
         if since.elapsed() >= patience {
             bail!("the node applied no new log entry for {}: {reason}", format_duration(patience));
         }
-        Timer::after(POLL).await;
+        Timer::after(POLL_INTERVAL).await;
     }
 }
 

@@ -22,13 +22,13 @@ const CHANGE_TIME_MAX: Duration = Duration::from_secs(30);
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Pause before the leader is asked again whether its followers have caught up.
-const POLL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The nodes of a cluster, with what the harness knows about them.
 pub struct Nodes {
-    /// Their addresses.
+    /// The nodes' client addresses.
     pub members: Members,
-    /// The addresses at which the load reaches them.
+    /// The addresses at which the load generator reaches the nodes.
     pub(super) served: Members,
     /// The keys of the harness.
     pub keys: Keys,
@@ -121,7 +121,7 @@ impl Nodes {
                     return Ok(());
                 }
             }
-            Timer::after(POLL).await;
+            Timer::after(POLL_INTERVAL).await;
         }
         bail!(
             "the followers did not catch up within {}: choose a lower load",

@@ -33,7 +33,7 @@ pub(in crate::systems) struct Sharded {
     found: Vec<Shard>,
 }
 
-/// How far the load had come.
+/// A time in the run, with the number of calls that were acknowledged by then.
 #[derive(Clone, Copy)]
 struct Moment {
     t_s: f64,
@@ -53,11 +53,11 @@ impl Sharded {
             let its = Started::start(case, shard, &directory, seed, access).await;
             started.push(its.with_context(|| format!("shard {shard}"))?);
         }
-        // A shard that the load makes slow is to get its slots all the same.
+        // Moves are forced, so that a shard gets its slots even if the load makes it slow.
         let shards = started[0].nodes.served.client_of_all()?.shards().force(true);
         let further = &started[1..case.shards.unwrap_or(1).into()];
         if !further.is_empty() {
-            grow(&shards, further.iter().map(addresses).collect()).await?;
+            add_and_rebalance(&shards, further.iter().map(addresses).collect()).await?;
         }
         Ok(Self {
             case: case.clone(),
@@ -120,7 +120,7 @@ fn addresses(shard: &Started) -> Vec<String> {
 }
 
 /// Adds shards, each given by its addresses, and evens out the slots.
-async fn grow(shards: &Shards, new: Vec<Vec<String>>) -> anyhow::Result<()> {
+async fn add_and_rebalance(shards: &Shards, new: Vec<Vec<String>>) -> anyhow::Result<()> {
     for addresses in new {
         shards.add(addresses).await.context("a shard cannot be added")?;
     }
@@ -128,7 +128,7 @@ async fn grow(shards: &Shards, new: Vec<Vec<String>>) -> anyhow::Result<()> {
 }
 
 /// What a rebalance did to the load of a run.
-fn effect([begin, end]: [Moment; 2], run: &Run) -> Rebalance {
+fn rebalance_effect([begin, end]: [Moment; 2], run: &Run) -> Rebalance {
     let acknowledged = run.writes.acknowledged + run.reads.as_ref().map_or(0, |reads| reads.acknowledged);
     let (start, last) = (Moment { t_s: 0.0, acknowledged: 0 }, Moment { t_s: run.duration_s, acknowledged });
     let rate = |from: Moment, to: Moment| {
@@ -198,7 +198,7 @@ impl RunningSystem for Sharded {
         let now = move || Moment { t_s: since.elapsed().as_secs_f64(), acknowledged: load.acknowledged() };
         self.rebalancing = Some(smol::spawn(async move {
             let begin = now();
-            grow(&shards, new.into_iter().collect()).await.map(|()| [begin, now()])
+            add_and_rebalance(&shards, new.into_iter().collect()).await.map(|()| [begin, now()])
         }));
         Ok(())
     }
@@ -223,7 +223,7 @@ impl RunningSystem for Sharded {
         let leaders: Vec<_> = leaders.collect();
         run.nodes.iter_mut().for_each(|node| node.leader = leaders.contains(&node.node));
         run.shards.clone_from(&self.found);
-        run.rebalance = self.rebalanced.map(|moments| effect(moments, run));
+        run.rebalance = self.rebalanced.map(|moments| rebalance_effect(moments, run));
     }
 
     fn end(self: Box<Self>) -> Pending<'static, ()> {
@@ -254,14 +254,14 @@ mod tests {
             rate_share: Some(0.5),
             rate_after_share: Some(0.9),
         };
-        assert_eq!(effect(moments, &run()), expected);
+        assert_eq!(rebalance_effect(moments, &run()), expected);
     }
 
     #[test]
     fn a_rebalance_that_outlasts_the_load_has_no_pause_and_no_rate() {
         let moments = [Moment { t_s: 2.0, acknowledged: 2_000 }, Moment { t_s: 8.0, acknowledged: 4_100 }];
         let Rebalance { duration_s, pause_max_us, rate_share, rate_after_share, .. } =
-            effect(moments, &run());
+            rebalance_effect(moments, &run());
         assert_eq!((duration_s, pause_max_us, rate_share, rate_after_share), (6.0, None, None, None));
     }
 }

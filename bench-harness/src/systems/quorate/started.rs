@@ -21,7 +21,7 @@ use crate::systems::{Pending, RESTART_TIME_MAX, RunningSystem, launcher};
 /// How long a new cluster may take from its start until it takes writes.
 const READY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The node that leads in a place, and with emulated links.
+/// The node that is made the leader if a case has an emulated topology or emulated links.
 const LEADER: u8 = 1;
 
 pub(in crate::systems) struct Started {
@@ -63,8 +63,8 @@ impl Started {
         Ok(started)
     }
 
-    /// Makes the node lead from which distances count. It is still an elected leader, so that it can be
-    /// replaced.
+    /// Transfers the leadership to node 1, from which emulated distances count. Node 1 is still an elected leader, so
+    /// that it can be replaced.
     async fn place_leader(&mut self, case: &Case) -> anyhow::Result<()> {
         let has_distances = !(case.place.is_empty() && case.links.is_empty());
         if has_distances && case.leadership.leader.is_none() && self.nodes.leader != LEADER {

@@ -34,7 +34,7 @@ const READINGS_MAX: usize = 10;
 pub(super) struct Reading {
     pub(super) verified: Verified,
     sums: Vec<(u8, Sum)>,
-    /// No late write explains a wrong value, but one could hide it.
+    /// Whether any key was wrong. The nodes are then not read again, as a late write could hide the wrong value.
     has_wrong_value: bool,
 }
 
@@ -214,32 +214,32 @@ impl<'a> Check<'a> {
         copy.keys += 1;
         match key_number(self.prefix, &item.key) {
             Some(number) => {
-                self.absent(copy, number);
+                self.check_absent_keys(copy, number);
                 copy.next = number + 1;
                 let stored = Some((item.revision, item.value.as_slice()));
                 let verdict = (self.expected)(number, stored);
-                self.judge(copy.node, &item.key, verdict);
+                self.record_verdict(copy.node, &item.key, verdict);
             }
             None => {
                 let stray = format!("key {}: the load did not write it", item.key.escape_ascii());
-                self.judge(copy.node, &item.key, Err(stray));
+                self.record_verdict(copy.node, &item.key, Err(stray));
             }
         }
     }
 
     /// Ends the check of a node's data and returns its summary.
     fn end(&mut self, mut copy: Replica) -> Sum {
-        self.absent(&mut copy, self.keys);
+        self.check_absent_keys(&mut copy, self.keys);
         Sum { hash: copy.hasher.finish(), keys: copy.keys }
     }
 
     /// The node lacks the keys with numbers in `copy.next..end`. Records as wrong each of these keys that the
     /// node should have.
-    fn absent(&mut self, copy: &mut Replica, end: u64) {
+    fn check_absent_keys(&mut self, copy: &mut Replica, end: u64) {
         for number in copy.next..end {
             if let Err(violation) = (self.expected)(number, None) {
                 copy.keys += 1;
-                self.judge(copy.node, &key(self.prefix, number), Err(violation));
+                self.record_verdict(copy.node, &key(self.prefix, number), Err(violation));
             }
         }
         copy.next = end;
@@ -255,14 +255,14 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn judge(&mut self, node: u8, key: &[u8], verdict: Result<(), String>) {
+    fn record_verdict(&mut self, node: u8, key: &[u8], verdict: Result<(), String>) {
         if let Err(violation) = verdict {
             self.wrong.insert(key.to_vec());
             self.first.get_or_insert_with(|| format!("node {node}, {violation}"));
         }
     }
 
-    /// `sums` begins with the leader's.
+    /// Compares the summaries of all nodes, and returns the result. The leader's summary must be first in `sums`.
     fn reading(self, sums: Vec<(u8, Sum)>) -> Reading {
         let differing = sums.iter().filter(|(_, sum)| *sum != sums[0].1).map(|(node, _)| *node).collect();
         Reading {

@@ -48,7 +48,7 @@ const POWERS_MAX: i32 = 6;
 
 /// A number counts as equal to a tick if they differ by at most this fraction. Otherwise a rounding error
 /// could add a needless tick at the end of an axis.
-const INEXACT: f64 = 1e-9;
+const TICK_TOLERANCE: f64 = 1e-9;
 
 /// The highest quantile that an axis shows.
 const QUANTILE_MAX: f64 = 0.9999;
@@ -67,11 +67,11 @@ impl Axis {
             .fold((MOST, 0.0_f64), |(least, most), number| (least.min(number), most.max(number)));
         let is_empty = most == 0.0;
         let ticks = match scale {
-            Scale::Quantile => quantiles(most),
+            Scale::Quantile => quantile_ticks(most),
             Scale::Log if is_empty => vec![1.0, 10.0],
-            Scale::Log => logarithmic(least, most),
-            Scale::Linear => even(if is_empty { 1.0 } else { most }),
-            Scale::Time => times(if is_empty { 1.0 } else { most }),
+            Scale::Log => logarithmic_ticks(least, most),
+            Scale::Linear => evenly_spaced_ticks(if is_empty { 1.0 } else { most }),
+            Scale::Time => time_ticks(if is_empty { 1.0 } else { most }),
         };
         let min = if scale == Scale::Log { ticks[0] } else { 0.0 };
         let last = ticks[ticks.len() - 1];
@@ -102,24 +102,24 @@ impl Axis {
 }
 
 /// Returns the distance between ticks on an axis from 0 to `most`: 1, 2 or 5 times a power of ten.
-fn step(most: f64) -> f64 {
+fn tick_distance(most: f64) -> f64 {
     let rough = most / STEPS_MAX;
     let magnitude = 10f64.powf(rough.log10().floor());
     let steps = [1.0, 2.0, 5.0].into_iter().map(|step| step * magnitude);
-    steps.into_iter().find(|step| *step >= rough * (1.0 - INEXACT)).unwrap_or(10.0 * magnitude)
+    steps.into_iter().find(|step| *step >= rough * (1.0 - TICK_TOLERANCE)).unwrap_or(10.0 * magnitude)
 }
 
 /// Returns ticks in equal steps, from 0 to the first one that is not below `most`.
-fn even(most: f64) -> Vec<f64> {
-    let step = step(most);
-    let steps = (most / step - INEXACT).ceil() as u32;
+fn evenly_spaced_ticks(most: f64) -> Vec<f64> {
+    let step = tick_distance(most);
+    let steps = (most / step - TICK_TOLERANCE).ceil() as u32;
     (0..=steps).map(|tick| f64::from(tick) * step).collect()
 }
 
 /// Returns ticks in equal steps from 0, and a tick at `last`. Ticks whose text would overlap with that of
 /// `last` are left out.
-fn times(last: f64) -> Vec<f64> {
-    let step = step(last);
+fn time_ticks(last: f64) -> Vec<f64> {
+    let step = tick_distance(last);
     let ticks = (0..).map(|tick| f64::from(tick) * step).take_while(|time| *time < last - step * 0.4);
     ticks.chain([last]).collect()
 }
@@ -127,7 +127,7 @@ fn times(last: f64) -> Vec<f64> {
 /// Returns ticks from the last round number that is not above `least` to the first one that is not below
 /// `most`. Round numbers are the powers of ten, and on a short axis also 2 and 5 times these powers. A long
 /// axis has only every second power of ten, or fewer.
-fn logarithmic(least: f64, most: f64) -> Vec<f64> {
+fn logarithmic_ticks(least: f64, most: f64) -> Vec<f64> {
     let (first, last) = (least.log10().floor() as i32, most.log10().ceil() as i32);
     if most / least > RATIO_FINE {
         let every = (last - first + POWERS_MAX - 1) / POWERS_MAX;
@@ -136,8 +136,8 @@ fn logarithmic(least: f64, most: f64) -> Vec<f64> {
     let round: Vec<_> = (first - 1..=last + 1)
         .flat_map(|power| [1.0, 2.0, 5.0].map(|factor| factor * power_of_ten(power)))
         .collect();
-    let begin = round.iter().rposition(|number| *number <= least * (1.0 + INEXACT)).unwrap_or(0);
-    let end = round.iter().position(|number| *number >= most * (1.0 - INEXACT)).unwrap_or(round.len() - 1);
+    let begin = round.iter().rposition(|number| *number <= least * (1.0 + TICK_TOLERANCE)).unwrap_or(0);
+    let end = round.iter().position(|number| *number >= most * (1.0 - TICK_TOLERANCE)).unwrap_or(round.len() - 1);
     match round[end] / round[begin] < RATIO_MIN {
         true => round[begin - 1..=end + 1].to_vec(),
         false => round[begin..=end].to_vec(),
@@ -145,8 +145,8 @@ fn logarithmic(least: f64, most: f64) -> Vec<f64> {
 }
 
 /// Returns ticks at 0.5 and 0.9, and at those of 0.99, 0.999 and 0.9999 that are not above `most`.
-fn quantiles(most: f64) -> Vec<f64> {
-    let further = [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + INEXACT));
+fn quantile_ticks(most: f64) -> Vec<f64> {
+    let further = [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + TICK_TOLERANCE));
     [0.5, 0.9].into_iter().chain(further).collect()
 }
 

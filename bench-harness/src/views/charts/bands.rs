@@ -15,8 +15,8 @@ use super::faults::Mark;
 /// Heights in SVG units: of the margin above the chart, of the line with a case's name, and of the strip
 /// (lane) below that name, in which the case's samples are drawn.
 const TOP: f64 = 16.0;
-const NAME: f64 = 15.0;
-const LANE: f64 = 48.0;
+const NAME_HEIGHT: f64 = 15.0;
+const LANE_HEIGHT: f64 = 48.0;
 
 /// Least distance between two numbers beside a lane. Numbers that would be closer are left out.
 const TICKS_APART: f64 = 11.5;
@@ -58,7 +58,7 @@ impl BandChart {
     /// Renders the chart. `id` must be unique on the page.
     pub(super) fn svg(&self, id: &str) -> String {
         let above = if self.marks.is_empty() { TOP } else { TOP + MARK_ROW };
-        let bottom = above + (NAME + LANE) * self.lanes.len() as f64;
+        let bottom = above + (NAME_HEIGHT + LANE_HEIGHT) * self.lanes.len() as f64;
         let edges = (left(&self.y), WIDTH - RIGHT);
         let mut svg = begin(bottom + BOTTOM, id, &self.title, &self.description);
         let _ = write!(svg, "<text x=\"2\" y=\"12\" class=\"axis\">{}</text>", Escaped(self.y.label));
@@ -67,7 +67,7 @@ impl BandChart {
             draw_letter(&mut svg, mark, self.place_x(mark.lines[0].1), above);
         }
         for (number, lane) in self.lanes.iter().enumerate() {
-            self.draw_lane(&mut svg, lane, above + (NAME + LANE) * number as f64 + NAME);
+            self.draw_lane(&mut svg, lane, above + (NAME_HEIGHT + LANE_HEIGHT) * number as f64 + NAME_HEIGHT);
         }
         svg.push_str("</svg>");
         svg
@@ -84,8 +84,8 @@ impl BandChart {
     }
 
     fn draw_lane(&self, svg: &mut String, lane: &Lane, top: f64) {
-        let (left, end, bottom) = (left(&self.y), WIDTH - RIGHT, top + LANE);
-        let place_y = |number: f64| bottom - self.y.position(number) * LANE;
+        let (left, end, bottom) = (left(&self.y), WIDTH - RIGHT, top + LANE_HEIGHT);
+        let place_y = |number: f64| bottom - self.y.position(number) * LANE_HEIGHT;
         let mut last = f64::INFINITY;
         for (number, text) in self.y.ticks() {
             let y = place_y(*number);

@@ -12,7 +12,7 @@ use super::chart::{BOTTOM, RIGHT, WIDTH, begin, draw_x_axis};
 /// Sizes in units of the drawing.
 const LEFT: f64 = 4.0;
 const TOP: f64 = 2.0;
-const TEXT: f64 = 14.0;
+const LINE_HEIGHT: f64 = 14.0;
 const SPACE: f64 = 4.0;
 
 /// Room below a text, so that no stroke of a bar touches it.
@@ -24,10 +24,10 @@ const HEADING_LETTERS_MAX: usize = 48;
 
 /// If some bars are more than this many times as long as the median bar, the axis may end before them, and
 /// they are cut. Otherwise the other bars would be too short to see.
-const FAR: f64 = 20.0;
+const OUTLIER_RATIO: f64 = 20.0;
 
 /// If some bars are cut, the axis is this many times as long as the longest of the other bars.
-const ROOM: f64 = 1.25;
+const AXIS_HEADROOM: f64 = 1.25;
 
 /// A bar chart.
 pub(super) struct BarChart {
@@ -90,7 +90,7 @@ impl BarChart {
     pub(super) fn svg(&self, id: &str) -> String {
         let axis = self.axis();
         let top = self.top();
-        let bottom = self.height() - self.below();
+        let bottom = self.height() - self.axis_height();
         let mut svg = begin(self.height(), id, &self.title, &self.description);
         if self.has_heading {
             svg += &draw_text(&self.title, HEADING_LETTERS_MAX, "title", TOP);
@@ -120,7 +120,7 @@ impl BarChart {
         let heights = self.groups.iter().map(|group| {
             text_height(&group.text, LETTERS_MAX) + group.bars.len() as f64 * self.pitch() + SPACE
         });
-        self.top() + heights.sum::<f64>() + self.below()
+        self.top() + heights.sum::<f64>() + self.axis_height()
     }
 
     fn top(&self) -> f64 {
@@ -128,7 +128,7 @@ impl BarChart {
     }
 
     /// Room for the numbers and the label of the axis.
-    fn below(&self) -> f64 {
+    fn axis_height(&self) -> f64 {
         if self.label.is_empty() { BOTTOM / 2.0 } else { BOTTOM }
     }
 
@@ -189,13 +189,13 @@ fn lines(mut text: &str, letters_max: usize) -> Vec<&str> {
 }
 
 fn text_height(text: &str, letters_max: usize) -> f64 {
-    lines(text, letters_max).len() as f64 * TEXT + CLEARANCE
+    lines(text, letters_max).len() as f64 * LINE_HEIGHT + CLEARANCE
 }
 
 /// Draws a text whose upper edge is at `top`.
 fn draw_text(text: &str, letters_max: usize, class: &str, top: f64) -> String {
     let draw = |(number, line)| {
-        let y = top + 11.0 + number as f64 * TEXT;
+        let y = top + 11.0 + number as f64 * LINE_HEIGHT;
         format!("<text class=\"{class}\" x=\"{LEFT}\" y=\"{y:.1}\">{}</text>", Escaped(line))
     };
     lines(text, letters_max).into_iter().enumerate().map(draw).collect()
@@ -207,9 +207,9 @@ fn shown_length(mut lengths: Vec<f64>) -> Option<f64> {
     lengths.retain(|length| *length > 0.0);
     lengths.sort_by(f64::total_cmp);
     let middle = *lengths.get(lengths.len().saturating_sub(1) / 2)?;
-    let near = lengths.iter().copied().filter(|length| *length <= middle * FAR).fold(middle, f64::max);
+    let near = lengths.iter().copied().filter(|length| *length <= middle * OUTLIER_RATIO).fold(middle, f64::max);
     let longest = lengths.last().copied()?;
-    Some(longest.min(near * ROOM))
+    Some(longest.min(near * AXIS_HEADROOM))
 }
 
 /// Renders the legend for the parts of the bars as HTML, from the name and the CSS class of each part.
@@ -292,6 +292,6 @@ mod tests {
         assert_eq!(lines("a µµµµµµ", 4), ["a", "µµµµ", "µµ"]);
         let mut long = chart(&[1.0]);
         long.groups[0].text = "x".repeat(LETTERS_MAX + 1);
-        assert_eq!(long.height(), chart(&[1.0]).height() + TEXT);
+        assert_eq!(long.height(), chart(&[1.0]).height() + LINE_HEIGHT);
     }
 }

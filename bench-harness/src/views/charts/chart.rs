@@ -31,7 +31,7 @@ const STOP_ROW: f64 = 20.0;
 const STOP_BAR: f64 = 5.0;
 
 /// Highest width of a letter, used to keep texts inside the chart.
-const LETTER: f64 = 7.4;
+const LETTER_WIDTH_MAX: f64 = 7.4;
 
 /// Number of markers on each line. Their shapes tell lines apart for readers who cannot see the colours.
 const MARKERS: usize = 6;
@@ -252,14 +252,14 @@ pub(super) fn begin(height: f64, id: &str, title: &str, description: &str) -> St
 /// Left edge of a plot with this y axis. Long numbers beside the axis need more room.
 pub(super) fn left(y: &Axis) -> f64 {
     let longest = y.ticks().iter().map(|(_, text)| text.chars().count()).max().unwrap_or(0);
-    LEFT.max(longest as f64 * LETTER + 6.0)
+    LEFT.max(longest as f64 * LETTER_WIDTH_MAX + 6.0)
 }
 
 /// Draws the ticks and the label of an x axis below a plot with these edges.
 pub(super) fn draw_x_axis(svg: &mut String, axis: &Axis, (left, end): (f64, f64), (top, bottom): (f64, f64)) {
     for (number, text) in axis.ticks() {
         let x = left + axis.position(*number) * (end - left);
-        let half = text.chars().count() as f64 * LETTER / 2.0;
+        let half = text.chars().count() as f64 * LETTER_WIDTH_MAX / 2.0;
         let _ = write!(
             svg,
             "<path class=\"grid\" d=\"M{x:.1} {top}V{bottom}\"/>\

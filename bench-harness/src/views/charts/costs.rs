@@ -1,7 +1,7 @@
-//! The picture at the top of a page: for each place, the latency and the lag at each quorum.
+//! The picture at the top of a page: for each topology, the latency and the lag at each quorum.
 //!
-//! Places differ by a factor of a hundred, so each has a chart with its own axis. The part of a bar that a
-//! quorum adds has a colour of its own, and its interval is drawn at the end.
+//! The latencies of topologies differ by a factor of a hundred, so each topology has a chart with its own axis. The
+//! part of a bar that a quorum adds has a colour of its own, and its confidence interval is drawn at the end.
 
 use super::bars::{self, Bar, BarChart, Group as Bars};
 use super::chart::WIDTH;
@@ -95,7 +95,7 @@ fn chart(title: String, groups: impl Iterator<Item = Bars>) -> Option<BarChart> 
     })
 }
 
-/// The picture is also shown without the table, so it says itself that a place is emulated.
+/// The title of a chart. It says if the topology is emulated, as the chart is also shown without the table.
 fn heading(group: &Group<'_>) -> String {
     let case = group.lines[0].row.case;
     match case.place.is_empty() || (case.links.is_empty() && case.slow_disks.is_empty()) {

@@ -13,11 +13,11 @@ use crate::model::units::{listed, show_seconds};
 
 /// Faults that are closer together than this fraction of the run share a letter in the chart, as their
 /// letters would overlap.
-const NEAR: f64 = 0.05;
+const SAME_MARK_SHARE: f64 = 0.05;
 
 /// If the same fault happened at several quorums, and its times differ by at most this many seconds, the list
 /// below the chart describes it once.
-const SAME_S: f64 = 0.05;
+const SAME_FAULT_S: f64 = 0.05;
 
 /// Faults that happened at about the same time, and share a letter in the chart.
 #[derive(Clone, PartialEq, Debug)]
@@ -45,7 +45,7 @@ pub(in crate::views) fn fault_in_words(run: &Run, t_s: f64, what: &str) -> Strin
 /// Describes an event of a run, such as `kill 3`, in words. Text that is not a fault stays as it is.
 fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
     let Ok(fault) = format!("0s {what}").parse::<Fault>() else { return what.to_owned() };
-    let is_this = |effect: &FaultEffect| effect.what == what && (effect.t_s - t_s).abs() <= SAME_S;
+    let is_this = |effect: &FaultEffect| effect.what == what && (effect.t_s - t_s).abs() <= SAME_FAULT_S;
     let hit_leader = run.effects.iter().any(|effect| effect.hit_leader && is_this(effect));
     fault.action.in_words(|target| match target {
         FaultTarget::Node(number) if hit_leader => format!("leader (node {number})"),
@@ -66,7 +66,7 @@ pub(super) fn marks(rows: &[Row<'_>]) -> Vec<Mark> {
         }));
     }
     faults.sort_by(|one, other| one.t_s.total_cmp(&other.t_s));
-    let near_s = NEAR * rows.iter().map(|row| row.typical().duration_s).fold(0.0, f64::max);
+    let near_s = SAME_MARK_SHARE * rows.iter().map(|row| row.typical().duration_s).fold(0.0, f64::max);
     let names = names_of_faults(rows);
     let mut marks = Vec::new();
     let mut left = &faults[..];
@@ -95,7 +95,7 @@ fn names_of_faults(rows: &[Row<'_>]) -> Vec<String> {
 fn sentence(faults: &[CaseFault], names: &[String]) -> String {
     let mut alike: Vec<(&CaseFault, Vec<usize>)> = Vec::new();
     for fault in faults {
-        let is_same = |first: &CaseFault| first.what == fault.what && fault.t_s - first.t_s <= SAME_S;
+        let is_same = |first: &CaseFault| first.what == fault.what && fault.t_s - first.t_s <= SAME_FAULT_S;
         match alike.iter_mut().find(|(first, _)| is_same(first)) {
             Some((_, cases)) => cases.push(fault.case),
             None => alike.push((fault, vec![fault.case])),

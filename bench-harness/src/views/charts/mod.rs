@@ -46,7 +46,7 @@ const STAGES: [(&str, &str); 4] =
     [("queue", "b0"), ("network", "b1"), ("disk (hatched: the sync itself)", "b2"), ("apply", "b3")];
 
 /// This sentence is added to the explanation of a chart in which some bars are longer than the axis.
-const CUT: &str = " A bar with a gap near its end is longer than the axis.";
+const CUT_BAR_NOTE: &str = " A bar with a gap near its end is longer than the axis.";
 
 /// A chart with the texts around it.
 pub(super) struct Figure {
@@ -63,7 +63,7 @@ pub(super) struct Figure {
 /// Returns all charts for these rows of the report except the one at the top of the page, in the order of the
 /// page.
 pub(super) fn figures(rows: &[Row<'_>]) -> Vec<Figure> {
-    // The charts at the top count for the identifiers.
+    // The charts at the top of the page are added first and dropped later, so that all chart ids are unique.
     let mut figures = Figures(timeline(rows));
     let (at_top, groups) = (figures.0.len(), groups(rows));
     for group in &groups {
@@ -205,7 +205,7 @@ impl Figures {
              is the write and sync itself, the rest waiting for the sync before). What follows the stroke is the time \
              until the follower had also applied it, so that reads there see it. The longest part is where to look \
              first.{}",
-            if chart.is_cut() { CUT } else { "" }
+            if chart.is_cut() { CUT_BAR_NOTE } else { "" }
         );
         self.push(&chart.title, |id| chart.svg(id), bars::legend(&STAGES), explanation);
     }
@@ -249,7 +249,7 @@ impl Figures {
 
     fn visible(&mut self, rows: &[Row<'_>]) {
         let series = rows.iter().zip(names(rows)).enumerate().filter_map(|(style, (row, name))| {
-            let visible = merged(row.runs.iter().flat_map(|run| &run.followers))?;
+            let visible = merged_visibility_times(row.runs.iter().flat_map(|run| &run.followers))?;
             Some(Series { name: Some(name), style, kind: Kind::Line, lines: vec![quantiles(&visible)] })
         });
         let title = titled("When an acknowledged write can be read from a follower", rows);
@@ -318,7 +318,7 @@ fn quantiles(distribution: &Distribution) -> Vec<(f64, f64)> {
 
 /// Merges the times from a write's acknowledgement to the first read that found the write, over all
 /// followers. None if there are no such times.
-fn merged<'f>(followers: impl Iterator<Item = &'f Follower>) -> Option<Distribution> {
+fn merged_visibility_times<'f>(followers: impl Iterator<Item = &'f Follower>) -> Option<Distribution> {
     let seen = followers.filter_map(|follower| follower.visible_us.clone());
     seen.reduce(|one, other| one.merged(&other).unwrap_or(one)).filter(|seen| seen.count > 0)
 }

@@ -21,17 +21,17 @@ const POINTS_MAX: usize = 240;
 /// If a run ends at most this many seconds before or after a full second, it counts as ending there.
 /// Otherwise the few calls in the last fraction of a second would be a point of their own, which would look
 /// like a fault.
-const LATE_S: f64 = 0.25;
+const END_TOLERANCE_S: f64 = 0.25;
 
 /// Runs that take fewer seconds than this are shown only if they had faults.
-const SHORT_S: f64 = 3.0;
+const SHOWN_RUN_MIN_S: f64 = 3.0;
 
 /// The lag of the followers is sampled at intervals of `SAMPLED_S` seconds. If two samples are further apart
 /// than `GAP_S`, the leader did not answer in between, and the chart has a gap there.
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
-/// Charts show a stop of at least this many seconds.
+/// Charts mark a time without successful calls if it lasts at least this many seconds.
 const STOP_MIN_S: f64 = 0.1;
 
 impl Figures {
@@ -48,7 +48,7 @@ impl Figures {
             let run = row.typical();
             let is_old = lacks_answered(run);
             let writes = |second: &Second| if is_old { second.writes } else { second.answered };
-            let lines = drawn(rows, lines(run, |second| Some(writes(second) as f64)));
+            let lines = stepped_if_faults(rows, lines(run, |second| Some(writes(second) as f64)));
             // A slow cluster answers in batches, and the stops between them would hide its rate.
             let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
             let lines = lines.into_iter().map(|line| stops.iter().fold(line, with_stop)).collect();
@@ -59,7 +59,7 @@ impl Figures {
                 let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
                 let writes = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
                 let name = Some(format!("{}, offered", names[style]));
-                Series { name, style, kind: Kind::Dashed, lines: drawn(rows, lines(row.typical(), writes)) }
+                Series { name, style, kind: Kind::Dashed, lines: stepped_if_faults(rows, lines(row.typical(), writes)) }
             });
         let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
             true => "was due (this report does not have when it was answered)",
@@ -84,7 +84,7 @@ impl Figures {
         let of = |figure: fn(&Second) -> u64, kind, named: bool| {
             shown(rows).map(move |(style, row)| {
                 let latency = |second: &Second| (second.writes > 0).then(|| figure(second) as f64);
-                (style, kind, named, drawn(rows, lines(row.typical(), latency)))
+                (style, kind, named, stepped_if_faults(rows, lines(row.typical(), latency)))
             })
         };
         let p99 = of(|second| second.p99_us, Kind::Line, true);
@@ -133,7 +133,7 @@ impl Figures {
 
     pub(super) fn lag(&mut self, rows: &[Row<'_>]) {
         let names = names(rows);
-        let lanes = shown(rows).map(|(case, row)| (case, names[case].clone(), band(row.typical())));
+        let lanes = shown(rows).map(|(case, row)| (case, names[case].clone(), lag_band(row.typical())));
         let lanes = lanes.map(|(case, name, band)| Lane { name, case, band });
         let lanes: Vec<_> = lanes.filter(|lane| !lane.band.is_empty()).collect();
         if lanes.is_empty() {
@@ -164,7 +164,7 @@ impl Figures {
 fn shown<'r, 'a>(rows: &'r [Row<'a>]) -> impl Iterator<Item = (usize, &'r Row<'a>)> {
     rows.iter().enumerate().filter(|(_, row)| {
         let run = row.typical();
-        run.duration_s + LATE_S >= SHORT_S || !run.events.is_empty()
+        run.duration_s + END_TOLERANCE_S >= SHOWN_RUN_MIN_S || !run.events.is_empty()
     })
 }
 
@@ -175,7 +175,7 @@ fn lacks_answered(run: &Run) -> bool {
 }
 
 fn time_axis(rows: &[Row<'_>]) -> Axis {
-    let ends = shown(rows).map(|(_, row)| (row.typical().duration_s - LATE_S).ceil().max(1.0));
+    let ends = shown(rows).map(|(_, row)| (row.typical().duration_s - END_TOLERANCE_S).ceil().max(1.0));
     Axis::fitted("seconds since measuring began", Scale::Time, short_count, ends)
 }
 
@@ -189,7 +189,7 @@ fn described(label: &str, marks: &[Mark]) -> String {
 
 /// Returns lines with a point in the middle of each second of a run. A line ends where `figure` returns None.
 fn lines(run: &Run, figure: impl Fn(&Second) -> Option<f64>) -> Vec<Vec<(f64, f64)>> {
-    let is_complete = |number: &usize| *number as f64 + 1.0 - LATE_S <= run.duration_s;
+    let is_complete = |number: &usize| *number as f64 + 1.0 - END_TOLERANCE_S <= run.duration_s;
     let seconds = run.seconds.iter().enumerate().take_while(|(number, _)| is_complete(number));
     let points: Vec<_> = seconds.map(|(number, second)| (number as f64 + 0.5, figure(second))).collect();
     let together = points.len().div_ceil(POINTS_MAX).max(1);
@@ -203,7 +203,7 @@ fn lines(run: &Run, figure: impl Fn(&Second) -> Option<f64>) -> Vec<Vec<(f64, f6
 
 /// Turns lines into steps if any run of the chart had faults. A sloping line would look as if a figure had
 /// changed before the fault.
-fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> {
+fn stepped_if_faults(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> {
     let has_faults = rows.iter().any(|row| !row.typical().events.is_empty());
     if has_faults { lines.into_iter().map(steps).collect() } else { lines }
 }
@@ -211,7 +211,7 @@ fn drawn(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(f64, f64)>> 
 /// Returns the periods in which the calls of a run stopped.
 fn stop_times(run: &Run) -> Vec<Range<f64>> {
     if let Some(stops) = &run.stops {
-        // A lone call to distant replicas is no stop that a reader looks for.
+        // The normal wait for one call to distant replicas must not be drawn as an outage.
         let least_s = STOP_MIN_S.max(2.0 * run.calls().service_us.min / 1e6);
         let long = stops.iter().filter(|stop| stop.duration_s >= least_s);
         return long.map(|stop| stop.t_s..stop.t_s + stop.duration_s).collect();
@@ -260,7 +260,7 @@ fn steps(line: Vec<(f64, f64)>) -> Vec<(f64, f64)> {
 
 /// Returns the lowest and the highest lag of all followers in each second, or in longer intervals if the run
 /// was long. Times without samples are left out.
-fn band(run: &Run) -> Vec<Span> {
+fn lag_band(run: &Run) -> Vec<Span> {
     let length_s = (run.duration_s / POINTS_MAX as f64).ceil().max(1.0);
     let second = |t_s: f64| (t_s / length_s) as u64;
     let samples = run.followers.iter().flat_map(|follower| &follower.samples);
@@ -371,7 +371,7 @@ mod tests {
         let rounded =
             |span: Span| [span.from, span.to, span.lowest, span.highest].map(|n| (n * 10.0).round());
         assert_eq!(
-            band(&run).into_iter().map(rounded).collect::<Vec<_>>(),
+            lag_band(&run).into_iter().map(rounded).collect::<Vec<_>>(),
             [
                 [0.0, 10.0, 7_000.0, 9_000.0],
                 [10.0, 11.0, 7_000.0, 7_000.0],

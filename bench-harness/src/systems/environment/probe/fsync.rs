@@ -67,12 +67,12 @@ fn sync_times(file: &File) -> io::Result<(Times, bool)> {
     file.write_all_at(&vec![0; ROUND_SYNCS * BLOCK_BYTES], 0)?;
     file.sync_all()?;
     let begin = Instant::now();
-    settle(|| round(file), || begin.elapsed())
+    repeat_until_stable(|| round(file), || begin.elapsed())
 }
 
 /// Repeats `round` until two successive rounds have about the same median. Returns the times of both rounds,
 /// with true. If the time runs out first, returns the times of the last round, with false.
-fn settle(
+fn repeat_until_stable(
     mut round: impl FnMut() -> io::Result<Times>,
     mut elapsed: impl FnMut() -> Duration,
 ) -> io::Result<(Times, bool)> {
@@ -80,7 +80,7 @@ fn settle(
     loop {
         let now = round()?;
         let elapsed = elapsed();
-        if elapsed >= TIME_MIN && agree(before.us_at(50), now.us_at(50)) {
+        if elapsed >= TIME_MIN && medians_agree(before.us_at(50), now.us_at(50)) {
             return Ok((before.joined(now), true));
         }
         if elapsed >= TIME_MAX {
@@ -90,7 +90,7 @@ fn settle(
     }
 }
 
-fn agree(one_us: u64, other_us: u64) -> bool {
+fn medians_agree(one_us: u64, other_us: u64) -> bool {
     one_us.abs_diff(other_us) * 100 <= one_us.min(other_us) * AGREE_PERCENT
 }
 
@@ -118,7 +118,7 @@ mod tests {
     fn settled(rounds: &[(u64, u64)]) -> (Vec<u64>, bool) {
         let mut syncs = rounds.iter().map(|(sync_us, _)| *sync_us);
         let mut clock = rounds.iter().map(|(_, end_ms)| *end_ms).skip(1);
-        let (times, settled) = settle(
+        let (times, settled) = repeat_until_stable(
             || Ok(Times::new(vec![Duration::from_micros(syncs.next().unwrap())])),
             || Duration::from_millis(clock.next().unwrap()),
         )
@@ -149,8 +149,8 @@ mod tests {
 
     #[test]
     fn medians_agree_within_fifteen_percent() {
-        assert!(agree(100, 115) && agree(115, 100) && agree(0, 0));
-        assert!(!agree(100, 116) && !agree(0, 1));
+        assert!(medians_agree(100, 115) && medians_agree(115, 100) && medians_agree(0, 0));
+        assert!(!medians_agree(100, 116) && !medians_agree(0, 1));
     }
 
     #[test]

@@ -75,17 +75,17 @@ impl Cluster {
     /// ends this. The node reads the delay every [`SYNC_DELAY_POLL`](crate::systems::quorate::node::SYNC_DELAY_POLL), so a
     /// change can take that long.
     pub fn slow_sync(&self, node: u8, delay: Duration) -> anyhow::Result<()> {
-        self.tell_disk(node, &self.sync_delay_file(node), &delay.as_micros().to_string())
+        self.write_disk_setting(node, &self.sync_delay_file(node), &delay.as_micros().to_string())
     }
 
-    /// Changes the limits of a node that was started with `--volume`. None restores those. A change takes as long
-    /// as with [`Cluster::slow_sync`].
+    /// Changes the disk limits of a node that was started with `--volume`. None restores the original limits. A change
+    /// takes as long as with [`Cluster::slow_sync`].
     pub fn set_volume(&self, node: u8, volume: Option<Volume>) -> anyhow::Result<()> {
         let text = volume.map(|volume| volume.to_string()).unwrap_or_default();
-        self.tell_disk(node, &volume_file(&self.sync_delay_file(node)), &text)
+        self.write_disk_setting(node, &volume_file(&self.sync_delay_file(node)), &text)
     }
 
-    fn tell_disk(&self, node: u8, file: &Path, text: &str) -> anyhow::Result<()> {
+    fn write_disk_setting(&self, node: u8, file: &Path, text: &str) -> anyhow::Result<()> {
         self.assert_known(node);
         if !self.settings.program.is_harness {
             bail!(

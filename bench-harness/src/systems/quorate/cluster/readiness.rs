@@ -15,7 +15,7 @@ use crate::model::units::format_duration;
 use crate::systems::quorate::members::{ANY_KEY, wait_applied};
 
 /// Pause between two status requests to a node.
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a node may take to answer a status request. A node that is still starting refuses connections at
 /// once, so it does not use up this time.
@@ -33,7 +33,7 @@ impl Cluster {
             self.check_running()?;
             let reason = match members.find_leader(&running, ANSWER_TIME_MAX).await? {
                 None => "no node leads".to_owned(),
-                Some((leader, status)) => match judge(&status, &running) {
+                Some((leader, status)) => match check_leader_ready(&status, &running) {
                     Err(reason) => reason,
                     Ok(term) => {
                         if has_committed(&members.client(leader)?, term).await {
@@ -50,7 +50,7 @@ impl Cluster {
                     format_duration(time_max)
                 );
             }
-            Timer::after(POLL).await;
+            Timer::after(POLL_INTERVAL).await;
         }
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
 
 /// Checks that the leader with this status takes writes, and reaches all other running nodes and as many
 /// replicas as a write needs. Returns the leader's term. An error says what is missing.
-fn judge(status: &NodeStatus, running: &[u8]) -> Result<Term, String> {
+fn check_leader_ready(status: &NodeStatus, running: &[u8]) -> Result<Term, String> {
     let status = status.view();
     if let Some(obstacle) = status.obstacle {
         return Err(format!("the leader takes no writes: {obstacle}"));

@@ -1,8 +1,8 @@
 //! The right to change the quorum of a running cluster, and the duty to restore it.
 //!
-//! Both are kept in the cluster, as a process can die or have a twin. A lock lets one harness at a time change n.
-//! A key without a TTL has the operator's n until that is restored. An n that the harness has not set itself
-//! is never overwritten.
+//! The claim is stored in the cluster, as a harness can be killed or run beside another harness. A lock lets one
+//! harness at a time change the write quorum (n). A key without a TTL holds the original n until n is restored. An n
+//! that the harness has not set itself is never overwritten.
 
 use anyhow::{Context, bail, ensure};
 use quorate_client::{Client, Error, LockGuard, Refusal};
@@ -12,14 +12,14 @@ use crate::systems::quorate::nodes::Nodes;
 
 const LOCK: &str = "bench-quorum-lock";
 
-/// The key that has the n of the operator.
+/// The key that holds the write quorum (n) from before the harness changed it.
 pub const ORIGINAL: &str = "bench-quorum";
 
 pub(super) struct Claim {
     /// None if the cluster is too old for locks. The key with the original n then keeps other harnesses out.
     lock: Option<LockGuard>,
     original: u8,
-    /// The revision of that key.
+    /// The revision of the key that holds the original write quorum.
     revision: u64,
 }
 
@@ -95,7 +95,7 @@ async fn quorum(nodes: &mut Nodes) -> anyhow::Result<u8> {
     Ok(nodes.leader_status(PATIENCE).await.context("no leader answers")?.view().quorums.quorum())
 }
 
-/// What to do if a harness has set n to `now`, and has not restored it.
+/// Returns advice for the operator if a harness has set the write quorum to `now`, and has not restored it.
 pub async fn left_behind(client: &Client, now: u8) -> Result<Option<String>, Error> {
     let noted = client.get(ORIGINAL).await?.value;
     let original = noted.and_then(|noted| str::from_utf8(&noted.value).ok()?.parse::<u8>().ok());

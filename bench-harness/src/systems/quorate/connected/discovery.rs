@@ -17,7 +17,7 @@ use crate::systems::quorate::members::{ANSWER_TIME_MAX, Members, leader_of};
 pub struct ClusterInfo {
     /// The members that answer the harness.
     pub members: Members,
-    /// The other members.
+    /// The members that do not answer the harness.
     pub(super) absent: Vec<u8>,
     pub(super) statuses: BTreeMap<u8, NodeStatus>,
     /// The node that led when the nodes were asked.
@@ -92,7 +92,7 @@ pub async fn shards(addresses: &[String], access: &Access) -> Result<Vec<(ShardI
     let find = async {
         let first = ask_named(addresses, access).await?.remove(0);
         let known = first.client.known_nodes().1.into_iter().map(|(_, address)| address);
-        let client = unnamed(access)
+        let client = empty_members(access)
             .builder(addresses.iter().cloned().chain(known).collect::<BTreeSet<_>>())
             .connect()?;
         let Some(map) = client.shards().map().await? else { return Ok(Vec::new()) };
@@ -102,7 +102,7 @@ pub async fn shards(addresses: &[String], access: &Access) -> Result<Vec<(ShardI
     find.await.map_err(wrong_use)
 }
 
-/// An address that the user has named counts before the one that its node advertises.
+/// Finds all nodes that answer. An address that the user has named is preferred to the one that its node advertises.
 async fn find_nodes(addresses: &[String], access: &Access) -> anyhow::Result<BTreeMap<u8, Answer>> {
     let named = ask_named(addresses, access).await?;
     let (cluster, first) = (named[0].client.known_nodes().0, named[0].address.clone());
@@ -154,7 +154,7 @@ async fn ask_named(addresses: &[String], access: &Access) -> anyhow::Result<Vec<
 
 async fn ask_all(addresses: &[String], access: &Access) -> Vec<Result<Answer, Error>> {
     let ask = |address: String| {
-        let builder = unnamed(access).builder([&address]).deadline(ANSWER_TIME_MAX);
+        let builder = empty_members(access).builder([&address]).deadline(ANSWER_TIME_MAX);
         smol::spawn(async move {
             let client = builder.connect()?;
             Ok(Answer { address, status: client.status(false).await?, client })
@@ -167,8 +167,8 @@ async fn ask_all(addresses: &[String], access: &Access) -> Vec<Result<Answer, Er
     answers
 }
 
-/// What connects to nodes whose cluster is not known yet.
-fn unnamed(access: &Access) -> Members {
+/// An empty member list with the credentials, for connecting to nodes whose cluster is not known yet.
+fn empty_members(access: &Access) -> Members {
     Members::new(String::new(), BTreeMap::new()).with_access(access)
 }
 

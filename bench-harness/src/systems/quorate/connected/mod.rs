@@ -37,7 +37,7 @@ use claim::Claim;
 use target::{Guest, Receipts, Shared};
 
 /// How often the leader is asked whether the load can go on, and how long it may take to answer.
-const WATCH: Duration = Duration::from_millis(200);
+const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 const WATCH_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// How long a call of the harness itself may take, and how long the check after the load waits for followers.
@@ -67,12 +67,12 @@ impl Connected {
         access: &Access,
     ) -> Result<Self, Failure> {
         let found = ClusterInfo::ask(servers, access).await?;
-        Self::enter(found, case, load_time, access)
+        Self::prepare_for_load(found, case, load_time, access)
             .await
             .map_err(|error| Failure::WrongUse(format!("{error:#}")))
     }
 
-    async fn enter(
+    async fn prepare_for_load(
         found: ClusterInfo,
         case: &Case,
         load_time: Duration,
@@ -97,7 +97,7 @@ impl Connected {
 
     /// Fails if the load must not go on at this `quorum`. The cluster's other clients then get their n back at once.
     async fn check(&mut self, quorum: Option<u8>) -> anyhow::Result<()> {
-        let Err(error) = self.judge(quorum).await else { return Ok(()) };
+        let Err(error) = self.check_load_may_continue(quorum).await else { return Ok(()) };
         if self.claim.is_none() {
             return Err(error);
         }
@@ -107,7 +107,7 @@ impl Connected {
         }
     }
 
-    async fn judge(&mut self, quorum: Option<u8>) -> anyhow::Result<()> {
+    async fn check_load_may_continue(&mut self, quorum: Option<u8>) -> anyhow::Result<()> {
         if let Some(limit) = self.shared.limit.get() {
             bail!("the harness has stopped, as the cluster is at a limit: {limit}");
         }
@@ -226,7 +226,7 @@ impl RunningSystem for Connected {
     }
 
     fn watch(&mut self) -> Pending<'_, ()> {
-        let is_due = self.watched.elapsed() >= WATCH || self.shared.limit.get().is_some();
+        let is_due = self.watched.elapsed() >= WATCH_INTERVAL || self.shared.limit.get().is_some();
         Box::pin(async move { if is_due { self.check(self.nodes.quorum).await } else { Ok(()) } })
     }
 
@@ -276,7 +276,7 @@ impl RunningSystem for Connected {
     }
 }
 
-/// Unlike `delete_prefix`, this works with every release.
+/// Deletes all keys with this prefix in batches, as older releases lack `delete_prefix`.
 async fn remove_keys(client: &Client, prefix: &KeyPrefix) -> anyhow::Result<()> {
     let mut scan =
         client.scan(quorate_client::prefix(prefix.as_bytes())).items_per_page(limits::BATCH_MUTATIONS_MAX);

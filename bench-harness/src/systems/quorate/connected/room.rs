@@ -13,10 +13,10 @@ use crate::model::units::{counted, show_bytes};
 const CONNECTIONS_SPARE: u32 = 8;
 
 /// How many connections are opened at once.
-const WAVE: u32 = 32;
+const CONNECTIONS_AT_ONCE: u32 = 32;
 
-/// A client that is refused tries again until its deadline, and so long the node has no room for other new clients.
-/// That deadline is this time, plus a multiple of what the first connection took.
+/// The base timeout of a test connection. A multiple of the first connection's time is added. The timeout is short, as
+/// the node has no room for other new clients while a refused connection retries.
 const REFUSED_TIME: Duration = Duration::from_millis(300);
 
 pub(super) async fn check(found: &ClusterInfo, case: &Case) -> anyhow::Result<()> {
@@ -34,13 +34,13 @@ pub(super) async fn check(found: &ClusterInfo, case: &Case) -> anyhow::Result<()
     let reads_elsewhere = case.load.reads > 0.0 && case.load.read_from != ReadFrom::Leader;
     for node in found.members.ids().filter(|node| *node == found.leader || reads_elsewhere) {
         let executor = LocalExecutor::new();
-        executor.run(connect(found, node, case.load.clients + CONNECTIONS_SPARE, &executor)).await?;
+        executor.run(try_connections(found, node, case.load.clients + CONNECTIONS_SPARE, &executor)).await?;
     }
     Ok(())
 }
 
-/// A node does not tell its limit, so this opens the connections. They end with the `executor`.
-async fn connect(
+/// Opens `needed` connections as a test, since a node does not report its limit. They close with the `executor`.
+async fn try_connections(
     found: &ClusterInfo,
     node: u8,
     needed: u32,
@@ -57,9 +57,9 @@ async fn connect(
     let began = Instant::now();
     open(PATIENCE)?.await?;
     let deadline = REFUSED_TIME + 4 * began.elapsed();
-    for opened in (1..needed).step_by(WAVE as usize) {
+    for opened in (1..needed).step_by(CONNECTIONS_AT_ONCE as usize) {
         let wave: anyhow::Result<Vec<_>> =
-            (opened..needed.min(opened + WAVE)).map(|_| open(deadline)).collect();
+            (opened..needed.min(opened + CONNECTIONS_AT_ONCE)).map(|_| open(deadline)).collect();
         for ping in wave? {
             if ping.await.is_err_and(|error| is_for_connections(&error)) {
                 bail!(

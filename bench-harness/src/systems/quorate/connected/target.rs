@@ -22,7 +22,7 @@ use crate::systems::quorate::keys::Keys;
 pub(super) struct Shared {
     pub(super) keys: Keys,
     pub(super) receipts: Option<Receipts>,
-    /// The first refusal for a limit of the cluster.
+    /// The first error that showed the cluster to be out of memory, disk space or connections.
     pub(super) limit: OnceLock<Error>,
 }
 
@@ -82,7 +82,7 @@ impl Receipts {
     }
 }
 
-/// A target whose cluster belongs to others.
+/// Wraps the load's target for a cluster that the harness did not start, and that other clients may be using.
 pub(super) struct Guest<T>(pub(super) T, pub(super) Arc<Shared>);
 
 pub(super) struct GuestConnection {

@@ -72,7 +72,7 @@ impl Budget {
         self.operations =
             self.operations.max(earliest) + time(blocks.operations(), volume.operations_per_second);
         self.bytes = self.bytes.max(earliest) + time(blocks.bytes(), volume.bytes_per_second);
-        // An operation holds up the next one, but not itself.
+        // The limit on operations delays only the next operation, so the time of the last one is subtracted.
         self.bytes.max(self.operations.saturating_sub(time(1, volume.operations_per_second)))
     }
 }

@@ -150,7 +150,7 @@ fn read_sync_delay(file: &Path) -> io::Result<Duration> {
     Ok(Duration::from_micros(read(file)?.unwrap_or(0)))
 }
 
-/// None if the file is empty or missing.
+/// Parses the content of a file. None if the file is empty or missing.
 fn read<T: FromStr<Err: Display>>(file: &Path) -> io::Result<Option<T>> {
     let failed =
         |error: &dyn Display| io::Error::other(format!("{} cannot be read ({error})", file.display()));

@@ -50,7 +50,7 @@ impl VolumeDisk {
         Arc::new(VolumeFile { disk: self.clone(), file, is_direct, unwritten: Mutex::default() })
     }
 
-    /// Makes the real call, and returns when the blocks are paid for and the latency has passed.
+    /// Calls the real disk, and returns when the volume's limits have let the blocks pass and `latency` is over.
     fn pay<T>(&self, blocks: &Blocks, latency: Duration, real: impl FnOnce() -> T) -> T {
         let (now, mut volume) = (self.start.elapsed(), self.volume());
         let mut end = self.state.lock().expect(UNPOISONED).1.spend(blocks, volume, now).max(now + latency);
@@ -60,7 +60,7 @@ impl VolumeDisk {
             if state.0 == volume {
                 state = self.changed.wait_timeout(state, left).expect(UNPOISONED).0;
             } else {
-                // Otherwise a large write would outlast the fault that has slowed it.
+                // The new limits apply at once, or a large write would outlast the fault that has slowed it.
                 volume = state.0;
                 end = end.min(state.1.spend(blocks, volume, self.start.elapsed()));
             }
@@ -68,7 +68,7 @@ impl VolumeDisk {
         result
     }
 
-    /// The writer waits only for room, because it needs no answer from the volume.
+    /// Writes buffered blocks to the volume. The writer waits for the rate limits, but not for the latency.
     fn write_back(&self, blocks: &Blocks) {
         if blocks.bytes() > 0 {
             self.pay(blocks, Duration::ZERO, || ());

@@ -22,7 +22,7 @@ use super::pipe::Pipe;
 /// once.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The same for clients. A server takes no more.
+/// Highest number of open client connections to one node through the proxy. A server accepts no more.
 const CLIENT_CONNECTIONS_MAX: usize = 4096;
 
 /// How long connecting to the target may take.

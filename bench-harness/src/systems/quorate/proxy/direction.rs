@@ -22,14 +22,14 @@ const CHUNK_BYTES_LOW: usize = 1460;
 /// If the rate is limited, the size of a chunk is chosen so that this many chunks are sent per second.
 const CHUNKS_PER_SECOND: u64 = 1000;
 
-/// The same for the links of clients. They are always full, so small chunks would take much CPU time.
+/// Chunks per second on rate-limited client links. These links are always full, so small chunks would cost much CPU.
 const CLIENT_CHUNKS_PER_SECOND: u64 = 200;
 
 /// With a rate limit, the next chunk may be read this long before the previous one is completely sent. So the
 /// link does not fall idle if the proxy's thread wakes up late.
 const READ_AHEAD: Duration = Duration::from_millis(5);
 
-/// If the thread wakes up later than that, bytes that have waited for it make up for at most this much lost time.
+/// If the proxy's thread wakes up late, waiting bytes may exceed the rate to make up for at most this much time.
 const CREDIT_MAX: Duration = Duration::from_millis(250);
 
 /// Traffic between two nodes in one direction.

@@ -101,7 +101,7 @@ impl Proxy {
         let (sender, links) = smol::channel::bounded(NEW_LINKS_MAX);
         let thread = thread::Builder::new()
             .name("proxy".to_owned())
-            .spawn(move || carry(&links))
+            .spawn(move || serve_links(&links))
             .context("the harness cannot start the proxy between the nodes")?;
         Ok(Self { seed, directions: Mutex::default(), links: Some(sender), thread: Some(thread) })
     }
@@ -205,7 +205,7 @@ fn listen_on(address: SocketAddr) -> std::io::Result<TcpListener> {
 
 /// Main function of the proxy's thread. It serves links until the channel for new links is closed. When it
 /// returns, all sockets are closed.
-fn carry(links: &Receiver<LinkListener>) {
+fn serve_links(links: &Receiver<LinkListener>) {
     let executor = LocalExecutor::new();
     smol::block_on(executor.run(async {
         while let Ok(link) = links.recv().await {
