@@ -276,7 +276,7 @@ pub enum CheckpointError {
         wanted: Option<ClusterId>,
     },
     /// There are checkpoints, but all of them are damaged.
-    #[error("the data cannot be read, as every checkpoint is damaged: {}", describe(.0))]
+    #[error("the data cannot be read, as every checkpoint is damaged: {}", describe_skipped(.0))]
     AllDamaged(Vec<Skipped>),
     /// The file was intact when it was checked, but damaged when it was read again. The caller must discard
     /// the sessions and records that it has already received.
@@ -304,7 +304,7 @@ impl CheckpointError {
     }
 }
 
-fn describe(skipped: &[Skipped]) -> String {
+fn describe_skipped(skipped: &[Skipped]) -> String {
     skipped.iter().map(Skipped::to_string).collect::<Vec<_>>().join("; ")
 }
 

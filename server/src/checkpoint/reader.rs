@@ -226,12 +226,12 @@ pub(super) fn hand_out(
             Ok((Kind::Terms | Kind::Members | Kind::Configuration, _)) => {}
             Ok((Kind::Sessions, payload)) => {
                 format::sessions(payload).try_for_each(|session| {
-                    on(session.map(|(id, session)| Item::Session(id, session)).map_err(wrong(offset)))
+                    on(session.map(|(id, session)| Item::Session(id, session)).map_err(block_damage_at(offset)))
                 })?;
             }
             Ok((Kind::Records, payload)) => {
                 format::records(payload)
-                    .try_for_each(|record| on(record.map(Item::Record).map_err(wrong(offset))))?;
+                    .try_for_each(|record| on(record.map(Item::Record).map_err(block_damage_at(offset))))?;
             }
             Err(damage) => on(Err(damage))?,
         }
@@ -239,7 +239,7 @@ pub(super) fn hand_out(
     Ok(())
 }
 
-fn wrong(offset: u64) -> impl FnOnce(BlockProblem) -> Damage {
+fn block_damage_at(offset: u64) -> impl FnOnce(BlockProblem) -> Damage {
     move |problem| Damage::Block { offset, problem }
 }
 

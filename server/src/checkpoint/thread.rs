@@ -311,7 +311,7 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
             );
         }
         let mut writer = CheckpointWriter::create(Arc::clone(&self.disk), &self.directory, &self.header)?;
-        let filled = self.fill(&mut writer);
+        let filled = self.write_queued_blocks(&mut writer);
         if !matches!(filled, Ok(true)) {
             if let Err(error) = writer.discard() {
                 warn!(
@@ -330,7 +330,7 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
     }
 
     /// Writes the blocks from the queue as they arrive. Returns false if the checkpoint was cancelled.
-    fn fill(&self, writer: &mut CheckpointWriter) -> Result<bool, CheckpointError> {
+    fn write_queued_blocks(&self, writer: &mut CheckpointWriter) -> Result<bool, CheckpointError> {
         let mut pace = Pace { bytes_per_second: self.bytes_per_second, due: Instant::now() };
         let mut unsynced_bytes = 0;
         loop {

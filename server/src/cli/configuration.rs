@@ -152,7 +152,7 @@ impl Configuration {
             let arguments = values.iter().map(|value| format!("--{name}={value}"));
             flags
                 .try_get_matches_from_mut(std::iter::once("settings".to_owned()).chain(arguments))
-                .map_err(|error| wrong(explain(name, &values, &error)))?;
+                .map_err(|error| wrong(explain_wrong_setting(name, &values, &error)))?;
             let line = line_of(text, key.span().start);
             if settings.insert(name.to_owned(), Setting { line, values }).is_some() {
                 return Err(wrong("replica and replicas are the same setting: keep one of them".into()));
@@ -213,7 +213,7 @@ fn values(name: &str, value: &DeValue<'_>) -> Result<Vec<String>, String> {
 }
 
 /// Explains what is wrong with a setting, for readers who see the file and not the flags.
-fn explain(name: &str, values: &[String], error: &clap::Error) -> String {
+fn explain_wrong_setting(name: &str, values: &[String], error: &clap::Error) -> String {
     let context = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) => vec![text.clone()],
         Some(ContextValue::Strings(texts)) => texts.clone(),

@@ -172,7 +172,7 @@ impl LogOutput {
             }
             let written = write(&mut out, &line);
             is_cut = written < line.len() && (is_cut || written > 0);
-            self.written(written == line.len());
+            self.note_write_result(written == line.len());
         }
     }
 
@@ -190,7 +190,7 @@ impl LogOutput {
     /// Records the result of writing a line. The first line written after a loss is followed by a message
     /// with the number of lost lines. The number includes all lines lost since the start, so it does not
     /// matter if an earlier message was lost, too.
-    fn written(&self, is_intact: bool) {
+    fn note_write_result(&self, is_intact: bool) {
         let mut queue = self.queue();
         queue.is_writing = false;
         queue.lost += u64::from(!is_intact);

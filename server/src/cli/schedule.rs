@@ -34,7 +34,7 @@ const CLOCK_PATIENCE: Duration = Duration::from_secs(5 * 60);
 const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The first and the longest pause after a failure. It doubles each time.
-const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15 * 60));
+const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15 * 60));
 
 /// Backs up the data directory `from` to a new directory in `to`, whenever the newest backup is as old as the
 /// interval `every`. `keep` backups remain. With `once`, it ends as soon as none is due.
@@ -62,12 +62,12 @@ pub(super) fn run(
         );
         let start = Instant::now();
         let clocks = || Clocks { unix_seconds: offline::now(), running: start.elapsed() };
-        let mut schedule = Schedule::begin(every, newest(&backups, from), clocks());
+        let mut schedule = Schedule::begin(every, log_newest_backup(&backups, from), clocks());
         if once {
             schedule.patience = Duration::ZERO;
         }
         let incarnation = || Identity::load(&**disk, from).ok().map(|its| its.incarnation);
-        let (mut logged, mut pause, mut backed_up) = (None, RETRY.0, incarnation());
+        let (mut logged, mut pause, mut backed_up) = (None, RETRY_PAUSE_RANGE.0, incarnation());
         while !stop.is_cut() {
             let now = clocks();
             let wait = schedule.wait(now);
@@ -76,13 +76,13 @@ pub(super) fn run(
             if wait.is_zero() || present != backed_up {
                 if add(&**disk, &backups, from, every, keep, now.unix_seconds, &stop) || stop.is_cut() {
                     schedule.record(now, clocks());
-                    (logged, pause, backed_up) = (None, RETRY.0, present);
+                    (logged, pause, backed_up) = (None, RETRY_PAUSE_RANGE.0, present);
                 } else if once || notify::is_awaited() {
                     return Err(("a backup is due, but no good one could be made".into(), EXIT_FAILURE));
                 } else {
                     info!("trying again in {} s", pause.min(every).as_secs_f32());
                     let _ = stopped.recv_timeout(pause.min(every));
-                    pause = (pause * 2).min(RETRY.1);
+                    pause = (pause * 2).min(RETRY_PAUSE_RANGE.1);
                     continue;
                 }
             }
@@ -107,7 +107,7 @@ pub(super) fn run(
 }
 
 /// Logs which backup is the newest, and returns when it was begun, in seconds since 1970.
-fn newest(backups: &Backups, from: &Path) -> Option<u64> {
+fn log_newest_backup(backups: &Backups, from: &Path) -> Option<u64> {
     let (name, begun) = backups.newest(from)?;
     if begun > offline::now() {
         warn!(

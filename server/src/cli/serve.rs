@@ -93,9 +93,9 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
             started::record();
             notify::started();
         };
-        announce(&server, clients);
+        log_settings(&server, clients);
         let addresses = iter::once(clients).chain(listeners.peer_addresses().map_err(unknown)?).collect();
-        if let Some(warning) = unencrypted(server.tls.as_ref(), addresses) {
+        if let Some(warning) = unencrypted_warning(server.tls.as_ref(), addresses) {
             tracing::warn!("{warning}");
         }
         server::run(
@@ -168,7 +168,7 @@ fn share_port(one: &str, other: &str, resolver: &Resolver) -> bool {
 }
 
 /// Logs in one line what the settings mean.
-fn announce(server: &ServerSettings, clients: SocketAddr) {
+fn log_settings(server: &ServerSettings, clients: SocketAddr) {
     let DirectorySettings { cluster, node, leadership, durability, .. } = &server.identity;
     let quorums = stored_quorums(server).unwrap_or(server.identity.quorums);
     let (m, n, data) = (quorums.replicas(), quorums.quorum(), server.data.display());
@@ -185,7 +185,7 @@ fn announce(server: &ServerSettings, clients: SocketAddr) {
             leader_lost(quorums, *leadership),
         ),
     }
-    if let Some(warning) = unexpanded(&server.data) {
+    if let Some(warning) = unexpanded_path_warning(&server.data) {
         tracing::warn!("{warning}");
     }
     if let Some(lease) = server.node.lease.filter(|lease| !lease.is_zero()) {
@@ -218,7 +218,7 @@ fn stored_quorums(server: &ServerSettings) -> Option<Quorums> {
 
 /// Returns a warning if a path begins with `~` or a `$VARIABLE`. A shell expands these, but configuration
 /// files and systemd units do not.
-fn unexpanded(data: &Path) -> Option<String> {
+fn unexpanded_path_warning(data: &Path) -> Option<String> {
     let first = data.iter().next()?.to_str()?;
     (first == "~" || first.starts_with('$')).then(|| {
         format!(
@@ -229,7 +229,7 @@ fn unexpanded(data: &Path) -> Option<String> {
 }
 
 /// A warning if other machines can reach this replica over connections that are not encrypted.
-fn unencrypted(tls: Option<&TlsSettings>, mut addresses: Vec<SocketAddr>) -> Option<String> {
+fn unencrypted_warning(tls: Option<&TlsSettings>, mut addresses: Vec<SocketAddr>) -> Option<String> {
     addresses.retain(|address| !address.ip().is_loopback());
     if addresses.is_empty() {
         return None;
@@ -352,7 +352,7 @@ mod tests {
         for (path, warns) in
             [("~/q", true), ("$HOME/q", true), ("~", true), ("/srv/~/q", false), ("~q", false)]
         {
-            assert_eq!(unexpanded(Path::new(path)).is_some(), warns, "{path}");
+            assert_eq!(unexpanded_path_warning(Path::new(path)).is_some(), warns, "{path}");
         }
     }
 
@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn a_replica_that_other_machines_reach_without_encryption_says_so() {
         let warning =
-            |addresses: &[&str]| unencrypted(None, addresses.iter().map(|at| at.parse().unwrap()).collect());
+            |addresses: &[&str]| unencrypted_warning(None, addresses.iter().map(|at| at.parse().unwrap()).collect());
         let said = warning(&["127.0.0.1:7401", "10.0.0.1:7501"]).unwrap();
         assert!(said.contains("to 10.0.0.1:7501 are") && said.contains("--tls DIR"), "{said}");
         assert!(warning(&["0.0.0.0:7401"]).is_some());

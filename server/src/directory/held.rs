@@ -63,7 +63,7 @@ pub(crate) fn store_held(
     held: Option<(Term, Index)>,
 ) -> Result<(), DirectoryError> {
     if let Some(held) = held {
-        return match note(disk, directory, held) {
+        return match write_held_file(disk, directory, held) {
             Err(error) if error.is_shortage() => Ok(()),
             noted => noted,
         };
@@ -72,7 +72,7 @@ pub(crate) fn store_held(
     remove_damaged(disk, directory)
 }
 
-fn note(disk: &dyn Disk, directory: &Path, held: (Term, Index)) -> Result<(), DirectoryError> {
+fn write_held_file(disk: &dyn Disk, directory: &Path, held: (Term, Index)) -> Result<(), DirectoryError> {
     let payload = postcard::to_stdvec(&held).expect("two numbers serialise, and a Vec takes every byte");
     FILE.store(disk, directory, &payload)
 }
@@ -108,7 +108,7 @@ pub(super) fn keep_room(disk: &dyn Disk, directory: &Path) -> Result<(), Directo
 /// uses or removes them. The caller must hold the directory's lock.
 pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -> Result<(), DirectoryError> {
     let earlier = load_held(disk, directory)?;
-    note(disk, directory, earlier.unwrap_or_default().max((promised, Index::MAX)))?;
+    write_held_file(disk, directory, earlier.unwrap_or_default().max((promised, Index::MAX)))?;
     let (log, aside) = (directory.join(LOG), directory.join(DAMAGED));
     disk.create_directory(&aside).map_err(failed("create", &aside))?;
     let mut taken = disk.list(&aside).map_err(failed("list", &aside))?;

@@ -41,7 +41,7 @@ use super::{
 /// Only these files can remain if the creation of a new node's directory is interrupted. The creation is then
 /// repeated. Any other file shows that the directory is used for something else: for instance, a node that
 /// has run also has the directory `log`.
-const UNFINISHED: [&str; 8] =
+const UNFINISHED_FILES: [&str; 8] =
     [LOCK, VOTES[0], VOTES[1], MEMBERS, MEMBERS_COPY, MEMBERS_TEMPORARY, JOINED, IDENTITY_TEMPORARY];
 
 const FILE: SmallFile = SmallFile {
@@ -50,7 +50,7 @@ const FILE: SmallFile = SmallFile {
     // Room for the lease, the number of members, and each member's node number and address with its length.
     payload_bytes_max: 5 + 1 + limits::REPLICAS_MAX as usize * (1 + 2 + limits::ADDRESS_BYTES_MAX),
     name: JOINED,
-    // The file `identity` uses this temporary name, too, so `UNFINISHED` needs only one name for both.
+    // The file `identity` uses this temporary name, too, so `UNFINISHED_FILES` needs only one name for both.
     temporary: IDENTITY_TEMPORARY,
     not_one: "it does not begin with the magic number of a 'joined' file",
 };
@@ -141,7 +141,7 @@ pub fn create_joined(
 fn is_unfinished(names: &[String]) -> bool {
     names
         .iter()
-        .all(|name| UNFINISHED.contains(&name.as_str()) || FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))
+        .all(|name| UNFINISHED_FILES.contains(&name.as_str()) || FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))
 }
 
 /// The identity of the new node. The error says why it cannot join.

@@ -87,7 +87,7 @@ impl DirectoryLock {
                 failed("lock", &path)(source)
             }
             io::ErrorKind::WouldBlock => {
-                DirectoryError::InUse { path: directory.to_owned(), holder: holder(disk, &path) }
+                DirectoryError::InUse { path: directory.to_owned(), holder: read_lock_holder(disk, &path) }
             }
             _ => failed("lock", &path)(error),
         })?;
@@ -126,7 +126,7 @@ impl SharedLock {
             Err(error) => match error.kind() {
                 io::ErrorKind::NotFound => Ok(Self { _file: None }),
                 io::ErrorKind::WouldBlock => {
-                    Err(DirectoryError::InUse { path: directory.to_owned(), holder: holder(disk, &path) })
+                    Err(DirectoryError::InUse { path: directory.to_owned(), holder: read_lock_holder(disk, &path) })
                 }
                 _ => Err(failed("lock", &path)(error)),
             },
@@ -136,7 +136,7 @@ impl SharedLock {
 
 /// How the process that holds the lock describes itself in the lock file. The text may still be missing,
 /// because that process writes it only after it has taken the lock.
-fn holder(disk: &dyn Disk, path: &Path) -> String {
+fn read_lock_holder(disk: &dyn Disk, path: &Path) -> String {
     disk.open_read(path)
         .and_then(|file| file.read_all(TEXT_BYTES_MAX))
         .ok()

@@ -9,7 +9,7 @@
 //!
 //! The replacement counts from the moment at which `next.ready` exists and `identity` does not. After an interruption,
 //! [`finish_replacement`] drops one that does not count yet, and completes any other. A directory without an identity
-//! always has one of the three, so no node takes it for empty.
+//! always has one of the three `next` directories, so no node takes it for empty.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -57,23 +57,23 @@ impl<'a> Replacement<'a> {
         Ok(this)
     }
 
-    /// An empty directory that is removed at the end.
+    /// An empty directory that is removed when the replacement ends.
     pub(crate) fn scratch(&self) -> PathBuf {
         self.directory.join(NEXT_TEMPORARY)
     }
 
     /// Where the caller makes the new data directory.
-    pub(crate) fn next(&self) -> PathBuf {
+    pub(crate) fn new_data_path(&self) -> PathBuf {
         self.scratch().join("data")
     }
 
     /// Puts the new data in place. Returns where the old data is, if there was any.
     pub(crate) fn commit(self) -> Result<Option<PathBuf>, DirectoryError> {
-        let old = if self.data_in(self.directory)?.is_empty() { None } else { Some(self.old(1)?) };
+        let old = if self.data_in(self.directory)?.is_empty() { None } else { Some(self.old_data_path(1)?) };
         old.iter().try_for_each(|old| create_durably(self.disk, old))?;
-        self.rename(&self.next(), &self.directory.join(NEXT_READY))?;
+        self.rename(&self.new_data_path(), &self.directory.join(NEXT_READY))?;
         if let Some(old) = &old
-            && self.has(IDENTITY)?
+            && self.has_entry(IDENTITY)?
         {
             self.rename(&self.directory.join(IDENTITY), &old.join(IDENTITY))?;
         }
@@ -88,15 +88,15 @@ impl<'a> Replacement<'a> {
         let [ready, moving] = [NEXT_READY, NEXT_MOVING].map(|name| self.directory.join(name));
         // A process that was killed may not have synced its last step.
         self.sync(self.directory)?;
-        if self.has(NEXT_READY)? && !self.has(IDENTITY)? {
-            self.move_data(self.directory, &self.old(0)?)?;
+        if self.has_entry(NEXT_READY)? && !self.has_entry(IDENTITY)? {
+            self.move_data(self.directory, &self.old_data_path(0)?)?;
             self.rename(&ready, &moving)?;
         }
-        if self.has(NEXT_MOVING)? {
+        if self.has_entry(NEXT_MOVING)? {
             self.move_data(&moving, self.directory)?;
         }
-        // A node could be started on it by mistake.
-        let old = self.old(0)?;
+        // An empty `old-N` is removed, because a node could be started on it by mistake.
+        let old = self.old_data_path(0)?;
         if self.disk.list(&old).is_ok_and(|names| names.is_empty()) {
             self.remove(&old)?;
         }
@@ -106,14 +106,15 @@ impl<'a> Replacement<'a> {
     }
 
     fn clear_scratch(&self) -> Result<(), DirectoryError> {
-        if self.has(IDENTITY)? {
+        if self.has_entry(IDENTITY)? {
             return self.remove(&self.scratch());
         }
         let names = self.disk.list(&self.scratch()).unwrap_or_default();
         names.iter().try_for_each(|name| self.remove(&self.scratch().join(name)))
     }
 
-    /// A part with a disk of its own could not be renamed, or would leave that disk unused.
+    /// Fails if a subdirectory is on another disk. Such a subdirectory could not be renamed, or would leave that disk
+    /// unused.
     fn refuse_other_disks(&self) -> Result<(), DirectoryError> {
         let device = |path: &Path| self.disk.file_id(path).ok().flatten().map(|id| id.device);
         let mut parts = self.data_in(self.directory)?.into_iter().map(|name| self.directory.join(name));
@@ -126,7 +127,7 @@ impl<'a> Replacement<'a> {
     }
 
     /// The directory `old-N` whose number is `above` the highest.
-    fn old(&self, above: u32) -> Result<PathBuf, DirectoryError> {
+    fn old_data_path(&self, above: u32) -> Result<PathBuf, DirectoryError> {
         let highest = self.list(self.directory)?.iter().filter_map(|name| old_number(name)).max();
         Ok(self.directory.join(format!("old-{}", highest.unwrap_or(0).saturating_add(above))))
     }
@@ -159,7 +160,7 @@ impl<'a> Replacement<'a> {
         self.disk.sync_directory(directory).map_err(failed("sync", directory))
     }
 
-    fn has(&self, name: &str) -> Result<bool, DirectoryError> {
+    fn has_entry(&self, name: &str) -> Result<bool, DirectoryError> {
         Ok(self.list(self.directory)?.iter().any(|its| its == name))
     }
 

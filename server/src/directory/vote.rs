@@ -99,10 +99,10 @@ impl VoteFile {
             .into_iter()
             .zip(&paths)
             .find_map(|(copy, path)| copy.err().map(|why| DamagedCopy { path: path.clone(), why }));
-        let (stored, damaged) = match newer(first, second) {
+        let (stored, damaged) = match newer_copy(first, second) {
             Some(stored) => (stored, damaged),
             None if copies.are_unfinished(identity) => (Stored::FIRST, None),
-            None => return Err(copies.unusable(&paths)),
+            None => return Err(copies.no_intact_copy_error(&paths)),
         };
         let incarnation = identity.incarnation;
         for (place, copy) in copies.contents.iter().enumerate() {
@@ -252,8 +252,8 @@ impl Copies {
     fn read(disk: &dyn Disk, paths: &[PathBuf; 2], identity: &Identity) -> Result<Self, DirectoryError> {
         let contents = [read(disk, &paths[0])?, read(disk, &paths[1])?];
         let checked = [
-            check(&paths[0], &contents[0], identity.incarnation)?,
-            check(&paths[1], &contents[1], identity.incarnation)?,
+            check_copy(&paths[0], &contents[0], identity.incarnation)?,
+            check_copy(&paths[1], &contents[1], identity.incarnation)?,
         ];
         Ok(Self { contents, checked })
     }
@@ -270,7 +270,7 @@ impl Copies {
 
     /// The error for a vote without an intact copy. If the disk could not read one of the copies, the vote
     /// does not count as lost, because the next attempt to read may succeed.
-    fn unusable(self, paths: &[PathBuf; 2]) -> DirectoryError {
+    fn no_intact_copy_error(self, paths: &[PathBuf; 2]) -> DirectoryError {
         let [first, second] = self.checked;
         let unread = self.contents.into_iter().zip(paths).find_map(|(copy, path)| Some((copy?.err()?, path)));
         match unread {
@@ -296,7 +296,7 @@ pub(crate) fn check_copies(
     if copies.are_unfinished(identity) {
         return Ok(None);
     }
-    match copies.unusable(&paths) {
+    match copies.no_intact_copy_error(&paths) {
         DirectoryError::VoteLost { .. } => Ok(Some(checked)),
         error => Err(error),
     }
@@ -318,7 +318,7 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<Contents, DirectoryError> {
 
 /// Checks a copy of the vote. The inner result says whether the copy is damaged. The outer result is an error
 /// if a newer program wrote the file: this program must then not run, whatever the other copy contains.
-fn check(path: &Path, copy: &Contents, incarnation: Incarnation) -> Result<Checked, DirectoryError> {
+fn check_copy(path: &Path, copy: &Contents, incarnation: Incarnation) -> Result<Checked, DirectoryError> {
     let bytes = match copy {
         Some(Ok(bytes)) => bytes.as_slice(),
         Some(Err(_)) => return Ok(Err("the disk cannot read it")),
@@ -351,7 +351,7 @@ fn check(path: &Path, copy: &Contents, incarnation: Incarnation) -> Result<Check
     Ok(Ok(Stored { sequence: long(12), hard_state, led: long(37), led_since: long(45) }))
 }
 
-fn newer(first: Checked, second: Checked) -> Option<Stored> {
+fn newer_copy(first: Checked, second: Checked) -> Option<Stored> {
     first.into_iter().chain(second).max_by_key(|stored| stored.sequence)
 }
 

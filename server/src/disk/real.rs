@@ -56,7 +56,7 @@ impl Disk for RealDisk {
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        repeat(|| {
+        retry_if_interrupted(|| {
             let mut names = fs::read_dir(directory)?
                 .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose())
                 .collect::<io::Result<Vec<_>>>()?;
@@ -86,7 +86,7 @@ impl Disk for RealDisk {
     }
 
     fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
-        let file = repeat(|| fs::metadata(path))?;
+        let file = retry_if_interrupted(|| fs::metadata(path))?;
         Ok(Some(FileId { device: file.dev(), inode: file.ino() }))
     }
 
@@ -141,7 +141,7 @@ pub(crate) fn is_open_to_all(directory: &Path) -> bool {
 }
 
 /// Calls a function that changes nothing, and repeats the call if a signal interrupts it.
-fn repeat<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+fn retry_if_interrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -191,11 +191,11 @@ impl DiskFile for File {
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(repeat(|| self.metadata())?.len())
+        Ok(retry_if_interrupted(|| self.metadata())?.len())
     }
 
     fn links(&self) -> io::Result<u64> {
-        Ok(repeat(|| self.metadata())?.nlink())
+        Ok(retry_if_interrupted(|| self.metadata())?.nlink())
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
@@ -233,7 +233,7 @@ mod tests {
     fn a_look_at_a_file_that_a_signal_has_interrupted_is_repeated() {
         use io::ErrorKind::{Interrupted, NotFound};
         let mut results = [Err(Interrupted), Err(Interrupted), Ok(7), Err(NotFound)].into_iter();
-        let mut look = || repeat(|| Ok(results.next().unwrap()?)).map_err(|error| error.kind());
+        let mut look = || retry_if_interrupted(|| Ok(results.next().unwrap()?)).map_err(|error| error.kind());
         assert_eq!([look(), look()], [Ok(7), Err(NotFound)]);
     }
 

@@ -12,7 +12,7 @@ use crate::replica::Time;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The greatest number of clients about which a warning is logged within a [`DAY`].
-const CLIENTS_MAX: usize = 100;
+const WARNED_CLIENTS_MAX: usize = 100;
 
 /// The clients about which a warning was logged within the last [`DAY`], each with the warning's time.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl CertificateWarnings {
     /// Whether to log a warning about this client now. Each client gets at most one a day.
     fn is_due(&mut self, client: &str, now: Time) -> bool {
         self.0.retain(|_, named| now.saturating_sub(*named) < DAY);
-        let is_due = self.0.len() < CLIENTS_MAX && !self.0.contains_key(client);
+        let is_due = self.0.len() < WARNED_CLIENTS_MAX && !self.0.contains_key(client);
         if is_due {
             self.0.insert(client.to_owned(), now);
         }
@@ -49,10 +49,10 @@ mod tests {
     fn each_client_is_named_once_a_day_up_to_a_limit() {
         let mut log = CertificateWarnings::default();
         let named = |log: &mut CertificateWarnings, now| {
-            (0..2 * CLIENTS_MAX).filter(|client| log.is_due(&client.to_string(), now)).count()
+            (0..2 * WARNED_CLIENTS_MAX).filter(|client| log.is_due(&client.to_string(), now)).count()
         };
-        assert_eq!(named(&mut log, Time::ZERO), CLIENTS_MAX);
+        assert_eq!(named(&mut log, Time::ZERO), WARNED_CLIENTS_MAX);
         assert_eq!(named(&mut log, DAY / 2), 0);
-        assert_eq!(named(&mut log, DAY), CLIENTS_MAX);
+        assert_eq!(named(&mut log, DAY), WARNED_CLIENTS_MAX);
     }
 }

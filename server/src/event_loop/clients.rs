@@ -22,15 +22,16 @@ use crate::replica::Time;
 /// while the previous one is synced.
 const ITERATION_REQUESTS_MAX: usize = 128;
 
-/// After reading this number of request bytes from a connection, the event loop ends its turn. Without this
-/// limit, a client that sends faster than the node reads would keep the loop reading, and no write would
+/// After reading this number of request bytes from a connection, the event loop stops reading it for one iteration.
+/// Without this limit, a client that sends faster than the node reads would keep the loop reading, and no write would
 /// reach the log.
 const ITERATION_BYTES_MAX: usize = 256 << 10;
 
 /// How long a connection that sent invalid data stays open for the answers to its earlier requests.
-const LAST_ANSWERS: Duration = Duration::from_secs(2);
+const LAST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a replicator is told that its request is still arriving. A client suspects a longer silence.
+/// How often a replicator is told that its request is still arriving. After a longer silence, the replicator would
+/// suspect that the connection has failed.
 const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves one connection until it ends. Returns the reason for the end.
@@ -41,7 +42,7 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     let mut credentials = None;
     while credentials.is_none() {
         let take = |_, body: &[u8]| {
-            match welcome(event_loop, &stream, &permit, body) {
+            match answer_hello(event_loop, &stream, &permit, body) {
                 Ok((reply, shown)) => {
                     credentials = Some(shown);
                     stream.push(|out| frame::encode(&reply, out));
@@ -62,16 +63,16 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     let link = Rc::new(ClientLink::new(stream.clone()));
     event_loop.add_client(permit.id(), link.clone(), credentials.unwrap_or_default());
     let error =
-        future::or(requests(event_loop, &permit, &link, receiver), stream.keep_writing(|| event_loop.now()))
+        future::or(receive_requests(event_loop, &permit, &link, receiver), stream.keep_writing(|| event_loop.now()))
             .await;
     event_loop.remove_client(permit.id());
     error
 }
 
-/// Answers a hello, the first message of a client. Also returns the client's credentials, which are checked
-/// again with each request. An unauthenticated connection is welcomed, too: this node may lag behind and not know its user yet. It
-/// then refuses the request, and the client asks the leader.
-fn welcome(
+/// Answers a hello, the first message of a client. Also returns the client's credentials, which are checked again with
+/// each request. An unauthenticated connection is welcomed, too: this node may lag behind and not know its user yet.
+/// The node then refuses the request, and the client asks the leader.
+fn answer_hello(
     event_loop: &EventLoop,
     stream: &Stream,
     permit: &Permit,
@@ -90,7 +91,7 @@ fn welcome(
         if !event_loop.guard.has_room(node.is_administrator(&credentials)) {
             return Err(HelloRefusal::TooManyConnections);
         }
-        permit.introduced();
+        permit.mark_authenticated();
     }
     Ok((Reply::Welcome(welcome), credentials))
 }
@@ -101,13 +102,13 @@ pub(super) fn refuse_unread(event_loop: &EventLoop, stream: &Stream, error: Stre
         StreamError::Tls(TlsError::NotTls) => HelloRefusal::WrongRole(tls::WITH_TLS.into()),
         StreamError::Tls(error) => {
             // TLS has already sent the other side an alert with the reason.
-            if event_loop.guard.may_complain(stream.remote.ip(), None, event_loop.now()) {
+            if event_loop.guard.may_log_about(stream.remote.ip(), None, event_loop.now()) {
                 tracing::warn!(remote = %stream.remote, "refused a connection: {error}");
             }
             stream.close();
             return StreamError::Closed;
         }
-        StreamError::Frame(error) if tls::is_of_tls(&error) => {
+        StreamError::Frame(error) if tls::is_caused_by_tls(&error) => {
             HelloRefusal::WrongRole(tls::WITHOUT_TLS.into())
         }
         StreamError::Frame(_) => HelloRefusal::NotQuorate,
@@ -124,7 +125,7 @@ pub(super) fn refuse(event_loop: &EventLoop, stream: &Stream, reason: HelloRefus
         HelloRefusal::NodeTaken { node, .. } => Some(*node),
         _ => None,
     };
-    if event_loop.guard.may_complain(stream.remote.ip(), node, event_loop.now()) {
+    if event_loop.guard.may_log_about(stream.remote.ip(), node, event_loop.now()) {
         tracing::warn!(remote = %stream.remote, "refused a connection: {reason}");
     }
     stream.push(|out| frame::encode(&Reply::Refused(reason), out));
@@ -133,7 +134,7 @@ pub(super) fn refuse(event_loop: &EventLoop, stream: &Stream, reason: HelloRefus
     StreamError::Closed
 }
 
-async fn requests(
+async fn receive_requests(
     event_loop: &Rc<EventLoop>,
     permit: &Permit,
     link: &Rc<ClientLink>,
@@ -168,7 +169,7 @@ async fn requests(
             }
             taken += 1;
             bytes += body.len();
-            error = request(event_loop, now, client, link, body).err();
+            error = handle_request(event_loop, now, client, link, body).err();
             error.is_none()
                 && taken < ITERATION_REQUESTS_MAX
                 && link.in_flight.is_below(in_flight_max)
@@ -178,7 +179,7 @@ async fn requests(
             link.stream.receive(&mut receiver, limits::REQUEST_BYTES_MAX, || event_loop.now(), take).await;
         let now = event_loop.now();
         permit.count_memory(&receiver, now);
-        if link.is_replicator.get() && link.stream.renew_frame(now, PROGRESS_PAUSE) {
+        if link.is_replicator.get() && link.stream.renew_frame_deadline(now, PROGRESS_PAUSE) {
             link.stream.push(|out| frame::encode(&Response { id: 0, outcome: Outcome::Pong }, out));
             link.stream.flush(now);
         }
@@ -188,8 +189,8 @@ async fn requests(
         event_loop.inbox.wake();
         if let Some(reason) = error {
             // Earlier requests are answered before the connection ends.
-            future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS)).await;
-            bad_frame(event_loop, link, reason);
+            future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS_TIMEOUT)).await;
+            close_after_bad_frame(event_loop, link, reason);
             return StreamError::Closed;
         }
         if is_outdated {
@@ -208,7 +209,7 @@ async fn requests(
 
 /// Passes a request to the node. After an error the caller closes the connection. A request of a kind that
 /// this version does not know is refused, and the connection stays open.
-fn request(
+fn handle_request(
     event_loop: &EventLoop,
     now: Time,
     client: ClientId,
@@ -236,9 +237,9 @@ fn refuse_unparsed(now: Time, link: &ClientLink, body: &[u8], refusal: Refusal) 
     link.stream.flush(now);
 }
 
-fn bad_frame(event_loop: &EventLoop, link: &ClientLink, reason: String) {
+fn close_after_bad_frame(event_loop: &EventLoop, link: &ClientLink, reason: String) {
     let remote = link.stream.remote;
-    if event_loop.guard.may_complain(remote.ip(), None, event_loop.now()) {
+    if event_loop.guard.may_log_about(remote.ip(), None, event_loop.now()) {
         tracing::warn!(%remote, "closed a client's connection: {reason}");
     }
     let outcome = Outcome::Refused(Refusal::BadFrame(reason));

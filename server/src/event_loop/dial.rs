@@ -160,7 +160,7 @@ impl PeerDialer {
 
     /// Adds the `HOST:PORT` that this node's settings contain for the replica. While no leader is known, the
     /// dialer tries this address, too.
-    pub(crate) fn or_at(self, in_settings: Option<String>) -> Self {
+    pub(crate) fn with_fallback_address(self, in_settings: Option<String>) -> Self {
         Self { in_settings, ..self }
     }
 
@@ -209,7 +209,7 @@ impl PeerDialer {
                 event_loop.reactor.sleep(deadline).await;
                 Err(AddressError::Deadline)
             };
-            future::or(introduce(event_loop, self.node, address, self.tls.as_ref()), late).await
+            future::or(open_link(event_loop, self.node, address, self.tls.as_ref()), late).await
         });
         let link = link.await.map_err(DialError::Addresses)?;
         self.answered = Some(link.remote);
@@ -248,39 +248,39 @@ async fn one_after_another<T>(
 }
 
 /// Connects to a replica. If TLS is optional, the connection is encrypted only if the replica uses TLS.
-async fn introduce(
+async fn open_link(
     event_loop: &Rc<EventLoop>,
     node: NodeId,
     remote: SocketAddr,
     tls: Option<&TlsSettings>,
 ) -> Result<Link, AddressError> {
-    match introduce_in_any_version(event_loop, node, remote, tls).await {
+    match open_link_in_any_version(event_loop, node, remote, tls).await {
         Err(AddressError::Stream(StreamError::Tls(TlsError::NotTls)))
             if tls.is_some_and(|tls| tls.is_optional) =>
         {
-            introduce_in_any_version(event_loop, node, remote, None).await
+            open_link_in_any_version(event_loop, node, remote, None).await
         }
         other => other,
     }
 }
 
 /// Connects to a replica, and uses the newest protocol version that the replica accepts.
-async fn introduce_in_any_version(
+async fn open_link_in_any_version(
     event_loop: &Rc<EventLoop>,
     node: NodeId,
     remote: SocketAddr,
     tls: Option<&TlsSettings>,
 ) -> Result<Link, AddressError> {
-    match introduce_with(event_loop, node, remote, tls, REPLICA_VERSION).await {
+    match open_link_in_version(event_loop, node, remote, tls, REPLICA_VERSION).await {
         Err(AddressError::Refused(HelloRefusal::Version(its @ VERSION..REPLICA_VERSION))) => {
             event_loop.check_version(node, its).map_err(AddressError::NotOurs)?;
-            introduce_with(event_loop, node, remote, tls, its).await
+            open_link_in_version(event_loop, node, remote, tls, its).await
         }
         other => other,
     }
 }
 
-async fn introduce_with(
+async fn open_link_in_version(
     event_loop: &Rc<EventLoop>,
     node: NodeId,
     remote: SocketAddr,
@@ -381,7 +381,7 @@ fn has_loopback(addresses: &[SocketAddr]) -> bool {
 
 /// Decides which failures to reach a replica are logged. The first failure is logged. After that, a failure
 /// with a new reason is logged only after a pause, which doubles with each logged failure. The same reason is
-/// logged again only after ten minutes ([`REPEATED`](Self::REPEATED)), because a replica may be down for
+/// logged again only after ten minutes ([`SAME_REASON_PAUSE`](Self::SAME_REASON_PAUSE)), because a replica may be down for
 /// days.
 #[derive(Default)]
 pub(crate) struct Complaints {
@@ -390,17 +390,17 @@ pub(crate) struct Complaints {
 }
 
 impl Complaints {
-    const REPEATED: Duration = Duration::from_secs(600);
+    const SAME_REASON_PAUSE: Duration = Duration::from_secs(600);
 
     /// Whether to log a failure for this reason now. If so, the failure counts as logged.
     pub(crate) fn is_due(&mut self, now: Time, reason: &str) -> bool {
         let is_due = self.last.as_ref().is_none_or(|(then, last)| {
             let silence = now.saturating_sub(*then);
-            silence >= if last == reason { Self::REPEATED } else { self.pause }
+            silence >= if last == reason { Self::SAME_REASON_PAUSE } else { self.pause }
         });
         if is_due {
             self.last = Some((now, reason.to_owned()));
-            self.pause = (self.pause * 2).clamp(Duration::from_secs(1), Self::REPEATED);
+            self.pause = (self.pause * 2).clamp(Duration::from_secs(1), Self::SAME_REASON_PAUSE);
         }
         is_due
     }

@@ -16,7 +16,7 @@ use crate::disk::Disk;
 use crate::log::{LogReader, LogThread};
 
 /// While the loop waits for the disk, it checks at this interval whether the node was told to stop.
-const STOP_CHECK: Duration = Duration::from_millis(50);
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The files of the data directory that the event loop writes, the directory's lock, and the deadlines for
 /// the disk.
@@ -106,17 +106,17 @@ impl DirectoryWriter {
             return Ok(());
         }
         let _ = give.send(work); // This fails only if the thread has ended, which the loop below notices.
-        // The loop waits in short steps of `STOP_CHECK`. A step adds at most twice that time to `waited`,
+        // The loop waits in short steps of `STOP_CHECK_INTERVAL`. A step adds at most twice that time to `waited`,
         // even if it took longer. Otherwise a pause of the whole process would look like a disk that hangs.
         let mut waited = Duration::ZERO;
         loop {
             self.pulse.beat();
             let begun = Instant::now();
-            let left = self.left_until(begun + self.disk_timeout.saturating_sub(waited));
-            match is_done.recv_timeout(left.min(STOP_CHECK)) {
+            let left = self.time_left_until(begun + self.disk_timeout.saturating_sub(waited));
+            match is_done.recv_timeout(left.min(STOP_CHECK_INTERVAL)) {
                 Ok(()) => return Ok(()),
                 Err(RecvTimeoutError::Timeout) if !left.is_zero() => {
-                    waited += begun.elapsed().min(2 * STOP_CHECK);
+                    waited += begun.elapsed().min(2 * STOP_CHECK_INTERVAL);
                 }
                 Err(_) => break,
             }
@@ -127,7 +127,7 @@ impl DirectoryWriter {
     }
 
     /// Time left until `deadline`, or until the node must have stopped if that comes first.
-    pub(super) fn left_until(&self, deadline: Instant) -> Duration {
+    pub(super) fn time_left_until(&self, deadline: Instant) -> Duration {
         let deadline = self.stop.deadline().map_or(deadline, |stop| stop.min(deadline));
         deadline.saturating_duration_since(Instant::now())
     }

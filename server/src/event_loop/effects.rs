@@ -84,8 +84,8 @@ impl IoEffects {
         self.gathering.interrupt();
         self.submit_to_log();
         let deadline = Instant::now() + self.writer.stop_timeout;
-        let stopped = self.writer.log.stop(self.writer.left_until(deadline));
-        let left = || self.writer.left_until(deadline);
+        let stopped = self.writer.log.stop(self.writer.time_left_until(deadline));
+        let left = || self.writer.time_left_until(deadline);
         let is_given_up = self.checkpoint.take().is_none_or(|checkpoint| checkpoint.give_up(left()))
             && self.given_up.take().is_none_or(|earlier| earlier.wait(left()));
         if stopped == Stopped::Hung || !is_given_up || !self.transfers.stop(left()) {
@@ -118,9 +118,9 @@ impl IoEffects {
 }
 
 impl IoEffects {
-    /// Queues an answer for a client. `ended` is the request, if this is its last answer.
+    /// Queues an answer for a client. `ended` is the request's id if no more answers to that request follow.
     #[inline]
-    fn answer(&mut self, to: ClientId, ended: Option<u64>, encode: impl FnOnce(&mut Vec<u8>)) {
+    fn queue_answer(&mut self, to: ClientId, ended: Option<u64>, encode: impl FnOnce(&mut Vec<u8>)) {
         let Some(link) = self.clients.get(&to) else { return };
         link.stream.push(encode);
         if let Some(request) = ended {
@@ -143,7 +143,8 @@ impl Effects for IoEffects {
             // A message with only a commit index is sent at the end of the iteration.
             PeerMessage::Append(Append { entries: [], round: 0, .. }) => {}
             PeerMessage::Append(Append { round: 0, .. }) if self.gathering.is_holding() => {}
-            // This includes heartbeats that ask for a reply (`round` is not 0), because reads wait for the replies.
+            // All other messages are sent at once. That includes heartbeats that ask for a reply (`round` is not 0),
+            // because reads wait for the replies.
             _ => {
                 self.gathering.interrupt();
                 stream.flush(self.now);
@@ -152,13 +153,13 @@ impl Effects for IoEffects {
     }
 
     fn respond(&mut self, to: ClientId, response: &Response<'_>) {
-        self.answer(to, response.outcome.is_last().then_some(response.id), |out| {
+        self.queue_answer(to, response.outcome.is_last().then_some(response.id), |out| {
             frame::encode(response, out)
         });
     }
 
     fn respond_extension(&mut self, to: ClientId, response: &extension::Response<'_>) {
-        self.answer(to, response.outcome.is_last().then_some(response.id), |out| {
+        self.queue_answer(to, response.outcome.is_last().then_some(response.id), |out| {
             frame::encode(response, out)
         });
     }
@@ -272,7 +273,7 @@ impl Effects for IoEffects {
     fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
         let (disk, directory, marks) =
             (self.writer.disk.clone(), self.writer.directory.clone(), marks.clone());
-        // The checkpoint that begins now reports a disk that is full or fails.
+        // An error is ignored, because the checkpoint that begins now reports a full or failing disk.
         in_background(move || drop(directory::store_checksum(&*disk, &directory, &marks)));
     }
 

@@ -1,19 +1,20 @@
 //! Decides when a leader passes new entries on to its log and its followers.
 //!
 //! Clients that wait for their answers fall into two groups by themselves: the first write that comes back begins a
-//! sync, and the others wait for the next one. So each write takes two syncs. If the leader waits until all of them
-//! are back, each takes one sync and that wait, and the disks sync half as often. This pays as long as the disk rests
-//! for less time than a sync takes.
+//! sync, and the other writes wait for the next sync. So each write takes two syncs. If the leader waits until all
+//! clients have written again, each write takes one sync and that wait, and the disks sync half as often. Waiting pays
+//! as long as the disk is idle for less time than a sync takes.
 //!
-//! So the leader holds entries back while fewer writes are new than were lately unanswered together, and at most until
-//! the disk has rested that long. A client that is alone and awaits each write is not kept waiting, nor is a write that
-//! finds the disk idle for longer. If the writes do not come in time, the leader stops waiting for a while: they may
-//! arrive independently of the answers, or be so many that it is better to sync some while it reads the others.
+//! So the leader holds entries back until the number of new writes reaches the recent peak of unanswered writes, and at
+//! most until the disk has been idle for the duration of a sync. A client that is alone and awaits each write is not
+//! kept waiting, nor is a write that finds the disk idle for longer. If the writes do not come in time, the leader
+//! stops waiting for a while: they may arrive independently of the answers, or be so many that it is better to sync
+//! some while it reads the others.
 //!
-//! Even then, a sync for a few writes of a crowd is a waste, as it costs each replica CPU time and a disk operation. So
-//! with a fast disk, the leader always waits briefly for nearly half of a crowd.
+//! Even then, a sync for a few of many unanswered writes (a *crowd*) is a waste, as it costs each replica CPU time and
+//! a disk operation. So with a fast disk, the leader always waits briefly for nearly half of a crowd.
 //!
-//! The node does not know of this. To it, the disk and the network are a little slower.
+//! The node does not know that entries are held back. To the node, the disk and the network only seem a little slower.
 
 use std::time::Duration;
 use std::vec::Drain;
@@ -24,26 +25,28 @@ use crate::log::LogCommand;
 use crate::node::Backlog;
 use crate::replica::Time;
 
-/// The longest time for which the disk rests, however long its last sync took.
-const REST_MAX: Duration = Duration::from_millis(10);
+/// The longest time for which the leader leaves the disk idle to collect writes, however long the last sync took.
+const DISK_IDLE_MAX: Duration = Duration::from_millis(10);
 
 /// More bytes than this are not held back. They are worth a sync of their own, and the followers can work on them
 /// while the leader reads the next ones.
 const HELD_BYTES_MAX: usize = 32 << 10;
 
-/// After a wait in vain, the leader does not wait again for a time between these two. The time grows fourfold with
-/// each wait in vain, and halves with each that has paid.
+/// The bounds of the pause in which the leader does not wait for all writes, after such a wait has failed. The pause
+/// grows fourfold with each failed wait, and halves with each successful one.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// So many unanswered writes are a crowd.
+/// From this number of unanswered writes on (a crowd), a leader with a fast disk avoids small batches.
 const CROWD_MIN: usize = 32;
 
-/// The share of a crowd for which the leader always waits, in percent. It is less than half, so that each batch may be
-/// smaller than the one before. Otherwise batches of writes that arrive independently could only grow.
+/// The share of the expected writes of a crowd for which the leader always waits, in percent. It is less than half, so
+/// that each batch may be smaller than the one before. Otherwise batches of writes that arrive independently could only
+/// grow.
 const CROWD_PERCENT: usize = 45;
 
-/// The wait for that share ends this long after the batch before. A slower disk fills its batches by itself.
+/// The wait for `CROWD_PERCENT` of the writes ends this long after the previous batch. A slower disk fills its batches
+/// by itself.
 const CROWD_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// What a leader waits for before it passes entries on.
@@ -60,9 +63,9 @@ pub(super) struct Gathering {
     held_bytes: usize,
     wait: Option<Wait>,
 
-    /// The last entry that was passed on, and when.
+    /// The last entry that was passed on to the log thread, and when.
     released: (Index, Time),
-    /// Since when the disk rests; `None` while the entries that were passed on are not stored.
+    /// When the disk became idle; `None` while the entries that were passed on are not stored.
     stored_at: Option<Time>,
     /// How long it took to store entries the last time.
     sync: Duration,
@@ -76,7 +79,7 @@ pub(super) struct Gathering {
 }
 
 impl Gathering {
-    /// The last entry that was passed on.
+    /// The last entry that was passed on to the log thread.
     pub(super) fn released(&self) -> Index {
         self.released.0
     }
@@ -87,7 +90,7 @@ impl Gathering {
     }
 
     /// Decides whether the iteration that begins holds its entries back. `backlog` is `None` unless this node leads.
-    pub(super) fn begin_turn(&mut self, now: Time, backlog: Option<Backlog>) {
+    pub(super) fn begin_iteration(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
         if self.stored_at.is_none() && stored >= self.released() {
@@ -95,9 +98,9 @@ impl Gathering {
         }
         (self.unanswered, self.expected) = (unanswered, self.expected.max(unanswered));
         let is_complete = new == 0 || new >= self.expected;
-        // The loop may notice the deadline late. A wait that lasted longer has not paid, whatever came meanwhile.
-        if waited_for_all && self.is_over(Wait::AllWrites, now) {
-            self.give_up(now);
+        // The loop may notice the deadline late. A wait past its deadline has failed, even if all writes have arrived.
+        if waited_for_all && self.is_past_deadline(Wait::AllWrites, now) {
+            self.suspend_waiting(now);
         } else if waited_for_all && is_complete {
             self.pause /= 2;
         }
@@ -105,8 +108,8 @@ impl Gathering {
         let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
         self.wait = match () {
             () if is_complete => None,
-            () if now >= self.paused_until && !self.is_over(Wait::AllWrites, now) => Some(Wait::AllWrites),
-            () if is_crowd && is_early && !self.is_over(Wait::ShareOfCrowd, now) => Some(Wait::ShareOfCrowd),
+            () if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) => Some(Wait::AllWrites),
+            () if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) => Some(Wait::ShareOfCrowd),
             () => None,
         };
     }
@@ -114,22 +117,22 @@ impl Gathering {
     /// When a wait must end; `None` if that depends on a sync that is under way.
     fn deadline(&self, wait: Wait) -> Option<Time> {
         match wait {
-            Wait::AllWrites => Some(self.stored_at? + self.sync.min(REST_MAX)),
+            Wait::AllWrites => Some(self.stored_at? + self.sync.min(DISK_IDLE_MAX)),
             Wait::ShareOfCrowd => Some(self.released.1 + CROWD_WAIT_MAX),
         }
     }
 
-    fn is_over(&self, wait: Wait, now: Time) -> bool {
+    fn is_past_deadline(&self, wait: Wait, now: Time) -> bool {
         self.deadline(wait).is_some_and(|deadline| now >= deadline)
     }
 
-    /// Pauses the waits for all writes, because one was in vain.
-    fn give_up(&mut self, now: Time) {
+    /// Stops waiting for all expected writes for a while, because the last such wait has failed.
+    fn suspend_waiting(&mut self, now: Time) {
         self.pause = (4 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
         self.paused_until = now + self.pause;
     }
 
-    /// Ends the wait, because something must not wait that follows the entries.
+    /// Stops holding entries back, because an urgent message or log command is queued after them.
     pub(super) fn interrupt(&mut self) {
         self.wait = None;
     }
@@ -146,7 +149,7 @@ impl Gathering {
     /// Takes the queued commands, unless they are held back or there are none.
     pub(super) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
         if self.held_bytes > HELD_BYTES_MAX && self.wait.take() == Some(Wait::AllWrites) {
-            self.give_up(now);
+            self.suspend_waiting(now);
         }
         if self.is_holding() || self.held.is_empty() {
             return None;

@@ -12,14 +12,15 @@ use crate::node::{Operation, Request};
 #[derive(Default)]
 pub(super) struct InFlight {
     count: Cell<u32>,
-    /// The ids of the requests that have begun a watch, and how many have each id. The node refuses a second one.
+    /// The ids of the requests that have begun a watch, and how many have each id. The node refuses a second watch with
+    /// the same id.
     watches: RefCell<BTreeMap<u64, u32>>,
     /// The connection's task, while it waits for the count to fall.
     waiting: Cell<Option<Waker>>,
 }
 
 impl InFlight {
-    /// Call this before the node gets the request, because the node may answer at once.
+    /// Counts a new request. Call this before the node gets the request, because the node may answer at once.
     pub(super) fn received(&self, request: &Request<'_>) {
         match request.operation {
             Operation::Watch { .. } => return self.begin_watch(request.id),
@@ -30,7 +31,7 @@ impl InFlight {
         self.count.set(self.count.get() + 1);
     }
 
-    /// Call this at the last answer to a request.
+    /// Stops counting a request. Call this when its last answer is queued.
     pub(super) fn answered(&self, request: u64) {
         if !self.end_watch(request) {
             self.count.set(self.count.get().saturating_sub(1));

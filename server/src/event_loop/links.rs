@@ -6,8 +6,8 @@
 //! connection that a removed member has opened. When that member connects again, it is refused, and so learns
 //! that it was removed.
 //!
-//! An older release does not know all kinds of log entries. So while a replica of such a release is connected,
-//! the node appends none of these. Once the log has one, the node refuses replicas of that release.
+//! An older release does not know all kinds of log entries. So while a replica of such a release is connected, the node
+//! appends no entry of a newer kind. Once the log has such an entry, the node refuses replicas of that release.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -41,7 +41,7 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
         let changed = event_loop.members.changed.listen();
         let mut members = event_loop.members.addresses.borrow().clone();
         members.remove(&own);
-        for node in follow(&mut links, &members, begin) {
+        for node in match_links_to_members(&mut links, &members, begin) {
             tracing::info!(%node, "ended the link to a replica: it is no longer a member, or has a new address");
             event_loop.remove_peer(node);
             event_loop.node.borrow_mut().note_link(node, None);
@@ -54,7 +54,7 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
         // are few links and they rarely wake.
         let keeping = poll_fn(|context| {
             for link in links.values_mut() {
-                // This is never ready, because a link is kept for ever.
+                // This future is never ready, because a link is kept for ever.
                 let _ = link.keeping.as_mut().poll(context);
             }
             Poll::Pending
@@ -65,7 +65,7 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
 
 /// Ends each link whose node is not in `members`, or has another address there. Begins a link to each member
 /// that has none. Returns the nodes whose link has ended.
-fn follow(
+fn match_links_to_members(
     links: &mut BTreeMap<NodeId, Link>,
     members: &BTreeMap<NodeId, String>,
     begin: impl Fn(NodeId, &str) -> BoxedLocal<()>,
@@ -118,7 +118,7 @@ impl EventLoop {
     /// release does not know.
     pub(super) fn check_version(&self, node: NodeId, version: u16) -> Result<(), HelloRefusal> {
         match version < self.node.borrow().replica_version_min() {
-            true => Err(HelloRefusal::OtherSettings(self.too_old(node))),
+            true => Err(HelloRefusal::OtherSettings(self.too_old_message(node))),
             false => Ok(()),
         }
     }
@@ -128,13 +128,13 @@ impl EventLoop {
     pub(super) fn close_links_to_older_replicas(&self) {
         let older = self.node.borrow().too_old_replicas();
         for node in older.iter() {
-            tracing::warn!("closed the connections with a replica: {}", self.too_old(node));
+            tracing::warn!("closed the connections with a replica: {}", self.too_old_message(node));
             self.close_accepted(node);
             self.remove_peer(node);
         }
     }
 
-    fn too_old(&self, node: NodeId) -> String {
+    fn too_old_message(&self, node: NodeId) -> String {
         let entries = match self.node.borrow().replica_version_min() {
             CONFIGURATION_VERSION => "that change the members and the quorum",
             quorate_protocol::PARCELS_VERSION => "of an upgraded region",
@@ -172,7 +172,7 @@ mod tests {
                 begun.set(begun.get() + 1);
                 Box::pin(future::pending::<()>())
             };
-            let ended = follow(&mut links, &members, begin);
+            let ended = match_links_to_members(&mut links, &members, begin);
             (ended.into_iter().map(NodeId::get).collect::<Vec<_>>(), begun.get())
         };
         assert_eq!(change_to(members([(2, "b:1"), (3, "c:1")])), (vec![], 2));

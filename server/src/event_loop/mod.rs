@@ -8,7 +8,7 @@
 //!
 //! - `clients`: connections of clients, with requests and answers.
 //! - `in_flight`: counts the unanswered requests of a connection.
-//! - `strangers`: notices which connected clients belong to no user.
+//! - `unauthenticated`: notices which connected clients belong to no user.
 //! - `peers`: connections between replicas. Each node connects to every other one and only sends on that
 //!   connection. It only receives on the connections that it has accepted.
 //! - `dial`: connects to another replica, and logs the reason if that fails.
@@ -16,7 +16,7 @@
 //! - `effects`: carries out what the node asks for.
 //! - `gathering`: decides when a leader passes new entries on, so that fewer syncs carry more of them.
 //! - `certificate_warnings`: logs which clients have a certificate that expires soon.
-//! - `pulse`, `figures`: show other threads that the loop runs, and the state of the node.
+//! - `pulse`, `metrics`: show other threads that the loop runs, and the state of the node.
 //!
 //! # Threads
 //!
@@ -142,7 +142,7 @@ impl EventLoop {
         })
     }
 
-    /// Runs the event loop, turn by turn, until the node must stop. Returns the reason for that.
+    /// Runs iterations of the event loop until the node must stop. Returns the reason for that.
     pub(crate) async fn run_iterations(&self) -> NodeError {
         let mut reports = Vec::new();
         // The first iteration must not wait for an event: a node that leads from the start begins its term in this
@@ -154,7 +154,7 @@ impl EventLoop {
                 Ok(next) => next,
                 Err(error) => return error,
             };
-            self.reactor.look_if_due();
+            self.reactor.poll_if_due();
             if next == AfterIteration::Iteration {
                 future::yield_now().await; // The other tasks may have events for the next iteration.
                 self.inbox.wake();
@@ -173,7 +173,7 @@ impl EventLoop {
         let mut effects = self.effects.borrow_mut();
         effects.now = now;
         let backlog = self.node.borrow().backlog(effects.gathering.released());
-        effects.gathering.begin_turn(now, backlog);
+        effects.gathering.begin_iteration(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
         if let Some(at) = effects.gathering.take_alarm() {
@@ -242,20 +242,20 @@ impl EventLoop {
     /// Ends the node's threads after a failure. A thread that waits for a hanging disk is left running.
     pub(crate) fn abort(&self) {
         self.effects.borrow_mut().end_threads();
-        self.leave_store();
+        self.free_store_in_background();
     }
 
     /// Ends the node's threads after the last iteration. With durability `os`, this also records in the data
     /// directory that the node has stopped and that everything it wrote is synced.
     pub(crate) fn stop(&self) -> Result<(), NodeError> {
         let stopped = self.end_run();
-        self.leave_store();
+        self.free_store_in_background();
         stopped
     }
 
     /// Frees the store's memory in another thread. That takes seconds for millions of keys, and a process
     /// that ends need not wait for it.
-    fn leave_store(&self) {
+    fn free_store_in_background(&self) {
         self.node.borrow_mut().discard_store(&mut *self.effects.borrow_mut());
     }
 
@@ -367,7 +367,7 @@ impl EventLoop {
 
     /// Registers a connection that another replica has opened to this one. It replaces that replica's earlier
     /// connection.
-    pub(crate) fn accepted_from(&self, member: Member, stream: &Rc<Stream>) {
+    pub(crate) fn add_accepted_peer(&self, member: Member, stream: &Rc<Stream>) {
         if let Some(old) = self.effects.borrow_mut().accepted.insert(member.node, stream.clone()) {
             old.close();
         }
@@ -382,7 +382,7 @@ impl EventLoop {
     }
 
     /// Handles the end of a connection that another replica had opened, unless a newer one has replaced it.
-    pub(crate) fn accepted_ended(&self, node: NodeId, stream: &Rc<Stream>) {
+    pub(crate) fn remove_accepted_peer(&self, node: NodeId, stream: &Rc<Stream>) {
         let mut effects = self.effects.borrow_mut();
         if effects.accepted.get(&node).is_some_and(|current| Rc::ptr_eq(current, stream)) {
             effects.accepted.remove(&node);

@@ -1,10 +1,10 @@
 //! Links between replicas.
 //!
-//! Each node connects to every other one and only sends on that connection. It only receives on the
-//! connections that it has accepted. In the handshake, both sides learn each other's identity, and refuse a
-//! peer that is not a replica of their cluster. They also agree on the newest protocol version that both
-//! know. A hello names the node that it is for. If it reaches another one, that node only says who it is: its
-//! links and what it knows stay as they are.
+//! Each node connects to every other one and only sends on that connection. It only receives on the connections that it
+//! has accepted. In the handshake, both sides learn each other's identity, and refuse a peer that is not a replica of
+//! their cluster. They also agree on the newest protocol version that both know. A hello names the node that it is for.
+//! If the hello reaches another node, that node only answers with its identity, and changes neither its links nor its
+//! state.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,17 +21,17 @@ use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::node::{Event, LinkFault, LinkState};
 
 /// First and longest pause between two attempts to reach a replica. The pause doubles each time.
-const REDIAL: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const REDIAL_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// The first pause after a connection that has lasted. The next attempt shows whether the replica's process has
-/// ended, and an election may wait for that. A dying process may still accept that attempt, and then reset it,
-/// so the following pauses grow from this one.
-const REDIAL_AFTER_LOSS: Duration = Duration::from_millis(1);
+/// The first pause after the loss of a long-lived connection. The next attempt shows whether the replica's process has
+/// ended, and an election may wait for that. A dying process may still accept that attempt, and then reset it, so the
+/// following pauses grow from this one.
+const REDIAL_PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 
 /// Keeps this node connected to another replica, and reconnects whenever the connection ends. Never returns.
 pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer) {
     let node = dialer.node;
-    let mut pause = REDIAL.0;
+    let mut pause = REDIAL_PAUSE_RANGE.0;
     let mut complaints = Complaints::default();
     loop {
         let replica_connected = event_loop.replica_connected.listen();
@@ -44,16 +44,16 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
                 event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
                 let error = future::or(
-                    silence(&event_loop, &stream, receiver),
+                    wait_for_close(&event_loop, &stream, receiver),
                     stream.keep_writing(|| event_loop.now()),
                 )
                 .await;
                 event_loop.remove_peer(node);
                 let why = format!("the connection has ended: {error}");
                 event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
-                if event_loop.now().saturating_sub(connected) >= REDIAL.1 {
+                if event_loop.now().saturating_sub(connected) >= REDIAL_PAUSE_RANGE.1 {
                     // After a short connection, the pauses continue to grow.
-                    pause = REDIAL_AFTER_LOSS;
+                    pause = REDIAL_PAUSE_AFTER_LOSS;
                 }
                 tracing::warn!(
                     %node, address = %remote,
@@ -69,21 +69,21 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                         "cannot connect to a replica, trying again: {error}"
                     );
                 }
-                // The pause ends early if a replica connects to this node: it may have restarted, and writes
-                // may be waiting for it. But this node always waits for the first part. Otherwise nodes
-                // with wrong addresses could make each other reconnect in a tight loop.
-                let first = pause.min(REDIAL.0);
+                // The pause ends early if a replica connects to this node: it may have restarted, and writes may be
+                // waiting for it. But this node always waits for the first part of the pause. Otherwise nodes with
+                // wrong addresses could make each other reconnect in a tight loop.
+                let first = pause.min(REDIAL_PAUSE_RANGE.0);
                 event_loop.reactor.sleep(first).await;
                 future::or(replica_connected, event_loop.reactor.sleep(pause - first)).await;
             }
         }
-        pause = (pause * 2).min(REDIAL.1);
+        pause = (pause * 2).min(REDIAL_PAUSE_RANGE.1);
     }
 }
 
 /// Waits for the end of a connection that this node has opened. The other replica must not send anything on
 /// such a connection; if it does, the connection ends.
-async fn silence(event_loop: &EventLoop, stream: &Stream, mut receiver: Receiver) -> StreamError {
+async fn wait_for_close(event_loop: &EventLoop, stream: &Stream, mut receiver: Receiver) -> StreamError {
     loop {
         let mut is_broken = false;
         let take = |_, _: &[u8]| {
@@ -109,7 +109,7 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     let mut met = None;
     while met.is_none() {
         let take = |_, body: &[u8]| {
-            met = Some(meet(event_loop, &stream, body));
+            met = Some(check_replica_hello(event_loop, &stream, body));
             false
         };
         let received =
@@ -126,17 +126,17 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     stream.push(|out| frame::encode(&Reply::Welcome(event_loop.welcome_replica(version)), out));
     stream.flush(event_loop.now());
     let Some(from) = from else { return StreamError::Closed };
-    permit.introduced();
+    permit.mark_authenticated();
     // A replica opens only one connection to this node. If it opens a new one, it has given up the old one.
     event_loop.note_version(from.node, version);
-    event_loop.accepted_from(from, &stream);
-    let error = listen(event_loop, from, &stream, receiver).await;
-    event_loop.accepted_ended(from.node, &stream);
+    event_loop.add_accepted_peer(from, &stream);
+    let error = receive_messages(event_loop, from, &stream, receiver).await;
+    event_loop.remove_accepted_peer(from.node, &stream);
     error
 }
 
 /// Passes another replica's messages to the node until the connection ends.
-async fn listen(
+async fn receive_messages(
     event_loop: &Rc<EventLoop>,
     from: Member,
     stream: &Stream,
@@ -169,15 +169,15 @@ async fn listen(
         if let Err(error) = received {
             return error;
         }
-        // Lets the event loop finish its turn before more is received. Otherwise entries that arrive faster
-        // than they are applied would fill the memory.
+        // Lets the event loop finish its iteration before more is received. Otherwise entries that arrive faster than
+        // they are applied would fill the memory.
         future::yield_now().await;
     }
 }
 
 /// Checks the hello of another replica, and with TLS its certificate. Returns the protocol version that it
 /// offers, and the replica, unless the hello is for another node.
-fn meet(event_loop: &EventLoop, stream: &Stream, body: &[u8]) -> Result<(u16, Option<Member>), HelloRefusal> {
+fn check_replica_hello(event_loop: &EventLoop, stream: &Stream, body: &[u8]) -> Result<(u16, Option<Member>), HelloRefusal> {
     let ReplicaHello { version, hello, address, wanted, .. } =
         ReplicaHello::parse(body).map_err(|error| match error {
             // A replica of a later release learns from this refusal which version it can offer instead.

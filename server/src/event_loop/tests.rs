@@ -146,7 +146,7 @@ fn a_node_that_stops_writes_the_entries_that_it_has_held_back() {
     event_loop.iterate(&mut Vec::new()).unwrap();
     write(&event_loop, Write::One(Mutation::Set { key: b"key", value: b"held" }));
     let mut effects = event_loop.effects.borrow_mut();
-    effects.gathering.begin_turn(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
+    effects.gathering.begin_iteration(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
     event_loop.node.borrow_mut().finish_iteration(Time::ZERO, &mut *effects).unwrap();
     assert_eq!(effects.gathering.released(), 1);
     assert_eq!(effects.end_threads(), Stopped::Finished);
@@ -197,7 +197,7 @@ fn a_replica_that_gets_in_beside_another_incarnation_ends_the_link_to_that_one()
     event_loop.add_peer(replica(1), stream, quorate_protocol::REPLICA_VERSION);
     for (incarnation, stays) in [(1, true), (2, false)] {
         let (_from, stream) = connected(&event_loop, []);
-        event_loop.accepted_from(replica(incarnation), &stream);
+        event_loop.add_accepted_peer(replica(incarnation), &stream);
         assert_eq!(event_loop.effects.borrow().peers.len(), usize::from(stays));
     }
 }
@@ -208,7 +208,7 @@ fn the_connection_that_a_former_member_has_opened_ends() {
     let event_loop = alone(&directory);
     let former = Member { node: NodeId::try_from(2).unwrap(), incarnation: Incarnation(2) };
     let (mut from, stream) = connected(&event_loop, []);
-    event_loop.accepted_from(former, &stream);
+    event_loop.add_accepted_peer(former, &stream);
     let listener = TcpListener::bind("127.0.0.1:0").unwrap(); // This node connects to it, and gets no answer.
     let address = listener.local_addr().unwrap().to_string();
     let dialer = |node, address| {

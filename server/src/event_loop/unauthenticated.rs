@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::EventLoop;
 
 /// The limits of a connection follow a change of users within this time. Its permissions follow at once.
-const INTERVAL: Duration = Duration::from_millis(250);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Tells the guard which clients are [unauthenticated connections](crate::net::guard). Warns once if there are users, but the node
 /// does not demand TLS. Never returns.
-pub(crate) async fn keep_judging(event_loop: Rc<EventLoop>, demands_tls: bool) {
+pub(crate) async fn keep_checking_clients(event_loop: Rc<EventLoop>, demands_tls: bool) {
     let mut must_warn = !demands_tls;
     loop {
-        event_loop.reactor.sleep(INTERVAL).await;
+        event_loop.reactor.sleep(RECHECK_INTERVAL).await;
         let (node, now) = (event_loop.node.borrow(), event_loop.now());
         for (client, is_unauthenticated) in node.judge_clients(now) {
             event_loop.guard.judge(client, is_unauthenticated, now);

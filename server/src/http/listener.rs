@@ -22,7 +22,7 @@ use super::response::Response;
 pub(super) const CONNECTIONS_MAX: usize = 64;
 
 /// The longest time that a connection may last.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause after a failed attempt to accept a connection. The cause is usually a lack of file descriptors
 /// or memory, so the next attempt would fail at once.
@@ -78,7 +78,7 @@ async fn accept(listeners: &[TcpListener]) -> TcpStream {
 /// Serves a connection until it ends or its time is over.
 async fn serve(socket: TcpStream, pages: &Pages, waits_for_page: Rc<Cell<bool>>) {
     let late = async {
-        Timer::after(TIMEOUT).await;
+        Timer::after(CONNECTION_TIMEOUT).await;
         Err(io::ErrorKind::TimedOut.into())
     };
     if let Err(error) = answer(socket, pages, &waits_for_page).or(late).await {

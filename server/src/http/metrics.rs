@@ -23,30 +23,30 @@ use crate::node::{CallGroup, CallMetrics, ShardMetrics, ShardWait};
 pub(super) fn render(metrics: &NodeMetrics, tls: Option<CertificateMetrics>) -> String {
     let (status, NodeMetrics { calls, clients, .. }) = (&metrics.status(), metrics);
     let mut text = Exposition::default();
-    node(&mut text, status, &metrics.health);
-    health(&mut text, &metrics.health);
-    timings(&mut text, &metrics.timings);
-    space(&mut text, metrics.timings.space);
-    certificates(&mut text, tls, clients.certificate_expiry);
-    connections(&mut text, clients);
-    quorums(&mut text, status);
-    elections(&mut text, status);
-    messages(&mut text, status);
-    requests(&mut text, calls);
-    log(&mut text, status);
-    store(&mut text, status, metrics.expiry);
+    render_node(&mut text, status, &metrics.health);
+    render_health(&mut text, &metrics.health);
+    render_timings(&mut text, &metrics.timings);
+    render_space(&mut text, metrics.timings.space);
+    render_certificates(&mut text, tls, clients.certificate_expiry);
+    render_connections(&mut text, clients);
+    render_quorums(&mut text, status);
+    render_elections(&mut text, status);
+    render_messages(&mut text, status);
+    render_requests(&mut text, calls);
+    render_log(&mut text, status);
+    render_store(&mut text, status, metrics.expiry);
     if let Some(its) = &metrics.shard {
-        shard(&mut text, its, calls);
+        render_shard(&mut text, its, calls);
     }
     if let Some((state, now, ahead_ms)) = &metrics.region {
-        region(&mut text, state, *now, *ahead_ms);
+        render_region(&mut text, state, *now, *ahead_ms);
         region_problems(&mut text, &metrics.health);
     }
-    followers(&mut text, status);
+    render_followers(&mut text, status);
     text.into_text()
 }
 
-fn node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
+fn render_node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
     let (node, version) = (status.node.to_string(), env!("CARGO_PKG_VERSION"));
     text.gauge("quorate_build_info", "The release, the cluster and the number of this node; always 1.")
         .labelled(&[("version", version), ("cluster", status.cluster), ("node", node.as_str())], 1);
@@ -70,7 +70,7 @@ fn node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
     }
 }
 
-fn health(text: &mut Exposition, health: &Health) {
+fn render_health(text: &mut Exposition, health: &Health) {
     let has = |kind| health.problem(kind).is_some();
     text.gauge("quorate_diverged", "Whether this node has applied other entries than another node.")
         .value(u8::from(has(ProblemKind::Diverged) || has(ProblemKind::Outvoted)));
@@ -99,7 +99,7 @@ fn health(text: &mut Exposition, health: &Health) {
     }
 }
 
-fn space(text: &mut Exposition, space: DiskSpace) {
+fn render_space(text: &mut Exposition, space: DiskSpace) {
     if let Some((free, usable)) = space.free_bytes.zip(space.usable_bytes) {
         text.gauge("quorate_disk_free_bytes", "The free space on the disk.").value(free);
         text.gauge("quorate_disk_usable_bytes", "The free space, plus the log and the checkpoints.")
@@ -111,7 +111,7 @@ fn space(text: &mut Exposition, space: DiskSpace) {
         .value(space.failed_checkpoints);
 }
 
-fn timings(text: &mut Exposition, timings: &Timings) {
+fn render_timings(text: &mut Exposition, timings: &Timings) {
     let mut ranks = text.gauge("quorate_rank", "Whether this node has this rank: how well it would lead.");
     for rank in [Rank::Unable, Rank::Late, Rank::Handicapped, Rank::Fit] {
         ranks.labelled(&[("rank", rank.to_string().as_str())], u8::from(timings.rank == rank));
@@ -133,7 +133,7 @@ fn timings(text: &mut Exposition, timings: &Timings) {
     }
 }
 
-fn certificates(text: &mut Exposition, of_node: Option<CertificateMetrics>, of_clients: Option<u64>) {
+fn render_certificates(text: &mut Exposition, of_node: Option<CertificateMetrics>, of_clients: Option<u64>) {
     for (name, help, expiry) in [
         (
             "quorate_certificate_expiry_timestamp_seconds",
@@ -155,13 +155,13 @@ fn certificates(text: &mut Exposition, of_node: Option<CertificateMetrics>, of_c
         .value(u8::from(of_node.is_some_and(|its| its.are_files_wrong)));
 }
 
-fn connections(text: &mut Exposition, clients: &ClientMetrics) {
+fn render_connections(text: &mut Exposition, clients: &ClientMetrics) {
     text.gauge("quorate_client_connections", "Connections of clients.").value(clients.connections);
     text.gauge("quorate_client_connections_limit", "At this number, further clients are refused.")
         .value(clients.connections_max);
 }
 
-fn quorums(text: &mut Exposition, status: &Status<'_>) {
+fn render_quorums(text: &mut Exposition, status: &Status<'_>) {
     let quorums = status.quorums;
     text.gauge("quorate_voters", "The number of voting members, m.").value(quorums.replicas());
     let mut needed =
@@ -178,7 +178,7 @@ fn quorums(text: &mut Exposition, status: &Status<'_>) {
     }
 }
 
-fn elections(text: &mut Exposition, status: &Status<'_>) {
+fn render_elections(text: &mut Exposition, status: &Status<'_>) {
     let counts = status.elections;
     text.gauge("quorate_term", "The term of this node.").value(status.term);
     let mut steps = text.counter("quorate_elections_total", "Events in elections, by step.");
@@ -199,7 +199,7 @@ fn elections(text: &mut Exposition, status: &Status<'_>) {
         .value(counts.truncations);
 }
 
-fn messages(text: &mut Exposition, status: &Status<'_>) {
+fn render_messages(text: &mut Exposition, status: &Status<'_>) {
     let mut messages = text.counter("quorate_messages_total", "Messages between this node and the others.");
     for (direction, counts) in [("sent", status.sent), ("received", status.received)] {
         let MessageCounts { append, ack, reject, request_vote, vote, other } = counts;
@@ -216,7 +216,7 @@ fn messages(text: &mut Exposition, status: &Status<'_>) {
     }
 }
 
-fn requests(text: &mut Exposition, calls: &CallMetrics) {
+fn render_requests(text: &mut Exposition, calls: &CallMetrics) {
     for (group, name, help) in [
         (CallGroup::Writes, "quorate_writes_total", "Writes that this node has answered, by outcome."),
         (CallGroup::Reads, "quorate_reads_total", "Reads that this node has answered, by outcome."),
@@ -239,7 +239,7 @@ fn requests(text: &mut Exposition, calls: &CallMetrics) {
     .distribution(&[], &calls.read_us);
 }
 
-fn log(text: &mut Exposition, status: &Status<'_>) {
+fn render_log(text: &mut Exposition, status: &Status<'_>) {
     for (name, help, index) in [
         ("quorate_last_index", "The last entry in the log of this node.", status.last),
         ("quorate_durable_index", "The last entry that is durable on this node.", status.durable),
@@ -261,12 +261,12 @@ fn log(text: &mut Exposition, status: &Status<'_>) {
         "quorate_log_sync_duration_seconds",
         "How long each write to the log took, with its sync.",
     );
-    if let Some(micros) = histogram(status.disk.sync_us) {
+    if let Some(micros) = decode_histogram(status.disk.sync_us) {
         syncs.distribution(&[], &micros);
     }
 }
 
-fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, u64)) {
+fn render_store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, u64)) {
     for (name, help, value) in [
         ("quorate_keys", "The number of keys.", status.keys),
         ("quorate_expiring_keys", "The number of keys that have an expiry.", expiring),
@@ -284,7 +284,7 @@ fn store(text: &mut Exposition, status: &Status<'_>, (expiring, expired): (u64, 
         .value(expired);
 }
 
-fn shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics) {
+fn render_shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics) {
     text.gauge("quorate_shard", "The number of this node's shard.").value(shard.id);
     let mut slots = text.gauge("quorate_shard_slots", "Slots that the shard owns. One origin has 16384.");
     if let Some(origin) = shard.origin {
@@ -308,7 +308,7 @@ fn shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics) {
     batches.labelled(&[("outcome", "refused")], calls.across_slots);
 }
 
-fn region(text: &mut Exposition, own: &State, now: Timestamp, ahead_ms: u64) {
+fn render_region(text: &mut Exposition, own: &State, now: Timestamp, ahead_ms: u64) {
     let mut stages = text.gauge("quorate_region_stage", "Whether the region is in this stage.");
     for (name, stage) in
         [("copying", Stage::Copying), ("serving", Stage::Serving), ("leaving", Stage::Closed)]
@@ -347,7 +347,7 @@ fn region_problems(text: &mut Exposition, health: &Health) {
 }
 
 /// What the leader knows of its followers. Other nodes have no values here.
-fn followers(text: &mut Exposition, status: &Status<'_>) {
+fn render_followers(text: &mut Exposition, status: &Status<'_>) {
     let followers: Vec<_> = status.followers.iter().map(|its| (its.node.to_string(), its)).collect();
     type Gauge = (&'static str, &'static str, fn(&FollowerStatus<'_>) -> f64);
     let gauges: [Gauge; 5] = [
@@ -386,7 +386,7 @@ fn followers(text: &mut Exposition, status: &Status<'_>) {
             ("sync", follower.sync_us),
             ("apply", follower.apply_us),
         ] {
-            if let Some(micros) = histogram(micros) {
+            if let Some(micros) = decode_histogram(micros) {
                 lags.distribution(&[("node", node.as_str()), ("stage", stage)], &micros);
             }
         }
@@ -394,6 +394,6 @@ fn followers(text: &mut Exposition, status: &Status<'_>) {
 }
 
 /// Reads a histogram of the status; `None` if the status has none.
-fn histogram(mut serialised: &[u8]) -> Option<Histogram<u64>> {
+fn decode_histogram(mut serialised: &[u8]) -> Option<Histogram<u64>> {
     Deserializer::new().deserialize(&mut serialised).ok()
 }

@@ -66,19 +66,19 @@ impl SegmentHeader {
     /// the same places, so that a newer version is not mistaken for damage.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, SegmentHeaderError> {
         let whole = bytes.len() >= SEGMENT_HEADER_BYTES && bytes[..8] == SEGMENT_MAGIC;
-        if !whole || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != word(bytes, SEGMENT_CHECKED_BYTES) {
+        if !whole || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != u32_at(bytes, SEGMENT_CHECKED_BYTES) {
             return Err(SegmentHeaderError::Damaged);
         }
-        let layout = match short(bytes, 8) {
+        let layout = match u16_at(bytes, 8) {
             PACKED_VERSION => Layout::Packed,
-            VERSION => Layout::Stamped(Stamp { file: word(bytes, 44), generation: short(bytes, 48) }),
+            VERSION => Layout::Stamped(Stamp { file: u32_at(bytes, 44), generation: u16_at(bytes, 48) }),
             version => return Err(SegmentHeaderError::Version(version)),
         };
         Ok(Self {
-            size: long(bytes, 16),
-            first: long(bytes, 24),
-            salt: long(bytes, 32),
-            chain: word(bytes, 40),
+            size: u64_at(bytes, 16),
+            first: u64_at(bytes, 24),
+            salt: u64_at(bytes, 32),
+            chain: u32_at(bytes, 40),
             layout,
         })
     }
@@ -147,11 +147,11 @@ impl BatchHeader {
     /// valid header.
     pub(super) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
         let bytes = bytes.get(..BATCH_HEADER_BYTES)?;
-        let checksum = word(bytes, 0);
+        let checksum = u32_at(bytes, 0);
         if bytes[60..] != BATCH_MAGIC || crc32c(&bytes[4..]) != checksum {
             return None;
         }
-        let kind = match word(bytes, 56) {
+        let kind = match u32_at(bytes, 56) {
             1 => BatchKind::Entries,
             2 => BatchKind::Mark,
             3 => BatchKind::Truncate,
@@ -159,15 +159,15 @@ impl BatchHeader {
         };
         let header = Self {
             kind,
-            salt: long(bytes, 8),
-            chain: word(bytes, 16),
-            sequence: word(bytes, 36),
-            index: long(bytes, 24),
-            count: word(bytes, 32),
-            mark: long(bytes, 40),
-            commit: long(bytes, 48),
-            payload_bytes: word(bytes, 20),
-            payload_checksum: word(bytes, 4),
+            salt: u64_at(bytes, 8),
+            chain: u32_at(bytes, 16),
+            sequence: u32_at(bytes, 36),
+            index: u64_at(bytes, 24),
+            count: u32_at(bytes, 32),
+            mark: u64_at(bytes, 40),
+            commit: u64_at(bytes, 48),
+            payload_bytes: u32_at(bytes, 20),
+            payload_checksum: u32_at(bytes, 4),
         };
         Some((header, checksum))
     }
@@ -192,18 +192,18 @@ pub(super) fn checksum_append(checksum: u32, bytes: &[u8]) -> u32 {
 /// inside the header.
 pub(super) fn entry_claim(bytes: &[u8]) -> Option<(u64, Index)> {
     let header = bytes.get(..quorate_protocol::entry::HEADER_BYTES)?;
-    Some((u64::from(word(header, 0)) + 8, long(header, 16)))
+    Some((u64::from(u32_at(header, 0)) + 8, u64_at(header, 16)))
 }
 
-fn short(bytes: &[u8], at: usize) -> u16 {
+fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes([bytes[at], bytes[at + 1]])
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
-fn long(bytes: &[u8], at: usize) -> u64 {
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 

@@ -201,13 +201,13 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
         let begun =
             open_shared(self.disk, path).and_then(|file| self.scan.begin(file, path.clone(), *header));
         let Some(bytes) = self.scan.segments.back().map(|segment| segment.bytes) else {
-            self.problem(begun);
+            self.report_if_error(begun);
             return 0;
         };
         (self.on)(LogItem::Segment { file: path, first: header.first, bytes });
         loop {
             match self.scan.next() {
-                Ok(Some(batch)) => self.batch(path, &batch),
+                Ok(Some(batch)) => self.report_batch(path, &batch),
                 Ok(None) => {
                     let from = self.scan.tail().offset;
                     let Some(later) = self.scan.skip_damage() else { break };
@@ -226,18 +226,18 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
             Err(error) if next.is_some_and(|next| self.scan.is_continued_by(next)) => {
                 self.harmless.push(error)
             }
-            ended => self.problem(ended),
+            ended => self.report_if_error(ended),
         }
         bytes
     }
 
-    fn problem(&mut self, result: Result<(), LogError>) {
+    fn report_if_error(&mut self, result: Result<(), LogError>) {
         if let Err(error) = result {
             (self.on)(LogItem::Problem(error));
         }
     }
 
-    fn batch(&mut self, file: &Path, batch: &Batch) {
+    fn report_batch(&mut self, file: &Path, batch: &Batch) {
         let Batch { header, offset, layout } = batch;
         let what = match header.kind {
             BatchKind::Entries => LogBatchKind::Entries { first: header.index, count: header.count },

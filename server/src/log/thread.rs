@@ -5,7 +5,7 @@
 //! that arrived during the previous sync.
 //!
 //! After a failure, the thread reports the error once and accepts no more commands, and the node stops. A
-//! lack of space is no failure: the thread tries again every [`RETRY`] until there is space.
+//! lack of space is no failure: the thread tries again every [`NO_SPACE_RETRY_PAUSE`] until there is space.
 
 use std::ops::ControlFlow;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -19,7 +19,7 @@ use super::{Log, LogCommand, LogError};
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts to write when there is no space.
-const RETRY: Duration = Duration::from_millis(100);
+const NO_SPACE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The settings of the log thread.
 #[derive(Clone, Copy, Debug)]
@@ -235,7 +235,7 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
         };
         let poisoned = "nothing panics while it holds this lock";
         let patience = match () {
-            () if self.worker.is_blocked() => Some(RETRY),
+            () if self.worker.is_blocked() => Some(NO_SPACE_RETRY_PAUSE),
             () if self.worker.needs_mark() => Some(self.mark_after),
             () => None,
         };

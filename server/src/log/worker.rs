@@ -215,7 +215,7 @@ impl LogWorker {
             self.log.mark(0)?;
             self.owes_mark = false;
         }
-        let Some(mut batch) = self.batch.take().or_else(|| self.gather()) else {
+        let Some(mut batch) = self.batch.take().or_else(|| self.take_next_batch()) else {
             return self.truncate_next();
         };
         let Batch { generation, first, last, commit, bytes, oldest, .. } = batch;
@@ -296,7 +296,7 @@ impl LogWorker {
     }
 
     /// Takes the appends at the front of the queue that can be written as one batch.
-    fn gather(&mut self) -> Option<Batch> {
+    fn take_next_batch(&mut self) -> Option<Batch> {
         let mut gathered: Option<Batch> = None;
         while let Some((_, LogCommand::Append { generation, first, entries, .. })) = self.queue.front() {
             if gathered.as_ref().is_some_and(|batch| {

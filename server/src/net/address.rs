@@ -65,13 +65,13 @@ pub(crate) fn joined(several: &[impl ToString]) -> String {
 
 /// Opens a connection to another node.
 pub(crate) async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
-    TcpStream::connect(remote).await.and_then(unless_its_own)
+    TcpStream::connect(remote).await.and_then(reject_self_connection)
 }
 
 /// Refuses a connection that leads back to its own socket. The kernel chooses the local port. If no process
 /// listens on the target port of this machine, the kernel may choose that very port, and TCP then connects
 /// the socket to itself.
-fn unless_its_own(stream: TcpStream) -> io::Result<TcpStream> {
+fn reject_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
     match stream.local_addr()? == stream.peer_addr()? {
         true => Err(io::ErrorKind::ConnectionRefused.into()),
         false => Ok(stream),
@@ -99,7 +99,7 @@ mod tests {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         socket.bind(&"127.0.0.1:0".parse::<SocketAddr>().unwrap().into()).unwrap();
         socket.connect(&socket.local_addr().unwrap()).unwrap();
-        assert!(unless_its_own(std::net::TcpStream::from(socket).try_into().unwrap()).is_err());
+        assert!(reject_self_connection(std::net::TcpStream::from(socket).try_into().unwrap()).is_err());
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         smol::block_on(connect(listener.local_addr().unwrap())).unwrap();
     }

@@ -26,13 +26,13 @@ const LONG_WAITS_MAX: u32 = 2;
 
 /// If a yield takes longer than this, another program uses the core: its time slice is about 3 ms. The node's
 /// own threads give the core back sooner, even under load.
-const YIELDED_MAX: Duration = Duration::from_millis(2);
+const YIELD_TIME_MAX: Duration = Duration::from_millis(2);
 
 /// How long the loop does not poll after it has found another program on its core.
-const CROWDED: Duration = Duration::from_secs(1);
+const SHARED_CORE_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A wait of this length is a pause in the traffic.
-const PAUSE: Duration = Duration::from_millis(10);
+const TRAFFIC_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// The messages of an idle cluster cause fewer waits than this between two pauses.
 const TRAFFIC_WAITS_MIN: u32 = 32;
@@ -58,7 +58,7 @@ impl BusyPoll {
     }
 
     /// How long to poll at the beginning of the next wait.
-    pub(super) fn patience(&self, now: Instant) -> Duration {
+    pub(super) fn poll_duration(&self, now: Instant) -> Duration {
         let is_worth_it = self.long_waits.get() < LONG_WAITS_MAX;
         let is_crowded = self.crowded_until.get().is_some_and(|until| now < until);
         if is_worth_it && !is_crowded { self.at_most } else { Duration::ZERO }
@@ -66,12 +66,12 @@ impl BusyPoll {
 
     /// Returns whether another program wants the core. `yielded` is how long the loop's last yield took: a
     /// long time means that another program ran meanwhile. In that case the loop does not poll for the
-    /// duration [`CROWDED`].
+    /// duration [`SHARED_CORE_BACKOFF`].
     pub(super) fn is_crowded(&self, now: Instant, yielded: Duration) -> bool {
-        if yielded < YIELDED_MAX {
+        if yielded < YIELD_TIME_MAX {
             return false;
         }
-        self.crowded_until.set(Some(now + CROWDED));
+        self.crowded_until.set(Some(now + SHARED_CORE_BACKOFF));
         true
     }
 
@@ -80,10 +80,11 @@ impl BusyPoll {
     pub(super) fn note(&self, waited: Duration) {
         let long_waits = if waited < 2 * self.at_most { 0 } else { self.long_waits.get().saturating_add(1) };
         self.long_waits.set(long_waits);
-        self.waits_since_pause.update(|waits| if waited < PAUSE { waits.saturating_add(1) } else { 0 });
+        self.waits_since_pause.update(|waits| if waited < TRAFFIC_PAUSE_MIN { waits.saturating_add(1) } else { 0 });
     }
 
-    /// Whether events keep coming. A node also rests between the reads of a client, for which polling pays.
+    /// Whether events keep coming. A node also counts as idle between a client's reads, but polling speeds those reads
+    /// up.
     pub(super) fn has_traffic(&self) -> bool {
         self.waits_since_pause.get() >= TRAFFIC_WAITS_MIN
     }
@@ -99,9 +100,9 @@ mod tests {
     fn a_loop_looks_again_after_one_long_wait_and_not_after_two() {
         let (busy_poll, now) = (BusyPoll::new(AT_MOST), Instant::now());
         busy_poll.note(2 * AT_MOST);
-        assert_eq!(busy_poll.patience(now), AT_MOST);
+        assert_eq!(busy_poll.poll_duration(now), AT_MOST);
         busy_poll.note(2 * AT_MOST);
-        assert_eq!(busy_poll.patience(now), Duration::ZERO);
+        assert_eq!(busy_poll.poll_duration(now), Duration::ZERO);
     }
 
     #[test]
@@ -111,13 +112,13 @@ mod tests {
             busy_poll.note(Duration::from_millis(5));
         }
         busy_poll.note(AT_MOST * 3 / 2);
-        assert_eq!(busy_poll.patience(now), AT_MOST);
+        assert_eq!(busy_poll.poll_duration(now), AT_MOST);
     }
 
     #[test]
     fn heartbeats_and_their_answers_are_no_traffic() {
         let busy_poll = BusyPoll::new(AT_MOST);
-        for waited in [PAUSE, AT_MOST, AT_MOST].repeat(100) {
+        for waited in [TRAFFIC_PAUSE_MIN, AT_MOST, AT_MOST].repeat(100) {
             busy_poll.note(waited);
             assert!(!busy_poll.has_traffic());
         }
@@ -128,17 +129,17 @@ mod tests {
     #[test]
     fn a_loop_leaves_a_core_alone_that_others_want() {
         let (busy_poll, now) = (BusyPoll::new(AT_MOST), Instant::now());
-        assert!(!busy_poll.is_crowded(now, YIELDED_MAX / 2));
-        assert_eq!(busy_poll.patience(now), AT_MOST);
-        assert!(busy_poll.is_crowded(now, YIELDED_MAX));
-        assert_eq!(busy_poll.patience(now + CROWDED / 2), Duration::ZERO);
-        assert_eq!(busy_poll.patience(now + CROWDED), AT_MOST);
+        assert!(!busy_poll.is_crowded(now, YIELD_TIME_MAX / 2));
+        assert_eq!(busy_poll.poll_duration(now), AT_MOST);
+        assert!(busy_poll.is_crowded(now, YIELD_TIME_MAX));
+        assert_eq!(busy_poll.poll_duration(now + SHARED_CORE_BACKOFF / 2), Duration::ZERO);
+        assert_eq!(busy_poll.poll_duration(now + SHARED_CORE_BACKOFF), AT_MOST);
     }
 
     #[test]
     fn a_loop_that_is_not_to_look_never_does() {
         let busy_poll = BusyPoll::new(Duration::ZERO);
         busy_poll.note(Duration::ZERO);
-        assert_eq!(busy_poll.patience(Instant::now()), Duration::ZERO);
+        assert_eq!(busy_poll.poll_duration(Instant::now()), Duration::ZERO);
     }
 }

@@ -40,9 +40,9 @@ pub(crate) enum Port {
 
 /// All accepted connections of a node, from clients and replicas.
 pub(crate) struct Guard {
-    /// The number of places for clients that are authenticated.
+    /// The largest number of authenticated client connections.
     connections_max: usize,
-    /// Limit of the memory for the unfinished frames of these clients.
+    /// Limit of the memory for the unfinished frames of all authenticated clients.
     pub(crate) unfinished_bytes_max: Cell<usize>,
     next: Cell<u64>,
     /// The connections by their numbers, so the oldest comes first.
@@ -92,7 +92,7 @@ impl Guard {
             Port::Clients => self.places_left(0).clamp(UNAUTHENTICATED_MIN, UNAUTHENTICATED_MAX),
             Port::Replicas => REPLICA_UNAUTHENTICATED_MAX,
         };
-        let waiting = self.select(|other| other.port == port && other.is_unauthenticated());
+        let waiting = self.connections_where(|other| other.port == port && other.is_unauthenticated());
         waiting.iter().rev().skip(unauthenticated_max - 1).for_each(|oldest| self.close(oldest));
         let connection = Rc::new(Connection {
             id: self.next.replace(self.next.get() + 1),
@@ -112,7 +112,7 @@ impl Guard {
         (self.connections.borrow().values().filter(has_room).count(), self.connections_max)
     }
 
-    /// Whether there is a place for one more client that is authenticated.
+    /// Whether the connection limit allows one more authenticated client.
     pub(crate) fn has_room(&self, is_administrator: bool) -> bool {
         self.places_left(if is_administrator { ADMINISTRATOR_CONNECTIONS } else { 0 }) > 0
     }
@@ -121,7 +121,8 @@ impl Guard {
         self.connections_max.saturating_add(extra).saturating_sub(self.clients().0)
     }
 
-    /// Records whether a client is unauthenticated now. A client that finds no place remains so.
+    /// Records whether a client is unauthenticated now. At the connection limit, an unauthenticated client stays
+    /// unauthenticated.
     pub(crate) fn judge(&self, id: u64, is_unauthenticated: bool, now: Time) {
         if let Some(connection) = self.connections.borrow().get(&id)
             && connection.is_unauthenticated() != is_unauthenticated
@@ -135,7 +136,7 @@ impl Guard {
     pub(crate) fn sweep(&self, now: Time) {
         let late =
             |since: Option<Time>, deadline| since.is_some_and(|since| now.saturating_sub(since) > deadline);
-        let overdue = self.select(|connection| {
+        let overdue = self.connections_where(|connection| {
             late(connection.unauthenticated_since.get(), HELLO_TIMEOUT)
                 || late(connection.stream.frame_began(), FRAME_TIMEOUT)
                 || late(connection.stream.output_moved(), OUTPUT_TIMEOUT)
@@ -143,13 +144,13 @@ impl Guard {
         overdue.iter().for_each(|connection| self.close(connection));
     }
 
-    /// Closes other connections until the memory of `grown` fits into its limit. Those that have been silent
-    /// longest go first, so that frames which never end cannot keep out those that do.
+    /// Closes other connections until the memory of `grown` fits into its limit. The connections that have been silent
+    /// longest are closed first, so that stalled frames cannot block frames that are still arriving.
     fn make_room(&self, grown: &Connection, now: Time) {
         let is_unauthenticated = grown.is_unauthenticated();
         let bytes_max =
             if is_unauthenticated { UNAUTHENTICATED_BYTES_MAX } else { self.unfinished_bytes_max.get() };
-        let mut others = self.select(|other| {
+        let mut others = self.connections_where(|other| {
             other.bytes.get() > 0 && other.is_unauthenticated() == is_unauthenticated && other.id != grown.id
         });
         others.sort_by_key(|other| other.heard.get());
@@ -159,7 +160,7 @@ impl Guard {
             if bytes > bytes_max {
                 self.close(other);
                 let remote = other.stream.remote;
-                if !is_unauthenticated && self.may_complain(remote.ip(), None, now) {
+                if !is_unauthenticated && self.may_log_about(remote.ip(), None, now) {
                     tracing::warn!(
                         %remote,
                         "closed a client's connection: too many large requests have arrived only in part; send \
@@ -171,7 +172,7 @@ impl Guard {
     }
 
     /// The connections that meet a condition, the oldest first.
-    fn select(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
+    fn connections_where(&self, is_wanted: impl Fn(&Connection) -> bool) -> Vec<Rc<Connection>> {
         self.connections.borrow().values().filter(|connection| is_wanted(connection)).cloned().collect()
     }
 
@@ -182,7 +183,7 @@ impl Guard {
     }
 
     /// Whether to log a message about this address and node now. There is at most one such message a minute.
-    pub(crate) fn may_complain(&self, address: IpAddr, node: Option<NodeId>, now: Time) -> bool {
+    pub(crate) fn may_log_about(&self, address: IpAddr, node: Option<NodeId>, now: Time) -> bool {
         let about = (address, node);
         let mut complaints = self.complaints.borrow_mut();
         complaints.retain(|_, last| now.saturating_sub(*last) < COMPLAINT_INTERVAL);
@@ -205,12 +206,12 @@ impl Permit {
     }
 
     /// Records that the hello has shown the connection to be authenticated.
-    pub(crate) fn introduced(&self) {
+    pub(crate) fn mark_authenticated(&self) {
         self.connection.unauthenticated_since.set(None);
     }
 
-    /// Counts the memory of a client from which the node has just received: all buffers of an unauthenticated connection, and the
-    /// unfinished frame of another client.
+    /// Counts the memory of a client from which the node has just received: all buffers of an unauthenticated
+    /// connection, and the unfinished frame of an authenticated one.
     pub(crate) fn count_memory(&self, receiver: &Receiver, now: Time) {
         let Connection { stream, bytes, heard, .. } = &*self.connection;
         let held = match self.is_unauthenticated() {

@@ -55,11 +55,12 @@ pub(crate) const WATCH_OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// acknowledgement long before that.
 pub(crate) const LINK_BYTES_MAX: usize = 64 << 20;
 
-/// Unauthenticated connections at the clients' port may use the places that other clients leave free, up to this number.
+/// Limit of unauthenticated connections at the clients' port. Fewer are allowed near the limit of authenticated
+/// clients.
 const UNAUTHENTICATED_MAX: usize = 512;
 
-/// The number of unauthenticated connections that may connect although other clients have all places. Only its hello shows
-/// whether a newcomer is an administrator, and with TLS it cannot read a refusal any earlier.
+/// The number of unauthenticated connections that may connect although the connection limit is reached. Only the hello
+/// shows whether a new client is an administrator, and a TLS client cannot read an earlier refusal.
 const UNAUTHENTICATED_MIN: usize = 16;
 
 /// Limit of unauthenticated connections at the replicas' port.
@@ -75,7 +76,7 @@ pub(crate) const UNAUTHENTICATED_IN_FLIGHT_MAX: u32 = 4;
 /// The default limit of the memory for the unfinished frames of all clients that are authenticated.
 pub(crate) const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
-/// The places that only administrators get, beyond the limit of connections.
+/// The number of extra connections that administrators may open beyond the connection limit.
 const ADMINISTRATOR_CONNECTIONS: usize = 16;
 
 /// Time after which Linux reports that the other side of a connection has vanished. Other systems may take
@@ -86,7 +87,7 @@ const _: () = assert!(WATCH_OUTPUT_BYTES_MAX <= OUTPUT_BYTES_SOFT);
 const _: () = assert!(OUTPUT_BYTES_SOFT < limits::RESPONSE_BYTES_MAX);
 
 /// Sets the options of every connection: no delay for small packets, and detection of vanished peers.
-fn configure(stream: &TcpStream) -> io::Result<()> {
+fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     socket
@@ -107,7 +108,7 @@ mod tests {
     fn linux_is_told_to_give_up_a_silent_connection_after_20_seconds() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        configure(&stream).unwrap();
+        set_socket_options(&stream).unwrap();
         let socket = SockRef::from(&stream);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(20)));
         // An idle connection sends nothing that could remain unanswered, so the system has to ask.

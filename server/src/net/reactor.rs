@@ -48,10 +48,10 @@ const EVENTS_MAX: usize = 1024;
 /// How long tasks may run before the loop polls again. The executor runs up to 200 tasks between two polls,
 /// and with a client that sends much, each may take long. Without this limit, other sockets and all timers
 /// could wait for seconds.
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(1);
 
 /// The `mio` token of the events with which other threads wake the loop.
-const WAKE: Token = Token(usize::MAX);
+const WAKE_TOKEN: Token = Token(usize::MAX);
 
 /// The reactor of one event loop.
 pub(crate) struct Reactor {
@@ -128,7 +128,7 @@ impl Reactor {
     pub(crate) fn new(busy_poll: Duration) -> io::Result<Rc<Self>> {
         let poll = mio::Poll::new()?;
         let registry = poll.registry().try_clone()?;
-        let waker = mio::Waker::new(&registry, WAKE)?;
+        let waker = mio::Waker::new(&registry, WAKE_TOKEN)?;
         let alarm = Alarm { waker, is_woken: AtomicBool::new(true), is_asleep: AtomicBool::new(false) };
         Ok(Rc::new(Self {
             poll: RefCell::new(poll),
@@ -160,7 +160,7 @@ impl Reactor {
             }
             // Wait for events and timers, but not if a task was already woken.
             let begin = Instant::now();
-            if !self.look_busily(&mut events, begin)? {
+            if !self.poll_busily(&mut events, begin)? {
                 self.sleep_until_ready(&mut events)?;
             }
             self.busy_poll.note(begin.elapsed());
@@ -168,10 +168,10 @@ impl Reactor {
         }
     }
 
-    /// Polls for events without waiting, if the last poll was at least [`LOOK_AGAIN`] ago. The event loop
+    /// Polls for events without waiting, if the last poll was at least [`POLL_INTERVAL_MAX`] ago. The event loop
     /// calls this after every iteration, so that a long series of iterations does not delay other sockets and timers.
-    pub(crate) fn look_if_due(&self) {
-        if self.looked.get().elapsed() < LOOK_AGAIN {
+    pub(crate) fn poll_if_due(&self) {
+        if self.looked.get().elapsed() < POLL_INTERVAL_MAX {
             return;
         }
         let mut events = Events::with_capacity(EVENTS_MAX);
@@ -182,7 +182,7 @@ impl Reactor {
     }
 
     fn wake_tasks(&self, events: &Events) {
-        for event in events.iter().filter(|event| event.token() != WAKE) {
+        for event in events.iter().filter(|event| event.token() != WAKE_TOKEN) {
             let readiness = self.sources.borrow().get(&event.token().0).cloned();
             readiness.iter().for_each(|readiness| readiness.note(event));
         }
@@ -191,8 +191,8 @@ impl Reactor {
     }
 
     /// Polls for events as long as [`BusyPoll`] allows. Returns whether there are any.
-    fn look_busily(&self, events: &mut Events, begin: Instant) -> io::Result<bool> {
-        let patience = self.busy_poll.patience(begin);
+    fn poll_busily(&self, events: &mut Events, begin: Instant) -> io::Result<bool> {
+        let patience = self.busy_poll.poll_duration(begin);
         if patience.is_zero() || self.rests_until.get().is_some() && !self.busy_poll.has_traffic() {
             return Ok(false);
         }
@@ -257,13 +257,13 @@ impl Reactor {
         }
     }
 
-    /// Lets no timer wake the loop for `duration`, or ends such a rest. Timers that are due still run whenever the
-    /// loop wakes for another reason, so they share its wake-ups.
+    /// Keeps timers from waking the loop for `duration`; `None` lets them wake it again. Timers that are due still run
+    /// whenever the loop wakes for another reason, so they share its wake-ups.
     pub(crate) fn rest(&self, duration: Option<Duration>) {
         self.rests_until.set(duration.map(|duration| Instant::now() + duration));
     }
 
-    /// Wakes `waker` after `duration`. A loop that sleeps by then does so up to a millisecond later.
+    /// Wakes `waker` after `duration`. If the loop is asleep then, the wake-up may be up to a millisecond late.
     pub(crate) fn wake_after(&self, duration: Duration, waker: Waker) {
         self.sleepers.borrow_mut().insert(self.new_sleeper(duration), waker);
     }
@@ -368,7 +368,8 @@ impl Socket {
     pub(crate) fn shut_down(&self) {
         // An error means that the connection is already closed.
         let _ = self.stream.shutdown(Shutdown::Both);
-        // The system reports this, too, but a busy loop looks late. The descriptor stays open until then.
+        // The system also reports the shutdown, but a busy loop polls late, and the descriptor would stay open until
+        // then.
         self.readiness.is_readable.set(true);
         self.readiness.reader.take().into_iter().for_each(Waker::wake);
     }
@@ -485,9 +486,9 @@ mod tests {
         let _busy = executor.spawn(async {
             loop {
                 let begin = Instant::now();
-                while begin.elapsed() < LOOK_AGAIN {} // Simulates a long iteration.
+                while begin.elapsed() < POLL_INTERVAL_MAX {} // Simulates a long iteration.
                 rounds.set(rounds.get() + 1);
-                reactor.look_if_due();
+                reactor.poll_if_due();
                 futures_lite::future::yield_now().await;
             }
         });

@@ -14,7 +14,7 @@ use quorate_protocol::frame::{self, FrameError};
 use quorate_tls::TlsError;
 use smol::Async;
 
-use super::configure;
+use super::set_socket_options;
 use super::reactor::{Reactor, Socket};
 use super::tls::Channel;
 use crate::replica::Time;
@@ -23,7 +23,7 @@ use crate::replica::Time;
 const RECEIVE_BYTES: usize = 256 << 10;
 
 /// When a connection's buffer becomes empty, its memory is freed if it is larger than this.
-const KEEP_BYTES: usize = 256 << 10;
+const IDLE_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// A connection to a client or another replica. One task receives from it, and the whole event loop may send
 /// on it.
@@ -60,7 +60,7 @@ impl Output {
     /// Encrypts the messages in `plain`, and moves them to `bytes`.
     fn encrypt(&mut self, channel: &mut Channel) -> io::Result<()> {
         channel.send(&mut self.plain, &mut self.bytes)?;
-        if self.plain.capacity() > KEEP_BYTES {
+        if self.plain.capacity() > IDLE_BUFFER_BYTES_MAX {
             self.plain = Vec::new();
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Stream {
     pub(crate) fn new(reactor: &Rc<Reactor>, socket: TcpStream) -> io::Result<Self> {
         let socket: Arc<Async<net::TcpStream>> = socket.into();
         let socket = Arc::into_inner(socket).expect("a new socket has no clones").into_inner()?;
-        configure(&socket)?;
+        set_socket_options(&socket)?;
         let socket = Socket::new(reactor, socket)?;
         let remote = socket.peer_addr()?;
         Ok(Self {
@@ -224,7 +224,7 @@ impl Stream {
         }
         output.sent = 0;
         output.bytes.clear();
-        if output.bytes.capacity() > KEEP_BYTES {
+        if output.bytes.capacity() > IDLE_BUFFER_BYTES_MAX {
             output.bytes = Vec::new();
         }
         self.output_moved.set(None);
@@ -285,7 +285,7 @@ impl Stream {
             return Err(StreamError::Closed);
         }
         if receiver.is_paused {
-            return self.take_kept(receiver, 0, limit, now(), take);
+            return self.take_buffered_frames(receiver, 0, limit, now(), take);
         }
         let shared = receiver.shared.clone();
         let mut shared = shared.borrow_mut();
@@ -311,7 +311,7 @@ impl Stream {
         }
         if !receiver.partial.is_empty() {
             receiver.partial.extend_from_slice(received);
-            return self.take_kept(receiver, received.len(), limit, now, take);
+            return self.take_buffered_frames(receiver, received.len(), limit, now, take);
         }
         // In the usual case, complete frames are taken directly from the shared buffer.
         let (rest, is_paused) = take_frames(received, limit, |body| take(now, body))?;
@@ -322,7 +322,7 @@ impl Stream {
     }
 
     /// Takes complete frames from `receiver.partial`, whose last `received` bytes are new.
-    fn take_kept(
+    fn take_buffered_frames(
         &self,
         receiver: &mut Receiver,
         received: usize,
@@ -335,7 +335,7 @@ impl Stream {
         let rest = rest.len();
         receiver.is_paused = is_paused && rest > 0;
         receiver.partial.drain(..kept - rest);
-        if rest == 0 && receiver.partial.capacity() > KEEP_BYTES {
+        if rest == 0 && receiver.partial.capacity() > IDLE_BUFFER_BYTES_MAX {
             receiver.partial = Vec::new();
         }
         // Each frame has its own deadline, so the time restarts if another frame is now unfinished.
@@ -352,8 +352,9 @@ impl Stream {
         self.blocked.notify(1);
     }
 
-    /// Gives the unfinished frame its whole time again, if it is older than `age`. Returns whether it was.
-    pub(crate) fn renew_frame(&self, now: Time, age: Time) -> bool {
+    /// Restarts the timeout of the unfinished frame if it has run for longer than `age`. Returns whether it was
+    /// restarted.
+    pub(crate) fn renew_frame_deadline(&self, now: Time, age: Time) -> bool {
         let is_older = self.frame_began.get().is_some_and(|began| now.saturating_sub(began) > age);
         if is_older {
             self.frame_began.set(Some(now));

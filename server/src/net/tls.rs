@@ -25,7 +25,7 @@ use quorate_tls::{AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsErro
 use super::reactor::Reactor;
 
 /// How often a node checks whether its certificates were replaced.
-const LOOK: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The error text for a program that connects without TLS to a port with TLS. It follows the words "this port
 /// is for". It names the side that needs certificates, because it also appears in this node's log.
@@ -85,7 +85,7 @@ impl TlsSettings {
             problem: Arc::default(),
             are_files_wrong: Arc::default(),
             is_optional: false,
-            look_every: LOOK,
+            look_every: RELOAD_INTERVAL,
         })
     }
 
@@ -101,7 +101,7 @@ impl TlsSettings {
     }
 
     /// What happens to new connections while the files cannot be loaded.
-    fn with_wrong_files(&self) -> &'static str {
+    fn effect_of_wrong_files(&self) -> &'static str {
         match self.is_out_of_date() {
             true => "no client or node can connect with TLS, because the certificate in use is not valid now",
             false => "new connections use the certificates that were loaded before",
@@ -157,7 +157,7 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
                 }
                 settings.files.warning()
             }
-            Err(error) => Some(format!("{error}; until this is right, {}", settings.with_wrong_files())),
+            Err(error) => Some(format!("{error}; until this is right, {}", settings.effect_of_wrong_files())),
         };
         if let Some(problem) = problem.as_ref().filter(|_| problem == seen && problem != told) {
             tracing::warn!("{problem}");
@@ -171,7 +171,7 @@ pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
 }
 
 /// Whether a frame is invalid because the connection began with TLS.
-pub(crate) fn is_of_tls(error: &FrameError) -> bool {
+pub(crate) fn is_caused_by_tls(error: &FrameError) -> bool {
     // The node has taken the first bytes of the TLS session for the length of a frame.
     matches!(error, FrameError::TooLong { length, .. } if begins_session(&(*length as u32).to_le_bytes()))
 }
@@ -301,7 +301,7 @@ mod tests {
             let directory = parent.path().join("node-1");
             save(&files, &directory).unwrap();
             let settings = TlsSettings::load(&directory, 1.try_into().unwrap(), None).unwrap();
-            assert!(settings.with_wrong_files().ends_with(words), "{}", settings.with_wrong_files());
+            assert!(settings.effect_of_wrong_files().ends_with(words), "{}", settings.effect_of_wrong_files());
         }
     }
 }

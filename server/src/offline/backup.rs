@@ -140,7 +140,7 @@ impl<'a> Original<'a> {
         let put = |name: &str, mut bytes: &[u8]| {
             target.put(&Path::new(LOG).join(name), bytes.len() as u64, &mut bytes)
         };
-        let manifest = self.describe(info, &log.copy(info.map_or(0, |info| info.term), put)?);
+        let manifest = self.build_manifest(info, &log.copy(info.map_or(0, |info| info.term), put)?);
         if manifest.last < newest_index || manifest.last_term < newest_term {
             let why = "the log ends before the newest checkpoint, as the node is catching up";
             return Err(OfflineError::Damaged(format!(
@@ -196,7 +196,7 @@ impl<'a> Original<'a> {
         Ok(OpenLog::after(after, self.disk, &log_of(self.path), self.may_lack_log)?)
     }
 
-    fn describe(&self, checkpoint: Option<CheckpointInfo>, log: &Copied) -> Manifest {
+    fn build_manifest(&self, checkpoint: Option<CheckpointInfo>, log: &Copied) -> Manifest {
         let (index, term) = checkpoint.map_or((0, 0), |info| (info.index, info.term));
         // The newest checkpoint may contain later entries than the log.
         let (last, last_term) = if log.last > index { (log.last, log.last_term) } else { (index, term) };

@@ -36,7 +36,7 @@ use crate::disk::{Cut, CutDisk, Disk};
 use crate::log::copy::is_complete;
 
 /// The end of the name of a backup whose [`Doubt`] is a fault.
-const DOUBTFUL: &str = "-doubtful";
+const DOUBTFUL_SUFFIX: &str = "-doubtful";
 
 /// A directory of backups. No other process adds backups to it as long as this value exists.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ struct Finished {
 
 impl Finished {
     fn is_doubtful(&self) -> bool {
-        self.name.ends_with(DOUBTFUL)
+        self.name.ends_with(DOUBTFUL_SUFFIX)
     }
 
     /// Whether this backup can take the place of an older one.
@@ -113,7 +113,7 @@ impl Backups {
     /// oldest ones, so that `keep` remain. Returns the name of the new backup. After an error, nothing of the
     /// new backup is left.
     pub(crate) fn add(&self, from: &Path, keep: usize, now: u64) -> Result<(String, Backup), OfflineError> {
-        let made = self.make(from, now);
+        let made = self.make_backup(from, now);
         if let Ok((_, Backup { manifest, .. })) = &made {
             self.hide_oldest(&manifest.source, keep);
         }
@@ -149,14 +149,14 @@ impl Backups {
         Some((last.name, Original::find(&*self.disk, from).ok()?.doubt.filter(|its| its.is_fault())?))
     }
 
-    fn make(&self, from: &Path, now: u64) -> Result<(String, Backup), OfflineError> {
+    fn make_backup(&self, from: &Path, now: u64) -> Result<(String, Backup), OfflineError> {
         let disk = CutDisk::new(self.disk.clone(), self.stop.clone());
         // Directories without a manifest count, too, because the new backup cannot have the name of an
         // existing directory.
         let names = list_existing(&*self.disk, &self.directory)?;
         let last = names.iter().filter(|name| time_of(name).is_some()).max();
         let mut name = next_name(now, last.map(String::as_str));
-        let unfinished = self.hidden(&name);
+        let unfinished = self.hidden_path(&name);
         let mut original = Original::find(&disk, from)?;
         original.unix_seconds = now;
         let made = original.copy_to(&unfinished)?;
@@ -168,7 +168,7 @@ impl Backups {
             )));
         }
         if Doubt::load(&disk, &unfinished).is_some_and(Doubt::is_fault) {
-            name += DOUBTFUL;
+            name += DOUBTFUL_SUFFIX;
         }
         disk.rename(&unfinished, &self.directory.join(&name)).map_err(failed("rename", &unfinished))?;
         disk.sync_directory(&self.directory).map_err(failed("sync", &self.directory))?;
@@ -187,7 +187,7 @@ impl Backups {
         Ok(list_existing(&*self.disk, &self.directory)?.into_iter().filter_map(load).collect())
     }
 
-    fn hidden(&self, name: &str) -> PathBuf {
+    fn hidden_path(&self, name: &str) -> PathBuf {
         self.directory.join(format!(".{name}"))
     }
 
@@ -197,9 +197,9 @@ impl Backups {
     fn hide_oldest(&self, node: &Identity, keep: usize) {
         let mut backups = self.finished().unwrap_or_default();
         backups.retain(|backup| backup.is_of_cluster(node));
-        for Finished { name, .. } in superfluous(&backups, keep) {
+        for Finished { name, .. } in backups_to_remove(&backups, keep) {
             let path = self.directory.join(name);
-            let hidden = self.disk.rename(&path, &self.hidden(name));
+            let hidden = self.disk.rename(&path, &self.hidden_path(name));
             if let Err(error) = hidden.and_then(|()| self.disk.sync_directory(&self.directory)) {
                 warn!("cannot remove the old backup {}: {error}", path.display());
             }
@@ -246,7 +246,7 @@ pub(crate) fn existing_backup(disk: &dyn Disk, path: &Path) -> Result<Option<Pat
 
 /// The time in the name of a backup; `None` for all other names.
 fn time_of(name: &str) -> Option<u64> {
-    named_time(name.strip_suffix(DOUBTFUL).unwrap_or(name))
+    named_time(name.strip_suffix(DOUBTFUL_SUFFIX).unwrap_or(name))
 }
 
 /// The name of a backup that is begun at the time `now`, after the backup `last`.
@@ -267,7 +267,7 @@ fn has_all_files(disk: &dyn Disk, directory: &Path, manifest: &Manifest) -> bool
 
 /// The backups to remove so that `keep` remain. `backups` are all of one cluster, oldest first. A backup is
 /// needed until `keep` newer ones can take its place.
-fn superfluous(backups: &[Finished], keep: usize) -> impl Iterator<Item = &Finished> {
+fn backups_to_remove(backups: &[Finished], keep: usize) -> impl Iterator<Item = &Finished> {
     let is_superfluous = move |(place, old): &(usize, &Finished)| {
         backups[place + 1..].iter().filter(|new| new.replaces(old)).count() >= keep
     };

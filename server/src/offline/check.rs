@@ -28,13 +28,13 @@ use crate::replica::Membership;
 
 pub use summary::{CurrentMember, IdentitySummary, MemberSummary, MembershipSummary, OriginSummary};
 
-const REFUSES: &str = "no node starts with this directory (exit code 4): put back the file from a copy of \
+const START_REFUSED_ADVICE: &str = "no node starts with this directory (exit code 4): put back the file from a copy of \
                        the directory; if there is none, keep the directory aside; while another node leads, \
                        start this replica with an empty directory, and otherwise restore the copy that holds most";
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
                              of the directory; if there is none, keep the directory: 'quorate-server recover' \
                              may get more from it than if you restore a backup into an empty directory";
-const REPAIRS: &str = "the next start sets the log aside, and gets its entries from the other replicas";
+const LOG_REPAIR_ADVICE: &str = "the next start sets the log aside, and gets its entries from the other replicas";
 const LOST_VOTE: &str =
     "this replica's term and vote are lost, so it does not vote under this identity again";
 const LOST_VOTE_ALONE: &str = "this replica's term and vote are lost, so no node starts with this directory \
@@ -187,19 +187,19 @@ pub(crate) fn check_and_judge(
         other => other.into(),
     })?;
     let mut check = Check::new(disk, directory, is_backup);
-    check.names(&names);
-    let (identity, manifest) = if is_backup { check.backup(has(BACKUP)) } else { (check.identity(), None) };
+    check.check_file_names(&names);
+    let (identity, manifest) = if is_backup { check.check_backup(has(BACKUP)) } else { (check.check_identity(), None) };
     // If the identity cannot be read, it is unknown whether there must be a log. A missing log is then
     // reported as a problem, too. That does no harm, because no node can start on such a directory anyway.
     let may_be_absent =
         is_backup || !identity.as_ref().is_some_and(|own| must_have_log(own, promised(disk, directory, own)));
     let identity = identity.map(Identity::into_formed);
     if let Some(identity) = &identity {
-        check.learn(identity);
+        check.learn_membership(identity);
     }
     let owner =
         identity.as_ref().map(|identity| Owner { cluster: identity.cluster_id(), origin: identity.origin });
-    let whole = check.checkpoints(owner);
+    let whole = check.check_checkpoints(owner);
     let must_reach = identity.as_ref().is_some_and(|own| check.must_reach_checkpoint(own));
     // A backup has no files for the members, so they are taken from its checkpoint and its log.
     let source = identity.as_ref().filter(|own| is_backup && own.formed);
@@ -214,11 +214,11 @@ pub(crate) fn check_and_judge(
     }
     if let (Some(identity), false) = (&identity, is_backup) {
         if identity.durability == Durability::Os {
-            check.boot();
+            check.check_boot_file();
         }
-        check.joined();
+        check.check_joined_file();
         let last_term = log.as_ref().map_or(0, |log| log.last_term);
-        check.vote(identity, last_term.max(whole.last().map_or(0, |newest| newest.term)));
+        check.check_vote_files(identity, last_term.max(whole.last().map_or(0, |newest| newest.term)));
     }
     let doubt = identity.as_ref().and_then(|own| match is_backup {
         // Backups of releases before 0.1.2 record no doubt, but their entries may show one.
@@ -277,7 +277,7 @@ impl<'a> Check<'a> {
 
     /// Finds out which members the cluster has and what damage means for this directory, and stores the
     /// result in `self`.
-    fn learn(&mut self, identity: &Identity) {
+    fn learn_membership(&mut self, identity: &Identity) {
         self.is_alone = identity.quorums.replicas() == 1;
         let stored = if self.is_backup { None } else { self.members() };
         let quorums = identity.current_quorums(stored.as_ref());
@@ -289,26 +289,26 @@ impl<'a> Check<'a> {
     }
 
     /// Describes the consequence of a damaged file, and what the operator must do.
-    fn refuses(&self) -> &'static str {
+    fn damage_advice(&self) -> &'static str {
         match (self.is_backup, self.is_alone) {
             (true, _) => BAD_BACKUP,
             (false, true) => REFUSES_ALONE,
-            (false, false) => REFUSES,
+            (false, false) => START_REFUSED_ADVICE,
         }
     }
 
     /// Describes the consequence of a damaged or missing log, and what the operator must do.
     fn of_damaged_log(&self) -> &'static str {
-        if self.repairs_log && !self.is_backup { REPAIRS } else { self.refuses() }
+        if self.repairs_log && !self.is_backup { LOG_REPAIR_ADVICE } else { self.damage_advice() }
     }
 
     /// Reports unfinished files, and files that do not belong in the directory.
-    fn names(&mut self, names: &[String]) {
+    fn check_file_names(&mut self, names: &[String]) {
         let directory = self.directory;
         for name in names {
             match name.as_str() {
                 IDENTITY_TEMPORARY => {
-                    self.leftover(&directory.join(name), "an identity that was not finished")
+                    self.report_leftover(&directory.join(name), "an identity that was not finished")
                 }
                 RESTORE_TEMPORARY => {
                     let act = "no node starts with this directory: remove it, and run that command again";
@@ -321,7 +321,7 @@ impl<'a> Check<'a> {
                     );
                 }
                 MEMBERS_TEMPORARY => {
-                    self.leftover(&directory.join(name), "a list of the members that was not finished")
+                    self.report_leftover(&directory.join(name), "a list of the members that was not finished")
                 }
                 LOCK | BACKUP | BACKUP_TEMPORARY | DOUBT => {}
                 known if DATA_NAMES.contains(&known) => {}
@@ -333,7 +333,7 @@ impl<'a> Check<'a> {
                     self.find(Severity::Note, &directory.join(name), None, what, act);
                 }
                 _ if is_being_replaced(std::slice::from_ref(name)) => {
-                    self.leftover(&directory.join(name), "from a restore or takeover that was interrupted")
+                    self.report_leftover(&directory.join(name), "from a restore or takeover that was interrupted")
                 }
                 known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
                 _ => self.unknown_file(&directory.join(name)),
@@ -346,7 +346,7 @@ impl<'a> Check<'a> {
             // If this directory is missing, a later part of the check reports that.
             for name in self.disk.list(&part).unwrap_or_default() {
                 if part == checkpoints_of(directory) && checkpoint::is_temporary(&name) {
-                    self.leftover(&part.join(name), "a checkpoint that was not finished");
+                    self.report_leftover(&part.join(name), "a checkpoint that was not finished");
                 } else if checkpoint::part::is_part(&name) {
                     let what = "a checkpoint that was not received in full";
                     self.find(
@@ -363,7 +363,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn leftover(&mut self, path: &Path, what: &str) {
+    fn report_leftover(&mut self, path: &Path, what: &str) {
         self.find(Severity::Note, path, None, what, "the next start removes it");
     }
 
@@ -377,7 +377,7 @@ impl<'a> Check<'a> {
         );
     }
 
-    fn identity(&mut self) -> Option<Identity> {
+    fn check_identity(&mut self) -> Option<Identity> {
         self.or_find(Identity::load(self.disk, self.directory), IDENTITY)
     }
 
@@ -387,7 +387,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the file `joined`: the settings that the cluster had when this node joined it.
-    fn joined(&mut self) {
+    fn check_joined_file(&mut self) {
         match load_joined(self.disk, self.directory) {
             Err(DirectoryError::Damaged { path, why }) => {
                 let act =
@@ -399,7 +399,7 @@ impl<'a> Check<'a> {
     }
 
     /// Reports a problem if the machine stopped while a node with `durability=os` was running (R30).
-    fn boot(&mut self) {
+    fn check_boot_file(&mut self) {
         self.or_find(check_boot(self.disk, self.directory, BootId::of_this_machine()), BOOT);
     }
 
@@ -412,8 +412,8 @@ impl<'a> Check<'a> {
         let act = match &error {
             DirectoryError::NewerVersion { .. } => "use the newer program".into(),
             DirectoryError::OlderVersion { .. } => "use a program that reads that version".into(),
-            DirectoryError::Io { .. } => format!("make it readable; otherwise {}", self.refuses()),
-            _ => self.refuses().into(),
+            DirectoryError::Io { .. } => format!("make it readable; otherwise {}", self.damage_advice()),
+            _ => self.damage_advice().into(),
         };
         let what = match error {
             DirectoryError::Damaged { why, .. } => why.to_owned(),
@@ -426,7 +426,7 @@ impl<'a> Check<'a> {
         None
     }
 
-    fn backup(&mut self, is_finished: bool) -> (Option<Identity>, Option<Manifest>) {
+    fn check_backup(&mut self, is_finished: bool) -> (Option<Identity>, Option<Manifest>) {
         if !is_finished {
             let path = self.directory.join(BACKUP_TEMPORARY);
             let act = "it cannot be restored: make it again, into another directory";
@@ -441,7 +441,7 @@ impl<'a> Check<'a> {
         (Some(manifest.source.clone()), Some(manifest))
     }
 
-    fn vote(&mut self, identity: &Identity, last_term: Term) {
+    fn check_vote_files(&mut self, identity: &Identity, last_term: Term) {
         let Some(copies) = self.or_find(check_votes(self.disk, self.directory, identity), VOTES[0]) else {
             return;
         };

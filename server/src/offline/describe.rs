@@ -22,11 +22,11 @@ pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
             let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
             format!("{}  removes if expired: {}", time(now), keys.join(", "))
         }
-        (Some(Ok(extension::Payload::Shard(its))), _) => step(&its),
+        (Some(Ok(extension::Payload::Shard(its))), _) => describe_shard_step(&its),
         (Some(Ok(extension::Payload::Region { now, step })), _) => {
             format!("{}  {}", time(now), region_step(&step, full))
         }
-        (_, Ok(its)) => payload(its, full),
+        (_, Ok(its)) => describe_payload(its, full),
         _ => UNKNOWN.into(),
     }
 }
@@ -59,9 +59,9 @@ fn region_step(step: &region::Step, full: bool) -> String {
     }
 }
 
-/// This leaves out the secret of a move.
+/// Describes a shard's step in words, without the secret of a move.
 #[deny(clippy::wildcard_enum_match_arm)]
-fn step(step: &shard::Step) -> String {
+fn describe_shard_step(step: &shard::Step) -> String {
     use shard::Step::*;
     let of = |id: &shard::MoveId| format!("move {} of shard {}", id.number, id.from);
     match step {
@@ -83,7 +83,7 @@ fn step(step: &shard::Step) -> String {
     }
 }
 
-fn payload(payload: Payload<'_>, full: bool) -> String {
+fn describe_payload(payload: Payload<'_>, full: bool) -> String {
     match payload {
         Payload::Noop => "no-op".into(),
         Payload::Admit(member) => format!("admits {} of node {}", member.incarnation, member.node),

@@ -96,7 +96,7 @@ impl Doubt {
         self != Self::Learner
     }
 
-    /// The doubt that a backup has recorded.
+    /// Reads the recorded reason why a backup may lack acknowledged writes, if there is one.
     pub(crate) fn load(disk: &dyn Disk, backup: &Path) -> Option<Self> {
         match disk.open_read(&backup.join(DOUBT)).and_then(|file| file.read_all(FILE_BYTES_MAX)) {
             Err(error) if error.kind() == ErrorKind::NotFound => None,

@@ -72,7 +72,7 @@ fn dump_log(
     let mut printed = Ok(());
     let inspected = inspect(disk, &log, base, true, |seen| {
         if printed.is_ok() {
-            printed = printer.seen(seen);
+            printed = printer.print_log_item(seen);
         }
     })?;
     printed?;
@@ -127,15 +127,15 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn seen(&mut self, seen: LogItem<'_>) -> std::io::Result<()> {
+    fn print_log_item(&mut self, seen: LogItem<'_>) -> std::io::Result<()> {
         match seen {
             LogItem::Segment { file, first, bytes } if self.settings.batches => {
                 let file = relative(self.directory, file);
                 writeln!(self.out, "-- {file}: segment from entry {first}, {bytes} bytes")
             }
             LogItem::Segment { .. } => Ok(()),
-            LogItem::Batch(batch) => self.batch(&batch),
-            LogItem::Entry(entry) => self.entry(&entry),
+            LogItem::Batch(batch) => self.print_batch(&batch),
+            LogItem::Entry(entry) => self.print_entry(&entry),
             LogItem::Problem(error) | LogItem::ObsoleteProblem(error) => {
                 self.damaged += 1;
                 writeln!(self.out, "!! {error}")
@@ -143,7 +143,7 @@ impl Printer<'_> {
         }
     }
 
-    fn batch(&mut self, batch: &LogBatch<'_>) -> std::io::Result<()> {
+    fn print_batch(&mut self, batch: &LogBatch<'_>) -> std::io::Result<()> {
         self.batch += 1;
         let is_shown = match batch.what {
             LogBatchKind::Entries { first, count } => {
@@ -174,7 +174,7 @@ impl Printer<'_> {
         )
     }
 
-    fn entry(&mut self, entry: &Entry<'_>) -> std::io::Result<()> {
+    fn print_entry(&mut self, entry: &Entry<'_>) -> std::io::Result<()> {
         if !self.settings.entries.contains(&entry.index) {
             return Ok(());
         }

@@ -96,8 +96,8 @@ impl Survivor {
     pub fn find(disk: &dyn Disk, directory: &Path, to: Option<&Path>) -> Result<Self, OfflineError> {
         Self::refuse_other(disk, directory)?;
         let lock = SharedLock::take(disk, directory)?;
-        let to = to.map_or_else(|| beside(directory, "-recovered"), |to| Ok(to.to_owned()))?;
-        let backup = beside(&to, "-backup")?;
+        let to = to.map_or_else(|| sibling_path(directory, "-recovered"), |to| Ok(to.to_owned()))?;
+        let backup = sibling_path(&to, "-backup")?;
         refuse_unless_empty(disk, directory, &to)?;
         refuse_unless_empty(disk, directory, &backup)?;
         Ok(Self { _lock: Some(lock), ..Self::read(disk, directory, to, backup)? })
@@ -109,7 +109,7 @@ impl Survivor {
         directory: &Path,
         replacement: &Replacement<'_>,
     ) -> Result<Self, OfflineError> {
-        Self::read(disk, directory, replacement.next(), replacement.scratch().join("backup"))
+        Self::read(disk, directory, replacement.new_data_path(), replacement.scratch().join("backup"))
     }
 
     /// Refuses all but a data directory.
@@ -162,7 +162,7 @@ impl Survivor {
             };
         }
         let mut doubt = Doubt::of_directory(disk, directory, &identity);
-        let damage = received.or(log.damage.as_ref().map(describe)).or_else(|| {
+        let damage = received.or(log.damage.as_ref().map(describe_damage)).or_else(|| {
             if checkpoint.is_none() && !checkpoints.is_empty() {
                 return Some(NO_CHECKPOINT.to_owned());
             }
@@ -170,7 +170,7 @@ impl Survivor {
             doubt.take_if(has_lost_entries).map(|doubt| doubt.to_string())
         });
         let members = current_members(disk, directory, &identity).ok();
-        let lacking = match lacking(&identity, members.as_ref(), log.committed) {
+        let lacking = match possibly_missing_writes(&identity, members.as_ref(), log.committed) {
             Lacking::Nothing if damage.is_some() || doubt.is_some() => Lacking::Unknown,
             lacking => lacking,
         };
@@ -280,7 +280,7 @@ impl Survivor {
 }
 
 /// Returns `path` with `ending` added to its last name. So the result is a path in the same directory.
-fn beside(path: &Path, ending: &str) -> Result<PathBuf, OfflineError> {
+fn sibling_path(path: &Path, ending: &str) -> Result<PathBuf, OfflineError> {
     let Some(name) = path.file_name() else {
         return wrong_use(format!(
             "{} does not end with the name of a directory: write the whole path",
@@ -303,7 +303,7 @@ fn not_installed(disk: &dyn Disk, directory: &Path, committed: Index) -> Option<
 }
 
 /// Describes the damage of a log without advice, because `recover` gives its own.
-fn describe(damage: &LogError) -> String {
+fn describe_damage(damage: &LogError) -> String {
     match damage {
         LogError::Missing { file, what } => format!("{}: {what}", file.display()),
         other => other.to_string(),
@@ -312,7 +312,7 @@ fn describe(damage: &LogError) -> String {
 
 /// The acknowledged writes that an intact data directory may lack. `members` is `None` if the list of members
 /// cannot be read.
-fn lacking(identity: &Identity, members: Option<&Membership>, committed: Index) -> Lacking {
+fn possibly_missing_writes(identity: &Identity, members: Option<&Membership>, committed: Index) -> Lacking {
     let this = Member { node: identity.node, incarnation: identity.incarnation };
     let counts = |members: &&Membership| members.standing(committed, this) == Standing::Member;
     let Some(members) = members.filter(counts) else { return Lacking::Unknown };

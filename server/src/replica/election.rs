@@ -199,7 +199,7 @@ impl Replica {
                 self.failed_inquiries += 1;
             }
             self.note_repair_waits();
-            return self.inquire(now, true);
+            return self.ask_for_log_ends(now, true);
         }
         self.elections.pre_votes += 1;
         match &self.role {
@@ -233,7 +233,7 @@ impl Replica {
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
         let timeout = self.timeouts.next(self.shortest_timeout());
-        self.election_due = Some(now + timeout * self.patience());
+        self.election_due = Some(now + timeout * self.election_backoff_factor());
     }
 
     /// This node may have promised its leader not to vote during a lease. So it must not vote for itself before
@@ -258,7 +258,7 @@ impl Replica {
     /// because slow disks may need longer than one timeout to store all votes. A node with a damaged log asks
     /// the others where their logs end, and the factor also doubles each time too few answer. Each such
     /// question raises their term, so frequent questions would disturb elections.
-    fn patience(&self) -> u32 {
+    fn election_backoff_factor(&self) -> u32 {
         let failures = self.failed_inquiries.max(self.failed_campaigns);
         if is_on(Mutant::ElectionsWithoutPatience) { 1 } else { 1 << failures.min(PATIENCE_MAX) }
     }
@@ -460,7 +460,7 @@ impl Replica {
     /// leases, this is also true for a while after each start. Before the restart, this node may have
     /// answered a leader, which may still serve reads under its lease (R22).
     pub(super) fn hears_leader(&self, now: Time) -> bool {
-        let timeout = self.loyalty();
+        let timeout = self.vote_refusal_time();
         let within = |since: Option<Time>| since.is_some_and(|since| now.saturating_sub(since) < timeout);
         let may_have_granted = self.settings.lease.is_some() && within(Some(self.started.unwrap_or(now)));
         self.is_leader() || within(self.heard_leader) || may_have_granted

@@ -32,7 +32,7 @@ impl Replica {
         let Some(leader) = self.leader.take() else { return };
         self.gone_leader = Some(leader);
         self.note(format!("the leader, node {leader}, is gone: its address refuses connections"));
-        self.stagger(now);
+        self.stagger_pre_vote(now);
     }
 
     /// Notes that a node answers at its address again. If that is the leader, it may never have been gone.
@@ -51,7 +51,7 @@ impl Replica {
     }
 
     /// How long this node votes for no other node after it has heard its leader (R9, R22).
-    pub(super) fn loyalty(&self) -> Time {
+    pub(super) fn vote_refusal_time(&self) -> Time {
         let lease = self.settings.lease.unwrap_or_default();
         match self.gone_leader {
             Some(_) if is_on(Mutant::LeaseEndsWithConnections) => Time::ZERO,
@@ -78,21 +78,21 @@ impl Replica {
         granted: bool,
     ) {
         if self.goes_before(now, candidate, request) {
-            self.stagger(now);
+            self.stagger_pre_vote(now);
         } else if granted && self.is_early_pre_vote(now, request) {
             self.restart_election_timer(now);
         }
     }
 
-    /// Brings this node's next pre-vote forward to its step of the stagger. Even the first node waits one step, in which
-    /// the others find the leader gone, too.
-    fn stagger(&mut self, now: Time) {
+    /// Brings this node's next pre-vote forward to its step of the stagger. Even the first node waits one step, in
+    /// which the other followers also notice that the leader is gone.
+    fn stagger_pre_vote(&mut self, now: Time) {
         if !self.is_staggered(now) {
             return;
         }
         let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
         let steps = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
-        let free = self.heard_leader.map_or(now, |heard| now.max(heard + self.loyalty()));
+        let free = self.heard_leader.map_or(now, |heard| now.max(heard + self.vote_refusal_time()));
         let staggered = free + self.settings.election_timeout / STAGGER_STEPS_PER_TIMEOUT * steps;
         self.election_due = Some(self.election_due.map_or(staggered, |due| due.min(staggered)));
     }
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// Whether this node would still keep its vote for its leader, if that were not gone. The stagger counts only
-    /// during this time, so they never hold up an election that the timeout begins.
+    /// during this time, so it never holds up an election that the timeout begins.
     fn is_early(&self, now: Time) -> bool {
         self.has_lost_leader_within(now, self.settings.election_timeout)
     }

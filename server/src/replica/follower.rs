@@ -50,7 +50,7 @@ impl Follower {
 
 impl Replica {
     pub(super) fn receive_append(&mut self, now: Time, from: NodeId, append: &Append<'_>) {
-        if !self.obeys(now, from, append.term, (append.previous_index, append.round)) {
+        if !self.accept_as_leader(now, from, append.term, (append.previous_index, append.round)) {
             return;
         }
         if self.terms.term(append.previous_index) != Some(append.previous_term) {
@@ -69,14 +69,14 @@ impl Replica {
     }
 
     pub(super) fn receive_chunk(&mut self, now: Time, from: NodeId, chunk: &CheckpointChunk<'_>) {
-        if self.obeys(now, from, chunk.term, (0, chunk.round)) {
+        if self.accept_as_leader(now, from, chunk.term, (0, chunk.round)) {
             self.take_chunk(from, chunk);
         }
     }
 
     /// Whether a message comes from the leader of this node's term or of a later term. If the term is later,
     /// this node enters it. Any other sender gets a rejection with the index and round of its message.
-    fn obeys(&mut self, now: Time, from: NodeId, term: Term, (index, round): (Index, u64)) -> bool {
+    fn accept_as_leader(&mut self, now: Time, from: NodeId, term: Term, (index, round): (Index, u64)) -> bool {
         if self.has_deserted(from, term) {
             return false;
         }

@@ -14,7 +14,7 @@ use super::{Replica, Role, Time};
 
 /// A leadership transfer has failed this number of election timeouts after the leader's log was committed. Before
 /// that, new writes would wait anyway.
-const TIMEOUTS: u32 = 3;
+const TRANSFER_ELECTION_TIMEOUTS: u32 = 3;
 
 /// No transfer takes more election timeouts than this.
 pub(crate) const TRANSFER_TIMEOUTS_MAX: u32 = 10;
@@ -90,7 +90,7 @@ impl Replica {
     }
 
     pub(super) fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>) {
-        let deadline = now + TIMEOUTS * self.settings.election_timeout;
+        let deadline = now + TRANSFER_ELECTION_TIMEOUTS * self.settings.election_timeout;
         if let Role::Leader(leader) = &mut self.role {
             leader.leadership_transfer = Some(LeadershipTransfer { to, began: now, deadline, asked: None });
         }
@@ -120,7 +120,7 @@ impl Replica {
         let Some(transfer) = &mut leader.leadership_transfer else { return };
         let LeadershipTransfer { to, began, asked, .. } = *transfer;
         if is_draining && asked.is_none() {
-            transfer.deadline = (now + TIMEOUTS * timeout).min(began + TRANSFER_TIMEOUTS_MAX * timeout);
+            transfer.deadline = (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began + TRANSFER_TIMEOUTS_MAX * timeout);
         }
         if now >= transfer.deadline {
             leader.leadership_transfer = None;

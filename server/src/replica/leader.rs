@@ -64,7 +64,7 @@ impl Leader {
     /// Begins a round of heartbeats immediately.
     pub(super) fn begin_round(&mut self, now: Time) {
         self.round += 1;
-        self.confirmations.begun(self.round, now);
+        self.confirmations.note_round_start(self.round, now);
     }
 }
 

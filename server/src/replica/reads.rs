@@ -79,7 +79,7 @@ pub(super) struct Confirmations {
 
 impl Confirmations {
     /// Records the start time of a heartbeat round.
-    pub(super) fn begun(&mut self, round: u64, now: Time) {
+    pub(super) fn note_round_start(&mut self, round: u64, now: Time) {
         if self.began.len() == ROUNDS_MAX {
             self.began.pop_front();
         }
@@ -93,7 +93,7 @@ impl Confirmations {
         self.leased_from = None;
     }
 
-    fn confirmed(&mut self, round: u64) {
+    fn note_round_confirmed(&mut self, round: u64) {
         while let Some((_, at)) = self.began.pop_front_if(|(began, _)| *began <= round) {
             self.leased_from = Some(at);
         }
@@ -154,7 +154,7 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return };
         let confirmed = self.confirmed_round(leader);
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.confirmations.confirmed(confirmed);
+        leader.confirmations.note_round_confirmed(confirmed);
         if leader.confirmations.wanted && confirmed >= leader.confirmations.round {
             leader.begin_round(now);
             leader.confirmations.wanted = false;

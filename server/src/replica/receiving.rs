@@ -55,7 +55,7 @@ struct Incoming {
 }
 
 impl Incoming {
-    fn is(&self, chunk: &CheckpointChunk<'_>) -> bool {
+    fn matches_chunk(&self, chunk: &CheckpointChunk<'_>) -> bool {
         (self.index, self.total_bytes) == (chunk.index, chunk.total_bytes)
     }
 
@@ -103,7 +103,7 @@ impl Receiver {
 
     /// Records that a disk operation for the checkpoint at `index` has ended. Returns this checkpoint if it
     /// is still being received.
-    fn answered(&mut self, index: Index) -> Option<&mut Incoming> {
+    fn finish_disk_operation(&mut self, index: Index) -> Option<&mut Incoming> {
         self.is_busy = false;
         self.incoming.as_mut().filter(|incoming| incoming.index == index)
     }
@@ -128,7 +128,7 @@ impl Replica {
             return;
         }
         match &mut self.receiver.incoming {
-            Some(incoming) if incoming.is(chunk) => {
+            Some(incoming) if incoming.matches_chunk(chunk) => {
                 incoming.from = from;
                 match is_question {
                     true => incoming.ask(chunk.term, chunk.round),
@@ -162,7 +162,7 @@ impl Replica {
 
     /// Records that the file of the checkpoint at `index` now has this many bytes.
     pub(super) fn part_stored(&mut self, index: Index, bytes: u64) {
-        if let Some(incoming) = self.receiver.answered(index) {
+        if let Some(incoming) = self.receiver.finish_disk_operation(index) {
             let expected = incoming.written.unwrap_or(0) + std::mem::take(&mut incoming.storing);
             if bytes != expected {
                 incoming.waiting.clear(); // The waiting bytes do not continue the file.
@@ -177,7 +177,7 @@ impl Replica {
     /// Gives up receiving a checkpoint, because this node has no room for it, and tells the leader.
     pub(super) fn part_blocked(&mut self, index: Index, obstacle: Obstacle) {
         let promised = self.hard_state.term;
-        if let Some(incoming) = self.receiver.answered(index) {
+        if let Some(incoming) = self.receiver.finish_disk_operation(index) {
             let (from, round) = (incoming.from, incoming.take_round(promised));
             self.receiver.incoming = None;
             self.acknowledge_checkpoint(from, index, round, CheckpointState::Blocked(obstacle));
@@ -186,7 +186,7 @@ impl Replica {
 
     /// Gives up a checkpoint whose checksums were wrong, and tells the leader. The file was removed.
     pub(super) fn part_damaged(&mut self, index: Index) {
-        if let Some(Incoming { from, .. }) = self.receiver.answered(index) {
+        if let Some(Incoming { from, .. }) = self.receiver.finish_disk_operation(index) {
             let from = *from;
             self.receiver.incoming = None;
             self.acknowledge_checkpoint(from, index, 0, CheckpointState::Damaged);
@@ -204,7 +204,7 @@ impl Replica {
     pub(super) fn take_up_loaded(&mut self, now: Time, can_apply: bool) {
         let Some((terms, members)) = self.receiver.loaded.take() else { return };
         let index = terms.last();
-        let from = self.receiver.answered(index).map(|incoming| incoming.from);
+        let from = self.receiver.finish_disk_operation(index).map(|incoming| incoming.from);
         self.receiver.incoming = None;
         let is_unapplied = index > self.applied && self.terms.term(index) == Some(terms.last_term());
         if index > self.commit && !self.is_leader() || is_unapplied && !can_apply {

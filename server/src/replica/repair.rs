@@ -151,7 +151,7 @@ impl Replica {
 
     /// Asks the other replicas where their logs end. With `pre_vote`, it only asks whether they would answer,
     /// and none of them enters a new term.
-    pub(super) fn inquire(&mut self, now: Time, pre_vote: bool) {
+    pub(super) fn ask_for_log_ends(&mut self, now: Time, pre_vote: bool) {
         self.leader = None;
         self.role = Role::Inquirer(Inquiry { pre_vote, answers: Ballots::default(), highest: (0, 0) });
         self.restart_election_timer(now);
@@ -209,7 +209,7 @@ impl Replica {
             // While its disk is stalled, this node cannot store a new term. It asks again later.
             if self.may_change_hard_state() {
                 self.enter_term(now, term + 1, None);
-                self.inquire(now, false);
+                self.ask_for_log_ends(now, false);
             }
             return;
         }

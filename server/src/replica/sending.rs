@@ -28,7 +28,7 @@ const READ_BYTES: u64 = 1 << 20;
 
 /// If a read for a rate-limited checkpoint transfer is late, the next reads come sooner, to make up for at
 /// most this much lost time. Reads are often a little late, because time advances in ticks.
-const BURST: Time = Time::from_millis(20);
+const CATCH_UP_BURST_MAX: Time = Time::from_millis(20);
 
 /// The transfer of a checkpoint to a follower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -84,7 +84,7 @@ impl Transfer {
 
     /// Records that the follower has written `bytes` in total. `round` is the heartbeat round in which the
     /// leader asked for this, or 0 if the follower reports it without a question.
-    fn received(&mut self, bytes: u64, round: u64) {
+    fn note_received_bytes(&mut self, bytes: u64, round: u64) {
         self.is_heard = true;
         match self.asking {
             Some(first) if first > 0 && round >= first => {
@@ -108,7 +108,7 @@ impl Transfer {
         let length = left.min(room);
         if bytes_per_second > 0 {
             let takes = Time::from_secs_f64(length as f64 / bytes_per_second as f64);
-            self.due = self.due.max(now.saturating_sub(BURST)) + takes;
+            self.due = self.due.max(now.saturating_sub(CATCH_UP_BURST_MAX)) + takes;
         }
         self.is_reading = true;
         Some((index, self.next, length as usize))
@@ -247,7 +247,7 @@ impl Replica {
         match ack.state {
             CheckpointState::Received(bytes) => {
                 progress.obstacle = None;
-                transfer.received(bytes.min(checkpoint.bytes), round);
+                transfer.note_received_bytes(bytes.min(checkpoint.bytes), round);
             }
             CheckpointState::Installed => {
                 progress.transfer = None;
@@ -288,7 +288,7 @@ mod tests {
         let mut transfer = Transfer::opening();
         transfer.open(Checkpoint { index: 9, bytes });
         transfer.asking = Some(1);
-        transfer.received(0, 1);
+        transfer.note_received_bytes(0, 1);
         transfer
     }
 
@@ -311,7 +311,7 @@ mod tests {
             assert!(send(&mut transfer, Time::ZERO, 0) > 0);
             assert!(transfer.next - transfer.acknowledged <= CHECKPOINT_WINDOW_BYTES);
             let received = (transfer.acknowledged + 1_000_000).min(transfer.next);
-            transfer.received(received, 0);
+            transfer.note_received_bytes(received, 0);
         }
         assert_eq!(send(&mut transfer, Time::ZERO, 0), 0);
     }
@@ -331,7 +331,7 @@ mod tests {
             let mut sent = 0;
             for tick in 0..200 {
                 sent += send(&mut transfer, Time::from_secs(started) + Time::from_millis(5) * tick, 8 * mib);
-                transfer.received(transfer.next, 0);
+                transfer.note_received_bytes(transfer.next, 0);
             }
             assert!((7 * mib..=9 * mib).contains(&sent), "{sent} bytes in a second");
         }
@@ -344,9 +344,9 @@ mod tests {
         transfer.ask();
         assert_eq!(transfer.next_read(Time::ZERO, 0), None);
         transfer.asking = Some(7);
-        transfer.received(1000, 6);
+        transfer.note_received_bytes(1000, 6);
         assert_eq!(transfer.asking, Some(7), "the answer to an earlier question");
-        transfer.received(300, 8);
+        transfer.note_received_bytes(300, 8);
         assert_eq!((transfer.acknowledged, transfer.next, transfer.asking), (300, 300, None));
     }
 }

@@ -25,17 +25,17 @@ struct Batch {
 impl Batch {
     /// The entries after `after`, up to and including `through`.
     fn slice(&self, after: Index, through: Index) -> Bytes {
-        let start = if after < self.first { 0 } else { self.offset(after) };
-        let end = if through >= self.last { self.entries.len() } else { self.offset(through) };
+        let start = if after < self.first { 0 } else { self.end_offset_of(after) };
+        let end = if through >= self.last { self.entries.len() } else { self.end_offset_of(through) };
         self.entries.slice(start..end)
     }
 
     /// The offset at which entry `index` ends.
-    fn offset(&self, index: Index) -> usize {
-        self.lengths().take((index - self.first + 1) as usize).sum()
+    fn end_offset_of(&self, index: Index) -> usize {
+        self.entry_lengths().take((index - self.first + 1) as usize).sum()
     }
 
-    fn lengths(&self) -> impl Iterator<Item = usize> {
+    fn entry_lengths(&self) -> impl Iterator<Item = usize> {
         entry::iterate(&self.entries)
             .map(|entry| entry.expect("only checked entries get into the tail").bytes.len())
     }
@@ -99,7 +99,7 @@ impl Tail {
     pub fn bytes_above(&self, index: Index) -> usize {
         let above = self.batches.partition_point(|batch| batch.last <= index);
         let Some(batch) = self.batches.get(above) else { return 0 };
-        let start = if batch.first > index { 0 } else { batch.offset(index) };
+        let start = if batch.first > index { 0 } else { batch.end_offset_of(index) };
         (self.end() - batch.start) as usize - start
     }
 

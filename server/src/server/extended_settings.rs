@@ -5,7 +5,7 @@ use quorate_protocol::shard::ShardId;
 use super::ServerSettings;
 use crate::net::UNFINISHED_BYTES_MAX;
 
-/// All settings of a replica. Later releases add theirs here, so this type has no literal: convert
+/// All settings of a replica. Later releases add fields here, so a struct literal cannot create this type: convert
 /// [`ServerSettings`] into it, change its fields, and pass it to [`run`](super::run).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -18,7 +18,8 @@ pub struct ExtendedSettings {
     /// The number of the shard that this replica's cluster is, or is to become. With any other than 1, the replica
     /// serves no key until its cluster was added as that shard.
     pub shard: ShardId,
-    /// Whether the replica waits in that way also as shard 1, because its empty cluster is to replace a lost shard.
+    /// Whether the replica serves no key until its cluster was added, even as shard 1, because its empty cluster is to
+    /// replace a lost shard.
     pub is_stand_in: bool,
 }
 

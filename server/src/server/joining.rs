@@ -28,7 +28,7 @@ use crate::net::tls::TlsSettings;
 use crate::node::RecoveryError;
 
 /// First and longest pause between two attempts to get the cluster's settings. The pause doubles each time.
-const ASK_AGAIN: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// What a member has answered.
 #[derive(Debug)]
@@ -69,11 +69,11 @@ pub(super) async fn complete(mut settings: ServerSettings) -> Result<ServerSetti
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
         let answer = ask_until_answered(&settings, &address).await;
-        create(&settings, answer).await?;
+        create_data_directory(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
-    let stored = smol::unblock(move || load(&*disk, &data)).await.map_err(RecoveryError::from)?;
-    take(&mut settings, stored);
+    let stored = smol::unblock(move || load_stored_settings(&*disk, &data)).await.map_err(RecoveryError::from)?;
+    adopt_stored_settings(&mut settings, stored);
     Ok(settings)
 }
 
@@ -84,7 +84,7 @@ fn has_identity(disk: &dyn Disk, data: &Path) -> bool {
 }
 
 /// Creates the data directory from a member's answer.
-async fn create(settings: &ServerSettings, answer: Answer) -> Result<(), ServerError> {
+async fn create_data_directory(settings: &ServerSettings, answer: Answer) -> Result<(), ServerError> {
     let Answer { cluster, members } = answer;
     let node = settings.identity.node;
     tracing::info!(
@@ -108,7 +108,7 @@ async fn create(settings: &ServerSettings, answer: Answer) -> Result<(), ServerE
     Ok(smol::unblock(create).await.map_err(RecoveryError::from)?)
 }
 
-fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
+fn load_stored_settings(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
     let identity = Identity::load(disk, data)?;
     if !identity.formed && identity.quorums.replicas() > 1 {
         let differences =
@@ -139,7 +139,7 @@ fn load(disk: &dyn Disk, data: &Path) -> Result<Stored, DirectoryError> {
 
 /// Replaces the settings by those in the data directory. Only the node number is kept, so that a later check
 /// can refuse a directory that belongs to another node.
-fn take(settings: &mut ServerSettings, stored: Stored) {
+fn adopt_stored_settings(settings: &mut ServerSettings, stored: Stored) {
     let Stored { identity, addresses, joined } = stored;
     if joined.is_none() && (!identity.formed || identity.is_founder()) {
         tracing::warn!(
@@ -154,7 +154,7 @@ fn take(settings: &mut ServerSettings, stored: Stored) {
     let known = addresses.into_iter().filter(|(_, address)| !address.is_empty());
     settings.node.replica_addresses.extend(known);
     if let Some(JoinedCluster { lease_ms, addresses }) = joined {
-        take_lease(settings, Duration::from_millis(lease_ms.into()));
+        adopt_lease(settings, Duration::from_millis(lease_ms.into()));
         for (node, address) in addresses {
             settings.node.replica_addresses.entry(node).or_insert(address);
         }
@@ -164,7 +164,7 @@ fn take(settings: &mut ServerSettings, stored: Stored) {
 /// Sets the length of the leader's read lease to `joined`, the cluster's value when this replica joined. A
 /// value that the operator has set takes precedence, because the cluster's value may have changed since, and
 /// replicas with different values refuse each other.
-fn take_lease(settings: &mut ServerSettings, joined: Duration) {
+fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
     let lease = *settings.node.lease.get_or_insert(joined);
     if lease != joined {
         tracing::warn!(
@@ -181,9 +181,9 @@ fn take_lease(settings: &mut ServerSettings, joined: Duration) {
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
 async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer {
-    let (clock, mut complaints, mut pause) = (Clock::start(), Complaints::default(), ASK_AGAIN.0);
+    let (clock, mut complaints, mut pause) = (Clock::start(), Complaints::default(), RETRY_PAUSE_RANGE.0);
     loop {
-        match ask(settings, address).await {
+        match ask_for_settings(settings, address).await {
             Ok(answer) => return answer,
             Err(reason) if complaints.is_due(clock.elapsed(), &reason) => {
                 tracing::warn!("cannot join the cluster of {address} yet, trying again: {reason}");
@@ -191,13 +191,13 @@ async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer 
             Err(_) => {}
         }
         Timer::after(pause).await;
-        pause = (pause * 2).min(ASK_AGAIN.1);
+        pause = (pause * 2).min(RETRY_PAUSE_RANGE.1);
     }
 }
 
 /// Resolves `address`, a `HOST:PORT`, and asks for the cluster's settings at each resulting IP address until
 /// one answers. The error says what is wrong at each of them.
-async fn ask(settings: &ServerSettings, address: &str) -> Result<Answer, String> {
+async fn ask_for_settings(settings: &ServerSettings, address: &str) -> Result<Answer, String> {
     let (resolver, name) = (settings.resolver.clone(), address.to_owned());
     let looking_up = smol::unblock(move || resolver.resolve(&name));
     let found = within(NAME_TIMEOUT, looking_up).await;

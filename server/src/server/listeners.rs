@@ -17,7 +17,7 @@ const BACKLOG: u32 = 1024;
 
 /// With port 0, a replica uses the same free port at all its addresses. It tries at most this number of ports
 /// until one is free at every address.
-const PORTS_MAX: usize = 16;
+const PORT_ATTEMPTS_MAX: usize = 16;
 
 /// A socket in the form that the public fields of [`Listeners`] have. It becomes a [`TcpListener`] for use.
 type Listener = Async<net::TcpListener>;
@@ -160,7 +160,7 @@ fn local_addresses<'a>(listeners: impl IntoIterator<Item = &'a Listener>) -> io:
     listeners.into_iter().map(|listener| listener.get_ref().local_addr()).collect()
 }
 
-fn refused(address: &str) -> impl FnOnce(io::Error) -> ServerError {
+fn listen_error(address: &str) -> impl FnOnce(io::Error) -> ServerError {
     let address = address.to_owned();
     move |error| ServerError::Listen { address, error }
 }
@@ -173,7 +173,7 @@ fn reachable_first(addresses: &mut [SocketAddr]) {
 
 /// Listens at all addresses of `name` that belong to this machine. Fails if there is none.
 fn listen(name: &str, resolver: &Resolver) -> Result<Vec<Listener>, ServerError> {
-    let mut addresses = resolver.resolve(name).map_err(refused(name))?;
+    let mut addresses = resolver.resolve(name).map_err(listen_error(name))?;
     reachable_first(&mut addresses);
     let is_port_free = addresses.iter().all(|address| address.port() == 0);
     let mut ports = 0;
@@ -181,7 +181,7 @@ fn listen(name: &str, resolver: &Resolver) -> Result<Vec<Listener>, ServerError>
         ports += 1;
         match listen_on_one_port(name, &addresses) {
             Err(ServerError::Listen { error, .. })
-                if error.kind() == io::ErrorKind::AddrInUse && is_port_free && ports < PORTS_MAX => {}
+                if error.kind() == io::ErrorKind::AddrInUse && is_port_free && ports < PORT_ATTEMPTS_MAX => {}
             other => return other,
         }
     }
@@ -193,21 +193,21 @@ fn listen_on_one_port(name: &str, addresses: &[SocketAddr]) -> Result<Vec<Listen
     for address in addresses {
         let mut address = *address;
         if let Some(first) = listeners.first() {
-            address.set_port(first.get_ref().local_addr().map_err(refused(name))?.port());
+            address.set_port(first.get_ref().local_addr().map_err(listen_error(name))?.port());
         }
         match listen_at(address, addresses.len() > 1) {
             Ok(listener) => listeners.push(listener),
-            Err(error) if is_not_here(&error) => {
+            Err(error) if is_address_unavailable(&error) => {
                 not_here.get_or_insert((address, error));
             }
-            Err(error) => return Err(refused(&address.to_string())(error)),
+            Err(error) => return Err(listen_error(&address.to_string())(error)),
         }
     }
     if let Some((address, error)) = not_here {
         if listeners.is_empty() {
-            return Err(refused(&address.to_string())(error));
+            return Err(listen_error(&address.to_string())(error));
         }
-        let others = joined(&local_addresses(&listeners).map_err(refused(name))?);
+        let others = joined(&local_addresses(&listeners).map_err(listen_error(name))?);
         tracing::info!(
             "{name} also resolves to {address}, which is not an address of this machine: the node listens \
              only at {others}"
@@ -217,7 +217,7 @@ fn listen_on_one_port(name: &str, addresses: &[SocketAddr]) -> Result<Vec<Listen
 }
 
 /// Whether the error means that this machine does not have the address, or does not support its IP version.
-fn is_not_here(error: &io::Error) -> bool {
+fn is_address_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let unsupported = Errno::AFNOSUPPORT.raw_os_error();
     error.kind() == io::ErrorKind::AddrNotAvailable || error.raw_os_error() == Some(unsupported)
@@ -225,7 +225,7 @@ fn is_not_here(error: &io::Error) -> bool {
 
 /// The end of the message about an address at which the node cannot listen: what the operator can do.
 pub(super) fn advice(error: &io::Error) -> &'static str {
-    if is_not_here(error) { "; use an address of this machine" } else { "" }
+    if is_address_unavailable(error) { "; use an address of this machine" } else { "" }
 }
 
 /// Listens at one address. If there are several (`is_one_of_several`), an IPv6 socket accepts no IPv4

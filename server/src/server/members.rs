@@ -13,7 +13,7 @@ use crate::net::address::joined;
 use crate::node::State;
 
 /// Replaces the members in the settings by those that the replica has stored, if its cluster has formed.
-pub(super) fn take_stored(settings: &mut ServerSettings, state: &State) {
+pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State) {
     let addresses = &mut settings.node.replica_addresses;
     for (node, address) in &settings.peers {
         addresses.entry(*node).or_insert_with(|| address.clone());
@@ -56,8 +56,8 @@ fn warn_of_missing_addresses(settings: &ServerSettings, members: NodeSet) {
     }
 }
 
-/// Logs where this replica listens for the others, and where it connects to them.
-pub(super) fn announce(settings: &ServerSettings, listening: &[SocketAddr]) {
+/// Logs where this replica listens for the other replicas, and where it connects to them.
+pub(super) fn log_peer_addresses(settings: &ServerSettings, listening: &[SocketAddr]) {
     let (own, addresses) = (settings.identity.node, &settings.node.replica_addresses);
     let others: Vec<NodeId> = settings.node.nodes.iter().filter(|node| *node != own).collect();
     if others.is_empty() && !listening.is_empty() {

@@ -69,13 +69,13 @@ const BUSY_POLL: Duration = Duration::from_micros(150);
 const RECOVERY_PATIENCE: Duration = Duration::from_secs(1);
 
 /// While the cluster forms, a replica checks at this interval which replicas are missing.
-const FORMING_CHECK: Duration = Duration::from_secs(1);
+const FORMING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval at which a replica checks that its data directory still exists, and the number of consecutive
 /// checks that must fail before it stops. A single failure is allowed: an operator may move the directory and
 /// put a link in its place.
-const DIRECTORY_CHECK: Duration = Duration::from_secs(1);
-const DIRECTORY_MISSES: u32 = 2;
+const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DIRECTORY_MISSES_MAX: u32 = 2;
 
 /// The settings of a replica. This type gets no more fields, so a literal that names all keeps compiling.
 /// Further settings are in [`ExtendedSettings`].
@@ -275,7 +275,7 @@ async fn serve(
     let keeping_current = settings.tls.clone().map(keep_current);
     let mut killed = pin!(killed);
     let joining = joining::complete(settings);
-    let Some(settings) = unless(killed.as_mut(), stop_request.wait(), joining).await else { return Ok(()) };
+    let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else { return Ok(()) };
     let mut settings = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
     // repeats it.
@@ -283,18 +283,18 @@ async fn serve(
         stop_request.wait().await;
         reactor.sleep(recovery_timeout(&settings)).await;
     };
-    let Some(opened) = unless(killed.as_mut(), stopped, recover(&settings)).await else { return Ok(()) };
+    let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recover(&settings)).await else { return Ok(()) };
     let (opened, election_seed, warnings) = opened?;
     settings.node.election_seed = election_seed;
     settings.node.warnings = warnings;
     settings.node.checkpoint_keeps_up &=
         settings.checkpoint_bytes_per_second == checkpoint::DEFAULT_BYTES_PER_SECOND;
-    members::take_stored(&mut settings, &opened.state);
+    members::adopt_stored_members(&mut settings, &opened.state);
     listeners.need_peers(settings.node.nodes.len() > 1)?;
     let lock = opened.lock.location();
     let pulse = inquiries.pulse.clone();
     let event_loop =
-        open(&settings, (shard, is_stand_in), opened, reactor.clone(), stop_request.clone(), pulse)?;
+        start_event_loop(&settings, (shard, is_stand_in), opened, reactor.clone(), stop_request.clone(), pulse)?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
@@ -304,7 +304,7 @@ async fn serve(
 
     let gone = directory_gone(&reactor, &settings, lock);
     let reason = wait_for_end(&event_loop, &stop_request, killed, iterations, gone).await;
-    end(&event_loop, tasks, reason).await
+    shut_down(&event_loop, tasks, reason).await
 }
 
 /// Starts the background tasks, such as those that accept connections. Returns them in the order in which
@@ -319,7 +319,7 @@ fn start_tasks(
     inquiries: Inquiries,
 ) -> Vec<Task<()>> {
     let spawn = |task: future::BoxedLocal<()>| executor.spawn(task);
-    let dialer = dialer(settings, &listeners);
+    let dialer = dialer_factory(settings, &listeners);
     let (for_clients, for_peers) = listeners.into_sockets();
     let for_clients = for_clients.into_iter().map(|listener| (listener, ListenerKind::Clients));
     let for_peers = for_peers.into_iter().map(|listener| (listener, ListenerKind::Replicas));
@@ -331,10 +331,10 @@ fn start_tasks(
     tasks.push(spawn(Box::pin(links::keep_links(event_loop.clone(), dialer))));
     tasks.push(spawn(Box::pin(inquiries.answer(event_loop.clone()))));
     let demands_tls = settings.tls.as_ref().is_some_and(|tls| !tls.is_optional);
-    tasks.push(spawn(Box::pin(unauthenticated::keep_judging(event_loop.clone(), demands_tls))));
+    tasks.push(spawn(Box::pin(unauthenticated::keep_checking_clients(event_loop.clone(), demands_tls))));
     let (ticking, forming) = (event_loop.clone(), event_loop.clone());
     tasks.push(spawn(Box::pin(async move { ticking.tick().await })));
-    tasks.push(spawn(Box::pin(async move { tell_awaited(&forming).await })));
+    tasks.push(spawn(Box::pin(async move { log_awaited_replicas(&forming).await })));
     tasks
 }
 
@@ -363,7 +363,7 @@ async fn wait_for_end(
 }
 
 /// Ends the tasks, and then the event loop.
-async fn end(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReason) -> Result<(), ServerError> {
+async fn shut_down(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReason) -> Result<(), ServerError> {
     // Every task is cancelled and awaited. A task that is only dropped stays in the executor, and the
     // listeners' tasks keep the executor alive. If the process continues, sockets and the log thread would
     // then outlive the replica.
@@ -385,21 +385,21 @@ async fn end(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReason) ->
 
 /// Returns a function that creates the dialer for another member. Also logs the addresses at which this
 /// replica listens for the other members, and those at which it connects to them.
-fn dialer(settings: &ServerSettings, listeners: &Listeners) -> impl Fn(NodeId, String) -> PeerDialer + use<> {
+fn dialer_factory(settings: &ServerSettings, listeners: &Listeners) -> impl Fn(NodeId, String) -> PeerDialer + use<> {
     // An error is ignored: a socket without an address is not listening either.
     let addresses = listeners.peer_addresses().unwrap_or_default();
-    members::announce(settings, &addresses);
+    members::log_peer_addresses(settings, &addresses);
     let own_addresses = OwnAddresses::new(addresses, settings.node.advertise.clone());
     let (resolver, in_settings) = (settings.resolver.clone(), settings.peers.clone());
     let tls = settings.tls.clone();
     move |node, address| {
         let dialer = PeerDialer::new(node, address, resolver.clone(), own_addresses.clone());
-        dialer.or_at(in_settings.get(&node).cloned()).secured(tls.clone())
+        dialer.with_fallback_address(in_settings.get(&node).cloned()).secured(tls.clone())
     }
 }
 
 /// The result of `work`; `None` if the replica is killed or stopped first.
-async fn unless<T>(
+async fn unless_interrupted<T>(
     killed: impl Future<Output = ()>,
     stopped: impl Future<Output = ()>,
     work: impl Future<Output = T>,
@@ -417,10 +417,10 @@ async fn unless<T>(
 
 /// While the cluster forms, logs which replicas are still missing, whenever that changes. Logs nothing if the
 /// cluster has formed before the first check.
-async fn tell_awaited(event_loop: &EventLoop) {
+async fn log_awaited_replicas(event_loop: &EventLoop) {
     let mut told = NodeSet::default();
     loop {
-        event_loop.reactor.sleep(FORMING_CHECK).await;
+        event_loop.reactor.sleep(FORMING_CHECK_INTERVAL).await;
         let awaited = event_loop.awaited();
         if awaited.is_empty() {
             break;
@@ -442,8 +442,8 @@ async fn tell_awaited(event_loop: &EventLoop) {
 /// Waits until the data directory is gone. Another thread checks this, because the disk may hang.
 async fn directory_gone(reactor: &Reactor, settings: &ServerSettings, lock: LockLocation) -> NodeError {
     let mut misses = 0;
-    while misses < DIRECTORY_MISSES {
-        reactor.sleep(DIRECTORY_CHECK).await;
+    while misses < DIRECTORY_MISSES_MAX {
+        reactor.sleep(DIRECTORY_CHECK_INTERVAL).await;
         let (disk, lock) = (settings.disk.clone(), lock.clone());
         let is_lost = smol::unblock(move || lock.is_lost(&*disk)).await;
         misses = if is_lost { misses + 1 } else { 0 };
@@ -487,7 +487,7 @@ async fn recover(settings: &ServerSettings) -> Result<(Opened, u64, String), Ser
 }
 
 /// Starts the log thread and the event loop of a recovered node.
-fn open(
+fn start_event_loop(
     settings: &ServerSettings,
     (shard, is_stand_in): (quorate_protocol::shard::ShardId, bool),
     opened: Opened,
@@ -542,10 +542,10 @@ async fn accept(
 ) {
     loop {
         let accepted = listener.accept().await;
-        match accepted.and_then(|(socket, _)| begin(&event_loop.reactor, socket, kind, tls.as_ref())) {
+        match accepted.and_then(|(socket, _)| accepted_stream(&event_loop.reactor, socket, kind, tls.as_ref())) {
             Ok(stream) => {
                 let event_loop = event_loop.clone();
-                let serving = async move { connection(&event_loop, Rc::new(stream), kind).await };
+                let serving = async move { serve_connection(&event_loop, Rc::new(stream), kind).await };
                 let serving: future::BoxedLocal<()> = Box::pin(serving);
                 executor.spawn(serving).detach();
                 // Lets a closed connection end before the next one is accepted. Otherwise many connections
@@ -553,7 +553,7 @@ async fn accept(
                 future::yield_now().await;
             }
             // The other side ended the connection before it was accepted.
-            Err(error) if is_of_the_connection(&error) => {}
+            Err(error) if affects_only_one_connection(&error) => {}
             Err(error) => {
                 tracing::error!("cannot accept connections, trying again: {error}");
                 event_loop.reactor.sleep(ACCEPT_PAUSE).await;
@@ -563,7 +563,7 @@ async fn accept(
 }
 
 /// Creates the stream of an accepted connection, with TLS if the replica has certificates.
-fn begin(
+fn accepted_stream(
     reactor: &Rc<Reactor>,
     socket: TcpStream,
     kind: ListenerKind,
@@ -576,12 +576,12 @@ fn begin(
     Ok(Stream::new(reactor, socket)?.secured(channel.transpose()?))
 }
 
-fn is_of_the_connection(error: &io::Error) -> bool {
+fn affects_only_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionReset, InvalidInput, NotConnected};
     matches!(error.kind(), ConnectionAborted | ConnectionReset | NotConnected | InvalidInput)
 }
 
-async fn connection(event_loop: &Rc<EventLoop>, stream: Rc<Stream>, kind: ListenerKind) {
+async fn serve_connection(event_loop: &Rc<EventLoop>, stream: Rc<Stream>, kind: ListenerKind) {
     let remote = stream.remote;
     let error = match kind {
         ListenerKind::Clients => clients::serve(event_loop, stream.clone()).await,

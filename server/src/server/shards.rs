@@ -1,4 +1,4 @@
-//! Makes new clusters on this machine the shards of one, for `quorate-server local` and for tests.
+//! Combines new clusters on this machine into one sharded cluster, for `quorate-server local` and for tests.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,7 @@ type Leaders<'a> = [(SocketAddr, Option<&'a TlsSettings>)];
 ///
 /// It can be called again after an error. Returns false, and changes nothing, if a cluster has keys or other slots.
 pub(crate) async fn divide(leaders: &Leaders<'_>) -> Result<bool, ProbeError> {
-    let mut shards = meet(leaders).await?;
+    let mut shards = connect_to_leaders(leaders).await?;
     let map =
         Map::new(shards.iter().map(|(_, its)| Location::new(its.cluster, its.addresses.clone())).collect());
     let fits = |report: &Report| match &report.state {
@@ -35,7 +35,7 @@ pub(crate) async fn divide(leaders: &Leaders<'_>) -> Result<bool, ProbeError> {
 /// Tells the shards each other's addresses, which may have changed since they last ran. Returns their reports, and
 /// their map if they have one.
 pub(crate) async fn relocate(leaders: &Leaders<'_>) -> Result<(Vec<Report>, Option<Map>), ProbeError> {
-    let (mut probes, reports): (Vec<_>, Vec<_>) = meet(leaders).await?.into_iter().unzip();
+    let (mut probes, reports): (Vec<_>, Vec<_>) = connect_to_leaders(leaders).await?.into_iter().unzip();
     let mut maps = reports.iter().filter_map(|report| Some(&report.state.as_ref()?.map));
     let Some(mut map) = maps.next().cloned() else { return Ok((reports, None)) };
     maps.for_each(|other| map.merge(other));
@@ -56,7 +56,7 @@ pub(crate) async fn relocate(leaders: &Leaders<'_>) -> Result<(Vec<Report>, Opti
     Ok((reports, Some(map)))
 }
 
-async fn meet(leaders: &Leaders<'_>) -> Result<Vec<(Probe, Report)>, ProbeError> {
+async fn connect_to_leaders(leaders: &Leaders<'_>) -> Result<Vec<(Probe, Report)>, ProbeError> {
     let mut shards = Vec::new();
     for (address, tls) in leaders {
         let mut probe = Probe::connect(*address, *tls, LOCAL_PATIENCE).await?;

@@ -32,7 +32,7 @@ impl Store {
         self.map.earliest_expiry().is_some_and(|deadline| deadline < now)
     }
 
-    /// Removes those of the keys that are due. `hashes` are those of the keys. The entry `index` may then add
+    /// Removes each of `keys` that is due. `hashes` has the hash of each key. The entry `index` may then add
     /// `later_bytes` to the history.
     pub(super) fn remove_due<'a>(
         &mut self,

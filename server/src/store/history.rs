@@ -37,7 +37,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 const HEADER_BYTES: usize = 16;
 
-/// The value lengths that say why a key is gone.
+/// Special values of a record's length field, which mark its key as deleted or expired.
 const DELETED: u32 = u32::MAX;
 const EXPIRED: u32 = u32::MAX - 1;
 
@@ -81,9 +81,9 @@ pub struct Cursor {
 }
 
 impl History {
-    /// The most bytes of changes that one entry may have, because a watch gets them in one message. Only a write
-    /// that meets megabytes of due keys can have more, or one that renews values which have grown since the leader
-    /// took it. It ends the history.
+    /// The most bytes of changes that one entry may have, because a watch gets them in one message. Only a write that
+    /// meets megabytes of due keys can have more, or one that renews values which have grown since the leader took it.
+    /// Such an entry empties the history.
     pub const ENTRY_BYTES_MAX: usize = limits::READ_BYTES_MAX;
 
     /// Creates a history for the changes after entry `applied`, of up to `bytes_max` bytes; 0 disables it.
@@ -97,7 +97,7 @@ impl History {
         *self = Self::new(applied, self.bytes_max);
     }
 
-    /// Lets no watch begin or go on before the entry `index`.
+    /// Marks the changes up to entry `index` as lost, so that no watch can begin or continue before that entry.
     pub(super) fn forget_through(&mut self, index: Index) {
         self.oldest = self.oldest.max(index);
     }

@@ -52,7 +52,7 @@ impl Growth {
         Self { keys: 1, bytes, ..Self::default() }
     }
 
-    /// The growth by a size that a client names. It is cut so that no sum overflows.
+    /// The growth by a size that a client names. The size is capped so that no sum overflows.
     pub(crate) fn of_size(size: Size) -> Self {
         Self { keys: size.records.min(1 << 48), bytes: size.bytes.min(1 << 60), ..Self::default() }
     }
@@ -79,7 +79,7 @@ impl Growth {
             .then(|| Self { replacing_bytes: bytes(new) + ORDER_KEY_BYTES, ..Self::default() })
     }
 
-    /// The same record, counted as if it replaced another.
+    /// This growth, counted as if its records replaced existing ones.
     pub(crate) fn as_replacing(self) -> Self {
         Self { replacing_bytes: self.written_bytes(), ..Self::default() }
     }

@@ -108,7 +108,7 @@ pub struct Decoded<'a> {
 }
 
 impl Decoded<'_> {
-    /// Replaces the leader's time. Only a known bug does so.
+    /// Replaces the leader's time. Only a mutant, a bug that tests switch on, calls this.
     pub(crate) fn set_time(&mut self, time: Timestamp) {
         if let Effect::Write { now, .. } | Effect::Expire(now, _) | Effect::Region(now, _) = &mut self.effect
         {
@@ -178,7 +178,7 @@ impl Store {
             (Some((now, session, bytes)), _) => {
                 let session = session.map(|at| (at, crc32c::crc32c(bytes)));
                 let write = parse(bytes)?;
-                let hashes = self.hashes(&write);
+                let hashes = self.key_hashes(&write);
                 Effect::Write { session, now, write, hashes }
             }
             (None, true) => match entry.extension().transpose()? {
@@ -199,7 +199,7 @@ impl Store {
     }
 
     #[inline]
-    fn hashes(&self, write: &Write<'_>) -> Hashes {
+    fn key_hashes(&self, write: &Write<'_>) -> Hashes {
         match mutation::plain_set(write) {
             Some((key, _)) => Hashes::from_buf_and_len([self.map.hash(key), 0], 1),
             None => write.steps().map(|step| self.map.hash(step.key)).collect(),
@@ -246,11 +246,11 @@ impl Store {
         self.is_extended |= entry.is_extension;
         match &entry.effect {
             Effect::Write { session: None, now, write, hashes } => {
-                self.advance(index);
+                self.advance_applied(index);
                 Applied::Written(self.execute(index, *now, write, hashes))
             }
             Effect::Write { session: Some((at, checksum)), now, write, hashes } => {
-                self.advance(index);
+                self.advance_applied(index);
                 match self.sessions.begin(index, at, *checksum) {
                     Some(Ok(done)) => Applied::Repeated(done),
                     Some(Err(error)) => Applied::Refused(error),
@@ -266,31 +266,31 @@ impl Store {
                 }
             }
             Effect::Expire(now, Keys(keys)) => {
-                self.advance(index);
+                self.advance_applied(index);
                 let hashes: Hashes = keys.iter().map(|key| self.map.hash(key)).collect();
                 self.remove_due(index, *now, keys.iter().copied(), &hashes, 0);
                 Applied::Nothing
             }
             Effect::Step(step) => {
-                self.advance(index);
+                self.advance_applied(index);
                 let is_divided = |store: &Self| store.shard().is_some_and(Shard::is_divided);
                 let was_divided = is_divided(self);
                 self.apply_step(step);
                 Applied::Stepped { divides: is_divided(self) && !was_divided }
             }
             Effect::Region(now, step) => {
-                self.advance(index);
+                self.advance_applied(index);
                 Applied::Region(self.apply_region_step(step, *now))
             }
             Effect::Nothing => Applied::Nothing,
             Effect::Admit(member) => Applied::Admitted(*member),
             Effect::OpenSession => {
-                self.advance(index);
+                self.advance_applied(index);
                 self.sessions.open(index);
                 Applied::Written(WriteResult::Applied { existed: 0 })
             }
             Effect::EndSessions(ended) => {
-                self.advance(index);
+                self.advance_applied(index);
                 let ended = ended.iter().map(|ended| u32::from(self.sessions.end(*ended)));
                 Applied::Written(WriteResult::Applied { existed: ended.sum() })
             }
@@ -320,12 +320,12 @@ impl Store {
     ///
     /// Panics if the entry was applied before, because a compare-and-set could then give another result.
     pub fn apply(&mut self, index: Index, write: &request::Write<'_>) -> WriteResult {
-        self.advance(index);
+        self.advance_applied(index);
         let write = write.clone().into();
-        self.execute(index, 0, &write, &self.hashes(&write))
+        self.execute(index, 0, &write, &self.key_hashes(&write))
     }
 
-    fn advance(&mut self, index: Index) {
+    fn advance_applied(&mut self, index: Index) {
         assert!(index > self.applied, "entry {index} is applied after entry {}", self.applied);
         self.applied = index;
     }

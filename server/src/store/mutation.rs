@@ -118,7 +118,7 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
                 Record { kind, deadline: old.deadline.or(expiry.deadline(0, None)), value, ..old }
             }
             Action::Add { amount, .. } => {
-                let sum = number(old.value).and_then(|old| old.checked_add(amount));
+                let sum = parse_integer(old.value).and_then(|old| old.checked_add(amount));
                 Record { value: &LONGEST_NUMBER[..sum.map_or(0, |sum| sum.to_string().len())], ..old }
             }
             Action::Check | Action::Delete | Action::Retime(_) => return None,
@@ -243,7 +243,7 @@ impl Store {
             self.look_ahead_within(hashes, at, change(write));
             if let Some(condition) = step.condition {
                 let found = self.map.get(*hash, step.key);
-                if !holds(condition, found) {
+                if !condition_holds(condition, found) {
                     let revision = found.map(|found| found.revision);
                     return WriteResult::ConditionFailed { step: at as u32, revision };
                 }
@@ -285,7 +285,7 @@ impl Store {
     /// short request could otherwise hold up every replica for seconds.
     #[inline]
     pub(crate) fn renews_too_much(&self, write: &Write<'_>) -> bool {
-        renews(write) && self.history_bytes(write) > History::ENTRY_BYTES_MAX
+        renews_expiry(write) && self.history_bytes(write) > History::ENTRY_BYTES_MAX
     }
 
     #[inline]
@@ -305,7 +305,7 @@ impl Store {
     }
 
     fn history_bytes_of_steps(&self, write: &Write<'_>) -> usize {
-        let mut put = renews(write).then(BTreeMap::new);
+        let mut put = renews_expiry(write).then(BTreeMap::new);
         let bytes = write.steps().map(|Step { key, action, .. }| {
             let value_bytes = match action {
                 Action::Check => return 0,
@@ -330,7 +330,7 @@ impl Store {
         bytes.sum()
     }
 
-    /// Like the next two methods, this returns whether the key existed.
+    /// Sets a key. Returns whether the key existed, as `delete` and `retime` do.
     #[inline]
     pub(super) fn set(&mut self, target: Target<'_>, value: &[u8], kind: ValueKind, expiry: Expiry) -> bool {
         let Target { index, now, hash, key } = target;
@@ -372,7 +372,7 @@ impl Store {
     fn add(&mut self, target: Target<'_>, amount: i64, expiry_if_new: Expiry) -> WriteResult {
         let (old, expiry) = match self.map.get(target.hash, target.key) {
             None => (Some(0), expiry_if_new),
-            Some(Record { kind: ValueKind::STRING, value, .. }) => (number(value), Expiry::Keep),
+            Some(Record { kind: ValueKind::STRING, value, .. }) => (parse_integer(value), Expiry::Keep),
             Some(_) => return WriteResult::WrongKind,
         };
         let Some(old) = old else { return WriteResult::NotANumber };
@@ -395,11 +395,11 @@ pub(super) struct Target<'a> {
 }
 
 #[inline]
-fn renews(write: &Write<'_>) -> bool {
+fn renews_expiry(write: &Write<'_>) -> bool {
     matches!(write, Write::Steps(steps) if steps.iter().any(|step| matches!(step.action, Action::Retime(_))))
 }
 
-fn holds(condition: Condition<'_>, found: Option<Record<'_>>) -> bool {
+fn condition_holds(condition: Condition<'_>, found: Option<Record<'_>>) -> bool {
     match condition {
         Condition::Absent => found.is_none(),
         Condition::Present => found.is_some(),
@@ -410,7 +410,7 @@ fn holds(condition: Condition<'_>, found: Option<Record<'_>>) -> bool {
 }
 
 /// Reads a number as Redis does: without a plus sign, leading zeros or spaces.
-fn number(text: &[u8]) -> Option<i64> {
+fn parse_integer(text: &[u8]) -> Option<i64> {
     let is_canonical = matches!(text, b"0" | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     if !is_canonical || text.len() > LONGEST_NUMBER.len() {
         return None;

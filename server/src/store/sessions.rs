@@ -110,7 +110,7 @@ impl Session {
 
     /// The answer to a write that must not be executed: its earlier result, or an error. `None` if the write
     /// must be executed. `lowest` is the lowest sequence number whose answer the client still waits for.
-    fn judge(
+    fn answer_without_executing(
         &self,
         sequence: SequenceNumber,
         lowest: SequenceNumber,
@@ -188,7 +188,7 @@ impl Sessions {
             return Some(Err(SessionError::SequencePassed));
         }
         session.result(at.sequence)?;
-        session.judge(at.sequence, session.lowest, checksum())
+        session.answer_without_executing(at.sequence, session.lowest, checksum())
     }
 
     /// Opens a session, whose id is `index`. If there are too many sessions, the least recently used one
@@ -265,7 +265,7 @@ impl Sessions {
         };
         session.last_used = index;
         session.lowest = session.lowest.max(at.lowest_open);
-        let answer = session.judge(at.sequence, session.lowest, checksum);
+        let answer = session.answer_without_executing(at.sequence, session.lowest, checksum);
         let answer = answer.filter(|answer| answer.is_err() || !is_on(Mutant::DoneAgain));
         if answer.is_some() {
             self.update_results(at.session, None);
@@ -279,7 +279,7 @@ impl Sessions {
         let session = self.all.get_mut(&session).expect("it was there a moment before");
         self.bytes -= session.bytes();
         let results = Arc::make_mut(&mut session.results);
-        self.results -= forget(results, session.lowest);
+        self.results -= forget_results_below(results, session.lowest);
         if let Some(done) = done {
             // The results are in the order of their sequence numbers. Usually a new one comes last.
             match results.back() {
@@ -377,7 +377,7 @@ impl Sessions {
 }
 
 /// Removes the results whose sequence numbers are below `lowest`, and returns how many it removed.
-fn forget(results: &mut VecDeque<Done>, lowest: SequenceNumber) -> u64 {
+fn forget_results_below(results: &mut VecDeque<Done>, lowest: SequenceNumber) -> u64 {
     let mut count = 0;
     while results.pop_front_if(|done| done.sequence < lowest).is_some() {
         count += 1;

@@ -105,7 +105,7 @@ pub(super) fn run(local: &Local) -> ExitCode {
         let _lock = lock(&local.data)?;
         process::remove_pid_files(&local.data);
         let new = Size { founded: first.founded, current: first.founded };
-        let sizes: Vec<_> = (1..=count).map(|shard| local.kept(shard).unwrap_or(new)).collect();
+        let sizes: Vec<_> = (1..=count).map(|shard| local.kept_shard_size(shard).unwrap_or(new)).collect();
         let shards = local.nodes(&sizes)?;
         remark_on_variables(log);
         (1..).zip(&sizes).for_each(|(shard, size)| local.remark_on_lost_data(shard, size.founded, log));
@@ -123,7 +123,7 @@ impl Local {
             return Err((dirt, EXIT_WRONG_SETTING));
         }
         let [replicas, quorum] = [self.replicas, self.quorum].map(|given| given.map(|number| number.0));
-        let kept = self.kept(1);
+        let kept = self.kept_shard_size(1);
         let m = replicas.or(kept.map(|kept| kept.founded.replicas())).unwrap_or(REPLICAS);
         let Some(kept) = kept else {
             let new = Quorums::new(m, quorum.unwrap_or(m / 2 + 1));
@@ -143,10 +143,10 @@ impl Local {
     }
 
     /// The size of a shard whose data was kept.
-    fn kept(&self, shard: ShardId) -> Option<Size> {
+    fn kept_shard_size(&self, shard: ShardId) -> Option<Size> {
         let group = self.group(shard);
         // A node that was removed, or was down, has not stored the latest changes.
-        let stored = ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(group, node)));
+        let stored = node_ids(limits::REPLICAS_MAX).filter_map(|node| kept_size(&self.data_of(group, node)));
         stored.max_by_key(|(changed_at, _)| *changed_at).map(|(_, size)| size)
     }
 
@@ -209,7 +209,7 @@ impl Local {
         let mut ports = self.reserve(count, 0)?.into_iter().zip(self.reserve(count, PEER_PORT_OFFSET)?);
         let memory_mib = (MemoryBound::of_machine(None).store >> 20) / u64::from(count);
         let shard = |(shard, size): (ShardId, &Size)| {
-            let nodes: Vec<_> = ids(size.founded.replicas()).zip(&mut ports).collect();
+            let nodes: Vec<_> = node_ids(size.founded.replicas()).zip(&mut ports).collect();
             let mut shared = vec![
                 format!("--quorum={}", size.founded.quorum()),
                 format!("--memory-mib={}", memory_mib.clamp(1, u32::MAX.into())),
@@ -240,7 +240,7 @@ impl Local {
 
     /// Names the nodes that start without data in a cluster that has some.
     fn remark_on_lost_data(&self, shard: ShardId, founded: Quorums, log: &LogOutput) {
-        let (nodes, group) = (ids(founded.replicas()), self.group(shard));
+        let (nodes, group) = (node_ids(founded.replicas()), self.group(shard));
         let has_formed =
             |node| Identity::load(&RealDisk, &self.data_of(group, node)).is_ok_and(|its| its.formed);
         let has_formed = nodes.clone().any(has_formed);
@@ -256,7 +256,7 @@ impl Local {
     }
 
     fn has_any_data(&self, group: Group) -> bool {
-        ids(limits::REPLICAS_MAX).any(|node| self.has_data(group, node))
+        node_ids(limits::REPLICAS_MAX).any(|node| self.has_data(group, node))
     }
 
     fn has_data(&self, group: Group, node: NodeId) -> bool {
@@ -268,7 +268,7 @@ impl Local {
     }
 }
 
-fn ids(replicas: u8) -> impl Iterator<Item = NodeId> + Clone {
+fn node_ids(replicas: u8) -> impl Iterator<Item = NodeId> + Clone {
     (1..=replicas).filter_map(|id| NodeId::try_from(id).ok())
 }
 

@@ -22,7 +22,7 @@ use crate::cli::signals::stop_request;
 use crate::server::probe::{self, LOCAL_PATIENCE, Probe};
 
 /// The pause between two looks at the nodes.
-const PAUSE: Duration = Duration::from_millis(100);
+const NODE_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long the nodes may take to recover their data and elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,7 +90,7 @@ impl Supervisor<'_> {
             .try_for_each(|node| node.process.start().map(drop))?;
         let (began, mut has_told) = (Instant::now(), false);
         loop {
-            Timer::after(PAUSE).await;
+            Timer::after(NODE_CHECK_PAUSE).await;
             let serving = self.serving(is_new).await;
             if let Some(failure) = self.processes().find_map(Process::ended) {
                 return Err(failure);
@@ -116,8 +116,8 @@ impl Supervisor<'_> {
         let (mut leaders, mut has_shards) = (Vec::new(), self.clusters.len() > 1 && self.regions.is_none());
         for (at, shard) in self.clusters.iter_mut().enumerate() {
             has_shards |= shard.serving().await.map_err(|why| (why, at))?;
-            shard.record(Some(shard.told), self.log);
-            leaders.push(shard.leading().address());
+            shard.record_leader_pid(Some(shard.told), self.log);
+            leaders.push(shard.leader_or_first_node().address());
         }
         if !has_shards {
             return Ok(String::new());
@@ -129,7 +129,7 @@ impl Supervisor<'_> {
     async fn watch(&mut self, mut restarts: Signals) -> Result<(), Failure> {
         let (mut restart_until, log) = (Instant::now(), self.log);
         loop {
-            Timer::after(PAUSE).await;
+            Timer::after(NODE_CHECK_PAUSE).await;
             for (how, _) in self.processes().filter_map(Process::ended) {
                 log.say(&format!("{how}: 'kill -USR1 {}' starts it again", process::id()));
             }
@@ -141,7 +141,7 @@ impl Supervisor<'_> {
             }
             for shard in &mut self.clusters {
                 let leader = shard.leader().await;
-                shard.record(leader, log);
+                shard.record_leader_pid(leader, log);
                 if let Some(leader) = leader.filter(|leader| *leader != shard.told) {
                     log.say(&format!("{} leads", shard.group.name(leader)));
                     shard.told = leader;
@@ -167,7 +167,7 @@ impl Supervisor<'_> {
         while self.processes().any(|node| node.ended().is_none() && node.pid().is_some())
             && Instant::now() < deadline
         {
-            Timer::after(PAUSE).await;
+            Timer::after(NODE_CHECK_PAUSE).await;
         }
     }
 
@@ -186,7 +186,7 @@ impl Supervisor<'_> {
         let tables: String = self.clusters.iter().map(|shard| title(shard) + &shard.table()).collect();
         let is_sharded = self.clusters.iter().any(|cluster| matches!(cluster.group, Group::Shard(2..)));
         let flags = if is_sharded { " --order slot --split-across-slots" } else { "" };
-        let victim = self.clusters[0].leading();
+        let victim = self.clusters[0].leader_or_first_node();
         format!(
             "{tables}export QUORATE_SERVERS={servers}\n\n\
              For Redis libraries, run this in another terminal:\n  quorate redis --servers {servers}{flags}\n\n\
@@ -238,7 +238,7 @@ impl Cluster {
     }
 
     /// Keeps the leader's process id in its file, which is absent while none of these processes leads.
-    fn record(&mut self, leader: Option<NodeId>, log: &LogOutput) {
+    fn record_leader_pid(&mut self, leader: Option<NodeId>, log: &LogOutput) {
         let pid = leader.and_then(|leader| self.node(leader)?.process.pid());
         if std::mem::replace(&mut self.recorded, pid) != pid {
             self.leader_file.remove();
@@ -253,7 +253,7 @@ impl Cluster {
     }
 
     /// The leader, or the first node if the leader is none of these processes.
-    fn leading(&self) -> &Node {
+    fn leader_or_first_node(&self) -> &Node {
         self.node(self.told).unwrap_or(&self.nodes[0])
     }
 

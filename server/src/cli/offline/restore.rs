@@ -69,7 +69,7 @@ pub(super) fn run(
     let fresh = directory::random_incarnation()?;
     let changes = Changes { without_users, ..Changes::default() };
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
-    let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::next);
+    let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
     let scratch = server.data.ancestors().find(|its| its.is_dir()).unwrap_or(Path::new("."));
     let Input { disk: source, path } = Input::open_with(disk, &backup, scratch)?;
     let (restored, contents) = offline::restore_with(

@@ -50,7 +50,7 @@ fn guard(connections_max: usize) -> (Rc<Reactor>, Rc<Guard>) {
 fn the_deadline_of_a_client_runs_only_while_it_is_an_unauthenticated_client() {
     let (reactor, guard) = guard(4);
     let [unauthenticated, learned, removed] = [(); 3].map(|()| Client::connect(&reactor, &guard));
-    removed.permit.introduced();
+    removed.permit.mark_authenticated();
     guard.judge(learned.permit.id(), false, Time::ZERO);
     let later = 10 * HELLO_TIMEOUT;
     for now in [later, later + HELLO_TIMEOUT] {
@@ -76,7 +76,7 @@ fn the_unfinished_frame_that_has_been_silent_longest_makes_room() {
     let (reactor, guard) = guard(4);
     guard.unfinished_bytes_max.set(3500);
     let [idle, mut slow, mut silent, mut new] = [(); 4].map(|()| Client::connect(&reactor, &guard));
-    [&idle, &slow, &silent, &new].iter().for_each(|client| client.permit.introduced());
+    [&idle, &slow, &silent, &new].iter().for_each(|client| client.permit.mark_authenticated());
     slow.send_part(&reactor, 1);
     silent.send_part(&reactor, 2);
     slow.send_part(&reactor, 3);

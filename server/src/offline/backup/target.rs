@@ -130,7 +130,7 @@ impl Target for Stream<'_> {
     }
 }
 
-/// Unlike with other output, it is a failure if the reader has gone.
+/// The error for an archive that could not be written completely. Here, even a closed pipe is a failure.
 fn incomplete(error: io::Error) -> OfflineError {
     OfflineError::Damaged(format!("the archive is incomplete: {error}"))
 }

@@ -16,7 +16,7 @@ use crate::offline::manifest::Manifest;
 use crate::offline::{checkpoints_of, hex, log_of, newest_vote, relative};
 use crate::replica::Membership;
 
-const OBSOLETE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
+const OBSOLETE_SEGMENT_ADVICE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
                         contain its entries; followers get no entries from it";
 
 pub(super) struct LogEnd {
@@ -26,7 +26,7 @@ pub(super) struct LogEnd {
 
 impl Check<'_> {
     /// Checks every checkpoint, and returns the intact ones, oldest first.
-    pub(super) fn checkpoints(&mut self, owner: Option<Owner>) -> Vec<CheckpointInfo> {
+    pub(super) fn check_checkpoints(&mut self, owner: Option<Owner>) -> Vec<CheckpointInfo> {
         let directory = checkpoints_of(self.directory);
         let indexes = match checkpoint::list(self.disk, &directory) {
             Ok(indexes) => indexes,
@@ -117,15 +117,15 @@ impl Check<'_> {
     ) -> Option<LogEnd> {
         let directory = log_of(self.directory);
         let newest = whole.last().map_or(0, |info| info.index);
-        let base = self.base(newest);
-        let refuses = self.refuses();
+        let base = self.required_log_base(newest);
+        let refuses = self.damage_advice();
         // A node whose checkpoints are all damaged needs an intact log, and does not repair it.
         let has_only_damaged = whole.is_empty() && !self.checked.checkpoints.is_empty();
         let of_damage = if has_only_damaged { refuses } else { self.of_damaged_log() };
         let mut problems = Vec::new();
         let inspected = inspect(self.disk, &directory, base, may_be_absent, |seen| match seen {
             LogItem::Problem(error) => problems.push((error, of_damage)),
-            LogItem::ObsoleteProblem(error) => problems.push((error, OBSOLETE)),
+            LogItem::ObsoleteProblem(error) => problems.push((error, OBSOLETE_SEGMENT_ADVICE)),
             LogItem::Entry(entry) if entry.index > newest => {
                 if let Some(members) = &mut members {
                     members.set(entry.index, entry.membership_change());
@@ -174,7 +174,7 @@ impl Check<'_> {
     /// The index after which the log must have all entries. This is the index of the older checkpoint,
     /// because a node needs the entries after it if the newest checkpoint is damaged. Without an older
     /// checkpoint, it is `newest`.
-    fn base(&self, newest: Index) -> Index {
+    fn required_log_base(&self, newest: Index) -> Index {
         match self.older_checkpoint() {
             Some(older) if !self.is_backup => older,
             _ => newest,
@@ -204,7 +204,7 @@ impl Check<'_> {
                     &file,
                     None,
                     what,
-                    format!("make it readable; otherwise {}", self.refuses()),
+                    format!("make it readable; otherwise {}", self.damage_advice()),
                 );
             }
             LogError::Version { ref file, .. } => {
@@ -218,14 +218,14 @@ impl Check<'_> {
                 );
             }
             other => {
-                self.find(Severity::Wrong, &log_of(self.directory), None, other.to_string(), self.refuses())
+                self.find(Severity::Wrong, &log_of(self.directory), None, other.to_string(), self.damage_advice())
             }
         }
     }
 
     fn log_leftovers(&mut self, inspected: &Inspected) {
         for path in &inspected.temporary {
-            self.leftover(path, "an unused segment");
+            self.report_leftover(path, "an unused segment");
         }
         for path in &inspected.cut_off {
             let what = "an intact segment before a damaged one; the checkpoints contain its entries";
@@ -238,7 +238,7 @@ impl Check<'_> {
             );
         }
         for path in &inspected.obsolete {
-            self.leftover(path, "a removed segment that reappeared; the checkpoints contain its entries");
+            self.report_leftover(path, "a removed segment that reappeared; the checkpoints contain its entries");
         }
         if let Some(torn) = &inspected.torn {
             let what = format!("a write of {} bytes that a crash has torn", torn.bytes);

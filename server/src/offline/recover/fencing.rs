@@ -11,18 +11,20 @@ use std::time::Duration;
 
 use quorate_protocol::Index;
 
-/// This is 115 days of 100,000 writes a second.
+/// How far a recovered cluster's indexes begin above the old cluster's. The gap lasts for 115 days of 100,000 writes a
+/// second.
 const LEAD: Index = 1_000_000_000_000;
 
 const WRITES_PER_MS: Index = 100;
 const TAKEOVERS_MAX: Index = 1000;
 
-/// 2026-01-01
+/// The start of 2026-01-01 (UTC), from which the time in a recovered cluster's first index counts.
 const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// The old cluster began at `origin`, and the copy ends at `last`. `now` is the time since 1970.
+/// Returns the index at which the recovered cluster begins. The old cluster began at `origin`, and the copy ends at
+/// `last`. `now` is the time since 1970.
 pub(super) fn next_origin(origin: Index, last: Index, now: Duration) -> Index {
-    // After a restore or an earlier release, the digits are arbitrary.
+    // After a restore or an earlier release, the last three digits of `origin` are arbitrary.
     let takeovers = (origin % TAKEOVERS_MAX).min(origin / LEAD) + 1;
     let by_clock = now.saturating_sub(EPOCH).as_millis() as Index * WRITES_PER_MS + takeovers * LEAD;
     by_clock.max(last + LEAD).next_multiple_of(TAKEOVERS_MAX) + takeovers

@@ -164,7 +164,7 @@ fn a_copy_that_a_node_uses_is_refused_and_a_found_one_is_kept_from_nodes() {
 
 #[test]
 fn a_copy_lacks_nothing_only_if_every_write_needed_it() {
-    let lacks = |identity: &Identity, members: &Membership| lacking(identity, Some(members), 5);
+    let lacks = |identity: &Identity, members: &Membership| possibly_missing_writes(identity, Some(members), 5);
     let [two, all] = [2, 3].map(|quorum| member(quorum, Leadership::Elected));
     assert_eq!(lacks(&two, &two.membership()), Lacking::HeldByOthers(two.quorums));
     assert_eq!(lacks(&all, &all.membership()), Lacking::Nothing);
@@ -174,7 +174,7 @@ fn a_copy_lacks_nothing_only_if_every_write_needed_it() {
 
     let replaced = Identity { incarnation: Incarnation(22), ..all.clone() };
     assert_eq!(lacks(&replaced, &all.membership()), Lacking::Unknown);
-    assert_eq!(lacking(&all, None, 5), Lacking::Unknown);
+    assert_eq!(possibly_missing_writes(&all, None, 5), Lacking::Unknown);
 }
 
 #[test]
@@ -187,9 +187,9 @@ fn the_quorum_that_holds_now_counts_and_the_one_before_it_until_the_change_has_s
         let configuration = Configuration::new(quorum, (1..=3).map(voter).collect()).unwrap();
         let mut members = identity.membership();
         members.set(7, Some(MembershipChange::Configure(configuration)));
-        let changing = lacking(identity, Some(&members), 7);
+        let changing = possibly_missing_writes(identity, Some(&members), 7);
         members.set(8, Some(MembershipChange::Settle));
-        (changing, lacking(identity, Some(&members), 8))
+        (changing, possibly_missing_writes(identity, Some(&members), 8))
     };
     let [two, all] = [2, 3].map(|quorum| member(quorum, Leadership::Elected));
     let some = Lacking::HeldByOthers(two.quorums);

@@ -1,18 +1,19 @@
-//! A leader need not do better than the one that it has replaced, or than it did when an operator chose it (R45).
-//! Otherwise the leadership would go round whenever idle nodes only seem better.
+//! An *excuse* lets a leader stay although another node ranks higher. A leader need not do better than the one that it
+//! has replaced, or than it did when an operator chose it (R45). Otherwise the leadership would pass from node to node
+//! whenever idle nodes only seem better.
 
 use quorate_protocol::NodeId;
 use quorate_protocol::vitals::Rank;
 
-use super::{MEMORY, Succession, settling_time};
+use super::{LEADER_CHANGE_MEMORY, Succession, settling_time};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
 
 /// A leader whose load falls by this factor has a new problem.
-const COLLAPSE: u64 = 4;
+const LOAD_COLLAPSE_FACTOR: u64 = 4;
 
-/// If a leader gets this many times its predecessor's load through, the nodes are not alike, and the tests were right.
-const GAIN: u64 = 2;
+/// If a leader handles this many times its predecessor's load, the nodes really differ, as their ranks have said.
+const LOAD_GAIN_FACTOR: u64 = 2;
 
 /// A higher load counts in full once it has lasted about this long.
 const LOAD_LASTS: Time = Time::from_secs(16);
@@ -20,14 +21,14 @@ const LOAD_LASTS: Time = Time::from_secs(16);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excuse {
     pub(super) rank: Rank,
-    /// The highest load that has lasted, and that of the predecessor.
+    /// The highest sustained load. `first_load` is the load of the previous leader.
     pub(super) load: u64,
     first_load: u64,
     /// When the excuse ends, unless it is needed before.
     lapses: Time,
-    /// For how long it has been needed.
+    /// For how long the leader has needed the excuse to stay.
     used: Time,
-    /// When it ends in any case. A rank that an operator has accepted has no end.
+    /// When the excuse ends in any case. A rank that an operator has accepted has no end.
     ends: Option<Time>,
 }
 
@@ -40,7 +41,7 @@ impl Replica {
         match self.rank(now, self.settings.node) {
             Rank::Late => self.excuse(now, Rank::Late, None),
             Rank::Handicapped if has_own_handicap => self.excuse(now, Rank::Handicapped, None),
-            _ if is_overloaded => self.excuse(now, Rank::Late, Some(now + MEMORY)),
+            _ if is_overloaded => self.excuse(now, Rank::Late, Some(now + LEADER_CHANGE_MEMORY)),
             _ => {}
         }
     }
@@ -51,7 +52,7 @@ impl Replica {
             Some(Excuse { rank, load, first_load: load, lapses, used: Time::ZERO, ends });
     }
 
-    /// By then, a leader that begins now has shown whether it needs its excuse.
+    /// The time by which a leader that begins now has shown whether it needs its excuse.
     fn end_of_trial(&self, now: Time) -> Time {
         now + 3 * settling_time(self.settings.election_timeout)
     }
@@ -75,7 +76,7 @@ impl Replica {
             && self.late_leader(now).is_some()
             && self.rank(now, self.settings.node) > Rank::Late
         {
-            self.excuse(now, Rank::Late, Some(now + MEMORY));
+            self.excuse(now, Rank::Late, Some(now + LEADER_CHANGE_MEMORY));
         }
     }
 
@@ -88,13 +89,13 @@ impl Replica {
         // At first, a traffic shaper lets through what the idle node has saved up.
         let has_gained = its.used >= 3 * settling
             && its.ends.is_some()
-            && self.succession.survey.load.unwrap_or(0) / GAIN > its.first_load;
+            && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > its.first_load;
         // The load also rises and falls with the size of values. So that is no reason to try an earlier leader again.
         let has_changed = has_gained || !self.is_excused(now, node);
         better.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
         its.used += passed;
         if its.used >= settling {
-            its.lapses = now + MEMORY;
+            its.lapses = now + LEADER_CHANGE_MEMORY;
         }
         self.succession.excuse = Some(its);
     }
@@ -104,7 +105,7 @@ impl Replica {
     }
 
     fn excuses(&self, now: Time, leader: NodeId, rank: Rank, earlier_load: u64) -> bool {
-        let has_collapsed = self.succession.survey.load.is_some_and(|load| load < earlier_load / COLLAPSE);
+        let has_collapsed = self.succession.survey.load.is_some_and(|load| load < earlier_load / LOAD_COLLAPSE_FACTOR);
         rank == self.rank(now, leader) && !(rank == Rank::Late && has_collapsed) && !is_on(Mutant::NoExcuse)
     }
 }

@@ -32,8 +32,8 @@ const PAUSE_TIMEOUTS: u32 = 5;
 const DOUBLINGS_MAX: u32 = 5;
 const URGENT_DOUBLINGS_MAX: u32 = 2;
 
-/// What a change of leader has shown counts for this long.
-const MEMORY: Time = Time::from_secs(15 * 60);
+/// How long a node remembers that it, or the leader before it, committed too slowly.
+const LEADER_CHANGE_MEMORY: Time = Time::from_secs(15 * 60);
 
 /// A sync, a round trip or a write that takes longer than this is late.
 pub(crate) fn time_limit(election_timeout: Time) -> Time {
@@ -54,7 +54,7 @@ pub(crate) struct Survey {
     pub(crate) reports: BTreeMap<NodeId, Vitals>,
     /// The connected nodes that do not answer.
     pub(crate) silent: NodeSet,
-    /// Those of them whose answer has been due for the [`settling_time`].
+    /// The silent nodes whose answer has been due for the [`settling_time`].
     pub(crate) clogged: NodeSet,
     /// The nodes whose clock is wrong, or not compared yet. They are handicapped, whatever they report.
     pub(crate) wrong_clocks: NodeSet,
@@ -74,11 +74,13 @@ pub(super) struct Succession {
     led: Option<Time>,
     /// The time for which a follower has ranked above this leader, less that for which none did.
     outranked: Time,
-    /// Until when this node is handicapped, because it has lost its leadership as late. Idle, it would seem fit.
+    /// Until when this node ranks as handicapped, because it lost its leadership for being slow. While idle, the node
+    /// would otherwise seem fit.
     suspect_until: Time,
-    /// The recent transfers, and when the last began. Those that succeed count, as the leadership may come back.
+    /// The number of recent leadership transfers, and when the last began. Successful transfers count, too, as the
+    /// leadership may come back.
     attempts: (u32, Time),
-    /// How many of them were since this leader was last fit.
+    /// The number of leadership transfers that this leader has begun since it last ranked as fit.
     tried: usize,
     /// The leader whose appends this node drops.
     deserted: Option<(NodeId, Term)>,
@@ -91,7 +93,7 @@ impl Replica {
         &mut self.succession.survey
     }
 
-    /// Called at each tick.
+    /// Checks at each tick whether a node of a higher rank should replace the leader.
     pub(super) fn compare_ranks(&mut self, now: Time) {
         // A pause of this process says nothing about ranks.
         let ticked = std::mem::replace(&mut self.succession.ticked, now);
@@ -103,7 +105,7 @@ impl Replica {
         } else {
             (self.succession.outranked, self.succession.tried, self.succession.poll) = Default::default();
             self.desert_if_clogged(now);
-            // Once the slow vote is given, the winner needs time to say so.
+            // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;
             if !busy.common(silent).is_empty() && self.awaits_slow_votes(now) {
                 self.restart_election_timer(now);
@@ -129,7 +131,7 @@ impl Replica {
         self.use_excuse(now, passed, &mut better);
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
-            Rank::Late if !better.is_empty() => *suspect_until = now + MEMORY,
+            Rank::Late if !better.is_empty() => *suspect_until = now + LEADER_CHANGE_MEMORY,
             Rank::Handicapped | Rank::Fit if outranked.is_zero() => *suspect_until = Time::ZERO,
             _ => {}
         }
@@ -238,7 +240,7 @@ impl Replica {
             && self.best_other_rank(now) > self.rank(now, self.settings.node)
     }
 
-    /// Whether this node has voted in an election that needs a busy node. Another term would only keep that busy.
+    /// Whether this node has voted in an election that needs a busy node. Another term would only keep that node busy.
     pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
         let is_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,

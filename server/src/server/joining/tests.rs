@@ -82,7 +82,7 @@ fn a_replica_that_has_joined_knows_the_addresses_of_the_others_before_a_log_entr
     directory::store_members(&RealDisk, directory.path(), &founder.membership()).unwrap();
     let mut settings = ServerSettings::new(of_node(node), NodeSet::default(), "data".into());
     settings.node.replica_addresses = [(node, "node-2:7501".to_owned())].into();
-    take(&mut settings, load(&RealDisk, directory.path()).unwrap());
+    adopt_stored_settings(&mut settings, load_stored_settings(&RealDisk, directory.path()).unwrap());
     let known: Vec<_> = settings.node.replica_addresses.into_values().collect();
     assert_eq!(known, ["node-1:7501", "node-2:7501"]);
 }
@@ -94,7 +94,7 @@ fn a_replica_that_has_joined_a_cluster_with_leases_uses_them_at_each_start_unles
     let start = |given| {
         let mut settings = ServerSettings::new(of_node(node), NodeSet::default(), "data".into());
         settings.node.lease = given;
-        take(&mut settings, load(&RealDisk, directory.path()).unwrap());
+        adopt_stored_settings(&mut settings, load_stored_settings(&RealDisk, directory.path()).unwrap());
         (settings.node.lease, settings.node.election_timeout)
     };
     let (shortest, off) = (start(Some(Duration::ZERO)).1, Some(Duration::ZERO));
@@ -114,7 +114,7 @@ fn a_damaged_record_of_the_joined_cluster_keeps_no_replica_from_starting() {
     let founder = Identity::new(of_node(NodeId::MAX), Incarnation(7), None);
     founder.store(&RealDisk, directory.path()).unwrap();
     std::fs::write(directory.path().join("joined"), [0; 21]).unwrap();
-    assert_eq!(load(&RealDisk, directory.path()).unwrap().joined, None);
+    assert_eq!(load_stored_settings(&RealDisk, directory.path()).unwrap().joined, None);
 }
 
 #[test]
@@ -125,5 +125,5 @@ fn a_record_of_the_joined_cluster_that_the_disk_cannot_read_keeps_no_replica_fro
     let joined = directory.join("joined");
     disk.create(&joined).unwrap().write_all_at(&[0; 21], 0).unwrap();
     disk.lose_sector(&joined, 0);
-    assert_eq!(load(&disk, directory).unwrap().joined, None);
+    assert_eq!(load_stored_settings(&disk, directory).unwrap().joined, None);
 }

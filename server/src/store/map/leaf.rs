@@ -52,13 +52,13 @@ impl Leaf {
     #[inline]
     pub(super) fn push(&mut self, records: &Records, key: &[u8], address: Address) {
         let bit = self.slots.last().map_or(0, |last| first_difference(records.key(last.address), key));
-        self.slots.push(Slot { address, bit: narrow(bit) });
+        self.slots.push(Slot { address, bit: bit_as_u16(bit) });
     }
 
     /// Adds a record whose key is new.
     pub(super) fn insert(&mut self, records: &Records, key: &[u8], address: Address) {
         let (at, order, bit) = self.search(records, key);
-        let mut bit = narrow(bit);
+        let mut bit = bit_as_u16(bit);
         if order == Ordering::Less {
             // The key takes over the difference to the slot before it, and `bit` parts it from the next one.
             (bit, self.slots[at].bit) = (self.slots[at].bit, bit);
@@ -104,7 +104,7 @@ impl Leaf {
     fn search(&self, records: &Records, key: &[u8]) -> (usize, Ordering, usize) {
         self.look_ahead();
         let slots = self.slots();
-        let nearest = self.nearest(key);
+        let nearest = self.nearest_slot(key);
         let Some(other) = slots.get(nearest).map(|slot| records.key(slot.address)) else {
             return (0, Ordering::Equal, 0);
         };
@@ -120,7 +120,7 @@ impl Leaf {
     }
 
     /// A slot whose key shares the most leading bits with `key`; 0 in an empty leaf.
-    fn nearest(&self, key: &[u8]) -> usize {
+    fn nearest_slot(&self, key: &[u8]) -> usize {
         // A slot begins the branch of the keys that have its bit. The slots with later bits after it are in that
         // branch, and are skipped if `key` lacks the bit.
         let (mut nearest, mut skipped_above) = (0, u16::MAX);
@@ -144,14 +144,14 @@ impl Leaf {
 
 /// The nine bits for the byte at `offset`.
 #[inline]
-fn bits(key: &[u8], offset: usize) -> u16 {
+fn bits_of_byte(key: &[u8], offset: usize) -> u16 {
     key.get(offset).map_or(0, |byte| 0x100 | u16::from(*byte))
 }
 
 #[inline]
 fn has_bit(key: &[u8], bit: u16) -> bool {
     let bit = usize::from(bit);
-    bits(key, bit / BYTE_STRIDE) & (0x100 >> (bit % BYTE_STRIDE)) != 0
+    bits_of_byte(key, bit / BYTE_STRIDE) & (0x100 >> (bit % BYTE_STRIDE)) != 0
 }
 
 /// The first bit in which two keys differ; one after their end if they are equal.
@@ -159,10 +159,10 @@ fn has_bit(key: &[u8], bit: u16) -> bool {
 fn first_difference(one: &[u8], other: &[u8]) -> usize {
     let offset = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     offset * BYTE_STRIDE
-        + ((bits(one, offset) ^ bits(other, offset)).leading_zeros() - (u16::BITS - 9)) as usize
+        + ((bits_of_byte(one, offset) ^ bits_of_byte(other, offset)).leading_zeros() - (u16::BITS - 9)) as usize
 }
 
 #[inline]
-fn narrow(bit: usize) -> u16 {
+fn bit_as_u16(bit: usize) -> u16 {
     u16::try_from(bit).expect("no key is longer than the protocol allows")
 }

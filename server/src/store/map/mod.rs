@@ -47,7 +47,8 @@ pub use timeline::ExpiryKey;
 /// in parallel, and small enough that the data stays in the L1 cache (32 KiB or more) until it is used.
 pub const AHEAD: usize = 32;
 
-/// The most addresses that a map may use. They have 32 bits, and the rest is for the pages of writes under way.
+/// The most addresses that a map may use. An address has 32 bits, and the remaining addresses are reserved for writes
+/// in progress.
 pub(super) const KEYS_MAX: u64 = 4_000_000_000;
 
 /// The size of a cache line in bytes.
@@ -56,7 +57,7 @@ const LINE_BYTES: usize = 64;
 /// What will probably happen to a key. It decides only what is prefetched.
 #[derive(Clone, Copy)]
 pub(super) enum Change {
-    /// Its key, value and attributes will have this size together.
+    /// The key will be set. `content_bytes` is the total size of the key, its value and its attributes.
     Set {
         content_bytes: usize,
     },
@@ -120,7 +121,7 @@ impl Map {
         self.order.ascending(&self.records, start).map(|address| self.records.get(address))
     }
 
-    /// The keys before `end`, or all without it, from the last to the first.
+    /// The keys before `end`, or all keys if `end` is `None`, from the last to the first.
     pub(super) fn descending<'a>(&'a self, end: Option<&[u8]>) -> impl Iterator<Item = Item<'a>> + use<'a> {
         self.order.descending(&self.records, end).map(|address| self.records.get(address))
     }
@@ -153,7 +154,7 @@ impl Map {
     pub(super) fn look_ahead(&self, changes: impl Iterator<Item = (u64, Change)>) {
         let (mut found, mut count) = ([(None, Change::Other); AHEAD], 0);
         changes.take(AHEAD).for_each(|(hash, change)| {
-            found[count] = (self.table.guess(hash), change);
+            found[count] = (self.table.probable_slot(hash), change);
             count += 1;
         });
         let found = found[..count].iter().filter_map(|(address, change)| Some((*(*address)?, change)));
@@ -161,7 +162,7 @@ impl Map {
         let mut leaves = SmallVec::<[_; AHEAD]>::new();
         for (address, change) in found {
             match change {
-                Change::Set { content_bytes } if self.records.stays(address, *content_bytes) => {}
+                Change::Set { content_bytes } if self.records.keeps_address(address, *content_bytes) => {}
                 Change::Set { .. } | Change::Remove => leaves.push(self.records.leaf(address)),
                 Change::Other => {}
             }
@@ -189,8 +190,8 @@ impl Map {
         let (old_bytes, old_expiry) = (Size::of(&old), old.deadline);
         let new_bytes = Size::of(&item.record);
         if old_bytes != new_bytes {
-            self.subtract(item.key, old_bytes);
-            self.count(item.key, new_bytes);
+            self.subtract_from_totals(item.key, old_bytes);
+            self.add_to_totals(item.key, new_bytes);
         }
         if old_expiry != item.record.deadline {
             self.change_expiry(address, old_expiry, item.record.deadline);
@@ -200,7 +201,8 @@ impl Map {
         }
     }
 
-    /// Gives a key that exists another revision and expiry. Its value is copied only if its attributes come or go.
+    /// Gives a key that exists another revision and expiry. Its value is copied only if the record gains or loses its
+    /// attributes.
     pub(super) fn retime(&mut self, hash: u64, key: &[u8], revision: Index, deadline: Option<Timestamp>) {
         let address = self.table.find(&self.records, hash, key).expect("the key exists");
         let old = self.records.get(address).record;
@@ -221,7 +223,7 @@ impl Map {
         let Some(address) = self.table.remove(&self.records, hash, key) else { return false };
         let old = self.records.get(address).record;
         let (bytes, deadline) = (Size::of(&old), old.deadline);
-        self.subtract(key, bytes);
+        self.subtract_from_totals(key, bytes);
         self.change_expiry(address, deadline, None);
         self.order.remove(&mut self.records, address);
         self.free(address);
@@ -273,7 +275,7 @@ impl Map {
     /// Adds a record, which is neither in the table nor in the order of the keys yet.
     fn add(&mut self, item: &Item<'_>) -> Address {
         let address = self.records.add(item);
-        self.count(item.key, Size::of(&item.record));
+        self.add_to_totals(item.key, Size::of(&item.record));
         self.change_expiry(address, None, item.record.deadline);
         address
     }
@@ -315,12 +317,12 @@ impl Map {
         }
     }
 
-    fn count(&mut self, key: &[u8], size: Size) {
+    fn add_to_totals(&mut self, key: &[u8], size: Size) {
         self.bytes += (key.len() + size.value) as u64;
         self.allocated += record_bytes(key, size.stored);
     }
 
-    fn subtract(&mut self, key: &[u8], size: Size) {
+    fn subtract_from_totals(&mut self, key: &[u8], size: Size) {
         self.bytes -= (key.len() + size.value) as u64;
         self.allocated -= record_bytes(key, size.stored);
         self.touched_kib += size.value as u64 >> 10;

@@ -21,7 +21,8 @@ use super::records::{Address, Moved, Records};
 /// Neighbours are merged if they have at most this many keys together. So a merge is not soon followed by a split.
 const MERGED_KEYS_MAX: usize = LEAF_KEYS_MAX / 4 * 3;
 
-/// A leaf that takes keys from a full neighbour ends with this many. The rest is for keys that come late.
+/// A leaf that takes keys from a full neighbour is filled to this many keys. The remaining slots are for keys that
+/// arrive out of order.
 const FILLED_KEYS: usize = LEAF_KEYS_MAX - 8;
 
 /// A shrinking leaf looks at its neighbours whenever its number of keys is a multiple of this.
@@ -100,7 +101,7 @@ impl Order {
         records.set_leaf(address, leaf);
     }
 
-    /// Follows a record of `leaf` that has moved.
+    /// Updates the address of a moved record in `leaf`.
     pub(super) fn follow(&mut self, leaf: u32, moved: Moved) {
         self.leaf_mut(leaf).follow(moved);
     }
@@ -128,23 +129,23 @@ impl Order {
         start: &[u8],
     ) -> impl Iterator<Item = Address> + use<'a> {
         let first = self.leaf(self.leaf_for(start));
-        let later = self.between(Excluded(&Start::of(start)), Unbounded).map(|leaf| self.slots(leaf));
+        let later = self.leaves_between(Excluded(&Start::of(start)), Unbounded).map(|leaf| self.slots(leaf));
         let leaves = [&first.slots()[first.count_before(records, start)..]].into_iter().chain(later);
-        leaves.flat_map(|slots| slots.chunks(GROUP_KEYS)).flat_map(|group| loaded(records, group))
+        leaves.flat_map(|slots| slots.chunks(GROUP_KEYS)).flat_map(|group| prefetched_addresses(records, group))
     }
 
-    /// The records before `end`, or all without it, from the last to the first.
+    /// The records before `end`, or all records if `end` is `None`, from the last to the first.
     pub(super) fn descending<'a>(
         &'a self,
         records: &'a Records,
         end: Option<&[u8]>,
     ) -> impl Iterator<Item = Address> + use<'a> {
         let mut leaves =
-            self.between(Unbounded, end.map(Start::of).as_ref().map_or(Unbounded, Included)).rev();
+            self.leaves_between(Unbounded, end.map(Start::of).as_ref().map_or(Unbounded, Included)).rev();
         let last = self.leaf(leaves.next().expect("the first leaf starts at the empty key"));
         let last = end.map_or(last.slots(), |end| &last.slots()[..last.count_before(records, end)]);
         let leaves = [last].into_iter().chain(leaves.map(|leaf| self.slots(leaf)));
-        leaves.flat_map(|slots| slots.rchunks(GROUP_KEYS)).flat_map(|group| loaded(records, group).rev())
+        leaves.flat_map(|slots| slots.rchunks(GROUP_KEYS)).flat_map(|group| prefetched_addresses(records, group).rev())
     }
 
     fn leaf(&self, leaf: u32) -> &Leaf {
@@ -160,7 +161,7 @@ impl Order {
     }
 
     /// The leaves that start between two keys.
-    fn between<'a>(
+    fn leaves_between<'a>(
         &'a self,
         from: Bound<&Start>,
         to: Bound<&Start>,
@@ -169,7 +170,7 @@ impl Order {
     }
 
     fn leaf_for(&self, key: &[u8]) -> u32 {
-        let mut leaves = self.between(Unbounded, Included(&Start::of(key)));
+        let mut leaves = self.leaves_between(Unbounded, Included(&Start::of(key)));
         leaves.next_back().expect("the first leaf starts at the empty key")
     }
 
@@ -182,7 +183,7 @@ impl Order {
     /// Passes the first keys of a full leaf to the leaf before it, or else splits it. With splits alone, keys that
     /// come almost in order would leave all leaves half full.
     fn make_room(&mut self, records: &mut Records, leaf: u32) {
-        let before = self.between(Unbounded, Excluded(&self.leaves[leaf].0)).next_back();
+        let before = self.leaves_between(Unbounded, Excluded(&self.leaves[leaf].0)).next_back();
         if let Some(before) = before.filter(|before| self.slots(*before).len() <= MERGED_KEYS_MAX) {
             self.hand_over(records, leaf, 0..FILLED_KEYS - self.slots(before).len(), before);
             let start = records.key(self.slots(leaf)[0].address);
@@ -200,8 +201,8 @@ impl Order {
     fn maybe_merge(&mut self, records: &mut Records, leaf: u32) {
         let (start, keys) = (&self.leaves[leaf].0, self.slots(leaf).len());
         let fits = |other: &u32| keys == 0 || keys + self.slots(*other).len() <= MERGED_KEYS_MAX;
-        let before = self.between(Unbounded, Excluded(start)).next_back().filter(fits);
-        let after = || self.between(Excluded(start), Unbounded).next().filter(fits);
+        let before = self.leaves_between(Unbounded, Excluded(start)).next_back().filter(fits);
+        let after = || self.leaves_between(Excluded(start), Unbounded).next().filter(fits);
         let pair = before.map(|before| (before, leaf)).or_else(|| Some((leaf, after()?)));
         let Some((left, right)) = pair else { return };
         self.hand_over(records, right, 0..self.slots(right).len(), left);
@@ -240,7 +241,7 @@ impl Order {
     }
 }
 
-fn loaded<'a>(records: &Records, group: &'a [Slot]) -> impl DoubleEndedIterator<Item = Address> + use<'a> {
+fn prefetched_addresses<'a>(records: &Records, group: &'a [Slot]) -> impl DoubleEndedIterator<Item = Address> + use<'a> {
     let addresses = group.iter().map(|slot| slot.address);
     records.look_ahead(addresses.clone());
     addresses

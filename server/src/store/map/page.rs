@@ -238,7 +238,8 @@ impl Page {
         }
     }
 
-    /// The memory to prefetch for a record's key, and that for its value. Finding a cell's does not read the cell.
+    /// The memory to prefetch for a record's key, and that for its value. For a cell, both are found without reading
+    /// the cell.
     #[inline]
     pub(super) fn memory(&self, at: usize) -> (&[u8], &[u8]) {
         match self {
@@ -250,7 +251,7 @@ impl Page {
         }
     }
 
-    /// Writes a record of this page's class, but not its leaf.
+    /// Writes a record of this page's class, but leaves its leaf number unchanged.
     #[inline]
     pub(super) fn fill(&mut self, at: usize, item: &Item<'_>) {
         match self {
@@ -281,7 +282,7 @@ impl Page {
         let Self::Cells { bytes, cell_bytes: cell_bytes @ ..=NARROW_BYTES_MAX } = self else { return false };
         let cell = &mut bytes[at * *cell_bytes..][..*cell_bytes];
         let shape = header(cell) % (1 << REVISION_SHIFT);
-        // With attributes, this is larger than any padding.
+        // If the cell has attributes, their flag makes `padding` exceed `PADDING_BYTES_MAX`.
         let padding = (shape >> PADDING_SHIFT) as usize;
         let start = HEADER_BYTES + key.len();
         let is_alike = padding <= PADDING_BYTES_MAX

@@ -12,12 +12,13 @@ use super::release::Extent;
 
 const EXTENT_ITEMS: usize = if cfg!(test) { 4 } else { 512 };
 
-/// Items that keep their numbers while they move.
+/// A packed collection in which each item keeps its number, even if the item moves in memory.
 #[derive(Debug)]
 pub(super) struct Pool<T> {
     /// The place of each item, by its number.
     places: Slab<usize>,
-    /// The items with their numbers. One empty extent may follow, so that a single item does not make it come and go.
+    /// The items with their numbers. One empty extent may follow, so that adding and removing one item does not
+    /// allocate and free an extent each time.
     extents: Vec<Extent<(u32, T)>>,
 }
 

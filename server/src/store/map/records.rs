@@ -21,18 +21,19 @@ use super::page::{self, PAGE_RECORDS, Page};
 use super::{AHEAD, LINE_BYTES, touch};
 use crate::store::stored::ATTRIBUTES_BYTES;
 
-/// With this many holes, records seldom move while about as many are added as removed.
+/// The most holes (free places) in a size class. With this many, records seldom move while about as many are added as
+/// removed.
 const HOLES_MAX: usize = 64;
 
 /// There are hundreds of classes, so their holes are also bounded in bytes. Each may have one hole, however large.
 const HOLES_BYTES_MAX: usize = 32 << 10;
 
-/// A class with fewer pages is not worth a thread.
+/// In a bulk load, a thread prepares the next page of a size class only once the class has this many pages.
 const UNPREPARED_PAGES: usize = 2;
 
 /// For each record, this number of cache lines is loaded ahead. The processor itself prefetches the lines after
 /// them.
-const LINES: usize = 4;
+const PREFETCHED_LINES: usize = 4;
 
 /// Where a record is: the number of its page, and its place there.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -46,8 +47,8 @@ impl Address {
         Self(u32::try_from(page * PAGE_RECORDS + at).expect("a leader refuses more keys than `KEYS_MAX`"))
     }
 
-    /// For every [`AHEAD`]th address, those of its page down to the next such address. They are the next to move if
-    /// this one has.
+    /// For every [`AHEAD`]th address, those of its page down to the next such address. Their records are the next to
+    /// move after the record at this address.
     pub(super) fn next_to_move(self) -> impl Iterator<Item = Self> {
         let count = if self.at() % AHEAD == AHEAD - 1 { AHEAD as u32 - 1 } else { 0 };
         (self.0 - count..self.0).map(Self)
@@ -62,7 +63,7 @@ impl Address {
     }
 }
 
-/// A record that has another address now. The indexes must follow it.
+/// A record that has another address now. The indexes must be updated.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Moved {
     pub(super) from: Address,
@@ -87,8 +88,8 @@ impl Class {
         Self { page_places: page::places(number), holes_max, ..Self::default() }
     }
 
-    /// Page faults take almost half of a bulk load. So a class that grows in one has another thread make its next
-    /// page resident. If the process may start no thread, the faults happen here.
+    /// Page faults take almost half of a bulk load. So a class that grows during a bulk load has another thread make
+    /// its next page resident. If the process may start no thread, the faults happen here.
     fn new_page(&mut self, number: usize, prepares: bool) -> Page {
         let prepared = self.prepared_page();
         if prepares && self.pages.len() >= UNPREPARED_PAGES {
@@ -133,11 +134,11 @@ impl Records {
 
     /// Whether a record keeps its address if its key, value and attributes get `content_bytes` together.
     #[inline]
-    pub(super) fn stays(&self, address: Address, content_bytes: usize) -> bool {
+    pub(super) fn keeps_address(&self, address: Address, content_bytes: usize) -> bool {
         self.pages[address.page()].class() == page::class_by_size(content_bytes)
     }
 
-    /// The number of addresses that the pages take. One of wide cells uses only a part of its addresses.
+    /// The number of addresses that the pages take. A page of wide cells uses only a part of its addresses.
     pub(super) fn addresses(&self) -> u64 {
         self.pages.len() as u64 * PAGE_RECORDS as u64
     }
@@ -239,7 +240,7 @@ impl Records {
 
     /// Loads the start of these records' keys into the processor's caches.
     #[inline]
-    pub(super) fn look_at_keys(&self, addresses: impl Iterator<Item = Address>) {
+    pub(super) fn prefetch_keys(&self, addresses: impl Iterator<Item = Address>) {
         let first_bytes = addresses.filter_map(|address| self.memory(address).0.first());
         black_box(first_bytes.fold(0, |all, byte| all | byte));
     }
@@ -247,7 +248,7 @@ impl Records {
     /// Loads these records into the processor's caches.
     #[inline]
     pub(super) fn look_ahead(&self, addresses: impl Iterator<Item = Address>) {
-        addresses.for_each(|address| touch(self.memory(address).1, LINES * LINE_BYTES));
+        addresses.for_each(|address| touch(self.memory(address).1, PREFETCHED_LINES * LINE_BYTES));
     }
 
     #[inline]

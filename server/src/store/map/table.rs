@@ -29,21 +29,21 @@ const PART_KEYS: usize = 896;
 
 /// A part without free slots is split if it has at least this many keys. If it has fewer, deleted keys still
 /// occupy slots, and the part is rebuilt without them.
-const DIVIDED_KEYS: usize = PART_KEYS / 8 * 7;
+const SPLIT_KEYS_MIN: usize = PART_KEYS / 8 * 7;
 
-/// A part of the table: a small hash table. [`end_of`] extracts from a key's hash the number that selects the
+/// A part of the table: a small hash table. [`part_selector`] extracts from a key's hash the number that selects the
 /// key's part. The lowest bits of this number are the same for all keys of a part.
 #[derive(Debug, Default)]
 struct Part {
     keys: HashTable<Address>,
-    /// How many of the lowest bits of [`end_of`]'s result are the same for all keys of this part.
+    /// How many of the lowest bits of [`part_selector`]'s result are the same for all keys of this part.
     bits: u32,
 }
 
 #[derive(Debug)]
 pub(super) struct Table {
     parts: Vec<Part>,
-    /// Maps a key's hash to an index into `parts`. The lowest bits of [`end_of`]'s result are the position in
+    /// Maps a key's hash to an index into `parts`. The lowest bits of [`part_selector`]'s result are the position in
     /// this list, whose length is a power of two.
     places: Vec<u32>,
     len: usize,
@@ -88,7 +88,7 @@ impl Table {
 
     /// The number of the part for keys with this hash.
     fn part(&self, hash: u64) -> usize {
-        self.places[end_of(hash) & (self.places.len() - 1)] as usize
+        self.places[part_selector(hash) & (self.places.len() - 1)] as usize
     }
 
     #[inline(always)]
@@ -99,7 +99,7 @@ impl Table {
     /// The slot that probably has the key with this hash. This reads neither the slot nor a record, because the
     /// processor would have to wait for them.
     #[inline]
-    pub(super) fn guess(&self, hash: u64) -> Option<&Address> {
+    pub(super) fn probable_slot(&self, hash: u64) -> Option<&Address> {
         self.parts[self.part(hash)].keys.find(hash, |_| true)
     }
 
@@ -109,7 +109,7 @@ impl Table {
         while self.parts[self.part(hash)].is_full() {
             self.make_room(records, hash);
         }
-        self.place(records, hash, address);
+        self.insert_into_part(records, hash, address);
         self.len += 1;
         self.len_max = self.len_max.max(self.len);
     }
@@ -118,7 +118,7 @@ impl Table {
     #[inline(never)]
     pub(super) fn insert_all(&mut self, records: &Records, new: &[(u64, Address)]) {
         for (hash, _) in new {
-            black_box(self.guess(*hash));
+            black_box(self.probable_slot(*hash));
         }
         new.iter().for_each(|(hash, address)| self.insert(records, *hash, *address));
     }
@@ -130,7 +130,7 @@ impl Table {
         Some(found.remove().0)
     }
 
-    /// Follows a record that has moved. `hash` is that of its key.
+    /// Updates the address of a moved record. `hash` is the hash of its key.
     pub(super) fn follow(&mut self, hash: u64, Moved { from, to }: Moved) {
         let part = self.part(hash);
         *self.parts[part].keys.find_mut(hash, |address| *address == from).expect("the table has every key") =
@@ -138,7 +138,7 @@ impl Table {
     }
 
     #[inline(always)]
-    fn place(&mut self, records: &Records, hash: u64, address: Address) {
+    fn insert_into_part(&mut self, records: &Records, hash: u64, address: Address) {
         let (part, hashes) = (self.part(hash), &self.hashes);
         self.parts[part]
             .keys
@@ -162,24 +162,24 @@ impl Table {
     fn make_room(&mut self, records: &Records, hash: u64) {
         let part = self.part(hash);
         let full = std::mem::replace(&mut self.parts[part].keys, HashTable::with_capacity(PART_KEYS));
-        if full.len() >= DIVIDED_KEYS {
-            self.divide(part, end_of(hash));
+        if full.len() >= SPLIT_KEYS_MIN {
+            self.split_part(part, part_selector(hash));
         }
         #[cfg(test)]
         {
             self.moved += full.len();
         }
         // The records are all over the memory. Loading them first lets the processor wait for many at once.
-        records.look_at_keys(full.iter().copied());
+        records.prefetch_keys(full.iter().copied());
         for address in full {
-            self.place(records, self.hash(records.key(address)), address);
+            self.insert_into_part(records, self.hash(records.key(address)), address);
         }
     }
 
     /// Splits a part in two, by one more bit of the hash. The keys in whose hash that bit is set belong to
-    /// the new part, and the caller must move them there. `end` is the result of [`end_of`] for the hash of
+    /// the new part, and the caller must move them there. `end` is the result of [`part_selector`] for the hash of
     /// any key in the old part.
-    fn divide(&mut self, part: usize, end: usize) {
+    fn split_part(&mut self, part: usize, end: usize) {
         let bit = 1 << self.parts[part].bits;
         if bit == self.places.len() {
             self.places.extend_from_within(..);
@@ -218,7 +218,7 @@ fn hash_with(hashes: &RandomState, key: &[u8]) -> u64 {
 
 /// Returns the bits of a hash that select a part. They are from the middle of the hash, because the part's
 /// own hash table uses the bits at both ends.
-fn end_of(hash: u64) -> usize {
+fn part_selector(hash: u64) -> usize {
     (hash >> 24) as u32 as usize
 }
 

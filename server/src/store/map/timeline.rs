@@ -39,7 +39,7 @@ pub(super) struct Timeline {
     ends: BTreeMap<ExpiryKey, u32>,
     runs: Pool<SmallVec<[ExpiryKey; RUN_MAX]>>,
     len: usize,
-    /// Every write asks for this.
+    /// The earliest expiry. It is cached, because every write needs it.
     earliest: Option<Timestamp>,
 }
 
@@ -53,33 +53,33 @@ impl Timeline {
         self.earliest
     }
 
-    /// The places from `start` on, or all without it.
+    /// The expiries from `start` on, or all expiries if `start` is `None`.
     pub(super) fn ascending(&self, start: Option<ExpiryKey>) -> impl Iterator<Item = ExpiryKey> {
         let start = start.unwrap_or(ExpiryKey::FIRST);
         let places = self.ends.range(start..).flat_map(|(_, run)| &self.runs[*run]);
         places.copied().skip_while(move |place| *place < start)
     }
 
-    /// Adds a place that is new.
+    /// Adds an expiry, which must not be in the index yet.
     pub(super) fn insert(&mut self, place: ExpiryKey) {
         if self.ends.is_empty() {
             self.ends.insert(ExpiryKey::LAST, self.runs.insert(SmallVec::new()));
         }
-        self.sort_in(place);
+        self.insert_into_run(place);
         self.len += 1;
         self.earliest = Some(self.earliest.unwrap_or(Timestamp::MAX).min(place.deadline));
     }
 
-    /// Removes a place that is there.
+    /// Removes an expiry, which must be in the index.
     pub(super) fn remove(&mut self, place: ExpiryKey) {
         let (end, number) = self.run_for(place);
         let is_first = self.ends.first_key_value().is_some_and(|(first, _)| *first == end);
         let run = &mut self.runs[number];
         run.remove(run.binary_search(&place).expect("the index has every deadline"));
         self.len -= 1;
-        // The first run is about to expire, and the last one to be filled.
+        // The first and the last run may stay short: the first will soon expire, and the last will soon be filled.
         if run.is_empty() || run.len() < RUN_MIN && !is_first && end != ExpiryKey::LAST {
-            self.dissolve(end, number);
+            self.dissolve_run(end, number);
         }
         if is_first {
             self.earliest = self.ends.first_key_value().map(|(_, run)| self.runs[*run][0].deadline);
@@ -92,7 +92,7 @@ impl Timeline {
         (*end, *number)
     }
 
-    fn sort_in(&mut self, place: ExpiryKey) {
+    fn insert_into_run(&mut self, place: ExpiryKey) {
         let (_, number) = self.run_for(place);
         let run = &mut self.runs[number];
         run.insert(run.partition_point(|other| *other < place), place);
@@ -102,15 +102,15 @@ impl Timeline {
         }
     }
 
-    /// Removes a run, and leaves its places to a neighbour.
-    fn dissolve(&mut self, end: ExpiryKey, number: u32) {
+    /// Removes a run, and moves its expiries to a neighbouring run.
+    fn dissolve_run(&mut self, end: ExpiryKey, number: u32) {
         self.ends.remove(&end);
         if end == ExpiryKey::LAST
             && let Some((_, last)) = self.ends.pop_last()
         {
             self.ends.insert(end, last);
         }
-        self.runs.remove(number).into_iter().for_each(|place| self.sort_in(place));
+        self.runs.remove(number).into_iter().for_each(|place| self.insert_into_run(place));
     }
 
     #[cfg(test)]

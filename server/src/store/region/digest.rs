@@ -31,7 +31,7 @@ struct Bucket {
     sum: u32,
     /// For each seat, the last change that its region has to be sent.
     owed: [Position; REGIONS_MAX],
-    /// For each seat, whether the last comparison has found another sum.
+    /// For each seat, whether the last comparison found that the region in that seat has a different sum.
     differs: [bool; REGIONS_MAX],
 }
 
@@ -69,7 +69,8 @@ impl Digest {
         self.buckets.iter().flat_map(|bucket| bucket.sum.to_le_bytes()).collect()
     }
 
-    /// Compares with the digest of a region that had `merged` this one, and whose changes this one has.
+    /// Compares this digest with that of the region in `seat`. That region had merged this region's changes up to
+    /// `merged`, and this region has all of its changes.
     pub(super) fn compare(&mut self, seat: Seat, merged: Position, other: &[u8]) {
         let (seat, (sums, _)) = (usize::from(seat), other.as_chunks());
         for (bucket, sum) in self.buckets.iter_mut().zip(sums).filter(|_| sums.len() == BUCKETS) {
@@ -87,8 +88,8 @@ impl Digest {
     /// Regions of different releases compare their sums, so this function must never change.
     fn bucket_and_hash(&mut self, change: &Change<'_>) -> (&mut Bucket, u32) {
         /// 2⁶⁴ divided by the golden ratio. A CRC alone is linear, so the errors of similar keys could cancel.
-        const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-        let mix = |hash: u64, word: u64| (hash.rotate_left(32) ^ word).wrapping_mul(FACTOR);
+        const HASH_MIX_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+        let mix = |hash: u64, word: u64| (hash.rotate_left(32) ^ word).wrapping_mul(HASH_MIX_FACTOR);
         let of_key = mix(1, crc32c::crc32c(change.key).into());
         let hash = [change.stamp.time, change.stamp.writer, 0].into_iter().fold(of_key, mix);
         let bucket = &mut self.buckets[(of_key >> (u64::BITS - BUCKETS.ilog2())) as usize];

@@ -59,7 +59,8 @@ pub struct Region {
     is_upgraded: bool,
 }
 
-/// What only steps change. [`State`] explains most fields.
+/// The part of a region's state that only region steps in the log change, and writes do not. [`State`] explains most
+/// fields.
 #[derive(Debug, Serialize, Deserialize)]
 struct Standing {
     roster: Roster,
@@ -74,7 +75,7 @@ struct Standing {
     floor: Stamp,
 }
 
-/// What only the steps of an upgraded region change.
+/// The additional state of an upgraded region. Only region steps in the log change it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Links {
     conditions: Conditions,
@@ -85,21 +86,21 @@ struct Links {
 /// What a region knows of another, besides its [`Peer`]. The module `pages` explains sweeping and dropping.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Link {
-    /// The other's last change that this region has swept without merging it.
+    /// The other region's last change that this region has swept without merging it.
     pub(crate) swept: Position,
-    /// The most changes that the other has had when it read a parcel that this region took.
+    /// The most changes that the other region had when it read a parcel that this region took.
     read_at: Position,
-    /// No tombstone after this change of the other was dropped.
+    /// No tombstone after this change of the other region was dropped.
     dropped: Position,
-    /// The last change of this region that the other has swept.
+    /// The last change of this region that the other region has swept.
     acknowledged: Position,
-    /// By how much the other's clock was ahead in its last parcel; none if it has last sent a mere page.
+    /// By how much the other region's clock was ahead in its last parcel; none if it last sent a page instead.
     pub(crate) ahead_ms: Option<u64>,
-    /// When this region last heard that the other had merged more of its changes, or all.
+    /// When this region last heard that the other region had merged more, or all, of this region's changes.
     pub(crate) taken_at: Option<Timestamp>,
 }
 
-/// What each write changes.
+/// The region's counters, which each write to a shared key updates.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Counts {
     last: Position,
@@ -154,19 +155,20 @@ impl Region {
         if self.floor() > micros(now) + SKEW_MAX { self.floor() } else { micros(now) }
     }
 
-    /// One stamp from a wrong clock would otherwise turn those of all keys into counters.
+    /// The latest time in any stamp; 0 if the region is upgraded and that time is far ahead. Otherwise one stamp from a
+    /// wrong clock would make all later stamps count up from it.
     fn time_seen(&self, now: Timestamp) -> Micros {
         if self.is_upgraded && self.counts.time > self.present(now) + SKEW_MAX { 0 } else { self.counts.time }
     }
 
-    /// Whether a tombstone may go. One from a wrong clock stays until its time, as all writes must beat the floor.
-    /// Half the skew keeps the floor close to the next leader's clock, too.
+    /// Whether a tombstone may be removed. A tombstone from a wrong clock stays until its time, as all writes must beat
+    /// the floor. Half the skew keeps the floor close to the next leader's clock, too.
     fn may_forget(&self, stamp: &Stamp, now: Timestamp) -> bool {
         !self.is_upgraded || stamp.time <= self.present(now) + SKEW_MAX / 2
     }
 
-    /// Raises the floor to a tombstone that goes. Later writes include it only if the region `has_earlier_writes`, as
-    /// they would otherwise hide their conflicts with these.
+    /// Raises the floor to a tombstone that is being removed. Later writes include the tombstone only if the region
+    /// `has_earlier_writes`, as they would otherwise hide their conflicts with the earlier writes.
     fn raise_floor(&mut self, to: &Stamp, has_earlier_writes: bool) {
         let floor = self.standing.floor;
         let seen = if has_earlier_writes { floor.including(to) } else { floor };
@@ -202,7 +204,7 @@ impl Region {
 
     /// Whether the region may sweep a parcel of `sender`. Mere pages of a third region would be stale for ever.
     pub(crate) fn may_sweep(&self, sender: Occupant) -> bool {
-        self.others().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
+        self.other_seats().all(|seat| seat == usize::from(sender.seat) || self.gets_parcels(seat))
     }
 
     /// Whether the changes of the region in a seat arrive, but without the checks of a parcel.
@@ -224,13 +226,13 @@ impl Region {
         self.horizon_by(|seat| self.standing.peers[seat].confirmed)
     }
 
-    /// The same for a region whose memory is full.
+    /// Like `horizon`, for a region whose memory is full: the other regions need only have applied the deletes.
     pub(crate) fn swept_horizon(&self) -> Option<Position> {
         self.horizon_by(|seat| self.acknowledged(seat)).filter(|_| self.is_upgraded)
     }
 
     fn horizon_by(&self, of_seat: impl Fn(usize) -> Position) -> Option<Position> {
-        let horizon = self.others().map(of_seat).fold(self.last(), Position::min);
+        let horizon = self.other_seats().map(of_seat).fold(self.last(), Position::min);
         (self.counts.tombstones > 0 && horizon > self.tidied()).then_some(horizon)
     }
 
@@ -256,18 +258,18 @@ impl Region {
         State { roster: roster.clone(), own, stage, last, tombstones, conflicts, peers }
     }
 
-    /// Whether changes go to and come from this region.
+    /// Whether this region exchanges changes with the region `other`.
     pub fn knows(&self, other: Occupant) -> bool {
         self.stage() != Stage::Left && self.roster().has(other) && other != self.standing.own
     }
 
     /// The seats of the other regions.
-    fn others(&self) -> impl Iterator<Item = usize> {
+    fn other_seats(&self) -> impl Iterator<Item = usize> {
         let others = self.roster().regions().filter(|(other, _)| *other != self.standing.own);
         others.map(|(other, _)| other.seat.into())
     }
 
-    /// The change of the region in a seat up to which this one has applied its deletes.
+    /// The position up to which this region has applied the deletes of the region in `seat`.
     fn swept(&self, seat: usize) -> Position {
         match seat == usize::from(self.standing.own.seat) {
             true => self.last(),
@@ -275,7 +277,7 @@ impl Region {
         }
     }
 
-    /// The change of this region up to which that in a seat has applied its deletes.
+    /// The position up to which the region in `seat` has applied this region's deletes.
     fn acknowledged(&self, seat: usize) -> Position {
         self.links.seats[seat].acknowledged.max(self.standing.peers[seat].confirmed)
     }
@@ -352,7 +354,7 @@ impl Store {
     fn record(&mut self, counts: &mut Counts, key: &[u8], stamp: Stamp, from: Option<Occupant>) {
         let (twin, is_tombstone) = (twin_key(key), self.get(key).is_none());
         if let Some(position) = self.load(&twin) {
-            self.forget(counts, position);
+            self.forget_change(counts, position);
         }
         (counts.last, counts.time) = (counts.last + 1, counts.time.max(stamp.time));
         (counts.changes, counts.tombstones) =
@@ -363,7 +365,7 @@ impl Store {
         self.save(&change_key(counts.last), &change);
     }
 
-    fn forget(&mut self, counts: &mut Counts, position: Position) {
+    fn forget_change(&mut self, counts: &mut Counts, position: Position) {
         let key = change_key(position);
         let change: Change<'_> = self.load(&key).expect("each stamped key has its change");
         counts.digest.remove(&change);

@@ -27,7 +27,7 @@ impl Store {
         }
     }
 
-    /// Applies the step of the entry that was last passed to [`advance`](Store::advance).
+    /// Applies the step of the entry that was last passed to [`advance_applied`](Store::advance_applied).
     #[cold]
     #[deny(clippy::wildcard_enum_match_arm)]
     pub(in crate::store) fn apply_region_step(&mut self, step: &Step, now: Timestamp) -> Outcome {
@@ -67,7 +67,7 @@ impl Store {
             _ => unreachable!("the server is built with the same version of the protocol's crate"),
         };
         if own.stage() == Stage::Copying
-            && own.others().all(|seat| own.standing.peers[seat].caught_up_at.is_some())
+            && own.other_seats().all(|seat| own.standing.peers[seat].caught_up_at.is_some())
         {
             own.standing.stage = Stage::Serving;
         }
@@ -139,7 +139,7 @@ impl Store {
         self.walked += gone.len() as u64;
         for (position, key, stamp) in gone {
             if own.may_forget(&stamp, now) {
-                self.forget(&mut own.counts, position);
+                self.forget_change(&mut own.counts, position);
                 self.discard(&twin_key(&key));
                 own.raise_floor(&stamp, Some(position) <= confirmed);
             } else {

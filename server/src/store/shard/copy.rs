@@ -25,7 +25,8 @@ use crate::store::{Key, Store};
 /// A page ends with the key that brings it to this size. Small pages keep the target's iterations short.
 const PAGE_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 
-/// The same for a page of noted keys. These pages have to keep up with the writes.
+/// The size limit for a page of noted keys, which changed after the cursor passed them. These pages have to keep up
+/// with the writes.
 const NOTED_PAGE_BYTES: usize = if cfg!(test) { 256 } else { 512 << 10 };
 
 const _: () = assert!(NOTED_PAGE_BYTES + VALUE_BYTES_MAX + KEY_BYTES_MAX + 1024 < REQUEST_BYTES_MAX);
@@ -33,11 +34,12 @@ const _: () = assert!(NOTED_PAGE_BYTES + VALUE_BYTES_MAX + KEY_BYTES_MAX + 1024 
 /// The most keys that are examined for one page.
 const PAGE_EXAMINES: usize = 4096;
 
-/// From this much memory of notes on, they get every second page. Before, the walk comes first, so that busy keys
-/// are not copied again and again.
+/// Once the noted keys take this much memory, they get every second page. Until then, the cursor's keys come first, so
+/// that busy keys are not copied again and again.
 const NOTED_BYTES_URGENT: usize = if cfg!(test) { 256 } else { 8 << 20 };
 
-/// With more memory of notes the copy is given up. Its mover is gone, or too slow for so many slots.
+/// The copy is given up if the noted keys take more memory than this. The client that runs the move is then gone, or
+/// too slow for so many slots.
 const NOTED_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Debug)]
@@ -58,9 +60,10 @@ impl SlotCopy {
         self.last.id
     }
 
-    /// Returns false if the copy has to be given up.
+    /// Notes a changed key of the moving slots if the cursor has passed it. Returns false if the notes take too much
+    /// memory, so that the copy must be given up.
     #[inline(never)]
-    fn note(&mut self, key: &[u8]) -> bool {
+    fn note_changed_key(&mut self, key: &[u8]) -> bool {
         let is_passed = self.next.as_deref().is_none_or(|next| key < next);
         if is_passed && self.slots.has_key(key) && self.noted.insert(Key::from_slice(key)) {
             self.noted_bytes += note_bytes(key);
@@ -84,7 +87,7 @@ impl SlotCopy {
         }
     }
 
-    fn walk(&mut self, store: &Store) {
+    fn scan_next_keys(&mut self, store: &Store) {
         let Some(next) = self.next.take() else { return };
         for (at, item) in store.map.ascending(&next).enumerate() {
             // A full page still passes the keys that were written during the move. Otherwise a queue that grows faster
@@ -94,7 +97,7 @@ impl SlotCopy {
                 return self.next = Some(Key::from_slice(item.key));
             }
             if is_full {
-                self.note(item.key);
+                self.note_changed_key(item.key);
             } else if self.slots.has_key(item.key) {
                 self.last.push(&Copied { key: item.key, record: Some(item.record) });
             }
@@ -134,7 +137,7 @@ impl Store {
     /// Tells the copy that a key is about to change.
     #[inline]
     pub(in crate::store) fn note_for_copy(&mut self, key: &[u8]) {
-        if self.copy.as_mut().is_some_and(|copy| !copy.note(key)) {
+        if self.copy.as_mut().is_some_and(|copy| !copy.note_changed_key(key)) {
             self.end_copy();
         }
     }
@@ -164,7 +167,7 @@ impl Store {
             copy.last.bytes.clear();
             match copy.next {
                 Some(_) if copy.noted_bytes < NOTED_BYTES_URGENT || number.is_multiple_of(2) => {
-                    copy.walk(self)
+                    copy.scan_next_keys(self)
                 }
                 _ => copy.read_noted(self),
             }

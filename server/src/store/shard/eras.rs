@@ -27,10 +27,10 @@ pub(super) struct Era {
     pub(super) first: Index,
     /// What is added to the indexes of its entries.
     pub(super) offset: Index,
-    /// The slots that have come or gone.
+    /// The slots that the shard gained or lost when the era began.
     pub(super) changed: Slots,
-    /// The entry from which that counts for watches. Slots that come cannot change after their last page, so it
-    /// is that page's entry for them.
+    /// The entry from which the change of slots counts for watches. For gained slots it is the entry of their last
+    /// page, because their keys cannot change after that page.
     pub(super) watched_from: Index,
 }
 
@@ -49,12 +49,12 @@ impl Eras {
         index + self.list.iter().rfind(|era| era.first <= index).map_or(0, |era| era.offset)
     }
 
-    /// An entry, as clients are told it.
+    /// Converts an entry's position to the form that clients see, with its revision in place of its index.
     pub fn public(&self, Token { term, index }: Token) -> Token {
         Token { term: self.marks.map_or(term, |shard| shard::mark(term, shard)), index: self.revision(index) }
     }
 
-    /// The entry with the revision in a token. All that are too old to be known count as the start of the log.
+    /// The entry with the revision in a token. Revisions that are too old to be known count as the start of the log.
     pub(super) fn local(&self, token: Token) -> Token {
         let Some(at) = self.list.iter().rposition(|era| era.first + era.offset <= token.index) else {
             return Token::default();

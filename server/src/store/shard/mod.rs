@@ -153,7 +153,8 @@ impl Store {
         self.shard.is_none() || self.owns_each(write)
     }
 
-    /// This stands apart, so that the code of a write stays small in a cluster without shards.
+    /// Checks that the shard owns each key of a write. This function is not inlined, so that the code of a write stays
+    /// small in a cluster without shards.
     #[inline(never)]
     fn owns_each(&self, write: &Write<'_>) -> bool {
         write.steps().all(|step| self.owns(step.key))
@@ -169,7 +170,7 @@ impl Store {
         self.shard().map_or(index, |shard| shard.eras.revision(index))
     }
 
-    /// An applied entry, as clients are told it.
+    /// Converts the position of an applied entry to the form that clients see.
     #[inline]
     pub fn public(&self, token: Token) -> Token {
         self.shard().map_or(token, |shard| shard.eras.public(token))
@@ -181,7 +182,7 @@ impl Store {
     pub fn local(&self, token: Token) -> Option<Token> {
         let unmarked = Token { term: shard::unmark(token.term).0, ..token };
         match self.shard() {
-            // A follower of the first shard may not know yet that it is one.
+            // A follower of the first shard may not know yet that its cluster is a shard.
             None => Some(if shard::shard_of(token) == 1 { unmarked } else { token }),
             Some(own) if token == Token::default() || shard::shard_of(token) == own.id() => {
                 Some(own.eras.local(unmarked))
@@ -192,7 +193,7 @@ impl Store {
 
     /// The number of keys that are not reserved.
     pub fn application_keys(&self) -> u64 {
-        // Those of a region come first, and are too many to be counted here.
+        // The reserved keys of a region sort first, and are too many to be counted here.
         let others = Range { start: b"\0quorate\0s", end: RangeEnd::Prefix(user::RESERVED) };
         self.keys() - self.region_keys() - self.scan(&others).count() as u64
     }

@@ -1,4 +1,4 @@
-//! Applies the steps of [`Step`]. One whose conditions do not hold changes nothing.
+//! Applies the steps of [`Step`]. A step whose conditions do not hold changes nothing.
 
 use quorate_protocol::Index;
 use quorate_protocol::extension::{Event, ValueKind};
@@ -29,7 +29,7 @@ impl Store {
         page.keys().flatten().map(growth).fold(Growth::default(), Growth::and)
     }
 
-    /// Applies the step of the entry that was last passed to [`advance`](Store::advance).
+    /// Applies the step of the entry that was last passed to [`advance_applied`](Store::advance_applied).
     #[cold]
     pub(in crate::store) fn apply_step(&mut self, step: &Step) {
         let Some(mut shard) = self.shard.take().or_else(|| self.join(step)) else { return };
@@ -90,7 +90,7 @@ impl Store {
                 let is_next = *after == shard.standing.last_move && *to != own;
                 if is_next && shard.can_move(slots, *to) && shard.owned().covers(slots) {
                     shard.standing.last_move = revision;
-                    shard.begin(MoveId { from: own, number: revision }, *to, slots, secret);
+                    shard.begin_move(MoveId { from: own, number: revision }, *to, slots, secret);
                 }
             }
             Step::Expect { id, slots, secret } => {
@@ -98,7 +98,7 @@ impl Store {
                 let is_foreign = id.from != own && shard.owned().common(slots).is_empty();
                 if is_later && is_foreign && shard.can_move(slots, own) {
                     shard.standing.loaded = self.applied;
-                    shard.begin(*id, own, slots, secret);
+                    shard.begin_move(*id, own, slots, secret);
                 }
             }
             Step::Release { id, target, .. } if shard.is_source_of(*id) => self.release(shard, *target),
@@ -233,13 +233,14 @@ impl Shard {
         stays && !slots.is_empty() && self.moving().is_none() && !self.is_sweeping() && !self.is_restored()
     }
 
-    fn begin(&mut self, id: MoveId, to: ShardId, slots: &Slots, secret: &Secret) {
+    fn begin_move(&mut self, id: MoveId, to: ShardId, slots: &Slots, secret: &Secret) {
         self.standing.moving = Some(Move { id, to, slots: slots.clone(), pages: 0, ticket: None });
         self.standing.secret = *secret;
     }
 }
 
-/// The secret itself is shown only to administrators. A client that had it could make up a ticket with another revision.
+/// Derives a ticket's seal from a move's secret. The secret itself is shown only to administrators. A client that had
+/// it could make up a ticket with another revision.
 fn seal(secret: &Secret, revision: Index) -> [u8; 16] {
     let mut seal = [0; 16];
     blake3::Hasher::new().update(secret).update(&revision.to_le_bytes()).finalize_xof().fill(&mut seal);
