@@ -381,8 +381,8 @@ fn has_loopback(addresses: &[SocketAddr]) -> bool {
 
 /// Decides which failures to reach a replica are logged. The first failure is logged. After that, a failure
 /// with a new reason is logged only after a pause, which doubles with each logged failure. The same reason is
-/// logged again only after ten minutes ([`SAME_REASON_PAUSE`](Self::SAME_REASON_PAUSE)), because a replica may be down for
-/// days.
+/// logged again only after ten minutes ([`SAME_REASON_PAUSE`](Self::SAME_REASON_PAUSE)), because a replica may be
+/// down for days.
 #[derive(Default)]
 pub(crate) struct Complaints {
     last: Option<(Time, String)>,
