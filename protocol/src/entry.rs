@@ -44,7 +44,7 @@ const SETTLE: u8 = 6;
 /// The second payload byte of an entry with [`extension::Payload::Write`].
 const TIMED_WRITE: u8 = 0;
 
-/// The same for an [`extension::Payload::Expire`].
+/// The second payload byte of an entry with [`extension::Payload::Expire`].
 const EXPIRE: u8 = 1;
 
 /// The second payload byte of an entry with [`extension::Payload::Shard`].

@@ -1,4 +1,4 @@
-//! A node's own judgement of what keeps it from being well.
+//! The problems that a node reports about itself and its links.
 
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +81,7 @@ pub enum ProblemKind {
     CheckpointFails = 21,
     /// One cluster has taken over from another, and nodes of both run.
     SplitBrain = 22,
-    /// A kind of a later release.
+    /// A kind of problem that only a later release knows.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]
     Other = 7,

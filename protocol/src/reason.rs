@@ -72,7 +72,7 @@ const PHRASES: [(&str, Reason); 18] = [
     ("one write can change the deadlines of at most ", Reason::TooLarge),
     ("a connection can have * watches", Reason::TooManyWatches),
     ("a connection has up to * watches", Reason::TooManyWatches), // Release 0.1.0.
-    // These travel as variants. They become text when a client says where they have happened.
+    // The following refusals are sent as enum variants. They become text when a client adds where they have happened.
     ("the leader accepts no writes: the memory is at its limit", Reason::MemoryFull),
     ("the leader accepts no writes: the disk is full", Reason::DiskFull),
     ("the changes after entry * are no longer kept", Reason::HistoryLost),

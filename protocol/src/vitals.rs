@@ -45,27 +45,27 @@ pub struct Vitals {
     pub ceiling: Rank,
     /// The nodes that could not vote for the sender.
     pub not_voting: NodeSet,
-    /// The nodes that would not store its entries.
+    /// The nodes that would not store the sender's entries.
     pub not_storing: NodeSet,
-    /// The nodes that would store them late.
+    /// The nodes that would store the sender's entries late.
     pub slow: NodeSet,
-    /// The nodes to which it has sent clearly faster than its leader does.
+    /// The nodes to which the sender has sent clearly faster than its leader does.
     pub tested: NodeSet,
-    /// The leader whose messages take far too long to reach it.
+    /// The leader whose messages take far too long to reach the sender.
     pub clogged_leader: Option<NodeId>,
-    /// The bytes per second that it gets from its leader, if it knows them.
+    /// The bytes per second that the sender gets from its leader, if known.
     pub load: Option<u64>,
-    /// Whether it leads, and writes are late or refused.
+    /// Whether the sender leads, and writes are late or refused.
     pub is_overloaded: bool,
-    /// The rank with which it may go on leading, and the load at which it got that excuse.
+    /// The rank with which the sender may go on leading, and the load at which that exception was made.
     pub excuse: Option<(Rank, u64)>,
-    /// How long its recent syncs took.
+    /// How long the sender's recent disk syncs took.
     pub sync: Duration,
-    /// Its memory limit.
+    /// The sender's memory limit.
     pub memory_bytes_max: u64,
-    /// Whether it has reached that limit.
+    /// Whether the sender has reached its memory limit.
     pub is_memory_full: bool,
-    /// The bytes of data for which its disk has room, if it knows them.
+    /// The bytes of data for which the sender's disk has room, if known.
     pub data_bytes_max: Option<u64>,
 }
 
@@ -75,26 +75,26 @@ pub struct Vitals {
 pub struct Timings {
     /// How well the node would lead.
     pub rank: Rank,
-    /// How long its recent syncs took; zero if there were none.
+    /// How long the node's recent disk syncs took; zero if there were none.
     pub sync: Duration,
     /// How long its slowest recent write took to commit, with its wait for the log; zero unless the node leads.
     pub commit: Duration,
-    /// Its links to the connected members.
+    /// The timings of the node's links to the connected members.
     #[serde(deserialize_with = "bounded::<_, _, { limits::REPLICAS_MAX as usize }>")]
     pub links: Vec<LinkTimings>,
-    /// Its disk space.
+    /// The node's disk space.
     pub space: DiskSpace,
-    /// What matters for a move of slots.
+    /// The node's use of memory and disk, which is checked before slots move.
     pub usage: Usage,
 }
 
-/// What a node's keys take, and how they are written.
+/// How much memory and disk space a node's keys take, and how they are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
     /// The memory of the keys, without the room that deleted ones have left.
     pub memory_bytes: u64,
-    /// Their size in a checkpoint.
+    /// The size of the keys and values in a checkpoint.
     pub disk_bytes: u64,
     /// The size above which the disk counts as too small; `None` if the disk does not say.
     pub disk_bytes_max: Option<u64>,
@@ -108,11 +108,11 @@ pub struct Usage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DiskSpace {
-    /// What is free; `None` if the disk does not say.
+    /// The free disk space; `None` if the disk does not report it.
     pub free_bytes: Option<u64>,
-    /// What is free, plus the node's log and checkpoints.
+    /// The free disk space, plus the size of the node's log and checkpoints.
     pub usable_bytes: Option<u64>,
-    /// What should be usable for the present data.
+    /// The usable disk space that the node's present data needs.
     pub needed_bytes: u64,
     /// The checkpoints that have failed since the node has started.
     pub failed_checkpoints: u64,

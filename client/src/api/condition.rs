@@ -212,14 +212,14 @@ impl Future for Conditional<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.0
-            .running(|write| Box::pin(async move { write.run(|reply| verdict(&write, reply)).await }))
+            .running(|write| Box::pin(async move { write.run(|reply| condition_result(&write, reply)).await }))
             .as_mut()
             .poll(cx)
     }
 }
 
 /// Says whether the conditions of a write held; none if the reply does not fit the write.
-fn verdict(write: &WriteParameters<'_>, reply: Reply) -> Option<Result<Written, Unmet>> {
+fn condition_result(write: &WriteParameters<'_>, reply: Reply) -> Option<Result<Written, Unmet>> {
     let (written, value) = match reply {
         Reply::Found(found) => (found.0, Some(found.1)),
         reply => (reply.into_written()?, None),

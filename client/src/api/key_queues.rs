@@ -40,7 +40,7 @@ impl<T> Queue<T> {
     }
 }
 
-/// An update's place in its queue. Dropping it calls the next update.
+/// An update's place in its queue. Dropping the ticket lets the next update run.
 pub(super) struct Ticket<'a, T> {
     queues: &'a KeyQueues<T>,
     key: &'a [u8],
@@ -72,11 +72,11 @@ impl<T: Clone> Ticket<'_, T> {
                 if queue.called >= self.number { Poll::Ready(()) } else { Poll::Pending }
             })
         });
-        within(Timer::after(patience), turn).await.is_some() || self.pass(before)
+        within(Timer::after(patience), turn).await.is_some() || self.skip_stalled_updates(before)
     }
 
-    /// Calls this update and all before it, if the queue is still at `stalled`.
-    fn pass(&self, stalled: u64) -> bool {
+    /// Lets this update and all earlier ones run, if the queue is still at ticket `stalled`.
+    fn skip_stalled_updates(&self, stalled: u64) -> bool {
         let earlier = self.queue(|queue| {
             (queue.called == stalled).then(|| {
                 queue.called = self.number;
@@ -103,7 +103,7 @@ impl<T: Clone> Ticket<'_, T> {
 
     /// Tells later updates what this one has read or written. Those that change nothing, or have no time left, then
     /// end without a round trip, and do not hold up the rest.
-    pub(super) fn hand_on(&self, sent: Instant, value: T) {
+    pub(super) fn share_known_value(&self, sent: Instant, value: T) {
         self.queue(|queue| queue.known = Some((sent, value)));
     }
 }

@@ -190,12 +190,12 @@ impl<'a> Parameters<'a, Lookup> for GetParameters<'a> {
     }
 
     fn general_path(self, open_call: OpenCall<'a>, begun: Begun<'a>) -> CallFuture<'a, Lookup> {
-        Box::pin(async move { self.go_on(&open_call, begun).await })
+        Box::pin(async move { self.run_general_path(&open_call, begun).await })
     }
 }
 
 impl GetParameters<'_> {
-    async fn go_on(&self, open_call: &OpenCall<'_>, begun: Begun<'_>) -> Result<Lookup, Error> {
+    async fn run_general_path(&self, open_call: &OpenCall<'_>, begun: Begun<'_>) -> Result<Lookup, Error> {
         if begun.is_some() || self.core.routing.router.is_plain() {
             match self.run_at(&self.core.shared, self.consistency, open_call.deadline, begun).await {
                 Err(error) if error.is_moved() => {}

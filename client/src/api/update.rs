@@ -74,7 +74,7 @@ impl Client {
         while !ticket.wait(left().min(patience / 2)).await {
             check_time(Duration::ZERO)?;
         }
-        // What the update before or a failed condition has told of the key, which saves a read.
+        // The key's value, if the previous update or a failed condition has revealed it. That saves a read.
         let mut told = ticket.known_since(began);
         let mut losses = 0;
         loop {
@@ -83,7 +83,7 @@ impl Client {
                 None => {
                     let sent = Instant::now();
                     let read = self.get(key).consistency(Consistency::Linearizable).deadline(left()).await?;
-                    ticket.hand_on(sent, read.value.clone());
+                    ticket.share_known_value(sent, read.value.clone());
                     read.value
                 }
             };
@@ -99,17 +99,17 @@ impl Client {
             let unmet = match write.only_if(key, Condition::of(&old)).deadline(left()).await? {
                 Ok(written) => {
                     let value = |new: &V| Value { revision: written.revision(), value: new.as_ref().into() };
-                    ticket.hand_on(sent, new.as_ref().map(value));
+                    ticket.share_known_value(sent, new.as_ref().map(value));
                     ticket.note_write_time(sent.elapsed());
                     return Ok(new);
                 }
                 Err(unmet) => unmet,
             };
-            // Pauses grow, so that few updates race. They end with the patience, so that old ones beat new ones.
+            // Pauses grow, so that few updates race. They stop after `patience`, so that old updates beat new ones.
             let pause = (sent.elapsed() * (4_u32.pow(losses.min(9)) - 1)).mul_f64(fastrand::f64());
             let pause = pause.min(match began.elapsed() {
                 age if age < 2 * patience => patience.saturating_sub(age),
-                // Its rivals are old, too, and all would race in every round.
+                // The competing updates are old, too. Without a pause, all would race in every round.
                 _ => (patience / 4).mul_f64(fastrand::f64()),
             });
             losses += 1;
@@ -207,7 +207,7 @@ pub async fn write_batches<'a, T>(
     join_all(writes).await.into_iter().flatten().collect()
 }
 
-/// The items of each group keep their order.
+/// Groups items by the result of `group`. The items of each group keep their order.
 fn grouped<'a, T, G: Ord>(
     items: impl IntoIterator<Item = &'a T>,
     group: impl Fn(&T) -> G,

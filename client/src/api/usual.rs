@@ -47,14 +47,14 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
         Self { first: None, stage: Stage::Setup(parameters) }
     }
 
-    /// Does nothing once the call has begun, as every try must send the same.
+    /// Changes the call's parameters. Does nothing once the call has begun, as every try must send the same request.
     pub(super) fn change(&mut self, change: impl FnOnce(&mut P)) {
         if self.first.is_none() {
             self.stage.change(change);
         }
     }
 
-    /// Returns what was set up. Panics if the call has begun.
+    /// Returns the call's parameters. Panics if the call has begun.
     pub(super) fn into_setup(self) -> P {
         if self.first.is_none() { self.stage } else { Stage::Taken }.into_setup()
     }
@@ -73,11 +73,11 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
                 Err(error) => return self.end(Err(error)),
             };
             if !core.routing.router.is_plain() {
-                return self.go_on(open_call, None, cx);
+                return self.take_general_path(open_call, None, cx);
             }
             match parameters.first_try(open_call.deadline, cx.waker()) {
                 Ok(first) => self.first = Some((first, open_call)),
-                Err(begun) => return self.go_on(open_call, begun, cx),
+                Err(begun) => return self.take_general_path(open_call, begun, cx),
             }
             return Poll::Pending;
         };
@@ -91,13 +91,13 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
             Err(answer) => {
                 let (first, open_call) = self.first.take().expect("it has just answered");
                 let call = first.into_call(&core.shared, open_call.deadline, answer);
-                self.go_on(open_call, Some(call), cx)
+                self.take_general_path(open_call, Some(call), cx)
             }
         }
     }
 
     #[inline(never)]
-    fn go_on(
+    fn take_general_path(
         &mut self,
         open_call: OpenCall<'a>,
         begun: Begun<'a>,
@@ -106,7 +106,8 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
         self.stage.running(|parameters| parameters.general_path(open_call, begun)).as_mut().poll(cx)
     }
 
-    /// The application may keep a call that has ended. Later writes and `close` must not wait for it.
+    /// Frees the call's resources now. The application may keep an ended call, which must not hold up writes or
+    /// `close`.
     #[inline]
     fn end(&mut self, result: Result<T, Error>) -> Poll<Result<T, Error>> {
         self.first = None;

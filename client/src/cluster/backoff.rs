@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::{NodeId, NodeSet};
 
-const FIRST: Duration = Duration::from_millis(2);
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 /// The pauses between retries. Each is twice as long as the one before, up to a maximum. Each is then
 /// shortened at random, by up to a half, so that clients do not all retry at the same time.
@@ -20,7 +20,7 @@ impl Backoff {
     }
 
     pub(crate) fn next_pause(&mut self) -> Duration {
-        let full = FIRST.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
+        let full = FIRST_PAUSE.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
         self.tries += 1;
         full.mul_f64(0.5 + fastrand::f64() / 2.0)
     }
@@ -32,7 +32,7 @@ impl Backoff {
 
 /// The pause after a refusal for overload: as long as the call has `taken` so far, and at random up to a half more.
 /// So the pauses double, and a request that has waited for long in vain is not sent again soon.
-pub(crate) fn after_overload(taken: Duration) -> Duration {
+pub(crate) fn pause_after_overload(taken: Duration) -> Duration {
     taken.clamp(Duration::from_millis(20), Duration::from_secs(1)).mul_f64(1.0 + fastrand::f64() / 2.0)
 }
 
@@ -50,9 +50,9 @@ impl Pauses {
         Self { backoff: Backoff::new(pause_max), immediate_left: servers, named: NodeSet::default() }
     }
 
-    /// Notes that a server has named a leader. If that is news, the call has one more try without a pause, and
-    /// its pauses begin again. Each node is news only once, as servers may name each other.
-    pub(crate) fn is_news(&mut self, leader: NodeId) -> bool {
+    /// Notes that a server has named a leader, and returns whether that leader is new to the call. If so, the next try
+    /// needs no pause, and the backoff is reset. Each node is new only once, as servers may name each other.
+    pub(crate) fn note_named_leader(&mut self, leader: NodeId) -> bool {
         let is_news = !self.named.contains(leader);
         if is_news {
             self.named.insert(leader);
@@ -82,7 +82,7 @@ mod tests {
     fn pauses_grow_and_are_bounded() {
         let mut backoff = Backoff::new(PAUSE_MAX);
         let pauses: Vec<_> = (0..40).map(|_| backoff.next_pause()).collect();
-        assert!(pauses[0] >= FIRST / 2 && pauses[0] <= FIRST);
+        assert!(pauses[0] >= FIRST_PAUSE / 2 && pauses[0] <= FIRST_PAUSE);
         assert!(pauses[20..].iter().all(|pause| *pause >= PAUSE_MAX / 2 && *pause <= PAUSE_MAX));
     }
 
@@ -90,11 +90,11 @@ mod tests {
     fn a_leader_that_is_named_for_the_first_time_ends_the_pauses() {
         let [old, new] = [1, 2].map(|node| NodeId::try_from(node).unwrap());
         let mut pauses = Pauses::new(PAUSE_MAX, 3);
-        assert!(pauses.is_news(old));
+        assert!(pauses.note_named_leader(old));
         assert!((0..20).map(|_| pauses.next(true)).max().unwrap() >= PAUSE_MAX / 2);
-        assert!(pauses.is_news(new));
+        assert!(pauses.note_named_leader(new));
         assert_eq!(pauses.next(true), Duration::ZERO);
-        assert!(!pauses.is_news(old) && !pauses.is_news(new));
-        assert!((FIRST / 2..=FIRST).contains(&pauses.next(true)));
+        assert!(!pauses.note_named_leader(old) && !pauses.note_named_leader(new));
+        assert!((FIRST_PAUSE / 2..=FIRST_PAUSE).contains(&pauses.next(true)));
     }
 }

@@ -27,7 +27,7 @@ const TIMEOUT_MIN: Duration = Duration::from_nanos(1);
 const CONNECTING_MIN: Duration = Duration::from_millis(100);
 
 /// The longest time for which a replica is asked to wait for an entry, if another one may have it.
-const BRIEF_MAX: Duration = Duration::from_secs(10);
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The time until which a call waits.
 #[derive(Clone, Copy, Debug)]
@@ -74,11 +74,11 @@ impl Deadline {
     }
 
     /// Until when the call waits for a connection. The attempt to connect goes on afterwards, so nothing is lost.
-    pub(crate) fn of_connecting(&self) -> Instant {
+    pub(crate) fn connect_deadline(&self) -> Instant {
         self.looked_at() + (self.left.min(self.timeout) / 2).max(CONNECTING_MIN).min(self.left)
     }
 
-    /// Whether only the time is left that the server was not told. A request would be sent in vain now.
+    /// Whether the earlier deadline that the server was given has passed. Another try would come too late.
     pub(crate) fn is_in_margin(&self) -> bool {
         self.left <= (self.timeout / 16).min(MARGIN_MAX) + Duration::from_millis(1)
     }
@@ -86,13 +86,13 @@ impl Deadline {
     /// Returns the deadline that the client tells the server, in milliseconds from now. It is a little shorter than the
     /// time that is left, so that the server's answer comes in time. Only a write that waits for copies has a
     /// `commit_time`: what a commit has taken before. Its larger margin must not cut the commit short.
-    pub(crate) fn told_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
+    pub(crate) fn server_deadline_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
         let us = |time: Duration| time.as_micros() as u64;
         let left = us(self.left);
         let usual = left - (left / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left / 4);
         let told = match commit_time {
             Some(commit) => (left - (left / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual),
-            None if self.is_brief => (left / 2).min(us(BRIEF_MAX)),
+            None if self.is_brief => (left / 2).min(us(REPLICA_WAIT_MAX)),
             None => usual,
         };
         u32::try_from(told / 1000).unwrap_or(u32::MAX).max(1)
@@ -116,7 +116,7 @@ mod tests {
     fn connecting_takes_half_of_what_is_left_down_to_a_bound() {
         let deadlines = [2000, 300, 150, 100, 40].map(|ms| Deadline::after(Duration::from_millis(ms)));
         assert_eq!(
-            deadlines.map(|its| (its.of_connecting() - its.looked_at()).as_millis()),
+            deadlines.map(|its| (its.connect_deadline() - its.looked_at()).as_millis()),
             [1000, 150, 100, 100, 40]
         );
     }
@@ -125,7 +125,7 @@ mod tests {
     fn the_server_is_told_less_than_the_caller_waits() {
         let told = |ms, copies: bool| {
             Deadline::after(Duration::from_millis(ms))
-                .told_ms(Duration::ZERO, copies.then_some(Duration::ZERO))
+                .server_deadline_ms(Duration::ZERO, copies.then_some(Duration::ZERO))
         };
         assert_eq!([2000, 80, 8, 0].map(|ms| told(ms, false)), [1900, 75, 7, 1]);
         assert_eq!([60_000, 2000, 80, 8, 0].map(|ms| told(ms, true)), [59_500, 1500, 60, 6, 1]);

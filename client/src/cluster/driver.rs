@@ -63,8 +63,8 @@ impl Future for Driver {
         // Set the waker first, so that everything woken or spawned from here on wakes the driver.
         this.tasks.driver.set(cx.waker());
         this.running.append(&mut lock(&this.tasks.new));
-        this.running.retain_mut(|task| !task.is_over());
-        if this.last.is_over() { Poll::Ready(()) } else { Poll::Pending }
+        this.running.retain_mut(|task| !task.poll_if_woken());
+        if this.last.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
@@ -133,7 +133,7 @@ impl Task {
     }
 
     /// Polls the task if it was woken. Returns whether it has finished.
-    fn is_over(&mut self) -> bool {
+    fn poll_if_woken(&mut self) -> bool {
         let is_woken = self.task_waker.was_woken.swap(false, Ordering::AcqRel);
         is_woken && self.future.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready()
     }
@@ -176,7 +176,7 @@ mod tests {
     fn only_a_task_that_was_woken_is_polled_and_one_that_wakes_itself_is_again() {
         let (busy, idle) = (Arc::new(Probe::default()), Arc::new(Probe::default()));
         let mut tasks = [busy.task(), idle.task()];
-        let mut round = || tasks.iter_mut().for_each(|task| assert!(!task.is_over()));
+        let mut round = || tasks.iter_mut().for_each(|task| assert!(!task.poll_if_woken()));
         round();
         assert_eq!((busy.polls(), idle.polls()), (1, 1), "a new task is polled");
         for polls in 2..5 {
@@ -194,12 +194,12 @@ mod tests {
         let driver = Arc::new(DriverWaker::default());
         driver.set(&Waker::from(count.clone()));
         let mut task = Task::new(std::future::pending(), driver);
-        assert!(!task.is_over());
+        assert!(!task.poll_if_woken());
         for wakes in 1..4 {
             task.waker.wake_by_ref();
             task.waker.wake_by_ref();
             assert_eq!(count.0.load(Ordering::Relaxed), wakes);
-            assert!(!task.is_over());
+            assert!(!task.poll_if_woken());
         }
     }
 

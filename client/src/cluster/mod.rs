@@ -1,4 +1,4 @@
-//! What talks to one cluster.
+//! The part of the client that talks to one cluster.
 //!
 //! [`call`] runs a call. [`retry`] decides whether it may be sent again, [`route`] decides where to, [`session`]
 //! numbers the writes, and a [`link`] owns a connection. [`shared`] holds them together, and the [`driver`] runs

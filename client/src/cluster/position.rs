@@ -10,19 +10,19 @@ use quorate_protocol::request::{Consistency, Operation, Token};
 use crate::cluster::call::{Call, Policy};
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::shared::{PROBE, PROBE_KEY, Shared};
+use crate::cluster::shared::{PROBE_TIMEOUT, PROBE_KEY, Shared};
 use crate::model::lock;
 use crate::model::reply::Reply;
 
-/// The least time between two questions for the watches at stale replicas.
-const QUESTION_PAUSE: Duration = Duration::from_millis(250);
+/// The least time between two requests for the leader's commit index on behalf of watches at stale replicas.
+const LEADER_QUERY_PAUSE: Duration = Duration::from_millis(250);
 
 /// How far the log was committed when the client last asked the leader. A replica that has applied less is
 /// behind. All watches of the client share this value, so the leader is asked only once for all of them.
 #[derive(Default)]
 pub(crate) struct LeaderPosition {
     state: Mutex<State>,
-    /// Is told when a question has ended.
+    /// Wakes waiting tasks when a request for the leader's commit index has ended.
     answered: Changes,
 }
 
@@ -58,29 +58,29 @@ impl LeaderPosition {
 /// Returns the commit index that the leader has last reported; 0 if it is not known. If the leader was last
 /// asked long ago, also starts a background task that asks again.
 pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
-    maybe_ask(shared, shared.settings.nodes_pause);
+    refresh_commit_index_if_due(shared, shared.settings.nodes_pause);
     shared.leader_position.committed().index
 }
 
-/// Waits until the next question to the leader has ended, and returns whether a leader has answered it.
+/// Waits until the next request for the commit index has ended, and returns whether a leader has answered it.
 pub(crate) async fn has_leader(shared: &Arc<Shared>) -> bool {
     let mut answered = shared.leader_position.answered.listen();
     loop {
-        maybe_ask(shared, QUESTION_PAUSE);
-        if within(Timer::after(QUESTION_PAUSE), &mut answered).await.is_some() {
+        refresh_commit_index_if_due(shared, LEADER_QUERY_PAUSE);
+        if within(Timer::after(LEADER_QUERY_PAUSE), &mut answered).await.is_some() {
             return shared.leader_position.committed().index > 0;
         }
     }
 }
 
-fn maybe_ask(shared: &Arc<Shared>, pause: Duration) {
+fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
     if shared.leader_position.is_due(pause) {
         let asking = shared.clone();
         // The call may first have to look up the leader's address and connect. Each of these steps may take
         // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
         // limit `nodes_pause` makes the call end before the leader is asked again.
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
-        let deadline = Deadline::after(PROBE.saturating_add(connecting).min(shared.settings.nodes_pause));
+        let deadline = Deadline::after(PROBE_TIMEOUT.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {
             let mut call = Call::new(&asking, deadline, Policy::Brief);
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };

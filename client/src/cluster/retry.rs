@@ -258,7 +258,7 @@ impl Attempts {
         if let Refusal::Session(error) = refusal {
             return self.refused_by_session(error);
         }
-        // For a write this is its result in the session, so no earlier try has happened, and none will.
+        // The session records "moved" as the write's result, so no earlier try has happened, and none will.
         if refusal.is_moved() {
             return RetryDecision::Fail(Error::Refused(refusal));
         }
@@ -303,7 +303,7 @@ impl Attempts {
     }
 
     fn retry(&mut self, error: Error) -> RetryDecision {
-        let replaces = |best: &Error| usefulness(best) <= usefulness(&error) && !points_back(&error, best);
+        let replaces = |best: &Error| usefulness(best) <= usefulness(&error) && !redirects_to_unreachable(&error, best);
         if self.best_error.as_deref().is_none_or(replaces) {
             self.best_error = Some(error.into());
         }
@@ -322,8 +322,8 @@ fn usefulness(error: &Error) -> u8 {
     }
 }
 
-/// Whether `error` only points to a leader of which `earlier` says why it cannot be reached.
-fn points_back(error: &Error, earlier: &Error) -> bool {
+/// Whether `error` only redirects to a leader that the `earlier` error reports as unreachable.
+fn redirects_to_unreachable(error: &Error, earlier: &Error) -> bool {
     match (error, earlier) {
         (Error::Refused(Refusal::NotLeader { leader: Some(leader) }), Error::Unreachable(why)) => {
             is_failure_at(&leader.address, why)

@@ -181,17 +181,17 @@ impl State {
 
 impl Opening {
     /// Notes an error of one attempt to open the session. Another attempt follows.
-    pub(crate) fn has_met(&self, error: Error) {
+    pub(crate) fn note_attempt_error(&self, error: Error) {
         *lock(&self.met) = Some(error);
     }
 
     /// Returns the last error in opening the session, for writes that run out of time while they wait for it.
-    pub(crate) fn met(&self) -> Option<Error> {
+    pub(crate) fn last_attempt_error(&self) -> Option<Error> {
         lock(&self.met).clone()
     }
 
     /// Notes the error with which the opening ends.
-    pub(crate) fn has_failed(&self, error: Error) {
+    pub(crate) fn note_final_error(&self, error: Error) {
         self.failure.set(error).expect("it ends once");
     }
 

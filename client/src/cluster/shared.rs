@@ -26,7 +26,7 @@ use crate::model::settings::Settings;
 
 /// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
 /// less than the time between two probes.
-pub(super) const PROBE: Duration = Duration::from_secs(2);
+pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The key that a client reads to find out how far a node has applied the log. It never exists, and every
 /// client may read it.
@@ -88,7 +88,7 @@ impl Drop for EndingTask {
 }
 
 impl Shared {
-    /// Creates all that talks to one cluster, and the driver that has to run it.
+    /// Creates the client's state for one cluster, and the driver that runs its connections.
     pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
         let route = Route::new(&settings.servers, settings.discovers)
             .of_cluster(settings.cluster_id)
@@ -112,7 +112,8 @@ impl Shared {
         (Handle { shared }, driver)
     }
 
-    /// Creates all that talks to another cluster, with changed settings. It ends with this one at the latest.
+    /// Creates the client's state for another cluster, with changed settings. The driver of `self` runs its
+    /// connections.
     pub(crate) fn start_beside(&self, change: impl FnOnce(Settings) -> Settings) -> Handle {
         let (handle, driver) = Self::start(change(Settings::clone(&self.settings)));
         self.spawn(driver);
@@ -239,7 +240,7 @@ impl Shared {
                 true => Operation::Get { consistency: Consistency::Session(needed), key: PROBE_KEY },
                 false => Operation::Ping,
             };
-            let is_back = match link.exchange(&operation, Deadline::after(PROBE)).await {
+            let is_back = match link.exchange(&operation, Deadline::after(PROBE_TIMEOUT)).await {
                 Ok(Answer::Refused(_)) => !was_behind,
                 // Any reply shows that the server is available. A probe that had to connect first ends
                 // without a reply. That does no harm, because a server that accepts a connection counts as
@@ -247,14 +248,14 @@ impl Shared {
                 answer => matches!(answer, Ok(Answer::Reply(_))),
             };
             if is_back {
-                shared.mark_back(&link);
+                shared.mark_available(&link);
             }
         });
     }
 
     /// Sends a request over a connection of its own, which is closed afterwards. Otherwise every client that only
     /// watches would permanently take one of the leader's limited connections.
-    pub(crate) async fn ask_briefly(
+    pub(crate) async fn ask_on_new_connection(
         self: &Arc<Self>,
         server: &Arc<Link>,
         question: &impl Outgoing,
@@ -291,10 +292,10 @@ impl Shared {
     /// Asks the leader which nodes the cluster has. If the leader does not answer, for example because it has
     /// no room for another connection, asks all other servers.
     async fn ask_for_nodes(self: &Arc<Self>) {
-        let informants = lock(&self.servers).route.informants();
+        let informants = lock(&self.servers).route.servers_to_ask_for_nodes();
         for server in &informants {
             if let Ok(welcome) = link::ask_for_welcome(server, &self.settings).await
-                && self.route(|route| route.learned(&welcome)) == Ok(true)
+                && self.route(|route| route.note_reported_nodes(&welcome)) == Ok(true)
             {
                 return;
             }
@@ -375,7 +376,7 @@ impl Shared {
                 // Behind a load balancer, the next connection may lead to the leader.
                 let is_balanced = |route: &mut Route, at| {
                     leader.as_ref().is_some_and(|leader| {
-                        route.turns_back_to(at)
+                        route.retry_via_load_balancer(at)
                             || *link.address == *leader.address && route.met_instead_of(leader).is_some()
                     })
                 };
@@ -408,7 +409,8 @@ impl Shared {
         }
     }
 
-    /// Tells the route what a link's server has just shown, with one of its methods such as [`Route::avoid`].
+    /// Records the state of a link's server by calling `shown`, a method such as [`Route::avoid`], with the current
+    /// time.
     pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, shown: fn(&mut Route, usize, Instant)) {
         self.note(link, |route, at| shown(route, at, Instant::now()));
     }
@@ -419,13 +421,13 @@ impl Shared {
     }
 
     /// Notes that a server is available again, so that reads go there.
-    pub(crate) fn mark_back(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, Route::mark_back);
+    pub(crate) fn mark_available(self: &Arc<Self>, link: &Arc<Link>) {
+        self.note(link, Route::mark_available);
     }
 
     /// Notes how long a read took.
-    pub(crate) fn measured(self: &Arc<Self>, link: &Arc<Link>, took: Duration) {
-        self.note(link, |route, at| route.measured(at, took, Instant::now()));
+    pub(crate) fn note_read_latency(self: &Arc<Self>, link: &Arc<Link>, took: Duration) {
+        self.note(link, |route, at| route.note_read_latency(at, took, Instant::now()));
     }
 
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
@@ -467,7 +469,7 @@ impl link::Listener for Listener {
     fn suspected(&self, link: &Arc<Link>, heard: u64) {
         // A brief connection has no call that could go elsewhere.
         if Arc::ptr_eq(link, &self.link) {
-            silence::investigate(&self.shared, link, heard);
+            silence::spawn_silence_probes(&self.shared, link, heard);
         }
     }
 

@@ -13,15 +13,16 @@ use quorate_protocol::response::Refusal;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{self, Link, PING_WAIT};
 use crate::cluster::route::Route;
-use crate::cluster::shared::{PROBE, PROBE_KEY, Shared};
+use crate::cluster::shared::{PROBE_TIMEOUT, PROBE_KEY, Shared};
 use crate::model::reply::Answer;
 
-/// The pause between two questions is an eighth of the silence so far, within these bounds.
+/// The pause between two requests that look for the leader is an eighth of the silence so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Starts the questions. They end when the link has `heard` more, or its connection ends.
-pub(super) fn investigate(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) {
+/// Spawns the tasks that ask other servers who leads, and try a new connection to the silent server. The tasks end when
+/// that server sends data again, or its connection ends.
+pub(super) fn spawn_silence_probes(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) {
     shared.spawn(try_new_connection(silent.clone(), heard));
     for other in shared.links().into_iter().filter(|link| link.at != silent.at) {
         shared.spawn(ask_who_leads(shared.clone(), silent.clone(), heard, other));
@@ -29,11 +30,11 @@ pub(super) fn investigate(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) 
 }
 
 async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other: Arc<Link>) {
-    // Only a leader that others confirm answers this. Any other node names its leader.
+    // Only a leader that a quorum confirms answers a linearizable read. Any other node names its leader.
     let question = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
     let began = Instant::now();
     while silent.is_silent_since(heard) {
-        let answer = other.exchange(&question, Deadline::after(PROBE)).await;
+        let answer = other.exchange(&question, Deadline::after(PROBE_TIMEOUT)).await;
         match &answer {
             _ if !silent.is_silent_since(heard) => return,
             Ok(Answer::Proceed(_)) => continue,

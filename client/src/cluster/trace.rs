@@ -73,7 +73,7 @@ pub(crate) fn lock_lost(name: &[u8], why: &impl Display) {
 /// The last outage of a cluster that was reported.
 #[derive(Default)]
 pub(crate) struct Outage {
-    /// It changes only while `began` is locked. Calls that succeed read it without the lock.
+    /// This flag changes only while `began` is locked. Calls that succeed read the flag without the lock.
     is_going_on: AtomicBool,
     /// When the first call has failed, and which servers could have answered it.
     began: Mutex<Option<(Instant, Target)>>,

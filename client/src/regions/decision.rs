@@ -16,13 +16,13 @@ pub type Named = (String, Vec<String>);
 /// A change of the regions, with its parts in the order in which they happen.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// All that take part, by their indexes.
+    /// All clusters that take part in the change, by their indexes.
     pub clusters: Vec<Named>,
     /// How a region that leaves gets its last writes to the others.
     pub drain: Option<Drain>,
-    /// Or which of its writes are given up.
+    /// The writes that are given up if the leaving region cannot send them.
     pub loss: Option<Loss>,
-    /// Whether they are given up because the region has not answered.
+    /// Whether the writes in `loss` are given up because the leaving region has not answered.
     pub(crate) is_unanswered: bool,
     /// The steps that change the rosters.
     pub steps: Vec<(ClusterIndex, Step)>,
@@ -30,24 +30,25 @@ pub struct Plan {
     pub copying: Vec<ClusterIndex>,
 }
 
-/// The last sending of a region.
+/// The transfer of a leaving region's last writes to the remaining regions.
 #[derive(Debug)]
 pub struct Drain {
     /// The region that leaves.
     pub from: ClusterIndex,
-    /// The others that answer. They pass on its writes and the new roster to the rest.
+    /// The remaining regions that answer. They pass the last writes and the new membership on to those that do not.
     pub to: Vec<ClusterIndex>,
     pub(super) own: Occupant,
-    /// Its last change when it was asked.
+    /// The position of the leaving region's last change when the plan was made.
     pub(super) last: Position,
 }
 
 /// The writes that a region has not sent before its removal.
 #[derive(Clone, Copy, Debug)]
 pub struct Loss {
-    /// The time up to which another region has all its changes, by that one's clock; none if none ever had all.
+    /// The time up to which a remaining region has all changes of the removed one, by the remaining region's clock;
+    /// none if no region ever caught up.
     pub since: Option<Timestamp>,
-    /// How long ago that was.
+    /// How long ago `since` was.
     pub within: Option<Duration>,
 }
 
@@ -69,8 +70,8 @@ impl Plan {
                 return refuse("none of these is a region yet: say with --prefix which keys they share");
             }
         };
-        let mut seats: Vec<_> = seat_all(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
-        // The present regions first. Once a new one can get a page, all must keep their tombstones for it (R38).
+        let mut seats: Vec<_> = assign_member_slots(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
+        // Existing regions come first: all must keep tombstones for a new region before it can get a page (R38).
         seats.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
         let is_first = |at| is_new && at == 0;
         let join = |(at, own): (ClusterIndex, Occupant)| {
@@ -144,7 +145,7 @@ impl Plan {
                     }
                     plan.drain = Some(Drain { from: leaving, to: others.clone(), own, last: its.last })
                 }
-                // It has never joined, and so has no writes.
+                // The leaving cluster has never joined, and so has no writes.
                 (Ok(report), _) if has_seat(report) && Loss::of(own, &reports).within.is_none() => {}
                 (Err(error), _) if !is_forced || error.kind() == ErrorKind::Refused => {
                     return Err(not_removed(name, error.clone()));
@@ -155,7 +156,8 @@ impl Plan {
             }
             roster.remove(own);
         }
-        // It is told last. So it has always lost its seat at the others before it can be added again.
+        // The leaving region is told last. So the other regions have freed its member slot before it can be added
+        // again.
         let told = others.into_iter().chain(state_at(leaving).map(|_| leaving));
         Ok(Self { steps: told.map(|at| (at, Step::Learn(roster.clone()))).collect(), ..plan })
     }
@@ -177,8 +179,8 @@ impl Loss {
     }
 }
 
-/// Gives each cluster a seat in the roster, unless it has one.
-fn seat_all(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Result<Vec<Occupant>, Error> {
+/// Gives each cluster a member slot in `roster`, unless it has one.
+fn assign_member_slots(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Result<Vec<Occupant>, Error> {
     let is_present = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
     if let Some((_, absent)) = roster.regions().find(|(_, region)| !is_present(region.cluster)) {
         let name = &absent.name;
@@ -194,7 +196,8 @@ fn seat_all(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Resu
         let Some(own) = roster.add(report.cluster, name, addresses) else {
             return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
         };
-        // A cluster that has left must not get its old seat again, as the others have positions of it.
+        // A cluster that has left must not get its old member slot again, as other regions still store positions for
+        // it.
         let mut peers = reports.iter().filter_map(|other| state(other)?.peer(own));
         let has_left = state(report).is_none() && peers.any(|peer| peer.merged > 0);
         if has_left || state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
@@ -216,7 +219,7 @@ fn seat_all(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Resu
     Ok(seats)
 }
 
-/// The state of a cluster that has a seat, as far as it knows.
+/// The region state in a report; none if the cluster is no region, or knows that it has left.
 pub(crate) fn state(report: &Report) -> Option<&State> {
     report.state.as_ref().filter(|its| its.stage != Stage::Left)
 }

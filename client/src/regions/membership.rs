@@ -23,7 +23,7 @@ use crate::shards::join_all;
 const STALLS_MAX: u32 = 4;
 const STALL_PAUSE: Duration = Duration::from_millis(400);
 
-/// Is told the names of a sender and a receiver, and how many of the sender's changes the receiver has merged.
+/// A callback that gets the names of a sender and a receiver, and how many changes the receiver has merged.
 type Progress<'a> = &'a (dyn Fn(&str, &str, Position) + Send + Sync);
 
 /// Makes all of these clusters regions, and copies the shared keys to the new ones. They must include all present
@@ -60,7 +60,7 @@ pub(crate) async fn plan_removal(
     let asked = network.now();
     let mut plan = Plan::to_remove(clusters, surveys(network, clusters).await, (leaving, is_forced))?;
     plan.check(network).await?;
-    // The others have answered before the wait for a region that is down.
+    // The remaining regions reported their lag before the wait for a region that is down, so that wait is added.
     if let Some(Loss { within: Some(within), .. }) = &mut plan.loss {
         *within += network.now() - asked;
     }
@@ -93,9 +93,10 @@ impl Plan {
 
     pub(crate) async fn carry_out(&self, network: &dyn Network, progress: Progress<'_>) -> Result<(), Error> {
         if let Some(drain) = &self.drain {
-            // This is only what the replicator does. If a receiver has no room, the region still takes writes.
+            // Sending the backlog is ordinary replication. If a receiver has no room, the leaving region still takes
+            // writes.
             let sent =
-                all(drain.to.iter().map(|to| self.send_backlog(network, drain, *to, progress)).collect())
+                try_join_all(drain.to.iter().map(|to| self.send_backlog(network, drain, *to, progress)).collect())
                     .await;
             sent.map_err(|error| error.advised(&how_to_give_up(self.name(drain.from))))?;
         }
@@ -111,11 +112,11 @@ impl Plan {
         for (at, its) in &self.steps {
             step(network, *at, its.clone(), PATIENCE).await.map_err(self.of(*at))?;
         }
-        all(self.copying.iter().map(|to| self.copy(network, *to, progress)).collect()).await
+        try_join_all(self.copying.iter().map(|to| self.copy(network, *to, progress)).collect()).await
     }
 
-    /// Brings a new region the keys of all others. Their tombstones may fill it, and it can drop those only once the others
-    /// have heard from it.
+    /// Copies the keys of all other regions to a new region. Their tombstones may fill its memory, and it can drop them
+    /// only once those regions have heard from it.
     async fn copy(
         &self,
         network: &dyn Network,
@@ -125,13 +126,13 @@ impl Plan {
         let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
         let (mut furthest, mut stalls) = (0, 0);
         loop {
-            match all(others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect())
+            match try_join_all(others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect())
                 .await
             {
                 Err(error) if replicator::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
                 copied => return copied,
             }
-            all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect()).await?;
+            try_join_all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect()).await?;
             let last = replicator::state(network, new).await.map_err(self.of(new))?.last;
             stalls = if replace(&mut furthest, last) < last { 0 } else { stalls + 1 };
             network.pause(STALL_PAUSE * stalls).await;
@@ -167,7 +168,7 @@ impl Plan {
             let is_whole = closed.stage == Stage::Closed && merged >= closed.last;
             is_whole.then_some(()).ok_or(Error::Refused(Refusal::NotReady("its leader has changed".into())))
         };
-        all(drain.to.iter().copied().map(send).collect()).await
+        try_join_all(drain.to.iter().copied().map(send).collect()).await
     }
 
     async fn catch_up(
@@ -187,6 +188,6 @@ impl Plan {
     }
 }
 
-async fn all(calls: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
+async fn try_join_all(calls: Vec<impl Future<Output = Result<(), Error>>>) -> Result<(), Error> {
     join_all(calls).await.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! What spans regions. A cluster that shares no keys needs none of it.
+//! The client logic that involves several regions. A cluster that shares no keys needs none of it.
 //!
 //! [`replicate()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
 //! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
@@ -35,7 +35,7 @@ pub use replicator::{Until, replicate};
 /// A cluster's index among those that a [`Network`] reaches.
 pub type ClusterIndex = usize;
 
-/// Some clusters and the clock.
+/// Access to the regions' clusters and to the clock, which the simulator can replace.
 pub trait Network: Send + Sync {
     /// Sends a request to the leader of a cluster, again and again, until there is an answer or no time is left. For a
     /// page of changes, the time begins again whenever the link has got further.
@@ -44,7 +44,7 @@ pub trait Network: Send + Sync {
     /// dropped. If a [`Step::Put`] may have been applied, the error is [`Error::OutcomeUnknown`].
     fn ask(&self, to: ClusterIndex, request: Request, within: Duration) -> Boxed<'_, Result<Answer, Error>>;
 
-    /// Ends after this time.
+    /// Returns a future that sleeps for `time`.
     fn pause(&self, time: Duration) -> Boxed<'_, ()>;
 
     /// The present time.
@@ -54,7 +54,7 @@ pub trait Network: Send + Sync {
     fn wall_clock(&self) -> Micros;
 }
 
-/// Asks a cluster what it is.
+/// Asks a cluster for its id and its state as a region.
 pub async fn report(network: &dyn Network, at: ClusterIndex, within: Duration) -> Result<Report, Error> {
     match network.ask(at, Request::Report, within).await? {
         Answer::Report(report) => Ok(report),
@@ -62,7 +62,7 @@ pub async fn report(network: &dyn Network, at: ClusterIndex, within: Duration) -
     }
 }
 
-/// Asks a cluster what it is, and what is wrong with it. Release 0.1.2 only tells the former.
+/// Asks a cluster for its state as a region, and for its problems. Release 0.1.2 reports no problems.
 pub async fn survey(network: &dyn Network, at: ClusterIndex, within: Duration) -> Result<Survey, Error> {
     match network.ask(at, Request::Survey, within).await {
         Ok(Answer::Survey(survey)) => Ok(survey),

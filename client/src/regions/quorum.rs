@@ -77,7 +77,7 @@ pub struct Quorum {
     time: AtomicU64,
 }
 
-/// What one member has of a key.
+/// One member's version of a key.
 struct Held {
     at: ClusterIndex,
     version: Option<Version>,
@@ -211,7 +211,7 @@ impl Quorum {
         Ok(Stored { stamp, copies: have_later.len(), is_superseded })
     }
 
-    /// What at least R members have.
+    /// Reads a key's version from at least R members.
     async fn read(&self, call: &mut Call<'_>, key: &[u8]) -> Result<Vec<Held>, Error> {
         let found = |at, answer| match answer? {
             Answer::Found { version, floor, view } => Ok((view, Held { at, version, floor })),
@@ -226,7 +226,7 @@ impl Quorum {
         Ok(all)
     }
 
-    /// Returns, for each of at least W members, whether it has a later version.
+    /// Writes a version to at least W members. Returns for each of them whether it already had a later version.
     async fn write(&self, call: &mut Call<'_>, version: Version) -> Result<Vec<bool>, Error> {
         let mut may_be_stored = false;
         let stored = |_, answer| {
@@ -297,7 +297,7 @@ impl Quorum {
                     answers.push((view, result));
                     answers.retain(|(view, _)| call.turns.get(usize::from(view.own)).copied() == epoch(view));
                 }
-                // A refusal says more than that others were out of reach.
+                // A refusal is more useful to the caller than an error about an unreachable member.
                 Err(error) if error.kind() == ErrorKind::Refused => failure = Some(error),
                 Err(error) => _ = failure.get_or_insert(error),
             }

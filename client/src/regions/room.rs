@@ -10,7 +10,8 @@ use crate::model::error::Error;
 
 const MIB: u64 = 1 << 20;
 
-/// `reports` are those of the plan's clusters. A cluster of release 0.1.2 cannot be checked, and passes.
+/// Fails if a new region lacks the memory for the shared keys. `reports` are those of the plan's clusters. A cluster of
+/// release 0.1.2 cannot be checked, and passes.
 pub(crate) async fn check(
     network: &dyn Network,
     plan: &Plan,

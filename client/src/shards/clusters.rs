@@ -27,7 +27,7 @@ pub(crate) struct Clusters {
 struct Used {
     location: Location,
     shared: Arc<Shared>,
-    /// Dropping it ends the connections. None if the shard is the home.
+    /// Dropping the handle ends the shard's connections. None if the shard is the `home` cluster.
     _handle: Option<Handle>,
 }
 
@@ -36,13 +36,13 @@ impl Clusters {
         Self { home, used: Mutex::default() }
     }
 
-    /// What talks to a shard. Nothing connects before the first call.
+    /// Returns the client's state for a shard, or for the `home` cluster. Nothing connects before the first call.
     pub(crate) fn at(&self, to: Option<(ShardId, &Location)>) -> Arc<Shared> {
         let Some((shard, location)) = to else { return self.home.clone() };
         if let Some(known) = lock(&self.used).get(&shard).filter(|known| known.location == *location) {
             return known.shared.clone();
         }
-        // This wakes tasks, so it needs to happen without the lock.
+        // Starting a cluster's driver wakes tasks, so the lock must not be held here.
         let (shared, _handle) = match self.home.cluster().0 == Some(location.cluster) {
             true => (self.home.clone(), None),
             false => {

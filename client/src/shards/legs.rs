@@ -18,12 +18,12 @@ use thiserror::Error;
 use super::Seen;
 use crate::model::token::SessionToken;
 
-/// The legs of a watch. No slot is in two of them.
+/// The legs of a watch: sets of slots, each with the position that the watch has reached. No slot is in two legs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Legs(pub(crate) Vec<(Slots, Token)>);
 
 impl Legs {
-    /// Adds a leg.
+    /// Adds a leg: a set of slots whose changes were reported up to the position `after`.
     pub fn add(&mut self, slots: Slots, after: Token) {
         match self.0.iter_mut().find(|(_, its)| *its == after) {
             Some((known, _)) => *known = known.with(&slots),

@@ -38,7 +38,7 @@ pub struct Merged {
     pub entries: Vec<Entry>,
     /// The last key that the page covers; none if it covers the rest of the range.
     pub last: Option<Vec<u8>>,
-    /// What the page has seen.
+    /// The log position at which each slot of the page was read.
     pub seen: Seen,
 }
 

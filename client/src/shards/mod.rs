@@ -1,4 +1,4 @@
-//! What spans the shards of a cluster. A cluster that was never divided needs none of it.
+//! The client logic that involves several shards. A cluster that was never divided needs none of it.
 //!
 //! The [`Router`] sends each call to the shard that owns its keys, [`Legs`] follow the slots of a watch,
 //! [`merge()`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards and the
@@ -41,7 +41,7 @@ pub trait Network: Send + Sync {
         within: Duration,
     ) -> Boxed<'a, Result<Answer, Error>>;
 
-    /// Ends after this time.
+    /// Returns a future that sleeps for `time`.
     fn pause(&self, time: Duration) -> Boxed<'_, ()>;
 
     /// The present time.

@@ -24,21 +24,22 @@ use crate::model::error::Error;
 /// The most slots of one move. Each move walks through all keys of its source, so there should be few.
 const SLOTS_MAX: usize = 4096;
 
-/// The mover gives up after this many moves in a row have failed, or this many holds of one move.
+/// The mover gives up after this many failed moves in a row. It gives up one move after the source has held writes back
+/// this often in vain.
 const FAILURES_MAX: u32 = 12;
 
 /// A source holds writes back for this long after the mover has asked for a page.
 const SLOW_PAGE: Duration = Duration::from_millis(500);
 
 /// While clients write to either shard, the mover rests this many times as long as a page has taken.
-const REST: u32 = 3;
+const REST_FACTOR: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(100);
 
 /// How often the mover asks whether a sweep has ended.
 const SWEEP_POLL: Duration = Duration::from_millis(20);
 
-/// After this many of those questions it appends a step of the sweep itself. That fails if the shard has no quorum
-/// or its disk is full, while reports still come.
+/// After this many polls, the mover appends a step of the sweep itself. Unlike a poll, that step fails if the shard has
+/// no quorum or its disk is full.
 const SWEEP_POLLS_MAX: u32 = 50;
 
 /// What a move is doing.
@@ -59,17 +60,17 @@ pub enum MoveStage {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct MoveProgress {
-    /// The source.
+    /// The shard that the slots leave.
     pub from: ShardId,
-    /// The target.
+    /// The shard that gets the slots.
     pub to: ShardId,
-    /// The slots.
+    /// The slots that move.
     pub slots: Slots,
     /// What the move is doing.
     pub stage: MoveStage,
     /// The number of keys that this process has copied for the move. A key that changes may be copied again.
     pub keys: u64,
-    /// Their size in bytes.
+    /// The size of the copied keys and values in bytes.
     pub bytes: u64,
 }
 
@@ -82,9 +83,9 @@ pub struct Mover<'a> {
     pub patience: Duration,
     /// Makes a secret that no client can guess.
     pub secret: &'a (dyn Fn() -> Secret + Sync),
-    /// Is told after each page and each move.
+    /// A callback that runs after each page and each move.
     pub progress: &'a (dyn Fn(&MoveProgress) + Sync),
-    /// Without it, the source drops its keys as soon as the target has committed them.
+    /// Waits for enough copies at the target. If none, the source drops its keys once the target has committed them.
     pub copies: Option<&'a dyn Copies>,
 }
 
@@ -116,7 +117,7 @@ impl Mover<'_> {
             let slots: Slots = left.common(&source.owned).iter().take(slots_max).collect();
             let tried = slots.len();
             // Another mover may have ended this move, or made one in its place.
-            if self.begin(from, to, slots, source.last_move).await?
+            if self.run_move(from, to, slots, source.last_move).await?
                 || !self.settle(to).await?.owned.common(&left).is_empty()
             {
                 (failures, slots_max) = (0, SLOTS_MAX.min(2 * slots_max));
@@ -146,8 +147,8 @@ impl Mover<'_> {
                 _ => self.step(shard, Step::Learn(Map::clone(&*self.map()))).await?,
             };
             match &state.moving {
-                _ if state.is_restored => return Err(restored(shard)),
-                Some(moving) => _ = self.conclude(moving).await?,
+                _ if state.is_restored => return Err(needs_repair_error(shard)),
+                Some(moving) => _ = self.complete_or_abort(moving).await?,
                 None if state.is_sweeping => self.await_sweep(shard, &mut polls).await?,
                 None => return Ok(state),
             }
@@ -167,16 +168,16 @@ impl Mover<'_> {
     }
 
     /// Runs one move. Returns whether the target has taken the slots.
-    async fn begin(&self, from: ShardId, to: ShardId, slots: Slots, after: u64) -> Result<bool, Error> {
+    async fn run_move(&self, from: ShardId, to: ShardId, slots: Slots, after: u64) -> Result<bool, Error> {
         let secret = (self.secret)();
         let source = self.step(from, Step::Begin { slots: slots.clone(), to, secret, after }).await?;
         let is_wanted = |its: &Move| (its.id.from, its.to, &its.slots) == (from, to, &slots);
         let Some(moving) = source.moving.filter(is_wanted) else { return Ok(false) };
-        self.conclude(&moving).await
+        self.complete_or_abort(&moving).await
     }
 
-    /// Ends a move that has begun, one way or the other. Returns whether the target has taken the slots.
-    async fn conclude(&self, open: &Move) -> Result<bool, Error> {
+    /// Completes a move that has begun, or else aborts it. Returns whether the target has taken the slots.
+    async fn complete_or_abort(&self, open: &Move) -> Result<bool, Error> {
         self.end(open, true).await
     }
 
@@ -200,7 +201,7 @@ impl Mover<'_> {
         if let Some(ticket) = ticket {
             let target = self.step(to, Step::Take(ticket)).await?;
             if target.is_restored || target.moving.is_some_and(|moving| moving.id == *id) {
-                return Err(restored(to));
+                return Err(needs_repair_error(to));
             }
             if let Some(copies) = self.copies {
                 copies.are_safe(from, to).await?;
@@ -253,12 +254,12 @@ impl Mover<'_> {
                 holds += 1;
             }
             (self.progress)(progress);
-            // If a page and its report take so long, the hold may end before each last one.
+            // With pages this slow, the source may always stop holding writes back before the last page arrives.
             holds += u32::from(stage == Stage::CatchingUp && self.router.now() - began >= SLOW_PAGE);
             let is_busy = std::mem::replace(&mut last_revision, revision) != revision
                 || target.token.index > before + 1;
             if stage == Stage::Walking && is_busy {
-                self.router.pause(((self.router.now() - began) * REST).min(REST_MAX)).await;
+                self.router.pause(((self.router.now() - began) * REST_FACTOR).min(REST_MAX)).await;
             }
         }
         Ok(None)
@@ -280,11 +281,11 @@ impl Mover<'_> {
     }
 
     async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
-        self.router.report(shard, request, self.patience).await.map_err(|error| named(shard, error))
+        self.router.report(shard, request, self.patience).await.map_err(|error| error_with_shard(shard, error))
     }
 
     async fn ask(&self, shard: ShardId, request: Request) -> Result<Answer, Error> {
-        self.router.ask(shard, request, self.patience).await.map_err(|error| named(shard, error))
+        self.router.ask(shard, request, self.patience).await.map_err(|error| error_with_shard(shard, error))
     }
 }
 
@@ -295,10 +296,10 @@ impl std::fmt::Debug for Mover<'_> {
 }
 
 /// Says which shard has failed, unless the error names it already.
-fn named(shard: ShardId, error: Error) -> Error {
+fn error_with_shard(shard: ShardId, error: Error) -> Error {
     if error == unknown(shard) { error } else { error.of_shard(shard) }
 }
 
-fn restored(shard: ShardId) -> Error {
+fn needs_repair_error(shard: ShardId) -> Error {
     Error::bad_request(format!("shard {shard} was restored from a backup: run 'quorate shards repair' first"))
 }

@@ -8,9 +8,9 @@ use quorate_protocol::shard::{Map, SLOTS, ShardId, Slot, Slots, Standing, State}
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct PlannedMove {
-    /// The shard that has them.
+    /// The shard that owns the slots now.
     pub from: ShardId,
-    /// The shard that gets them.
+    /// The shard that gets the slots.
     pub to: ShardId,
     /// The slots.
     pub slots: Slots,
@@ -23,7 +23,7 @@ pub fn balance(map: &Map, only_from: Option<ShardId>) -> Vec<PlannedMove> {
     let count = |owned: &BTreeMap<_, Slots>, shard| owned.get(&shard).map_or(0, Slots::len);
     let members = map.shards().filter(|(_, its)| its.standing == Standing::Member);
     let mut members: Vec<_> = members.map(|(shard, _)| shard).collect();
-    // The shards that have most keep the odd slots.
+    // If the slots do not divide evenly, the shards that have the most keep one more.
     members.sort_by_key(|shard| std::cmp::Reverse(count(&owned, *shard)));
     let share = |at: usize| (usize::from(SLOTS) + members.len() - 1 - at) / members.len();
     let shares: BTreeMap<_, _> = members.iter().enumerate().map(|(at, shard)| (*shard, share(at))).collect();

@@ -33,8 +33,8 @@ use crate::model::settings::Consistency;
 /// those for reserved keys.
 pub const HOME: ShardId = 0;
 
-/// How long calls wait while another one asks the same shard. The application may have stopped polling that one.
-const SHARED_WAIT: Duration = Duration::from_millis(250);
+/// How long calls wait while another call asks the same shard for its map. That call may no longer be polled.
+const MAP_REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// The longest pause of a call that finds no owner.
 const PAUSE_MAX: Duration = Duration::from_millis(128);
@@ -43,7 +43,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(128);
 pub struct Router {
     network: Arc<dyn Network>,
     known: Mutex<Known>,
-    /// 0 until the client has heard of shards.
+    /// Rises whenever the client may have missed writes. It is 0 until the client has heard of shards.
     epoch: AtomicU64,
     followed: Event,
 }
@@ -72,7 +72,7 @@ impl Router {
         self.epoch.load(Ordering::Acquire) == 0
     }
 
-    /// The map, once a shard has told one.
+    /// The shard map; none until a shard has reported one.
     pub fn map(&self) -> Option<Arc<Map>> {
         lock(&self.known).map.clone()
     }
@@ -101,7 +101,7 @@ impl Router {
         self.map().is_none_or(|own| own.names(report.shard, report.cluster)).then_some(&state.map)
     }
 
-    /// Notes that a watch was told of a move. Returns whether that is news.
+    /// Notes that a watch was told of a move. Returns whether the shard map has changed.
     pub fn learn_departure(&self, Departure { id, slots, to, location, .. }: &Departure) -> bool {
         self.change_map(None, |map| {
             map.locate(*to, location);
@@ -152,7 +152,7 @@ impl Router {
         for refusals in 0.. {
             // A refusal may come from a follower that does not know yet what its shard has taken.
             let (epoch, parts) =
-                self.plan(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
+                self.plan_read(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
             let attempts =
                 parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
             let mut refused = Vec::new();
@@ -206,7 +206,7 @@ impl Router {
         let (other_is_done, now) = (self.followed.listen(), self.now());
         let is_first = {
             let following = &mut lock(&self.known).following;
-            let is_first = following.get(&shard).is_none_or(|since| now >= *since + SHARED_WAIT);
+            let is_first = following.get(&shard).is_none_or(|since| now >= *since + MAP_REFRESH_WAIT);
             following.extend(is_first.then_some((shard, now)));
             is_first
         };
@@ -217,7 +217,7 @@ impl Router {
             self.followed.notify(usize::MAX);
             followed?;
         } else {
-            future::or(other_is_done, self.pause(SHARED_WAIT.min(within))).await;
+            future::or(other_is_done, self.pause(MAP_REFRESH_WAIT.min(within))).await;
         }
         left().map(drop).ok_or_else(no_owner)
     }
@@ -230,7 +230,7 @@ impl Router {
         if self.map_in(&report).is_none() {
             return Ok(report);
         }
-        // The rest only helps. The call may well be for a third shard, so it keeps most of its time.
+        // Completing the move is optional. The call may be for a third shard, so this step gets a quarter of its time.
         let within = until.saturating_duration_since(self.now()) / 4;
         let source = match report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard) {
             Some(from) => self.report(from, Request::Report, within).await.ok(),
@@ -274,8 +274,8 @@ impl Router {
         self.network.pause(time).await;
     }
 
-    /// The parts of a read, and the epoch in which they begin.
-    fn plan(&self, slots: &Slots, consistency: Consistency) -> (u64, Vec<(ShardId, Slots, Consistency)>) {
+    /// Splits a read by shard, and chooses each part's consistency. Also returns the current epoch.
+    fn plan_read(&self, slots: &Slots, consistency: Consistency) -> (u64, Vec<(ShardId, Slots, Consistency)>) {
         // The epoch is read after the map, so it is at least that of this map.
         let (parts, epoch) = (self.split(slots), self.epoch.load(Ordering::Acquire));
         let known = lock(&self.known);

@@ -63,7 +63,7 @@ pub enum Request {
     Get(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Appends a step to the log. The answer is [`Answer::Stepped`].
     Step(Step),
-    /// Is refused if the step would be, and otherwise gets a [`Report`].
+    /// A dry run of a step. The answer is the step's refusal, or else a [`Report`].
     Check(Step),
     /// Asks for a [`Survey`]. Release 0.1.2 knows neither this request nor the later ones.
     Survey,
@@ -187,7 +187,7 @@ pub enum Answer {
     },
     /// The step is applied.
     Stepped {
-        /// What it did. It has no [refusal](Outcome::refusal).
+        /// The outcome of the step. It has no [refusal](Outcome::refusal).
         outcome: Outcome,
         /// Who answers; none if the cluster is no region.
         view: Option<View>,
@@ -210,7 +210,7 @@ pub enum Answer {
     Room {
         /// The memory that the leader would need in all.
         bytes: u64,
-        /// Its limit.
+        /// The memory limit in bytes.
         bytes_max: u64,
     },
     /// The answer to [`Request::Time`].
@@ -221,7 +221,7 @@ pub enum Answer {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// It has had its effect.
+    /// The step has taken effect.
     Done,
     /// Nothing, as the step does not fit the state of the cluster.
     Unfit,
@@ -236,7 +236,7 @@ pub enum Outcome {
     Swept {
         /// The change up to which it has applied the deletes.
         through: Position,
-        /// Whether it has had no room for this parcel.
+        /// Whether the receiver has had no room for this parcel.
         is_full: bool,
     },
     /// Nothing, as the sender's clock is more than [`SKEW_MS_MAX`] ahead.
@@ -264,7 +264,7 @@ pub struct Report {
     pub cluster: ClusterId,
     /// The time of its leader.
     pub now: Timestamp,
-    /// None if the cluster is no region.
+    /// The cluster's state as a region; none if the cluster is no region.
     pub state: Option<State>,
 }
 
@@ -275,15 +275,15 @@ pub struct State {
     pub roster: Roster,
     /// This one.
     pub own: Occupant,
-    /// Whether it takes writes.
+    /// The region's stage, which decides whether it takes writes to shared keys.
     pub stage: Stage,
-    /// Its last change.
+    /// The position of the region's last change.
     pub last: Position,
     /// The number of deleted keys that it remembers.
     pub tombstones: u64,
     /// The number of conflicts that it has ever seen.
     pub conflicts: u64,
-    /// What it has merged from the region in each seat.
+    /// What this region has merged from the region in each member slot.
     pub peers: [Peer; REGIONS_MAX],
 }
 
@@ -291,13 +291,13 @@ pub struct State {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Stage {
-    /// It takes no writes to shared keys until it has all changes of all others.
+    /// The region takes no writes to shared keys until it has all changes of all other regions.
     Copying,
-    /// It takes writes.
+    /// The region takes writes.
     Serving,
-    /// It takes no writes to shared keys, as it is being removed.
+    /// The region takes no writes to shared keys, as it is being removed.
     Closed,
-    /// It has lost its seat, and removes its stamps. All its keys are local.
+    /// The region has lost its member slot, and removes its hybrid timestamps. All its keys are local.
     Left,
 }
 

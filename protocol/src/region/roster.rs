@@ -22,7 +22,7 @@ pub type Turns = [u32; REGIONS_MAX];
 /// Identifies a region among all that were ever in a roster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Occupant {
-    /// Its seat.
+    /// The region's member slot.
     pub seat: Seat,
     /// The turn with which it has taken the seat.
     pub turn: u32,
@@ -33,7 +33,7 @@ pub struct Occupant {
 pub struct Region {
     /// How often its addresses have changed.
     pub version: u32,
-    /// Its name, of the same form as that of a user.
+    /// The region's name, of the same form as that of a user.
     pub name: String,
     /// Addresses of its nodes for clients.
     #[serde(deserialize_with = "bounded::<_, _, { limits::REPLICAS_MAX as usize }>")]

@@ -16,7 +16,7 @@ pub struct Survey {
     pub is_upgraded: bool,
     /// For each seat, whether the changes of its region last came without the checks of a [`Parcel`](super::Parcel).
     pub gets_pages: [bool; REGIONS_MAX],
-    /// What it does with conditions on shared keys.
+    /// How the region handles conditions on shared keys.
     pub conditions: Conditions,
     /// How many milliseconds its latest stamp is ahead of its clock.
     pub stamps_ahead_ms: u64,
@@ -29,10 +29,11 @@ pub struct Survey {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Conditions {
-    /// It refuses them, as another region could change the key at the same time.
+    /// The region refuses conditions on shared keys, as another region could change the key at the same time.
     #[default]
     Refused,
-    /// It decides them by its own copy, and shares the result. Locks and counters then hold only within a region.
+    /// The region checks conditions against its own copy, and shares the result. Locks and counters then hold only
+    /// within a region.
     Local,
 }
 
@@ -40,9 +41,9 @@ pub enum Conditions {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Size {
-    /// Their number.
+    /// The number of records.
     pub records: u64,
-    /// Their bytes, without those of the indexes.
+    /// The size of the records in bytes, without the indexes.
     pub bytes: u64,
 }
 

@@ -123,7 +123,7 @@ pub struct Report {
     pub keys: u64,
     /// The batches across slots that this node has accepted as the leader, between joining and the first move.
     pub batches_across_slots: u64,
-    /// None until the cluster has joined.
+    /// The cluster's state as a shard; none until the cluster has joined.
     pub state: Option<State>,
 }
 
@@ -134,11 +134,11 @@ pub struct State {
     pub map: Map,
     /// The slots that it owns.
     pub owned: Slots,
-    /// Whether it has ever lacked a slot. From then on it refuses batches across slots.
+    /// Whether the shard has ever lacked a slot. From then on it refuses batches across slots.
     pub is_divided: bool,
-    /// Whether it was restored from a backup, and serves nothing until it [resumes](Step::Resume).
+    /// Whether the shard was restored from a backup, and serves nothing until it [resumes](Step::Resume).
     pub is_restored: bool,
-    /// Whether it is still removing keys of slots that it does not own. No move begins meanwhile.
+    /// Whether the shard is still removing keys of slots that it does not own. No move begins meanwhile.
     pub is_sweeping: bool,
     /// The number of the last move that it has begun as the source; 0 if there was none.
     pub last_move: Index,

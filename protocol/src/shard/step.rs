@@ -145,7 +145,7 @@ pub struct Copied<'a> {
     /// The key.
     #[serde(with = "serde_bytes")]
     pub key: &'a [u8],
-    /// None if the key is absent.
+    /// The key's record; none if the key is absent.
     #[serde(borrow)]
     pub record: Option<Record<'a>>,
 }

@@ -19,12 +19,12 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The time for which work may queue on the path, so that a late thread does not leave it idle.
-const QUEUE: Seconds = 0.1;
+const QUEUE_DELAY: Seconds = 0.1;
 
 /// A congestion is forgotten when no work has waited for this long.
-const MEMORY: Seconds = 2.0;
+const CONGESTION_MEMORY: Seconds = 2.0;
 
-/// Shorter delays count as this one. A simulated path may take no time at all.
+/// The lower bound for a measured delay. A simulated path may take no time at all.
 const DELAY_MIN: Seconds = 1e-5;
 
 /// The target of a path that works in batches, in latencies. Work waits for two batches, and each pays the latency once.
@@ -34,7 +34,7 @@ const BATCH_LATENCIES: f64 = 20.0;
 const HEAD_START: Duration = Duration::from_millis(120);
 
 /// Work that takes less than this shows no congestion.
-const QUICK: Duration = Duration::from_millis(25);
+const UNCONGESTED_DELAY: Duration = Duration::from_millis(25);
 
 /// The share of a delay that counts as latency, if there was only a trickle of other work. That costs one more round at
 /// most. But with half of the delay, a window of two pieces would never get room for a third.
@@ -45,9 +45,9 @@ type Seconds = f64;
 /// The amounts that a window allows without a measurement, in the unit of [`Work::size`].
 #[derive(Clone, Copy, Debug)]
 pub struct Allowance {
-    /// This much is always allowed.
+    /// The load that the window always allows.
     pub floor: usize,
-    /// This much is allowed while there is no sign of congestion.
+    /// The load that the window allows while there is no sign of congestion.
     pub burst: usize,
     /// Whether other senders may use the path, too. Their queue must not be taken for latency.
     pub is_shared: bool,
@@ -56,13 +56,13 @@ pub struct Allowance {
 /// What enters the path at once: a request, or a batch of entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Work {
-    /// Its size in any unit, such as bytes.
+    /// The size of the work in any unit, such as bytes.
     pub size: usize,
-    /// The whole time that its caller allows.
+    /// The whole time that the caller allows for the work.
     pub timeout: Duration,
-    /// Whether it could not have been smaller.
+    /// Whether the work is a single piece, which could not have been smaller.
     pub is_single: bool,
-    /// Whether it has waited for room.
+    /// Whether the work has waited for room in the window.
     pub has_waited: bool,
 }
 
@@ -73,11 +73,11 @@ struct Flight {
     entered: Duration,
     /// The size of this work, and of all that was before it when it entered.
     load: usize,
-    /// Since when the path had been working on that load.
+    /// Since when the path had been working on `load`.
     since: Duration,
-    /// How long that load has taken to enter. Answers that come bunched up show no higher rate than this allows.
+    /// How long `load` has taken to enter. This time caps the measured rate when answers arrive bunched up.
     entering: Duration,
-    /// Whether it has entered while bursts were allowed.
+    /// Whether the work has entered while bursts were allowed.
     is_burst: bool,
 }
 
@@ -104,7 +104,7 @@ pub struct Window {
     flights: VecDeque<Flight>,
     load: usize,
     latency: Seconds,
-    /// The lower of its last two measurements, which a single stall does not raise.
+    /// The lower of the last two measured latencies, which a single stall does not raise.
     steady_latency: Seconds,
     /// The delay of the smallest work. On a shared path it never rises, as a queue of others would look the same.
     distance: Seconds,
@@ -114,7 +114,7 @@ pub struct Window {
     trial: usize,
     /// When work was last done, or has entered the empty path.
     progressed: Duration,
-    /// When that work had entered.
+    /// When the most recently finished work had entered, or when work has entered the empty path.
     last_entered: Duration,
     /// Whether the newest work measures the latency.
     is_probing: bool,
@@ -172,8 +172,8 @@ impl Window {
     fn is_calm(&self, now: Duration, size: usize) -> bool {
         self.congestion.is_none()
             && self.load + size <= self.allowance.burst / 2
-            && self.latency < QUICK.as_secs_f64()
-            && self.age(now) < QUICK
+            && self.latency < UNCONGESTED_DELAY.as_secs_f64()
+            && self.age(now) < UNCONGESTED_DELAY
     }
 
     /// The load up to which work with this timeout may enter now.
@@ -185,22 +185,22 @@ impl Window {
             return self.allowance.floor;
         }
         let least = self.allowance.floor.max(self.burst(now, timeout));
-        least.max(self.trial).max((self.rate * self.target(timeout)) as usize)
+        least.max(self.trial).max((self.rate * self.target_delay(timeout)) as usize)
     }
 
-    /// What may enter without a measurement. It ends at the first sign of a queue.
+    /// The load that may enter without a measurement. It is 0 from the first sign of a queue.
     fn burst(&self, now: Duration, timeout: Duration) -> usize {
         let age = self.age(now).as_secs_f64();
-        if self.is_congested(now) || age > self.round().min(self.steady_latency) + QUEUE / 2.0 {
+        if self.is_congested(now) || age > self.own_latency().min(self.steady_latency) + QUEUE_DELAY / 2.0 {
             return 0;
         }
         // The fewer round trips a timeout allows, the less a window can grow in time for work that comes at once.
-        let share = if age < QUEUE / 2.0 { self.distance / timeout.as_secs_f64() } else { 0.0 };
+        let share = if age < QUEUE_DELAY / 2.0 { self.distance / timeout.as_secs_f64() } else { 0.0 };
         (self.allowance.burst as f64 * (1.0 + 100.0 * share * share)) as usize
     }
 
     /// The part of the latency that is surely no queue of other senders.
-    fn round(&self) -> Seconds {
+    fn own_latency(&self) -> Seconds {
         if self.allowance.is_shared { self.distance } else { self.latency }
     }
 
@@ -233,20 +233,20 @@ impl Window {
     fn is_overdue(&self, now: Duration) -> bool {
         self.flights.front().is_some_and(|oldest| {
             let age = oldest.age(now);
-            age > QUEUE / 2.0 && age > self.target(oldest.work.timeout) + QUEUE / 2.0
+            age > QUEUE_DELAY / 2.0 && age > self.target_delay(oldest.work.timeout) + QUEUE_DELAY / 2.0
         })
     }
 
-    fn target(&self, timeout: Duration) -> Seconds {
+    fn target_delay(&self, timeout: Duration) -> Seconds {
         let (timeout, latency) = (timeout.as_secs_f64(), self.latency);
-        let queue = QUEUE.min(timeout / 4.0);
+        let queue = QUEUE_DELAY.min(timeout / 4.0);
         match self.congestion.as_ref().is_some_and(|its| its.is_batching) {
             true => {
                 // Larger batches do not save the time that the bytes themselves take.
                 let overhead = latency - self.lone.map_or(0.0, |(size, _)| size as f64 / self.rate);
                 queue + (BATCH_LATENCIES * overhead).min(timeout / 3.0).max(2.0 * latency)
             }
-            false => queue + latency + self.round().min(0.7 * timeout - latency).max(0.0),
+            false => queue + latency + self.own_latency().min(0.7 * timeout - latency).max(0.0),
         }
     }
 
@@ -264,7 +264,7 @@ impl Window {
 
     /// Decides whether to refuse waiting work that has only this time `left`.
     pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration) -> bool {
-        let target = self.target(timeout);
+        let target = self.target_delay(timeout);
         let congestion = self.congestion.get_or_insert_default();
         let (delay, whole) = (congestion.delay, timeout.as_secs_f64());
         // A delay above the target may come from a stall that is over.
@@ -278,7 +278,7 @@ impl Window {
         let is_hopeless = left.as_secs_f64() <= needed;
         if is_hopeless && delay > 0.0 && (now >= until || timeout >= timeout_max / 2) {
             congestion.refusing =
-                (now + Duration::from_secs_f64(MEMORY / 2.0), timeout.saturating_add(timeout / 4));
+                (now + Duration::from_secs_f64(CONGESTION_MEMORY / 2.0), timeout.saturating_add(timeout / 4));
         }
         is_hopeless
     }
@@ -305,35 +305,35 @@ impl Window {
     /// Notes that the oldest work is done, and learns from its delay.
     #[inline]
     pub fn finish(&mut self, now: Duration) {
-        // Lone work shows the latency, and a first rate.
+        // Work that was alone on the path measures the latency, and gives a first estimate of the rate.
         let has_news =
             !self.is_calm(now, 0) || self.flights.front().is_some_and(|its| its.load == its.work.size);
         let Some(flight) = self.flights.pop_front() else { return };
         if has_news {
-            self.learn(now, &flight);
+            self.update_estimates(now, &flight);
         }
         (self.progressed, self.last_entered) = (now, flight.entered);
         self.load -= flight.work.size;
     }
 
-    fn learn(&mut self, now: Duration, flight: &Flight) {
+    fn update_estimates(&mut self, now: Duration, flight: &Flight) {
         let (Flight { work, load, .. }, delay) = (flight, flight.age(now).max(DELAY_MIN));
-        let was_late = delay > self.target(work.timeout);
+        let was_late = delay > self.target_delay(work.timeout);
         if let Some(congestion) = &mut self.congestion {
             congestion.is_proven |= was_late;
-            congestion.measured(now, flight, delay);
+            congestion.note_finished_work(now, flight, delay);
             congestion.is_batching &= !self.allowance.is_shared; // Answers also arrive together for other reasons.
         }
         self.measure_latency(flight, delay, was_late);
         let rate =
             *load as f64 / now.saturating_sub(flight.since).max(flight.entering).as_secs_f64().max(delay);
         self.rate = match was_late {
-            true if delay > self.target(work.timeout) => rate,
+            true if delay > self.target_delay(work.timeout) => rate,
             // The latency has risen. That says little of the rate, but the path has carried no more than its load.
             true => self.rate.min(self.load as f64 / delay).max(rate),
             false => self.rate.max(rate),
         };
-        let gain = self.gain(flight, delay).filter(|_| !was_late);
+        let gain = self.slow_start_factor(flight, delay).filter(|_| !was_late);
         self.trial = gain.map_or(0, |gain| self.trial.max(gain * load));
         self.congestion.take_if(|its| its.is_over(now));
     }
@@ -363,8 +363,8 @@ impl Window {
         (self.latency, self.distance) = (self.latency.min(delay), self.distance.min(delay));
     }
 
-    /// How many times a load may be tried next, if it has added hardly any delay: TCP's slow start.
-    fn gain(&self, &Flight { load, work, .. }: &Flight, delay: Seconds) -> Option<usize> {
+    /// The factor by which the load may grow next, if it has added hardly any delay, as in TCP's slow start.
+    fn slow_start_factor(&self, &Flight { load, work, .. }: &Flight, delay: Seconds) -> Option<usize> {
         let congestion = self.congestion.as_ref()?;
         let rounds = if congestion.is_batching { 2.0 } else { 1.0 };
         let is_telling =
@@ -396,10 +396,10 @@ impl Flight {
 
 impl Congestion {
     fn is_over(&self, now: Duration) -> bool {
-        now.saturating_sub(self.last_wait).as_secs_f64() > MEMORY + self.delay
+        now.saturating_sub(self.last_wait).as_secs_f64() > CONGESTION_MEMORY + self.delay
     }
 
-    fn measured(&mut self, now: Duration, flight: &Flight, delay: Seconds) {
+    fn note_finished_work(&mut self, now: Duration, flight: &Flight, delay: Seconds) {
         let Work { size, has_waited, .. } = flight.work;
         let with_others = if self.done.0 == now { self.done.1 } else { 0 };
         self.done = (now, with_others + size);

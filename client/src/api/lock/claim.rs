@@ -9,18 +9,18 @@ use super::{Holder, Terms};
 use crate::{Error, ErrorKind};
 
 /// A lock is renewed this many times within its time to live.
-const RENEWALS: u32 = 3;
+const RENEWALS_PER_TTL: u32 = 3;
 
 /// A holder does not count on the last tenth of the time to live. Its clock may be slower than the leader's, and
 /// the next leader's clock may be ahead.
 const MARGIN_PARTS: u32 = 10;
 
 pub(super) struct Claim {
-    /// The terms, with the value as it is stored.
+    /// The lock's key, time to live and value. The value includes the holder's random id.
     pub(super) terms: Terms,
     /// The lease of the write that has set the key.
     pub(super) lease: Lease,
-    /// The revision of that write.
+    /// The fencing token: the revision of the write that has set the key.
     pub(super) token: u64,
     needs_release: bool,
 }
@@ -61,7 +61,7 @@ impl Drop for Claim {
                 let client = &terms.client;
                 client.handle.shared.calls.finish(client.deadline, keep_deleting(&terms)).await;
             });
-            // It begins at once, so that a `Client::close` after this waits for it.
+            // The release is polled at once, so that a later `Client::close` waits for it.
             if release.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
                 self.terms.client.handle.shared.spawn(release);
             }
@@ -69,7 +69,7 @@ impl Drop for Claim {
     }
 }
 
-/// Tries until the key has expired by itself. A client that is being closed does not wait that long.
+/// Retries deleting the lock's key, at most until the key has expired or the client is closed.
 async fn keep_deleting(terms: &Terms) {
     let (calls, began, mut backoff) = (&terms.client.handle.shared.calls, Instant::now(), terms.backoff());
     while may_succeed_later(&delete(terms).await) && began.elapsed() < terms.ttl && !calls.is_closed() {
@@ -92,7 +92,7 @@ pub(super) struct Lease {
     ttl: Duration,
     /// This clock may stand still while the machine is suspended.
     steady: Instant,
-    /// This clock goes on meanwhile, but it can be set back.
+    /// This clock goes on while the machine is suspended, but it can be set back.
     wall: SystemTime,
 }
 
@@ -106,7 +106,7 @@ impl Lease {
     }
 
     pub(super) fn until_renewal(&self) -> Duration {
-        (self.ttl / RENEWALS).saturating_sub(self.age())
+        (self.ttl / RENEWALS_PER_TTL).saturating_sub(self.age())
     }
 
     fn age(&self) -> Duration {

@@ -15,8 +15,8 @@ use crate::cluster::trace;
 use crate::model::lock;
 use crate::{Condition, Error};
 
-/// The longest time between two looks at a lease. Timers stand still while the machine is suspended.
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// The longest time between two checks of a lock's lease. Timers stand still while the machine is suspended.
+const LEASE_CHECK_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// A lock that you hold. Dropping the guard releases it in the background, which
 /// [`Client::close`](crate::Client::close) waits for.
@@ -45,7 +45,7 @@ impl LockGuard {
             trouble: Mutex::default(),
             ended: Changes::default(),
         });
-        let keeping = Tenure(state.clone()).keep(claim.terms.clone(), claim.lease);
+        let keeping = Tenure(state.clone()).keep_renewed(claim.terms.clone(), claim.lease);
         claim.terms.client.handle.shared.spawn(keeping);
         Self { tenure: Tenure(state), claim }
     }
@@ -85,7 +85,7 @@ impl LockGuard {
 
     /// Why the lock may be lost. While it is held, this is why the last renewal has failed, if it has.
     pub fn trouble(&self) -> Option<LockTrouble> {
-        // Only a driver that ends leaves no reason.
+        // A lock is lost without a recorded reason only if the client's driver has ended.
         let closed = (!self.is_held()).then_some(LockTrouble::NotRenewed(Error::Closed));
         lock(&self.tenure.0.trouble).clone().or(closed)
     }
@@ -108,10 +108,10 @@ impl fmt::Debug for LockGuard {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockTrouble {
-    /// Its key is gone.
+    /// The lock's key is gone.
     #[error("its key was deleted, or the leader's clock let it expire early")]
     Deleted,
-    /// Its key has another value.
+    /// The lock's key has another value.
     #[error("another client has taken its key")]
     Taken,
     /// A renewal has failed.
@@ -152,13 +152,13 @@ impl Tenure {
         let left = lock(&self.0.lease).map_or(Duration::ZERO, |lease| lease.left());
         // The end is recorded, because the wall clock may be set back.
         if left.is_zero() {
-            self.lose();
+            self.mark_lost();
         }
         left
     }
 
-    /// Ends the tenure against the holder's will, and reports that once.
-    fn lose(&self) {
+    /// Marks the lock as lost, and traces the loss once.
+    fn mark_lost(&self) {
         let mut lease = lock(&self.0.lease);
         if lease.take().is_some() {
             let why = lock(&self.0.trouble).get_or_insert(LockTrouble::Unanswered).clone();
@@ -172,18 +172,18 @@ impl Tenure {
             let ended = self.0.ended.listen();
             match self.left() {
                 Duration::ZERO => return,
-                left => _ = within(Timer::after(left.min(LOOK_PAUSE_MAX)), ended).await,
+                left => _ = within(Timer::after(left.min(LEASE_CHECK_PAUSE_MAX)), ended).await,
             }
         }
     }
 
     /// Keeps the lock for as long as it can. It does not release a lock that may be lost: the holder may need the
     /// rest of the time to live to stop its work.
-    async fn keep(self, terms: Terms, lease: Lease) {
+    async fn keep_renewed(self, terms: Terms, lease: Lease) {
         let gone = async {
             let trouble = future::or(self.renew(&terms, lease), displaced(&terms)).await;
             *lock(&self.0.trouble) = Some(trouble);
-            self.lose();
+            self.mark_lost();
         };
         future::or(self.ended(), gone).await;
     }

@@ -31,7 +31,7 @@ use crate::cluster::deadline::within;
 use crate::{Client, Consistency, Error, ErrorKind};
 
 /// The default time to live. It is long enough for a guard to outlast several elections in the cluster.
-const TTL: Duration = Duration::from_secs(10);
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// With a shorter time to live, the first renewal is often due before the lock is known to be taken.
 const TTL_MIN: Duration = Duration::from_millis(100);
@@ -55,7 +55,7 @@ impl Client {
     /// [`value`](Lock::value). Others follow the leader with [`holders`](Lock::holders).
     pub fn lock<'a>(&self, name: impl Into<Data<'a>>) -> Lock {
         let key = name.into().0.into_owned();
-        Lock { terms: Terms { client: self.clone(), key, value: Vec::new(), ttl: TTL }, waiting: None }
+        Lock { terms: Terms { client: self.clone(), key, value: Vec::new(), ttl: DEFAULT_TTL }, waiting: None }
     }
 }
 
@@ -214,7 +214,7 @@ impl Terms {
             return Ok(None);
         }
         let sent = Instant::now();
-        self.take().await.inspect(|_| ticket.hand_on(sent, ()))
+        self.take().await.inspect(|_| ticket.share_known_value(sent, ()))
     }
 
     fn backoff(&self) -> Backoff {

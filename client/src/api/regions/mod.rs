@@ -77,13 +77,13 @@ pub struct Exchanged<'a> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct RegionReport {
-    /// Its seat.
+    /// The region's member slot.
     pub occupant: Occupant,
-    /// Its name and addresses.
+    /// The region's name and addresses.
     pub region: Region,
-    /// Its answer.
+    /// The region's report, or why there is none.
     pub report: Result<Report, Error>,
-    /// The same answer, with the region's settings and its own judgement.
+    /// The region's report together with its settings and problems.
     pub survey: Option<Survey>,
     /// This machine's time, halfway between the question and the answer.
     pub asked_at: SystemTime,

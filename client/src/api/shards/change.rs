@@ -21,7 +21,7 @@ pub(super) struct Change<'a> {
     pub(super) look: Look,
     pub(super) survey: Survey,
     pub(super) plan: Plan,
-    /// Its router knows only the shards of the plan, whatever the operator's addresses lead to.
+    /// A client whose router knows only the shards of the plan, whatever the operator's addresses lead to.
     client: Client,
 }
 

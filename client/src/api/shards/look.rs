@@ -43,7 +43,7 @@ pub enum Depth {
     Named,
     /// Where all shards are. This needs no leader, so reports may be old.
     Places,
-    /// Also their users and their clocks.
+    /// The survey also reads the users and the clocks of the clusters.
     Full,
 }
 
@@ -54,7 +54,7 @@ pub async fn survey(client: &Client, depth: Depth) -> Result<Survey, Error> {
 
 /// A survey that is being gathered.
 pub(super) struct Look {
-    /// Its deadline is the time that a shard has.
+    /// The client whose timeout limits how long each shard may take to answer.
     client: Client,
     grace: Duration,
     depth: Depth,
@@ -349,7 +349,8 @@ pub(super) async fn unless_closed<T>(
     future::or(call, closed).await
 }
 
-/// The kernel accepts connections for a paused process, too. But only one that runs closes them when the client does.
+/// Whether a paused or hanging process listens at `address`. The kernel accepts connections for such a process, but
+/// only a running one closes them when the client does.
 async fn hangs(address: String) -> bool {
     let Some(Ok(mut stream)) = within(Timer::after(GRACE_MAX), TcpStream::connect(address)).await else {
         return false;

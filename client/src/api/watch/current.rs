@@ -59,11 +59,11 @@ impl Current {
             if !self.has_read_all() {
                 ready!(feed.poll_begin(cx))?;
                 let page = ready!(self.scan.poll_page(cx)).expect("the last page is still to come");
-                self.compare(page.map_err(|error| feed.fail(error))?);
+                self.report_page_differences(page.map_err(|error| feed.fail(error))?);
                 continue;
             }
             match ready!(feed.poll_next(cx)) {
-                Some(Ok(change)) => self.pass_on(change),
+                Some(Ok(change)) => self.report_if_unseen(change),
                 Some(Err(Error::Refused(Refusal::HistoryLost { .. }))) => {
                     *feed = Feeds::new(feed.subject.clone(), Detail::Current, None);
                     (self.scan, self.pages) = (scan(&feed.subject), Vec::new());
@@ -74,8 +74,8 @@ impl Current {
         Poll::Ready(None)
     }
 
-    /// Where another watch can continue, if this one is at `place`. There is no such place while some pages have
-    /// seen changes that others have not.
+    /// Where another watch can continue, if this one is at `resume_point`. Returns none while some pages have seen
+    /// changes that other pages have not.
     pub(super) fn resume_point(&self, resume_point: ResumePoint) -> Option<ResumePoint> {
         let resume_point = match (resume_point, self.pages.first()?.seen.single()) {
             // Until a target has taken the slots, its revisions may be below those that they have had.
@@ -95,7 +95,7 @@ impl Current {
     }
 
     /// Reports how the next page differs from what was reported about its keys.
-    fn compare(&mut self, Merged { entries, last, seen }: Merged) {
+    fn report_page_differences(&mut self, Merged { entries, last, seen }: Merged) {
         let before = self.pages.last().and_then(|page| page.last.as_ref());
         let covered = (before.map_or(Unbounded, Excluded), last.as_ref().map_or(Unbounded, Included));
         let known = self.revisions.range::<Vec<u8>, _>(covered).map(|(key, _)| key);
@@ -113,7 +113,7 @@ impl Current {
     }
 
     /// Reports a change, unless the page of its key has seen it.
-    fn pass_on(&mut self, change: Report) {
+    fn report_if_unseen(&mut self, change: Report) {
         let is_before = |page: &Covered| page.last.as_deref().is_some_and(|last| last < change.key());
         if change.index() > self.pages[self.pages.partition_point(is_before)].seen.of(change.key()) {
             self.report(change);

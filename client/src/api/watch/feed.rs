@@ -30,7 +30,7 @@ use crate::{Client, Error, ErrorKind, Refusal};
 
 /// A watch checks regularly whether its replica still applies entries. This is the number of checks per
 /// [`nodes_pause`](crate::model::settings::Settings::nodes_pause).
-const CHECKS: u32 = 4;
+const CHECKS_PER_NODES_PAUSE: u32 = 4;
 
 /// What a watch follows.
 pub(super) struct Subject {
@@ -48,7 +48,7 @@ impl Subject {
     }
 }
 
-/// The shard of a feed, and what holds for the feed's first beginning.
+/// The shard of a feed, and the requirements for the feed's first watch request.
 pub(super) struct AtShard {
     pub(super) shared: Arc<Shared>,
     /// The slots that the shard must have owned.
@@ -70,7 +70,7 @@ type PageFuture = Pin<Box<dyn Future<Output = (WatchState, Result<(), Error>)> +
 struct WatchState {
     subject: Arc<Subject>,
     shared: Arc<Shared>,
-    /// None unless the watch knows that it is at a shard.
+    /// The slots that the shard must have owned; none unless the watch knows that it is at a shard.
     owned: Option<Slots>,
     target: Target,
     detail: Detail,
@@ -87,7 +87,7 @@ struct WatchState {
     committed_in_silence: Option<Index>,
     /// Whether the replica's last page has said that it is stale.
     is_stale: bool,
-    /// Whether the watch has advanced since the last such page.
+    /// Whether the watch has advanced since the replica last said that it is stale.
     has_advanced: bool,
     /// Whether a stale replica advances, but behind the leader. Its pages would cut each wait for the leader short.
     is_lagging: bool,
@@ -126,7 +126,7 @@ impl Feed {
             is_stale: false,
             has_advanced: false,
             is_lagging: false,
-            pauses: Backoff::new(shared.settings.nodes_pause / CHECKS),
+            pauses: Backoff::new(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE),
             subject,
             shared,
             owned,
@@ -157,7 +157,7 @@ impl Feed {
             if let Some(state) = &mut self.state
                 && let Some(change) = state.changes.pop_front()
             {
-                state.moved(&change);
+                state.note_change_returned(&change);
                 return Poll::Ready(Ok(change));
             }
             ready!(self.poll_page(cx))?;
@@ -167,7 +167,7 @@ impl Feed {
     fn poll_page(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         if let Some(mut state) = self.state.take() {
             self.waiting = Some(Box::pin(async move {
-                let page = state.more().await;
+                let page = state.wait_for_page().await;
                 (state, page)
             }));
         }
@@ -182,13 +182,13 @@ impl Feed {
 impl WatchState {
     /// Notes that a change is being returned to the application. From now on, session reads see this change,
     /// too.
-    fn moved(&mut self, change: &Report) {
+    fn note_change_returned(&mut self, change: &Report) {
         // All changes of a page belong to one term.
         let token = Token { term: self.through.term, index: change.index() };
         self.shared.sessions.saw(token);
         match self.changes.front() {
-            None => self.goes_on_after(self.through),
-            Some(next) if next.index() > change.index() => self.goes_on_after(token),
+            None => self.advance_position(self.through),
+            Some(next) if next.index() > change.index() => self.advance_position(token),
             Some(_) => {}
         }
     }
@@ -196,13 +196,13 @@ impl WatchState {
     /// Moves the position of the watch to the log entry `token`. All changes up to this entry must have been
     /// returned. From now on, the client's session reads see the whole log up to this entry. So an
     /// application that starts a watch and then reads misses no change.
-    fn goes_on_after(&self, token: Token) {
+    fn advance_position(&self, token: Token) {
         self.shared.sessions.saw(token);
         self.position.set(token);
     }
 
     /// Waits for the next page of changes, which may be empty.
-    async fn more(&mut self) -> Result<(), Error> {
+    async fn wait_for_page(&mut self) -> Result<(), Error> {
         let Some(parts) = &mut self.parts else { return self.begin(None).await };
         let leader_found = async {
             if std::mem::take(&mut self.is_lagging) {
@@ -220,12 +220,12 @@ impl WatchState {
         let next = future::or(leader_found, async { Some(parts.next().await) });
         match within(&mut self.next_check, next).await {
             Some(Some(part)) => self.receive(part),
-            Some(None) => match self.leave().await {
+            Some(None) => match self.switch_replica().await {
                 // This replica has the history, and may catch up in a moment. If not, it will count as stuck.
                 Err(Error::Refused(Refusal::HistoryLost { .. })) => Ok(()),
                 left => left,
             },
-            None if self.is_stuck() => self.leave().await,
+            None if self.is_stuck() => self.switch_replica().await,
             None => Ok(()),
         }
     }
@@ -245,7 +245,7 @@ impl WatchState {
                 self.take(through, changes);
             }
             Part::Reply(_) => return Err(Error::BadAnswer),
-            Part::Last(answer) => return self.ended(answer),
+            Part::Last(answer) => return self.handle_last_answer(answer),
         }
         Ok(())
     }
@@ -255,7 +255,7 @@ impl WatchState {
     /// lacked committed entries at the last check and has sent nothing since.
     fn is_stuck(&mut self) -> bool {
         let shared = &self.shared;
-        self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
+        self.next_check.set_after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
         let is_stuck = self.committed_in_silence.is_some_and(|committed| committed > self.through.index);
         self.committed_in_silence = Some(match self.committed_in_silence {
             Some(_) if !is_stuck => position::committed(shared),
@@ -266,7 +266,7 @@ impl WatchState {
 
     /// Moves the watch to another replica, because the current one has stopped applying entries. If no other
     /// replica accepts the watch now, the watch stays where it is.
-    async fn leave(&mut self) -> Result<(), Error> {
+    async fn switch_replica(&mut self) -> Result<(), Error> {
         let Some(link) = self.parts.as_ref().map(Parts::link) else { return Ok(()) };
         self.shared.mark_behind(link);
         match self.begin(Some(link.at)).await {
@@ -277,7 +277,7 @@ impl WatchState {
 
     fn take(&mut self, through: Token, changes: Vec<Report>) {
         if changes.is_empty() {
-            self.goes_on_after(through);
+            self.advance_position(through);
         }
         self.through = through;
         self.changes = changes.into();
@@ -299,14 +299,14 @@ impl WatchState {
         let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
         self.parts = Some(parts);
         (self.owned, self.target) = (self.owned.is_some().then(Slots::default), Target::Any);
-        self.next_check.set_after(shared.settings.nodes_pause / CHECKS);
+        self.next_check.set_after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
         self.take(through, changes);
         Ok(())
     }
 
     /// Handles the last answer of a replica. The watch continues at another replica, unless the answer is a
     /// permanent refusal.
-    fn ended(&mut self, answer: Answer) -> Result<(), Error> {
+    fn handle_last_answer(&mut self, answer: Answer) -> Result<(), Error> {
         self.parts = None;
         match answer {
             // This replica no longer has the changes that the watch needs next, but another replica may have

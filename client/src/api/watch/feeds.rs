@@ -59,7 +59,7 @@ impl Feeds {
         Self { subject, detail, stage, end: None }
     }
 
-    /// Up to where all changes were returned; none before the watch has begun.
+    /// The position up to which all changes were returned; none before the watch has begun.
     pub(super) fn resume_point(&self) -> Option<ResumePoint> {
         match &self.stage {
             Stage::Plain(feed) => feed.position.get().map(ResumePoint::Token),
@@ -140,7 +140,7 @@ impl Sharded {
                 (shard, Ok(change)) => (shard, change),
                 (shard, Err(error)) => {
                     let after = self.legs.start(shard).unwrap_or_default();
-                    return Poll::Ready(Err(failed_at(routing, after, error)));
+                    return Poll::Ready(Err(stream_error(routing, after, error)));
                 }
             };
             let is_wanted = self.legs.wants(shard, change.key(), change.index());
@@ -225,16 +225,16 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
     match &from {
         None => {}
         // Reserved keys have no slot, so they get no leg.
-        Some(_) if slots.is_empty() => return Err(other_slots(what)),
-        Some(ResumePoint::Token(after)) if names_no_entry(*after) => return Err(other_slots(what)),
+        Some(_) if slots.is_empty() => return Err(other_slots_error(what)),
+        Some(ResumePoint::Token(after)) if names_no_entry(*after) => return Err(other_slots_error(what)),
         Some(ResumePoint::Token(after)) => legs.add(slots.clone(), *after),
-        Some(ResumePoint::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots(what))?,
+        Some(ResumePoint::Legs(known)) => legs = known.of(&slots).ok_or_else(|| other_slots_error(what))?,
     }
     let is_unknown = |shard: &ShardId| routing.router.map().is_none_or(|map| map.location(*shard).is_none());
     if routing.router.map().is_none() {
         client.shards().map().await?;
     }
-    // Only then are all shards asked, as that waits for those that are down.
+    // All shards are asked only if the map lacks one, because asking waits for shards that are down.
     if legs.shards().any(|shard| is_unknown(&shard)) {
         client.shards().reports().await?;
         legs.shards().find(is_unknown).map_or(Ok(()), |shard| Err(unknown(shard)))?;
@@ -269,8 +269,8 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
                 }
                 match begun {
                     Ok(feed) => Ok((slots, feed)),
-                    Err(error) if error.is_moved() => Err(other_slots(what)),
-                    Err(error) => Err(failed_at(routing, after, error)),
+                    Err(error) if error.is_moved() => Err(other_slots_error(what)),
+                    Err(error) => Err(stream_error(routing, after, error)),
                 }
             };
             routing.router.doubt();
@@ -302,7 +302,7 @@ async fn begin(
 }
 
 /// The error of a stream that was to go on after this entry. A removed shard may never answer again.
-fn failed_at(routing: &Routing, after: Token, error: Error) -> Error {
+fn stream_error(routing: &Routing, after: Token, error: Error) -> Error {
     routing.note(&error);
     match routing.router.map().and_then(|map| Some(map.location(shard_of(after))?.standing)) {
         Some(Standing::Removed) => history_lost(after),
@@ -319,7 +319,7 @@ fn history_lost(after: Token) -> Error {
     Refusal::HistoryLost { after: after.index, oldest: after.index.saturating_add(1) }.into()
 }
 
-fn other_slots(what: &str) -> Error {
+fn other_slots_error(what: &str) -> Error {
     Error::bad_request(format!(
         "this {what} does not say where all keys of the watch are, as they are in other shards: continue after the \
          position of a watch of this range, or begin the watch before you read"

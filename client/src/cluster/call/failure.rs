@@ -96,7 +96,7 @@ impl Call<'_> {
         };
         let is_news = match &failed {
             TryFailure::Refused(Refusal::NotLeader { leader: Some(leader) }) => {
-                self.pauses().is_news(leader.node)
+                self.pauses().note_named_leader(leader.node)
             }
             _ => false,
         };
@@ -117,7 +117,7 @@ impl Call<'_> {
                 // fault. For example, a follower answers "not ready" if it is unsure whether the user has the
                 // right to read.
                 if let Some(replica) = &self.not_ready {
-                    self.shared.mark_back(replica);
+                    self.shared.mark_available(replica);
                 }
                 Err(error)
             }
@@ -138,10 +138,11 @@ impl Call<'_> {
                 }
                 let left = self.deadline.refresh();
                 let pause = match is_overloaded {
-                    true => backoff::after_overload(self.deadline.timeout.saturating_sub(left)),
+                    true => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(left)),
                     false => self.pauses().next(elsewhere || is_news),
                 };
-                // A try without a fair chance would only add load, and might turn a refusal into an unknown outcome.
+                // A try with too little time left would only add load, and might turn a refusal into an unknown
+                // outcome.
                 if is_overloaded && left <= 2 * pause || is_answered && self.deadline.is_in_margin() {
                     return Err(self.out_of_time());
                 }
@@ -163,7 +164,7 @@ impl Call<'_> {
     /// Pauses before the next try, or ends the call if no time is left for one.
     async fn pause(&mut self, pause: Duration) -> Result<(), Error> {
         if let Some(opening) = self.opening {
-            opening.has_met(self.out_of_time());
+            opening.note_attempt_error(self.out_of_time());
         }
         if self.deadline.refresh() <= pause {
             return Err(self.out_of_time());

@@ -54,7 +54,7 @@ impl<'a> FirstTry<'a> {
         self.policy.saw(shared, token);
     }
 
-    /// Returns the call that goes on after this answer.
+    /// Turns the first try into a full call, which handles `answer` and can retry.
     #[cold]
     pub(crate) fn into_call(
         self,

@@ -93,7 +93,7 @@ impl Policy<'_> {
         }
     }
 
-    /// The number in a session that the next try has to carry.
+    /// The session and sequence number that the next try has to carry.
     fn stamp(&self) -> Option<SessionSequence> {
         match self {
             Self::ExactlyOnce(slot) => Some(slot.stamp),
@@ -154,7 +154,7 @@ impl<'a> Call<'a> {
 
     /// Runs a call that sends the same operation in each try.
     pub(crate) fn run<O: Outgoing>(&mut self, operation: &O) -> impl Future<Output = Result<Reply, Error>> {
-        self.tries::<O, _>(move |_| operation)
+        self.run_tries::<O, _>(move |_| operation)
     }
 
     /// Runs a write. `operation` makes it for each try, with its number in a session.
@@ -162,7 +162,7 @@ impl<'a> Call<'a> {
         &mut self,
         operation: &impl Fn(Option<SessionSequence>) -> O,
     ) -> Result<Reply, Error> {
-        let reply = self.tries::<O, O>(operation).await?;
+        let reply = self.run_tries::<O, O>(operation).await?;
         let Some((receipt, is_committed)) = reply.receipt() else {
             return Err(self.attempts.bad_answer());
         };
@@ -175,7 +175,7 @@ impl<'a> Call<'a> {
     }
 
     /// Makes one try after the other, until one has a result or [`after`](Self::after) ends the call.
-    async fn tries<O: Outgoing, B: Borrow<O>>(
+    async fn run_tries<O: Outgoing, B: Borrow<O>>(
         &mut self,
         operation: impl Fn(Option<SessionSequence>) -> B,
     ) -> Result<Reply, Error> {
@@ -186,20 +186,20 @@ impl<'a> Call<'a> {
             None => {}
         }
         loop {
-            let mut link = self.choose();
+            let mut link = self.choose_link();
             let operation = operation(self.policy.stamp());
             let began = (self.target == Target::Any).then(Instant::now);
-            // What is rare is boxed, so that the future stays small for calls that succeed at once.
+            // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if link.why_unreachable().is_some() => {
-                    Box::pin(self.shared.ask_briefly(&link, operation.borrow(), self.deadline)).await
+                    Box::pin(self.shared.ask_on_new_connection(&link, operation.borrow(), self.deadline)).await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,
             };
             match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {
                     match (began, &reply) {
-                        (Some(began), _) => self.shared.measured(&link, began.elapsed()),
+                        (Some(began), _) => self.shared.note_read_latency(&link, began.elapsed()),
                         (None, Reply::Status(status)) => self.shared.note_status(&link, status),
                         (None, _) => {}
                     }
@@ -219,7 +219,8 @@ impl<'a> Call<'a> {
             Some(at) => self.owed.swap_remove(at),
             None => {
                 if !self.owed.is_empty() {
-                    // From now on no refusal proves that nothing has happened.
+                    // A silent server may still carry out the request, so a refusal no longer proves that the call had
+                    // no effect.
                     self.attempts.failed(TryFailure::Late);
                     self.trace.failed(&TryFailure::Late);
                 }
@@ -257,16 +258,16 @@ impl<'a> Call<'a> {
 
     /// Lets the next try choose a server again. The request at the silent one stays open if it may have been sent.
     fn look_elsewhere(&mut self, pending: Pending) {
-        if !self.has_better_than(&pending.link) || !pending.withdraw() {
+        if !self.prefers_other_server(&pending.link) || !pending.withdraw() {
             self.owed.push(pending);
         }
     }
 
     /// Whether the next try would go to another server than this silent one.
-    fn has_better_than(&mut self, silent: &Arc<Link>) -> bool {
+    fn prefers_other_server(&mut self, silent: &Arc<Link>) -> bool {
         self.deadline.refresh();
         self.target = self.policy.target();
-        let next = self.choose();
+        let next = self.choose_link();
         let is_other = !Arc::ptr_eq(&next, silent);
         self.waited_at = Some(next);
         is_other
@@ -281,7 +282,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    fn choose(&mut self) -> Arc<Link> {
+    fn choose_link(&mut self) -> Arc<Link> {
         match self.target {
             // Find the leader again for each try: another one may be known by now.
             Target::Leader => self.shared.leader_link(),

@@ -27,11 +27,12 @@ use crate::model::settings::WhenFull;
 /// afterwards start a new task.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 
-/// A write that waits for a number looks for one this often, even if it is not told.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// A write that waits for a sequence number checks for a free one this often, even if nothing wakes it.
+const SEQUENCE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl<'a> Policy<'a> {
-    /// The policy of a write that need not wait. Nearly all writes get it here, without the cost of a future.
+    /// Returns a write's retry policy, or none if the write must wait for a sequence number. This fast path saves
+    /// nearly all writes the cost of a future.
     #[inline]
     pub(crate) fn of_write_now(
         shared: &'a Arc<Shared>,
@@ -44,7 +45,7 @@ impl<'a> Policy<'a> {
         }
     }
 
-    /// The policy of a write. If the client uses sessions, this waits for a number in one.
+    /// Returns a write's retry policy. If the client uses sessions, first waits for a sequence number.
     pub(crate) async fn of_write(
         shared: &'a Arc<Shared>,
         deadline: &mut Deadline,
@@ -91,7 +92,7 @@ async fn wait_for_slot<'a>(
             }
             Err(SequenceError::WindowFull) => {
                 // The application may no longer poll the write whose turn it is.
-                let look_at = deadline.at.min(deadline.looked_at() + LOOK_AGAIN);
+                let look_at = deadline.at.min(deadline.looked_at() + SEQUENCE_POLL_INTERVAL);
                 within(Timer::at(look_at), future::or(changed, freed)).await;
                 // A write that is polled after its deadline cannot use a free number any more.
                 if deadline.refresh().is_zero() {
@@ -110,7 +111,7 @@ async fn wait_for_slot<'a>(
         if let Some(error) = opening.failure() {
             return Err(error.clone());
         }
-        why = opening.met().or(why);
+        why = opening.last_attempt_error().or(why);
         if !is_in_time {
             return Err(why.unwrap_or_else(|| shared.why_silent()));
         }
@@ -180,7 +181,7 @@ impl Drop for OpeningTask {
         if let Err(error) = &self.result
             && !self.is_late()
         {
-            self.opening.has_failed(error.clone());
+            self.opening.note_final_error(error.clone());
         }
         self.shared.sessions.end_opening(self.ack_level, self.result.as_ref().ok().copied());
     }

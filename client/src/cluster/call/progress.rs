@@ -32,7 +32,7 @@ impl<'a> ProgressCall<'a> {
             match parts.next().await {
                 Part::Reply(reply) => return Ok(reply),
                 Part::Last(Answer::Silent)
-                    if self.call.policy.stamp().is_none() || !self.call.has_better_than(parts.link()) => {}
+                    if self.call.policy.stamp().is_none() || !self.call.prefers_other_server(parts.link()) => {}
                 Part::Last(answer) => {
                     let link = parts.link().clone();
                     self.parts = None;
@@ -46,7 +46,7 @@ impl<'a> ProgressCall<'a> {
     }
 
     async fn send(&mut self, operation: &impl Outgoing) -> Result<(), Error> {
-        let link = self.call.choose();
+        let link = self.call.choose_link();
         self.call.trace.trying(operation, &link.address);
         let answer = match link.open(operation, self.call.deadline, Answers::Progress).await {
             Ok(Ok(parts)) => {

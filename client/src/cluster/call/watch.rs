@@ -19,9 +19,9 @@ use crate::model::reply::{Answer, Reply};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Values,
-    /// Also deadlines, kinds, and whether a key has expired.
+    /// The watch gets values, their expiry and kind, and whether a removed key has expired.
     Entries,
-    /// The same, for a watch that can read its keys again, and so does not wait for a history.
+    /// Like `Entries`, for a watch that can read its keys again, and so does not wait for a replica with the history.
     Current,
 }
 
@@ -93,10 +93,10 @@ impl Call<'_> {
             Ok(parts) => parts,
             Err(answer) => return Ok(Err(answer)),
         };
-        let until = if link.why_unreachable().is_some() { deadline.of_connecting() } else { deadline.at };
+        let until = if link.why_unreachable().is_some() { deadline.connect_deadline() } else { deadline.at };
         let first = loop {
             match within(Timer::at(until), parts.next()).await {
-                Some(Part::Last(Answer::Silent)) if !self.has_better_than(link) => {}
+                Some(Part::Last(Answer::Silent)) if !self.prefers_other_server(link) => {}
                 first => break first,
             }
         };
@@ -119,7 +119,7 @@ impl Call<'_> {
         let may_remember = |link: &Link| !missing_history.replicas.contains(&link.at);
         let is_wanted = |link: &Link| link.takes_watch() && may_remember(link);
         let is_next = |link: &Link| is_wanted(link) && !asked.contains(&link.at);
-        let link = self.choose();
+        let link = self.choose_link();
         if is_next(&link) {
             return Ok(link);
         }

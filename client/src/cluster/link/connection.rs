@@ -58,7 +58,7 @@ pub(crate) trait Listener {
     /// Called when calls wait for a server that has sent data `heard` times, and now does not even answer a ping.
     fn suspected(&self, link: &Arc<Link>, heard: u64);
 
-    /// Called when a server has answered, but has no place for the client now.
+    /// Called when a server has refused the client because too many connections are open.
     fn turned_away(&self) {}
 
     /// Called when a connection was lost or could not be made. `refusal` is set if the next attempt will fail
@@ -72,7 +72,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
     let mut backoff = Backoff::new(link.settings.pause_max);
     let mut name = ServerName::new(link.address.clone());
     for attempt in 0.. {
-        if !deadlines.demand().await {
+        if !deadlines.wait_for_call().await {
             return;
         }
         let connected = async {
@@ -83,7 +83,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
             listener.welcomed(&connected.welcome)?;
             Ok(connected)
         };
-        match future::or(async { Some(connected.await) }, deadlines.over()).await {
+        match future::or(async { Some(connected.await) }, deadlines.enforce_until_finished()).await {
             None => return,
             Some(Ok(connected)) => {
                 trace::connected(&link.address, connected.welcome.node);
@@ -112,7 +112,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 if matches!(error, ConnectError::Refused(HelloRefusal::TooManyConnections)) {
                     listener.turned_away();
                 }
-                listener.lost(lasting(&link, &error));
+                listener.lost(permanent_error(&link, &error));
                 link.failed(&error, backoff.next_pause());
             }
         }
@@ -121,7 +121,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
 
 /// Returns the error with which calls to this server fail, if the next attempt to connect will fail for the
 /// same reason. Returns none if the next attempt may succeed.
-fn lasting(link: &Link, error: &ConnectError) -> Option<Error> {
+fn permanent_error(link: &Link, error: &ConnectError) -> Option<Error> {
     match error {
         ConnectError::Refused(refusal) if is_permanent(refusal) => {
             Some(Error::HelloRefused { server: link.address.clone(), refusal: refusal.clone() })
@@ -190,7 +190,7 @@ impl<'a> Connection<'a> {
     fn end(mut self, reason: &str) {
         let reason = failure_at(&self.link.address, reason);
         let mut state = lock(&self.link.state);
-        state.down(self.sent, &reason, &mut self.wakers);
+        state.note_disconnected(self.sent, &reason, &mut self.wakers);
         self.link.tell_of_free_slots(state);
         self.wakers.drain(..).for_each(Waker::wake);
     }
@@ -277,7 +277,7 @@ impl<'a> Connection<'a> {
                 }
                 Err(error) => return Err(error.to_string()),
             }
-            let handed_out = self.hand_out();
+            let handed_out = self.deliver_responses();
             self.wakers.drain(..).for_each(Waker::wake);
             handed_out?;
         }
@@ -301,7 +301,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Gives each complete response in the read buffer to its call.
-    fn hand_out(&mut self) -> Result<(), String> {
+    fn deliver_responses(&mut self) -> Result<(), String> {
         let mut used = 0;
         let mut state = lock(&self.link.state);
         let now = Instant::now();
@@ -341,7 +341,7 @@ impl<'a> Connection<'a> {
         if used < self.filled {
             state.progressed = now;
         }
-        state.has_heard();
+        state.note_data_received();
         self.link.tell_of_free_slots(state);
         self.input.copy_within(used..self.filled, 0);
         self.filled -= used;
@@ -364,7 +364,7 @@ pub(super) fn answer(
         return Err("the server answered a request that was never sent: please report this bug".into());
     }
     if let Some(ping) = state.liveness.ping.take_if(|ping| ping.id == id) {
-        state.pong(ping);
+        state.note_ping_answered(ping);
     }
     let is_last = outcome.is_last();
     deliver(state, id, Answer::new(outcome, body), is_last, body.len(), wakers);
@@ -389,7 +389,7 @@ struct Deadlines {
     link: Arc<Link>,
     timer: Timer,
     armed: Option<Instant>,
-    /// What to tell [`Listener::suspected`].
+    /// The `heard` argument of a pending call to [`Listener::suspected`].
     suspected: Option<u64>,
     wakers: Vec<Waker>,
 }
@@ -444,7 +444,7 @@ impl Deadlines {
         if is_earlier || self.are_due(now) {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);
-                match state.look(now) {
+                match state.check_liveness(now) {
                     ServerState::Suspected => self.suspected = Some(state.heard),
                     seen => is_gone |= seen == ServerState::Gone,
                 }
@@ -464,7 +464,7 @@ impl Deadlines {
     }
 
     /// Waits until a call needs a connection. Returns false if the link accepts no further calls.
-    async fn demand(&mut self) -> bool {
+    async fn wait_for_call(&mut self) -> bool {
         poll_fn(|cx| match self.poll(cx, Instant::now()) {
             DeadlineCheck::Finished => Poll::Ready(false),
             _ if lock(&self.link.state).slots.waiting > 0 => Poll::Ready(true),
@@ -474,7 +474,7 @@ impl Deadlines {
     }
 
     /// Enforces deadlines until the link accepts no further calls.
-    async fn over<T>(&mut self) -> Option<T> {
+    async fn enforce_until_finished<T>(&mut self) -> Option<T> {
         poll_fn(|cx| match self.poll(cx, Instant::now()) {
             DeadlineCheck::Finished => Poll::Ready(None),
             _ => Poll::Pending,

@@ -102,7 +102,7 @@ impl ServerName {
     }
 }
 
-/// `async_net::resolve` cannot do this: it does not say when the lookup has ended.
+/// Starts a DNS lookup. Unlike `async_net::resolve`, the result says when the lookup has ended.
 fn search(server: Arc<str>) -> Search {
     Box::pin(smol::unblock(move || {
         let found = server.to_socket_addrs().map(Iterator::collect);
@@ -131,7 +131,7 @@ pub(super) async fn connect(
     let mut addresses = within(settings.connect_timeout, found).await?;
     let count = addresses.len();
     addresses.rotate_left(attempt % count);
-    match greet_any(&addresses, settings, &accepted).await {
+    match handshake_with_any(&addresses, settings, &accepted).await {
         Err(ConnectError::Io(error))
             if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
         {
@@ -147,7 +147,8 @@ pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> R
     Ok(connected.welcome)
 }
 
-/// Fails if the node's shard waits, or if the node does not know the client's user, as a removed shard may not.
+/// Fails if the node's shard waits to be added or repaired, or if the node does not know the client's user. A removed
+/// shard may lack that user.
 pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings) -> Result<(), ConnectError> {
     // Without a leader, a node does not know whether its shard still waits.
     connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
@@ -173,7 +174,7 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
     if serves { Ok(()) } else { Err(ConnectError::ServesNoKey) }
 }
 
-async fn greet_any(
+async fn handshake_with_any(
     addresses: &[SocketAddr],
     settings: &Settings,
     accepted: &(impl Fn() + Sync),
@@ -183,7 +184,7 @@ async fn greet_any(
     for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
         let share = if others == 0 { left } else { left / 2 };
         left -= share;
-        connected = within(share, greet(*address, settings, accepted)).await;
+        connected = within(share, handshake_with(*address, settings, accepted)).await;
         if connected.is_ok() {
             break;
         }
@@ -199,14 +200,14 @@ async fn within<T>(
     in_time.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
-async fn greet(
+async fn handshake_with(
     server: SocketAddr,
     settings: &Settings,
     accepted: &(impl Fn() + Sync),
 ) -> Result<Connected, ConnectError> {
     let authentication = authentication(settings, server)?;
     let mut stream = TcpStream::connect(server).await?;
-    if is_its_own(&stream) {
+    if is_connected_to_itself(&stream) {
         return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
     }
     accepted();
@@ -244,7 +245,7 @@ fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], Conn
 /// Whether a connection leads back to its own socket. If nothing listens on a port of this machine, the
 /// kernel may choose this very port for the client's end, and TCP then connects the socket to itself. Kept
 /// open, such a connection would take the port from a server that is about to start.
-fn is_its_own(stream: &TcpStream) -> bool {
+fn is_connected_to_itself(stream: &TcpStream) -> bool {
     matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }
 
@@ -308,7 +309,7 @@ mod tests {
         let hung = TcpListener::bind("127.0.0.1:0").unwrap();
         let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let addresses = [hung.local_addr().unwrap(), nobody, welcoming(Duration::ZERO)];
-        let connected = async_io::block_on(greet_any(&addresses, &Settings::default(), &|| {}));
+        let connected = async_io::block_on(handshake_with_any(&addresses, &Settings::default(), &|| {}));
         assert_eq!(connected.unwrap().welcome.node.get(), 3);
     }
 
@@ -316,7 +317,7 @@ mod tests {
     fn of_a_name_with_several_addresses_one_that_is_far_away_is_reached() {
         let timeout = Duration::from_secs(3);
         let addresses = [(); 3].map(|()| welcoming(timeout * 2 / 5));
-        async_io::block_on(greet_any(&addresses, &settings(timeout), &|| {})).unwrap();
+        async_io::block_on(handshake_with_any(&addresses, &settings(timeout), &|| {})).unwrap();
     }
 
     #[test]
@@ -342,9 +343,9 @@ mod tests {
             std::net::TcpStream::from(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
         net::bind(&stream, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         net::connect(&stream, &stream.local_addr().unwrap()).unwrap();
-        assert!(is_its_own(&stream.try_into().unwrap()));
+        assert!(is_connected_to_itself(&stream.try_into().unwrap()));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(!is_its_own(
+        assert!(!is_connected_to_itself(
             &async_io::block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap()
         ));
     }

@@ -20,15 +20,16 @@ use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
 
-const WRITES: usize = 0;
-const READS: usize = 1;
+const WRITE_LANE: usize = 0;
+const READ_LANE: usize = 1;
 
 const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 256 << 10, is_shared: true };
 
-/// The size of an answer is not known beforehand. A read counts as much as the recent ones, and at least as this.
+/// A read takes at least this much of its congestion window. Its answer's size is estimated from recent answers.
 const READ_BYTES_MIN: usize = 8 << 10;
 
-/// A ping asks where requests wait once they have taken this much longer than a round trip, and hold up others.
+/// If requests take this much longer than a round trip and hold up later ones, a ping finds out whether they wait in
+/// the network or at the server.
 const PING_AFTER: Duration = Duration::from_millis(50);
 
 /// A request and its call.
@@ -48,9 +49,9 @@ struct Lane {
 pub(super) struct Lanes {
     lanes: [Lane; 2],
     read_bytes: usize,
-    /// Whether a call has ended here since the last ping.
+    /// Whether a held call was refused for lack of time since the last ping.
     pub(super) has_refused: bool,
-    /// The origin of the windows' times.
+    /// The instant from which the congestion windows count time.
     began: Instant,
 }
 
@@ -70,7 +71,7 @@ impl Lanes {
         }
     }
 
-    /// The time as the windows count it.
+    /// Converts an instant to the time of the congestion windows, which counts from `began`.
     pub(super) fn time(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.began)
     }
@@ -79,29 +80,29 @@ impl Lanes {
     #[inline(always)]
     pub(super) fn answered(&mut self, id: u64, bytes: usize, time: Duration) {
         let next = self.lanes.iter().position(|lane| lane.window.ids().next() == Some(id));
-        let Some(at) = next.or_else(|| self.pass_before(id)) else { return };
+        let Some(at) = next.or_else(|| self.forget_overtaken(id)) else { return };
         self.lanes[at].window.finish(time);
-        if at == READS {
+        if at == READ_LANE {
             self.read_bytes = self.read_bytes.midpoint(bytes).max(READ_BYTES_MIN);
         }
     }
 
-    /// Forgets the requests that this one has overtaken, and returns its lane.
+    /// Removes the requests that request `id` has overtaken from their congestion window. Returns the lane of `id`.
     #[cold]
-    fn pass_before(&mut self, id: u64) -> Option<usize> {
+    fn forget_overtaken(&mut self, id: u64) -> Option<usize> {
         self.lanes.iter_mut().position(|Lane { window, .. }| {
             let overtaken = window.ids().position(|its| its == id);
             overtaken.map(|count| window.pass(count)).is_some()
         })
     }
 
-    /// What a request of this size takes of its window.
+    /// How much of lane `at`'s congestion window a request of `bytes` takes.
     fn size(&self, at: usize, bytes: usize) -> usize {
-        if at == READS { bytes.max(self.read_bytes) } else { bytes }
+        if at == READ_LANE { bytes.max(self.read_bytes) } else { bytes }
     }
 
-    /// Notes that the connection was free at this time.
-    pub(super) fn was_free(&mut self, at: Instant) {
+    /// Notes that the connection had no queue at the time `at`. Requests sent by then leave the congestion windows.
+    pub(super) fn note_uncongested_at(&mut self, at: Instant) {
         let time = self.time(at);
         self.lanes.iter_mut().for_each(|lane| lane.window.pass(lane.window.count_until(time)));
     }
@@ -109,8 +110,8 @@ impl Lanes {
 
 fn lane_of(traffic: Traffic) -> Option<usize> {
     match traffic {
-        Traffic::Write => Some(WRITES),
-        Traffic::Read => Some(READS),
+        Traffic::Write => Some(WRITE_LANE),
+        Traffic::Read => Some(READ_LANE),
         Traffic::Renewal | Traffic::Other => None,
     }
 }
@@ -118,7 +119,7 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
 impl State {
     /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
     /// `has_waited` for its slot is always held first, as it may be too late already.
-    pub(super) fn offer(
+    pub(super) fn queue_or_hold(
         &mut self,
         id: u64,
         operation: &impl Outgoing,
@@ -133,7 +134,7 @@ impl State {
             return Ok(());
         }
         let waits_for_copies = operation.waits_for_copies();
-        operation.encode(id, self.told_ms(deadline, waits_for_copies), &mut self.output);
+        operation.encode(id, self.server_deadline_ms(deadline, waits_for_copies), &mut self.output);
         let bytes = self.output.len() - before;
         if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
             self.output.truncate(before);
@@ -152,12 +153,12 @@ impl State {
             }
             lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: false });
         }
-        self.queued(id, before);
+        self.note_queued_frame(id, before);
         Ok(())
     }
 
-    fn told_ms(&self, deadline: Deadline, waits_for_copies: bool) -> u32 {
-        deadline.told_ms(self.liveness.round_trip, waits_for_copies.then_some(self.commit_time))
+    fn server_deadline_ms(&self, deadline: Deadline, waits_for_copies: bool) -> u32 {
+        deadline.server_deadline_ms(self.liveness.round_trip, waits_for_copies.then_some(self.commit_time))
     }
 
     /// Queues the held frames for which there is room now, and ends the calls that are too late.
@@ -192,15 +193,15 @@ impl State {
             let before = self.output.len();
             frame::copy_request(
                 &frame,
-                self.told_ms(deadline.refreshed(), waits_for_copies),
+                self.server_deadline_ms(deadline.refreshed(), waits_for_copies),
                 &mut self.output,
             );
-            self.queued(id, before);
+            self.note_queued_frame(id, before);
         }
         true
     }
 
-    /// Lets the calls go on that wait for memory, once there is enough for many.
+    /// Wakes the calls that wait for buffer space, once each lane holds less than half of its limit.
     pub(super) fn offer_room(&mut self, wakers: &mut Vec<Waker>) {
         if self.lanes.lanes.iter().all(|lane| lane.held_bytes < OUTPUT_BYTES_MAX / 2) {
             self.release_waiting(Awaited::Room, wakers);

@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 use quorate_protocol::{frame, limits};
 
 /// The time between two checks while only watches are open.
-pub(super) const LOOK: Duration = Duration::from_millis(500);
+pub(super) const WATCH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The longest time between two checks while a call waits.
-pub(super) const QUICK_LOOK: Duration = Duration::from_millis(50);
+pub(super) const CALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// While a call waits, a server gets a ping after this many silent checks, and is suspected after as many again. That
 /// is about when the other nodes begin an election.
-const SILENT_LOOKS: u32 = 3;
+const SILENT_CHECKS_BEFORE_PING: u32 = 3;
 
 /// No connection is closed before a ping has been unanswered for this long.
 pub(crate) const PING_WAIT: Duration = Duration::from_millis(1250);
@@ -27,7 +27,7 @@ pub(crate) const PING_WAIT: Duration = Duration::from_millis(1250);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// An answer to a ping that takes this much longer than the fastest has waited behind other bytes.
-const PROMPT: Duration = Duration::from_millis(50);
+const PING_QUEUEING_MIN: Duration = Duration::from_millis(50);
 
 /// The time for a byte on the slowest supported connection: 1 Mbit/s, packet headers included.
 const BYTE_TIME: Duration = Duration::from_nanos(8700);
@@ -41,7 +41,7 @@ pub(super) enum ServerState {
     Alive,
     /// The server should get a ping.
     Silent,
-    /// It does not answer the ping, and a call waits. This is said once for each silence.
+    /// The server does not answer the ping, and a call waits. This state is reported once for each silence.
     Suspected,
     Gone,
 }
@@ -51,7 +51,7 @@ pub(super) enum ServerState {
 pub(super) struct Ping {
     pub(super) id: u64,
     pub(super) sent: Instant,
-    /// The position of its frame among all bytes ever queued on the link.
+    /// The position of the ping's frame among all bytes ever queued on the link.
     pub(super) start: u64,
 }
 
@@ -80,14 +80,14 @@ impl Liveness {
     }
 
     /// Ends a silence, because the server owes no answer, or has just sent something.
-    pub(super) fn rest(&mut self, heard: u64) {
+    pub(super) fn end_silence(&mut self, heard: u64) {
         (self.heard, self.silence) = (heard, None);
     }
 
-    /// Notes how long a ping has taken. Returns whether the connection was free.
+    /// Notes how long a ping has taken. Returns whether the ping was too quick to have queued behind other bytes.
     pub(super) fn is_prompt(&mut self, took: Duration) -> bool {
         self.round_trip = self.round_trip.min(took);
-        took < self.round_trip + PROMPT
+        took < self.round_trip + PING_QUEUEING_MIN
     }
 
     /// Notes that the server answers on another connection.
@@ -97,7 +97,7 @@ impl Liveness {
 
     /// Checks a server that owes an answer. It has sent data `heard` times, and received the bytes up to `arrived`.
     /// `interval` is the time between two checks if a call waits, and otherwise `None`.
-    pub(super) fn look(
+    pub(super) fn check_liveness(
         &mut self,
         now: Instant,
         heard: u64,
@@ -105,11 +105,11 @@ impl Liveness {
         interval: Option<Duration>,
     ) -> ServerState {
         if heard != self.heard {
-            self.rest(heard);
+            self.end_silence(heard);
         }
         let silence =
             self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_broken: false });
-        let patience = interval.map_or(LOOK, |interval| interval * SILENT_LOOKS + self.round_trip);
+        let patience = interval.map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
         let Some(ping) = self.ping else {
             return if now >= silence.since + patience { ServerState::Silent } else { ServerState::Alive };
         };
@@ -144,8 +144,8 @@ mod tests {
         answers_elsewhere: bool,
     ) -> Vec<(ServerState, u128)> {
         let (mut liveness, began, mut found) = (Liveness::default(), Instant::now(), Vec::new());
-        for time in (0..).map(|look| look * interval.unwrap_or(LOOK)) {
-            let state = liveness.look(began + time, 0, 0, interval);
+        for time in (0..).map(|look| look * interval.unwrap_or(WATCH_CHECK_INTERVAL)) {
+            let state = liveness.check_liveness(began + time, 0, 0, interval);
             found.extend((state != Alive).then_some((state, time.as_millis())));
             match state {
                 Silent => liveness.ping = Some(Ping { id: 1, sent: began + time, start: under_way }),
@@ -164,13 +164,13 @@ mod tests {
 
     #[test]
     fn a_call_keeps_its_silent_connection_unless_a_new_one_works() {
-        assert_eq!(found(Some(QUICK_LOOK), 100, false), [(Silent, 150), (Suspected, 300), (Gone, 30_150)]);
-        assert_eq!(found(Some(QUICK_LOOK), 100, true), [(Silent, 150), (Suspected, 300), (Gone, 1450)]);
+        assert_eq!(found(Some(CALL_CHECK_INTERVAL), 100, false), [(Silent, 150), (Suspected, 300), (Gone, 30_150)]);
+        assert_eq!(found(Some(CALL_CHECK_INTERVAL), 100, true), [(Silent, 150), (Suspected, 300), (Gone, 1450)]);
     }
 
     #[test]
     fn the_largest_request_has_time_to_arrive_over_1_mbit_per_second_and_later_ones_have_none() {
-        let gone = |bytes| found(Some(QUICK_LOOK), bytes, true)[2].1;
+        let gone = |bytes| found(Some(CALL_CHECK_INTERVAL), bytes, true)[2].1;
         // Ethernet, IP and TCP add 90 bytes to 1,448.
         assert!(gone(ARRIVING_BYTES_MAX) > u128::from(8 * ARRIVING_BYTES_MAX * 1538 / 1448 / 1000));
         assert!(gone(16 << 20) <= 20_000);

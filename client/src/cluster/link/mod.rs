@@ -39,7 +39,7 @@ pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::{ConnectError, ask_for_welcome};
 use lanes::Lanes;
 pub(crate) use liveness::PING_WAIT;
-use liveness::{Liveness, QUICK_LOOK};
+use liveness::{Liveness, CALL_CHECK_INTERVAL};
 pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
@@ -72,9 +72,9 @@ pub(crate) struct Link {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answers {
     One,
-    /// Several, until the call's deadline.
+    /// The call gets several answers, until its deadline.
     Progress,
-    /// Any number. The deadline applies only until the first one.
+    /// The call gets any number of answers. The deadline applies only until the first one.
     Watch,
 }
 
@@ -103,7 +103,7 @@ struct State {
     queued_bytes: u64,
     /// How many times data was received from the server so far.
     heard: u64,
-    /// When a transfer has last got further, in either direction.
+    /// When a part of a long request or answer has last arrived.
     progressed: Instant,
     /// Whether the server owes an answer. Queuing a request sets this. It is cleared when data arrives and no
     /// call is left waiting for an answer.
@@ -111,7 +111,7 @@ struct State {
     liveness: Liveness,
     /// When the connection's task must next check whether the server is alive. None while no answer is owed.
     look_at: Option<Instant>,
-    /// The time between these checks while a call waits. A short timeout shortens it.
+    /// The time between two liveness checks while a call waits. A call with a short timeout lowers this time.
     look_every: Duration,
     lanes: Lanes,
     /// How long it has last taken to open a session, which needs a commit and nothing else.
@@ -155,7 +155,7 @@ impl State {
             is_owed: false,
             liveness: Liveness::default(),
             look_at: None,
-            look_every: QUICK_LOOK,
+            look_every: CALL_CHECK_INTERVAL,
             lanes: Lanes::new(Duration::ZERO),
             commit_time: Duration::ZERO,
             in_flight_max,
@@ -204,13 +204,13 @@ impl State {
     }
 
     /// Notes that data was received, and that the answers in it were handed out.
-    fn has_heard(&mut self) {
+    fn note_data_received(&mut self) {
         self.heard += 1;
         self.is_owed = self.slots.queued > 0;
     }
 
     /// Notes that the output has a call's frame, from the offset `from` to its end.
-    fn queued(&mut self, id: u64, from: usize) {
+    fn note_queued_frame(&mut self, id: u64, from: usize) {
         self.slots.queue(id, self.queued_bytes, self.heard);
         self.queued_bytes += (self.output.len() - from) as u64;
         self.is_owed = true;
@@ -242,7 +242,7 @@ impl Link {
         }
     }
 
-    /// Sends one request as soon as a slot is free. The inner error says why it got none.
+    /// Sends one request as soon as a slot is free. The inner error says why the request got no slot.
     pub(crate) async fn send<L: Deref<Target = Self>>(
         link: L,
         operation: &impl Outgoing,
@@ -313,22 +313,22 @@ impl Link {
         if is_watch && !state.takes_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
-        let ends_at = (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.of_connecting() });
+        let ends_at = (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.connect_deadline() });
         let id = state.slots.insert(ends_at);
         if answers != Answers::One {
-            state.slots.take_in_parts(id);
+            state.slots.expect_several_answers(id);
         }
         if state.is_open
-            && let Err(error) = state.offer(id, operation, deadline, was_told)
+            && let Err(error) = state.queue_or_hold(id, operation, deadline, was_told)
         {
             let nobody = state.slots.remove(id);
             debug_assert!(nobody.is_none());
             return Err(BeginError::Failed(error));
         }
-        let earlier = waker.and_then(|waker| state.slots.wake_by(id, waker));
+        let earlier = waker.and_then(|waker| state.slots.set_waker(id, waker));
         debug_assert!(earlier.is_none());
         if state.look_at.is_none() || state.slots.open() <= 1 {
-            state.look_every = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, QUICK_LOOK);
+            state.look_every = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, CALL_CHECK_INTERVAL);
             let soon = deadline.looked_at() + state.look_every;
             state.look_at = Some(state.look_at.map_or(soon, |at| at.min(soon)));
         }
@@ -438,7 +438,7 @@ impl<L: Deref<Target = Link> + Unpin> Future for PendingAnswer<L> {
             // Free the slot. The calls that wait for a slot need not be woken here: they were already woken
             // when the answer arrived, because this call stopped counting as open then.
             true => state.slots.remove(self.id),
-            false => state.slots.wake_by(self.id, cx.waker()),
+            false => state.slots.set_waker(self.id, cx.waker()),
         };
         drop(state);
         drop(waker);

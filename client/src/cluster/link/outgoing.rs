@@ -3,7 +3,7 @@
 use quorate_protocol::request::Operation;
 use quorate_protocol::{extension, frame, region};
 
-/// How a request is treated when there are too many.
+/// The class of a request, which decides what the request waits for when the link is congested.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Traffic {
     Write,
@@ -19,7 +19,7 @@ pub(crate) trait Outgoing {
     /// Appends the request for this operation to `out`, as one frame.
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>);
 
-    /// What traces call the operation.
+    /// The name of the operation in traces.
     #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
     fn name(&self) -> &'static str;
 

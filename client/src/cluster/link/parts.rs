@@ -69,7 +69,7 @@ impl Parts {
             if let Some(part) = state.slots.take_part(self.id) {
                 return Poll::Ready(part);
             }
-            let replaced = state.slots.wake_by(self.id, cx.waker());
+            let replaced = state.slots.set_waker(self.id, cx.waker());
             drop(state);
             drop(replaced);
             Poll::Pending

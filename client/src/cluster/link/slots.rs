@@ -113,7 +113,7 @@ pub(super) struct Slots {
     pub(super) answered: u64,
 }
 
-fn split(id: u64) -> (usize, u32) {
+fn split_id(id: u64) -> (usize, u32) {
     (id as u32 as usize, (id >> 32) as u32)
 }
 
@@ -125,7 +125,7 @@ impl Slots {
     }
 
     /// Notes that the frame at the position `start` was answered.
-    pub(super) fn has_arrived(&mut self, start: u64) {
+    pub(super) fn note_frame_answered(&mut self, start: u64) {
         self.answered = self.answered.max(start);
     }
 
@@ -152,30 +152,30 @@ impl Slots {
     }
 
     /// Marks a waiting call as one that gets several answers.
-    pub(super) fn take_in_parts(&mut self, id: u64) {
-        self.slots[split(id).0].parts = Some(Box::default());
+    pub(super) fn expect_several_answers(&mut self, id: u64) {
+        self.slots[split_id(id).0].parts = Some(Box::default());
     }
 
     /// Whether a call waits for a connection, or for room in the output.
     pub(super) fn is_waiting(&self, id: u64) -> bool {
-        matches!(self.slots[split(id).0].phase, Phase::Waiting)
+        matches!(self.slots[split_id(id).0].phase, Phase::Waiting)
     }
 
     /// Whether a call is sent and still waits for its last answer.
     pub(super) fn is_queued(&self, id: u64) -> bool {
-        matches!(self.slots[split(id).0].phase, Phase::Queued { .. })
+        matches!(self.slots[split_id(id).0].phase, Phase::Queued { .. })
     }
 
     /// Whether a call is sent, and nothing was received from the server since. `heard` is how many times data
     /// was received so far.
     pub(super) fn is_silent(&self, id: u64, heard: u64) -> bool {
-        matches!(self.slots[split(id).0].phase, Phase::Queued { heard: then, .. } if then == heard)
+        matches!(self.slots[split_id(id).0].phase, Phase::Queued { heard: then, .. } if then == heard)
     }
 
     /// Notes that a waiting call's frame is queued, and begins at the position `start`. `heard` is how many
     /// times data was received so far.
     pub(super) fn queue(&mut self, id: u64, start: u64, heard: u64) {
-        let slot = &mut self.slots[split(id).0];
+        let slot = &mut self.slots[split_id(id).0];
         match std::mem::replace(&mut slot.phase, Phase::Queued { start, heard }) {
             Phase::Held => self.held -= 1,
             _ => self.waiting -= 1,
@@ -185,20 +185,20 @@ impl Slots {
 
     /// Notes that a waiting call's frame is held.
     pub(super) fn hold(&mut self, id: u64) {
-        self.slots[split(id).0].phase = Phase::Held;
+        self.slots[split_id(id).0].phase = Phase::Held;
         self.waiting -= 1;
         self.held += 1;
     }
 
     /// Whether a call is held, and has not ended.
     pub(super) fn is_held(&self, id: u64) -> bool {
-        let (index, generation) = split(id);
+        let (index, generation) = split_id(id);
         self.slots[index].generation == generation && matches!(self.slots[index].phase, Phase::Held)
     }
 
     /// Ends an open call without an answer of the server.
     pub(super) fn end(&mut self, id: u64, answer: Answer, wakers: &mut Vec<Waker>) {
-        self.finish(split(id).0, answer, wakers);
+        self.finish(split_id(id).0, answer, wakers);
     }
 
     pub(super) fn is_any_awaited(&self) -> bool {
@@ -223,7 +223,7 @@ impl Slots {
     /// dropped after the lock is released.
     #[must_use = "it may own a task with calls of the same link"]
     pub(super) fn remove(&mut self, id: u64) -> Option<Waker> {
-        let (index, generation) = split(id);
+        let (index, generation) = split_id(id);
         let slot = self.close(index, Phase::Free);
         debug_assert_eq!(slot.generation, generation);
         let parts = slot.parts.take();
@@ -255,7 +255,7 @@ impl Slots {
 
     /// Returns the call's answer if it has arrived.
     pub(super) fn take(&mut self, id: u64) -> Option<Answer> {
-        let slot = &mut self.slots[split(id).0];
+        let slot = &mut self.slots[split_id(id).0];
         if !matches!(slot.phase, Phase::Done(_)) {
             return std::mem::take(&mut slot.is_told_of_silence).then_some(Answer::Silent);
         }
@@ -268,8 +268,8 @@ impl Slots {
     /// Sets the waker that is woken when an answer to the call arrives. Returns the previous waker, which
     /// must be dropped after the lock is released.
     #[must_use = "it may own a task with calls of the same link"]
-    pub(super) fn wake_by(&mut self, id: u64, waker: &Waker) -> Option<Waker> {
-        let present = &mut self.slots[split(id).0].waker;
+    pub(super) fn set_waker(&mut self, id: u64, waker: &Waker) -> Option<Waker> {
+        let present = &mut self.slots[split_id(id).0].waker;
         match present.as_ref().is_some_and(|present| present.will_wake(waker)) {
             true => None,
             false => present.replace(waker.clone()),
@@ -278,7 +278,7 @@ impl Slots {
 
     /// Returns the next answer to a call that gets several, if it has arrived.
     pub(super) fn take_part(&mut self, id: u64) -> Option<Part> {
-        let parts = self.slots[split(id).0].parts.as_mut().expect("it is answered in parts");
+        let parts = self.slots[split_id(id).0].parts.as_mut().expect("it is answered in parts");
         match parts.replies.pop_front() {
             Some((reply, bytes)) => {
                 parts.bytes -= bytes;
@@ -298,7 +298,7 @@ impl Slots {
         received: usize,
         wakers: &mut Vec<Waker>,
     ) -> bool {
-        let (index, generation) = split(id);
+        let (index, generation) = split_id(id);
         let slot = &mut self.slots[index];
         let is_open = slot.generation == generation && matches!(slot.phase, Phase::Queued { .. });
         let Some(parts) = slot.parts.as_mut().filter(|_| is_open) else { return false };
@@ -320,18 +320,18 @@ impl Slots {
 
     /// Whether a request with this id may have been sent.
     pub(super) fn is_known(&self, id: u64) -> bool {
-        split(id).0 < self.slots.len()
+        split_id(id).0 < self.slots.len()
     }
 
     /// Gives a queued call its last answer, unless the call was given up. Adds the call's waker to `wakers`,
     /// which the caller has to wake.
     pub(super) fn answer(&mut self, id: u64, answer: Answer, wakers: &mut Vec<Waker>) {
-        let (index, generation) = split(id);
+        let (index, generation) = split_id(id);
         let slot = &self.slots[index];
         if slot.generation == generation
             && let Phase::Queued { start, .. } = slot.phase
         {
-            self.has_arrived(start);
+            self.note_frame_answered(start);
             self.finish(index, answer, wakers);
         }
     }
@@ -377,7 +377,7 @@ mod tests {
         let second = slots.insert(None);
         slots.queue(second, 10, 0);
         slots.answer(first, Answer::Closed, &mut wakers);
-        assert!(slots.take(second).is_none() && slots.wake_by(second, Waker::noop()).is_none());
+        assert!(slots.take(second).is_none() && slots.set_waker(second, Waker::noop()).is_none());
         slots.answer(second, Answer::Closed, &mut wakers);
         assert!(matches!(slots.take(second), Some(Answer::Closed)));
         assert_eq!(wakers.len(), 1);
@@ -387,9 +387,9 @@ mod tests {
     fn parts_come_in_order_before_the_last_answer() {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let id = slots.insert(None);
-        slots.take_in_parts(id);
+        slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
-        assert!(slots.take_part(id).is_none() && slots.wake_by(id, Waker::noop()).is_none());
+        assert!(slots.take_part(id).is_none() && slots.set_waker(id, Waker::noop()).is_none());
         assert!(!slots.answer_part(id, Reply::Pong, 10, &mut wakers));
         assert_eq!(wakers.len(), 1);
         slots.answer(id, Answer::Closed, &mut wakers);
@@ -402,7 +402,7 @@ mod tests {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let mut buffer = |slots: &mut Slots, bytes: usize| {
             let id = slots.insert(None);
-            slots.take_in_parts(id);
+            slots.expect_several_answers(id);
             slots.queue(id, 0, 0);
             assert!(!slots.answer_part(id, Reply::Pong, bytes, &mut wakers));
             (id, slots.answer_part(id, Reply::Pong, 0, &mut wakers))
@@ -417,7 +417,7 @@ mod tests {
     fn a_watch_gets_changes_behind_its_first_answer_however_full_the_buffers_are() {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let id = slots.insert(None);
-        slots.take_in_parts(id);
+        slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
         let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
         let ends = [(0, 0), (1, ALL_PARTS_BYTES_MAX), (0, 0)].map(|(count, bytes)| {
@@ -431,7 +431,7 @@ mod tests {
     fn a_call_that_leaves_too_much_untaken_ends_behind_what_it_has() {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let id = slots.insert(None);
-        slots.take_in_parts(id);
+        slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
         let half = PARTS_BYTES_MAX / 2 - PART_BYTES;
         assert!(!slots.answer_part(id, Reply::Pong, half, &mut wakers));
@@ -447,7 +447,7 @@ mod tests {
     fn small_changes_count_with_the_memory_that_they_take() {
         let (mut slots, mut wakers) = (Slots::default(), Vec::new());
         let id = slots.insert(None);
-        slots.take_in_parts(id);
+        slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
         let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
         let page = || Reply::Changes { through: Token::default(), changes: vec![change.clone(); 10] };

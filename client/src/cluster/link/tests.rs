@@ -4,7 +4,7 @@ use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Response};
 use quorate_protocol::{VERSION, frame};
 
-use super::liveness::{LOOK, Ping, ServerState};
+use super::liveness::{WATCH_CHECK_INTERVAL, Ping, ServerState};
 use super::*;
 use crate::cluster::deadline::TIMEOUT_MAX;
 
@@ -72,17 +72,17 @@ fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let (mut state, mut now) = (lock(&link.state), Instant::now());
     state.slots.answer_part(watch.id, crate::model::reply::Reply::Pong, 0, &mut Vec::new());
     for _ in 0..100_001 {
-        now += LOOK;
-        assert_ne!(state.look(now), ServerState::Gone);
+        now += WATCH_CHECK_INTERVAL;
+        assert_ne!(state.check_liveness(now), ServerState::Gone);
         if let Some(Ping { id, .. }) = state.liveness.ping {
             let pong = Response { id, outcome: Outcome::Pong };
             connection::answer(&mut state, pong, &[], &mut Vec::new()).unwrap();
-            state.has_heard();
+            state.note_data_received();
         }
     }
     let looks = (1..100).find(|_| {
-        now += LOOK;
-        state.look(now) == ServerState::Gone
+        now += WATCH_CHECK_INTERVAL;
+        state.check_liveness(now) == ServerState::Gone
     });
     assert!(looks.is_some_and(|looks| looks <= 4), "{looks:?}");
 }

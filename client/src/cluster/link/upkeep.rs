@@ -9,7 +9,7 @@ use quorate_protocol::request::{CONGESTED_PING_MS, Operation};
 
 use super::handshake::ConnectError;
 use super::lanes::Lanes;
-use super::liveness::{LOOK, Liveness, Ping, ServerState};
+use super::liveness::{WATCH_CHECK_INTERVAL, Liveness, Ping, ServerState};
 use super::slots::Phase;
 use super::{DEADLINE_GRAIN, Link, Outgoing, State};
 use crate::model::error::failure_at;
@@ -23,7 +23,7 @@ impl Link {
         (!state.is_open).then(|| state.down_reason.clone())
     }
 
-    /// Whether the connection is still open on which the server had sent data `heard` times, and nothing since.
+    /// Whether the connection is still open, and the count of receives from the server is still `heard`.
     pub(crate) fn is_silent_since(&self, heard: u64) -> bool {
         let state = lock(&self.state);
         state.is_open && state.heard == heard
@@ -43,7 +43,7 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Notes that the server, which is silent here, has accepted another connection.
+    /// Notes that the server has accepted a new connection while it is silent on the current one.
     pub(crate) fn answers_elsewhere(&self) {
         lock(&self.state).liveness.answers_elsewhere();
     }
@@ -78,7 +78,7 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.shut_until = Some(Instant::now() + pause);
-        state.turn_away(failure_at(&self.address, error), &mut wakers);
+        state.redirect_waiting_calls(failure_at(&self.address, error), &mut wakers);
         drop(state);
         self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
         wakers.into_iter().for_each(Waker::wake);
@@ -90,7 +90,7 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.is_over = true;
-        state.turn_away(failure_at(&self.address, "the server has moved"), &mut wakers);
+        state.redirect_waiting_calls(failure_at(&self.address, "the server has moved"), &mut wakers);
         wakers.extend(state.notify());
         drop(state);
         self.freed.tell_all();
@@ -152,7 +152,7 @@ impl State {
     }
 
     /// Notes why there is no connection, and lets the calls that wait for it go to other servers.
-    fn turn_away(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
+    fn redirect_waiting_calls(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
         self.slots.answer_all(wakers, |phase, _| {
             matches!(phase, Phase::Waiting).then(|| Answer::Unsent(reason.clone()))
         });
@@ -161,7 +161,7 @@ impl State {
 
     /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
     /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
-    pub(super) fn down(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
+    pub(super) fn note_disconnected(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
         (self.is_open, self.is_given_up) = (false, false);
         self.is_owed = false;
         self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
@@ -190,18 +190,18 @@ impl State {
     }
 
     /// Checks whether the server is alive, if that is due and the server owes answers. Sends a ping to a silent one.
-    pub(super) fn look(&mut self, now: Instant) -> ServerState {
+    pub(super) fn check_liveness(&mut self, now: Instant) -> ServerState {
         if self.look_at.is_none_or(|at| now < at) {
             return ServerState::Alive;
         }
         let interval = (self.is_open && self.slots.is_any_awaited()).then_some(self.look_every);
         if !self.is_owed && interval.is_none() {
             self.look_at = None;
-            self.liveness.rest(self.heard);
+            self.liveness.end_silence(self.heard);
             return ServerState::Alive;
         }
-        self.look_at = Some(now + interval.unwrap_or(LOOK));
-        let seen = self.liveness.look(now, self.heard, self.slots.answered, interval);
+        self.look_at = Some(now + interval.unwrap_or(WATCH_CHECK_INTERVAL));
+        let seen = self.liveness.check_liveness(now, self.heard, self.slots.answered, interval);
         if seen == ServerState::Silent {
             self.ping(now);
         }
@@ -213,15 +213,15 @@ impl State {
         if self.liveness.ping.is_none() {
             let deadline_ms = if std::mem::take(&mut self.lanes.has_refused) { CONGESTED_PING_MS } else { 0 };
             let start = self.queued_bytes;
-            self.liveness.ping = Some(Ping { id: self.tell(Operation::Ping, deadline_ms), sent: now, start });
+            self.liveness.ping = Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent: now, start });
         }
     }
 
     /// Notes the answer to a ping. The server has received everything before it.
-    pub(super) fn pong(&mut self, ping: Ping) {
-        self.slots.has_arrived(ping.start);
+    pub(super) fn note_ping_answered(&mut self, ping: Ping) {
+        self.slots.note_frame_answered(ping.start);
         if self.liveness.is_prompt(ping.sent.elapsed()) {
-            self.lanes.was_free(ping.sent);
+            self.lanes.note_uncongested_at(ping.sent);
         }
     }
 
@@ -234,16 +234,16 @@ impl State {
     /// Asks the server to end a watch, or the wait of a write for more copies.
     pub(super) fn cancel(&mut self, request: u64) {
         if self.is_open {
-            self.tell(Operation::Cancel { request }, 0);
+            self.queue_without_call(Operation::Cancel { request }, 0);
         }
     }
 
     /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
-    fn tell(&mut self, operation: Operation<'_>, deadline_ms: u32) -> u64 {
+    fn queue_without_call(&mut self, operation: Operation<'_>, deadline_ms: u32) -> u64 {
         let id = self.slots.insert(None);
         let before = self.output.len();
         operation.encode(id, deadline_ms, &mut self.output);
-        self.queued(id, before);
+        self.note_queued_frame(id, before);
         let nobody = self.slots.remove(id);
         debug_assert!(nobody.is_none());
         id

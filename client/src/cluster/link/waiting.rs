@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use async_io::Timer;
 
-use super::liveness::LOOK;
+use super::liveness::WATCH_CHECK_INTERVAL;
 use super::{Answers, BeginError, Link, Outgoing};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
@@ -60,7 +60,7 @@ impl Link {
             return Ok(waiting);
         }
         loop {
-            let look_at = deadline.min(Instant::now() + LOOK);
+            let look_at = deadline.min(Instant::now() + WATCH_CHECK_INTERVAL);
             if within(Timer::at(look_at), &mut freed).await.is_some() {
                 waiting.was_told = true;
                 return Ok(waiting);

@@ -36,7 +36,7 @@ use crate::model::settings::ReadFrom;
 const SERVERS_MAX: usize = 64;
 
 /// How long a measured latency is valid, and how long a lost server is not asked where the leader is.
-const MEASURE_AGAIN: Duration = Duration::from_secs(5);
+const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// After this many failed connections in a row, the client also tries the address that the cluster reports
 /// for the node. A single failure may be just a broken connection.
@@ -55,7 +55,7 @@ struct Server {
     is_named: bool,
     /// Whether the server has ever answered at this address.
     was_reached: bool,
-    /// Whether its last welcome had no cluster id.
+    /// Whether the server's last answer to a handshake had no cluster id.
     is_unformed: bool,
     /// The latency of the server's answers, and when it was last measured.
     latency: Option<(Duration, Instant)>,
@@ -111,7 +111,7 @@ impl Server {
     }
 
     fn is_lost(&self, now: Instant) -> bool {
-        self.lost.is_some_and(|lost| now.saturating_duration_since(lost) < MEASURE_AGAIN)
+        self.lost.is_some_and(|lost| now.saturating_duration_since(lost) < MEASUREMENT_AGE_MAX)
     }
 
     /// Whether the cluster itself has reported the node at this address. Otherwise the address is one that
@@ -152,7 +152,7 @@ impl Route {
         Self { cluster, ..self }
     }
 
-    /// Says whether servers of other clusters are accepted after all.
+    /// Sets whether the client accepts servers whose cluster id differs from the one that it knows.
     pub(crate) fn replaceable(self, is_replaceable: bool) -> Self {
         Self { is_replaceable, ..self }
     }
@@ -231,7 +231,7 @@ impl Route {
     }
 
     /// Returns a server that the client avoids, if its last probe is `pause` ago. The probe finds out whether
-    /// the server is [available](Self::mark_back) again.
+    /// the server is [available](Self::mark_available) again.
     pub(crate) fn next_probe(&mut self, now: Instant, pause: Duration) -> Option<usize> {
         let was_lost =
             |server: &Server| server.lost.is_some_and(|lost| now.saturating_duration_since(lost) >= pause);
@@ -248,13 +248,13 @@ impl Route {
     }
 
     /// Notes that a server is available again, so that the client no longer avoids it.
-    pub(crate) fn mark_back(&mut self, at: usize) {
+    pub(crate) fn mark_available(&mut self, at: usize) {
         self.servers[at].lost = None;
     }
 
     fn nearest(&mut self, now: Instant) -> usize {
         let is_stale = |server: &Server| {
-            server.latency.is_none_or(|(_, at)| now.saturating_duration_since(at) >= MEASURE_AGAIN)
+            server.latency.is_none_or(|(_, at)| now.saturating_duration_since(at) >= MEASUREMENT_AGE_MAX)
         };
         // If a server's latency is unknown or too old, one read goes there to measure it.
         let stale = self.readable().find(|at| is_stale(&self.servers[*at]));
@@ -264,7 +264,7 @@ impl Route {
             return at;
         }
         let latency = |at: &usize| self.servers[*at].latency.map(|(latency, _)| latency);
-        self.readable().min_by_key(latency).unwrap_or_else(|| self.last_resort())
+        self.readable().min_by_key(latency).unwrap_or_else(|| self.longest_avoided_server())
     }
 
     fn spread(&mut self) -> usize {
@@ -275,7 +275,7 @@ impl Route {
                 return at;
             }
         }
-        self.last_resort()
+        self.longest_avoided_server()
     }
 
     fn is_for_reads(&self, server: &Server) -> bool {
@@ -284,14 +284,14 @@ impl Route {
 
     /// Returns the server for a read when the client avoids all suitable ones: the one that it has avoided
     /// for longest.
-    fn last_resort(&self) -> usize {
+    fn longest_avoided_server(&self) -> usize {
         let eligible = (0..self.servers.len())
             .filter(|at| self.is_for_reads(&self.servers[*at]) && !self.is_duplicate(*at));
         eligible.min_by_key(|at| self.servers[*at].lost).unwrap_or_else(|| self.for_leader())
     }
 
     /// Notes the latency of an answered read.
-    pub(crate) fn measured(&mut self, at: usize, took: Duration, now: Instant) {
+    pub(crate) fn note_read_latency(&mut self, at: usize, took: Duration, now: Instant) {
         let server = &mut self.servers[at];
         let latency = match server.latency {
             Some((known, _)) if known != Duration::MAX => (known * 7 + took) / 8,
@@ -315,7 +315,7 @@ impl Route {
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
         (server.lost, server.refusal, server.failures) = (None, None, 0);
-        self.find_all(welcome);
+        self.add_reported_nodes(welcome);
         if self.leader == Some(at) && welcome.leader.is_none() {
             // This server is not the leader: a leader names itself in its welcome.
             (self.leader, self.cursor) = (None, at);
@@ -381,7 +381,7 @@ impl Route {
         }
         self.leader = hint.and_then(|hint| self.find_leader(hint)).filter(|leader| *leader != at);
         if self.leader.is_none() {
-            self.try_another(at);
+            self.advance_leader_search(at);
         }
         self.for_leader() != at
     }
@@ -418,7 +418,7 @@ impl Route {
     /// Called when a server has said that it does not lead. Returns whether the client should connect to it
     /// again, and lets calls for the leader go there if so. An address that the caller has named may be that of
     /// a load balancer, and the only way to a leader that is out of reach.
-    pub(crate) fn turns_back_to(&mut self, at: usize) -> bool {
+    pub(crate) fn retry_via_load_balancer(&mut self, at: usize) -> bool {
         let server = &self.servers[at];
         let turns_back =
             server.is_named && !server.has_reported_address() && self.leader_out_of_reach().is_some();
@@ -441,7 +441,7 @@ impl Route {
         self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
     }
 
-    /// Notes that a server has no place for the client. Its address is right.
+    /// Notes that a server has refused the client for having too many connections. So the server's address is right.
     pub(crate) fn turned_away(&mut self, at: usize) {
         self.servers[at].was_reached = true;
     }
@@ -459,7 +459,7 @@ impl Route {
         self.mark_silent(at, now);
         if self.for_leader() == at {
             self.leader = None;
-            self.try_another(at);
+            self.advance_leader_search(at);
         }
     }
 
@@ -501,7 +501,7 @@ impl Route {
     /// The search always continues after the server that was asked last, even if a server has named a leader
     /// meanwhile. So each server gets its turn. This matters if the client cannot reach the leader at the
     /// address that the nodes report, but only at one that the caller has named.
-    fn try_another(&mut self, at: usize) {
+    fn advance_leader_search(&mut self, at: usize) {
         let now = Instant::now();
         let (asked, count) = (self.cursor, self.servers.len());
         let others = (1..=count).map(|step| (asked + step) % count).filter(|other| *other != at);

@@ -1,8 +1,8 @@
 //! Which nodes the cluster has, as its servers report them.
 //!
 //! A server reports the nodes when it accepts a connection. A connection may stay open for months, and all
-//! nodes that the client knows may be replaced meanwhile. So the client also [asks](Route::informants) for
-//! the nodes from time to time.
+//! nodes that the client knows may be replaced meanwhile. So the client also [asks](Route::servers_to_ask_for_nodes)
+//! for the nodes from time to time.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::model::error::Error;
 impl Route {
     /// Returns the servers that may know the nodes of the cluster, the leader first. Returns none before a
     /// server has accepted the client.
-    pub(crate) fn informants(&self) -> Vec<Arc<str>> {
+    pub(crate) fn servers_to_ask_for_nodes(&self) -> Vec<Arc<str>> {
         if self.servers.iter().all(|server| server.node.is_none()) {
             return Vec::new();
         }
@@ -35,7 +35,8 @@ impl Route {
         self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
     }
 
-    /// Whether the client has no cluster yet, and has an untried address that this server does not call its cluster's.
+    /// Whether the client could still choose another cluster: it is bound to none, and has an untried address that is
+    /// not among the nodes in `welcome`.
     pub(crate) fn has_choice(&self, at: usize, welcome: &Welcome) -> bool {
         let is_other = |(other, server): (usize, &Server)| {
             other != at
@@ -50,12 +51,12 @@ impl Route {
     /// This changes neither the leader nor which servers the client avoids, because calls use other
     /// connections. Returns whether the server is the leader, because only the leader is sure to know all
     /// nodes. Fails if the server belongs to another cluster.
-    pub(crate) fn learned(&mut self, welcome: &Welcome) -> Result<bool, HelloRefusal> {
+    pub(crate) fn note_reported_nodes(&mut self, welcome: &Welcome) -> Result<bool, HelloRefusal> {
         if welcome.cluster_id.is_none() && self.is_bound() {
             return Ok(false);
         }
         self.check_cluster(welcome)?;
-        self.find_all(welcome);
+        self.add_reported_nodes(welcome);
         // A follower also reports the address of its leader, which may have changed.
         if let Some(leader) = &welcome.leader {
             self.leave_old_address(leader);
@@ -65,13 +66,13 @@ impl Route {
     }
 
     /// Adds the nodes that a server has reported.
-    pub(super) fn find_all(&mut self, welcome: &Welcome) {
+    pub(super) fn add_reported_nodes(&mut self, welcome: &Welcome) {
         // Only the leader is sure to know which nodes have moved or left. Another node may have been cut off
         // meanwhile.
         for node in &welcome.nodes {
             if leads(welcome) {
                 self.leave_old_address(node);
-                self.replace_former(node, &welcome.nodes);
+                self.replace_departed_server(node, &welcome.nodes);
             }
             self.find(node);
         }
@@ -80,7 +81,7 @@ impl Route {
     /// If the node `new` is not in the list of servers yet, it replaces a server that has left the cluster.
     /// `nodes` are the current nodes of the cluster. Without this, the list would grow with each node that is
     /// replaced.
-    fn replace_former(&mut self, new: &NodeAddress, nodes: &[NodeAddress]) {
+    fn replace_departed_server(&mut self, new: &NodeAddress, nodes: &[NodeAddress]) {
         let is_other = |server: &Server| server.node != Some(new.node) && *server.address != *new.address;
         let has_left =
             |server: &Server| !server.is_named && nodes.iter().all(|node| server.node != Some(node.node));

@@ -179,7 +179,7 @@ fn a_leader_that_stays_reports_new_nodes_which_take_the_positions_of_those_that_
     let mut route = route(&["host1:7401"]);
     route.welcomed(0, &welcome(1, Some(1), &[1])).unwrap();
     for new in 3..=NodeId::MAX.get() {
-        route.learned(&welcome(1, Some(1), &[1, new - 1, new])).unwrap();
+        route.note_reported_nodes(&welcome(1, Some(1), &[1, new - 1, new])).unwrap();
         assert_eq!(route.addresses().count(), 3);
     }
     route.lost(0, None, Instant::now());
@@ -191,7 +191,7 @@ fn a_server_that_has_only_reported_the_nodes_is_not_available_again() {
     let mut route = route(&["host1:7401", "host2:7401"]);
     route.welcomed(0, &welcome(1, Some(1), &[1, 2])).unwrap();
     route.lost(0, None, Instant::now());
-    route.learned(&welcome(1, Some(1), &[1, 2])).unwrap();
+    route.note_reported_nodes(&welcome(1, Some(1), &[1, 2])).unwrap();
     assert_eq!(route.for_leader(), 1);
     assert_eq!(route.readable().collect::<Vec<_>>(), [1]);
 }
@@ -226,12 +226,12 @@ fn reads_go_to_the_fastest_and_now_and_then_to_the_others() {
     let first: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, now)).collect();
     assert_eq!(first, [0, 1, 2], "each is measured");
     for (at, ms) in [(0, 5), (1, 2), (2, 9)] {
-        route.measured(at, Duration::from_millis(ms), now);
+        route.note_read_latency(at, Duration::from_millis(ms), now);
     }
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 1);
     route.lost(1, None, now);
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 0);
-    let later = now + MEASURE_AGAIN;
+    let later = now + MEASUREMENT_AGE_MAX;
     let again: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, later)).collect();
     assert_eq!(again, [0, 2, 0], "each is measured again but the one that was lost");
 }
@@ -241,19 +241,19 @@ fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back(
     let mut route = route(&["a:1", "b:1"]);
     let lost = Instant::now();
     route.lost(0, None, lost);
-    assert_eq!(route.next_probe(lost, MEASURE_AGAIN), None, "it has just been found out");
+    assert_eq!(route.next_probe(lost, MEASUREMENT_AGE_MAX), None, "it has just been found out");
     let reads = |route: &mut Route, now| {
         [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.for_read(read_from, now))
     };
     for round in 1..3 {
-        let now = lost + MEASURE_AGAIN * round;
-        assert_eq!(route.next_probe(now, MEASURE_AGAIN), Some(0));
-        assert_eq!(route.next_probe(now, MEASURE_AGAIN), None, "one at a time");
+        let now = lost + MEASUREMENT_AGE_MAX * round;
+        assert_eq!(route.next_probe(now, MEASUREMENT_AGE_MAX), Some(0));
+        assert_eq!(route.next_probe(now, MEASUREMENT_AGE_MAX), None, "one at a time");
         assert_eq!(reads(&mut route, now), [1, 1]);
     }
-    route.mark_back(0);
-    assert_eq!(reads(&mut route, lost + MEASURE_AGAIN * 2), [0, 0]);
-    assert_eq!(route.next_probe(lost + MEASURE_AGAIN * 9, MEASURE_AGAIN), None);
+    route.mark_available(0);
+    assert_eq!(reads(&mut route, lost + MEASUREMENT_AGE_MAX * 2), [0, 0]);
+    assert_eq!(route.next_probe(lost + MEASUREMENT_AGE_MAX * 9, MEASUREMENT_AGE_MAX), None);
 }
 
 #[test]
@@ -261,11 +261,11 @@ fn reads_that_have_nowhere_else_to_go_show_that_a_server_is_back() {
     let mut route = route(&["a:1", "b:1"]);
     let now = Instant::now();
     route.lost(1, None, now);
-    route.lost(0, None, now + MEASURE_AGAIN);
+    route.lost(0, None, now + MEASUREMENT_AGE_MAX);
     for read_from in [ReadFrom::Nearest, ReadFrom::Spread] {
         assert_eq!(route.for_read(read_from, now), 1, "the one that was lost first");
     }
-    route.measured(0, Duration::from_millis(1), now);
+    route.note_read_latency(0, Duration::from_millis(1), now);
     assert_eq!(route.readable().collect::<Vec<_>>(), [0]);
 }
 
@@ -288,7 +288,7 @@ fn a_server_of_another_cluster_of_the_same_name_is_refused() {
     route.welcomed(0, &welcome(1, None, &[])).unwrap(); // The cluster had not formed yet.
     route.welcomed(0, &of(1)).unwrap();
     let refusal = HelloRefusal::OtherFormation(ClusterId([2; 16]));
-    assert_eq!(route.learned(&of(2)), Err(refusal.clone()));
+    assert_eq!(route.note_reported_nodes(&of(2)), Err(refusal.clone()));
     assert_eq!(route.welcomed(1, &of(2)), Err(refusal));
 }
 
@@ -321,6 +321,6 @@ fn a_follower_that_is_asked_for_the_nodes_tells_where_the_leader_is_now() {
     let moved = NodeAddress { address: "new2:7401".into(), ..node(2) };
     let mut report = welcome(1, Some(2), &[1, 2, 3]);
     (report.leader, report.nodes[1]) = (Some(moved.clone()), moved);
-    assert_eq!(route.learned(&report), Ok(false), "the leader is asked, too");
+    assert_eq!(route.note_reported_nodes(&report), Ok(false), "the leader is asked, too");
     assert!(route.addresses().any(|address| **address == *"new2:7401"));
 }

@@ -32,15 +32,15 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The pause after a page that has reached the sender's last change. Changes gather meanwhile, so the receiver
 /// syncs its log once for all of them.
-const PACE: Duration = Duration::from_millis(5);
+const PAGE_PAUSE: Duration = Duration::from_millis(5);
 
 /// After this time an empty page is sent, too. It tells the receiver that it is up to date.
-const SILENCE: Duration = Duration::from_millis(900);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(900);
 
 /// The longest time for which a sender waits for a change. If its answer takes longer, it was on its way.
 const READ_WAIT: Duration = Duration::from_secs(1);
 
-/// The most pages without an answer. At the [`PACE`], they fill a round trip of 320 ms.
+/// The most pages without an answer. At the [`PAGE_PAUSE`], they fill a round trip of 320 ms.
 const PAGES_MAX: usize = 64;
 
 /// The most bytes without an answer. A stream begins with one page, and each answer allows some more bytes.
@@ -60,7 +60,7 @@ const HOLDS_VALUES_BACK: &str = "it takes some values only once their sender has
 pub enum Until {
     /// When the receiver has merged a page with the sender's last change.
     CaughtUp,
-    /// Never.
+    /// The replicator runs until its future is dropped.
     Dropped,
 }
 
@@ -74,9 +74,9 @@ pub async fn replicate(
     loop {
         let (link, position) = Link::open(network, from, to).await?;
         if link.has_parcels || until == Until::CaughtUp {
-            return link.carry(position, until, merged).await;
+            return link.replicate_from(position, until, merged).await;
         }
-        or(link.carry(position, until, merged), link.upgraded()).await?;
+        or(link.replicate_from(position, until, merged), link.wait_until_upgraded()).await?;
     }
 }
 
@@ -88,7 +88,7 @@ fn no_region() -> Error {
     Error::bad_request("it is no region: add it with 'quorate regions add'")
 }
 
-/// The way from one region to another.
+/// One direction of replication between two regions.
 struct Link<'a> {
     network: &'a dyn Network,
     from: ClusterIndex,
@@ -108,7 +108,7 @@ enum Event {
     OlderLeader,
 }
 
-/// The receiver's time, which was at least this when its answer arrived.
+/// A reading of the receiver's clock, which showed at least `time` when the answer arrived.
 #[derive(Clone, Copy)]
 struct Clock {
     time: Timestamp,
@@ -125,13 +125,13 @@ impl Clock {
 /// A page that was sent.
 struct Sent {
     through: Position,
-    /// Whether it has the sender's last change.
+    /// Whether the page has the sender's last change.
     is_end: bool,
     bytes: usize,
 }
 
 impl<'a> Link<'a> {
-    /// Also returns the position from which the receiver needs the changes.
+    /// Opens the link between two regions. Also returns the position from which the receiver needs the changes.
     async fn open(
         network: &'a dyn Network,
         from: ClusterIndex,
@@ -144,7 +144,8 @@ impl<'a> Link<'a> {
         }
         if receiver.roster.turns()[usize::from(sender.own.seat)] > sender.own.turn {
             if sender.stage != Stage::Closed {
-                // Its writes would reach no other region. After a failure, the next replicator tries again.
+                // The removed sender's writes would reach no other region. If dismissing it fails, the next replicator
+                // tries again.
                 _ = step(network, from, Step::Dismiss(sender.own), PATIENCE).await;
             }
             return Err(Error::bad_request(
@@ -161,7 +162,7 @@ impl<'a> Link<'a> {
     }
 
     /// Waits until both regions are upgraded.
-    async fn upgraded(&self) -> Result<(), Error> {
+    async fn wait_until_upgraded(&self) -> Result<(), Error> {
         loop {
             self.network.pause(CHECK_EVERY).await;
             if Self::open(self.network, self.from, self.to).await.is_ok_and(|(link, _)| link.has_parcels) {
@@ -170,7 +171,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    async fn carry(
+    async fn replicate_from(
         &self,
         mut position: Position,
         until: Until,
@@ -205,7 +206,7 @@ impl<'a> Link<'a> {
                     let after = replace(&mut parcel.page.after, sent);
                     let page @ Sent { through, is_end, bytes } = Sent::of(&parcel.page);
                     if bytes > 0 || is_end && (until == Until::CaughtUp || now >= end_due) {
-                        end_due = if is_end { now + SILENCE } else { end_due };
+                        end_due = if is_end { now + HEARTBEAT_INTERVAL } else { end_due };
                         digest_due = if parcel.digest.is_empty() { digest_due } else { now + CHECK_EVERY };
                         (sent, bytes_under_way) = (through, bytes_under_way + bytes);
                         let read_at = clock.filter(|_| is_end).map(|clock| clock.at(read));
@@ -215,7 +216,7 @@ impl<'a> Link<'a> {
                         clock_due = now + CHECK_EVERY;
                         sending.running.push(Box::pin(async move { Event::Timed(self.clock().await) }));
                     }
-                    let pause = if !is_end && through > after { Duration::ZERO } else { PACE };
+                    let pause = if !is_end && through > after { Duration::ZERO } else { PAGE_PAUSE };
                     // Another replicator may be ahead.
                     reading = self.read(through.max(stored), pause, now >= digest_due);
                 }
@@ -237,7 +238,7 @@ impl<'a> Link<'a> {
                         Outcome::Swept { through, is_full } => {
                             *was_full |= is_full;
                             if page.is_end {
-                                return Err(lacks_values(*was_full));
+                                return Err(missing_values_error(*was_full));
                             } else if through > sent {
                                 return Ok(Some(through));
                             }
@@ -249,7 +250,7 @@ impl<'a> Link<'a> {
         }
     }
 
-    /// None if the receiver is too old to take the time of a parcel.
+    /// Reads the receiver's clock. Returns none if the receiver's release does not accept the time of a parcel.
     async fn clock(&self) -> Result<Option<Clock>, Error> {
         if !self.has_parcels {
             return Ok(None);
@@ -279,7 +280,7 @@ impl<'a> Link<'a> {
             };
             Event::Read(match parcel.page.from == self.sender {
                 true => Ok((parcel.into(), self.network.now().min(asked + READ_WAIT))),
-                // The positions of its successor begin again.
+                // A region that was added again numbers its changes from the start.
                 false => Err(Error::bad_request("the sender was removed and added again")),
             })
         })
@@ -323,7 +324,7 @@ pub(super) fn is_for_lack_of_room(error: &Error) -> bool {
     error.reason() == Reason::MemoryFull || error.to_string().ends_with(HOLDS_VALUES_BACK)
 }
 
-fn lacks_values(is_full: bool) -> Error {
+fn missing_values_error(is_full: bool) -> Error {
     Error::Refused(match is_full {
         true => Obstacle::MemoryFull.into(),
         false => Refusal::NotReady(HOLDS_VALUES_BACK.into()),

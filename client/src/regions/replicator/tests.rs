@@ -110,7 +110,7 @@ fn a_slow_link_is_no_failure() {
     for value_bytes in [128 << 10, 1 << 20] {
         let network = &Slow::new(value_bytes, 0);
         let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: false };
-        assert_eq!(network.run(link.carry(0, Until::CaughtUp, &|_| {})), Some(Ok(())));
+        assert_eq!(network.run(link.replicate_from(0, Until::CaughtUp, &|_| {})), Some(Ok(())));
     }
 }
 
@@ -119,7 +119,7 @@ fn a_receiver_is_told_how_long_a_parcel_has_queued_unless_its_leader_is_older() 
     for older_from in [0, 500_000, 501_000, Timestamp::MAX] {
         let network = &Slow::new(128 << 10, older_from);
         let link = Link { network, from: 0, to: 1, sender: REGION, receiver: REGION, has_parcels: true };
-        assert_eq!(network.run(link.carry(0, Until::Dropped, &|_| {})), None);
+        assert_eq!(network.run(link.replicate_from(0, Until::Dropped, &|_| {})), None);
         assert_eq!(*network.lag_ms.lock().unwrap() > 20_000, older_from > 0);
     }
 }

@@ -3,7 +3,7 @@
 use quorate_protocol::ClusterId;
 use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing};
 
-use super::fitness::misdirects;
+use super::fitness::wrong_address_warning;
 use super::{FlawKind, Seen, Survey, repair};
 use crate::model::error::Error;
 use crate::shards::plan::{PlannedMove, Settlement, balance};
@@ -40,9 +40,9 @@ pub struct Plan {
     pub settlement: Settlement,
     /// The cluster with the newest users, if they are copied.
     pub users_from: Option<ClusterId>,
-    /// The shards that lack them.
+    /// The shards that lack the newest users.
     pub users_to: Vec<ShardId>,
-    /// Why a repair can only tell addresses.
+    /// The error that limits a repair to updating the shards' addresses.
     pub hindrance: Option<Error>,
 }
 
@@ -52,7 +52,8 @@ impl Plan {
         Self { map, added: None, moves, settlement, users_from: None, users_to, hindrance: None }
     }
 
-    /// Whether an open move is called off. Only its own command has checked it, and that may have been long ago.
+    /// Whether the plan aborts an unfinished move. Only the command that began the move has checked it, perhaps long
+    /// ago.
     pub fn calls_off(&self, open: &Move) -> bool {
         let wants = |its: &PlannedMove| {
             (its.from, its.to) == (open.id.from, open.to) && its.slots.covers(&open.slots)
@@ -67,9 +68,9 @@ pub fn decide(survey: &Survey, task: &Task, is_forced: bool) -> Result<Plan, Err
     let moves = match task {
         Task::Add => return add(survey, is_forced),
         Task::Repair { accept_empty } => return repair::decide(survey, *accept_empty),
-        Task::Rebalance => balance(sound(survey, None)?, None),
-        Task::Move(slots, to) => gather(survey, slots, *to)?,
-        Task::Remove(shard) => drain(sound(survey, Some(*shard))?, *shard)?,
+        Task::Rebalance => balance(map_if_moves_allowed(survey, None)?, None),
+        Task::Move(slots, to) => plan_moves_to(survey, slots, *to)?,
+        Task::Remove(shard) => drain(map_if_moves_allowed(survey, Some(*shard))?, *shard)?,
     };
     Ok(Plan { moves, ..Plan::new(survey.sharded()?.clone()) })
 }
@@ -91,16 +92,16 @@ impl Survey {
     }
 }
 
-/// The map, if slots may move. They must not move to where other permissions guard their keys.
-fn sound(survey: &Survey, leaving: Option<ShardId>) -> Result<&Map, Error> {
+/// Returns the shard map, unless a flaw forbids moves. Keys must not move to a shard with other permissions.
+fn map_if_moves_allowed(survey: &Survey, leaving: Option<ShardId>) -> Result<&Map, Error> {
     survey.check(|flaw| {
         flaw.kind <= FlawKind::Users && (flaw.kind, flaw.shard) != (FlawKind::NotAdded, leaving)
     })?;
     survey.sharded()
 }
 
-fn gather(survey: &Survey, slots: &Slots, to: ShardId) -> Result<Vec<PlannedMove>, Error> {
-    let map = sound(survey, None)?;
+fn plan_moves_to(survey: &Survey, slots: &Slots, to: ShardId) -> Result<Vec<PlannedMove>, Error> {
+    let map = map_if_moves_allowed(survey, None)?;
     let parts = map.split(slots).into_iter().filter(|(from, _)| *from != to);
     let moves: Vec<_> = parts.map(|(from, slots)| PlannedMove { from, to, slots }).collect();
     match map.location(to).map(|its| its.standing) {
@@ -146,7 +147,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
         return refuse(format!("shard {shard} has keys: add an empty one"));
     }
     check_name(new, first)?;
-    if let Some(why) = [new, first].into_iter().find_map(misdirects).filter(|_| !is_forced) {
+    if let Some(why) = [new, first].into_iter().find_map(wrong_address_warning).filter(|_| !is_forced) {
         return refuse(format!("{why}, or use --force if applications reach it there"));
     }
     let location = |its: &Seen| Location::new(its.report.cluster, its.report.addresses.clone());
@@ -158,7 +159,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
         Some(known) if known.cluster != report.cluster && known.standing != Standing::Removed => {
             return Err(taken(shard));
         }
-        // This also outbids the last step of a removal that is under way.
+        // Adding 2 also exceeds the version that the last step of a running removal will write.
         Some(known) if known.standing != Standing::Member => known.version.saturating_add(2),
         known => known.map_or(0, |its| its.version),
     };

@@ -35,8 +35,8 @@ struct Side<'a> {
     nodes: &'a [Result<Inspected, Error>],
 }
 
-/// Refuses moves with all its objections, as `--force` overrides them all. If only health is the matter, the error is
-/// temporary.
+/// Refuses unsafe moves. The error lists all objections, as `--force` overrides them all. The error is temporary if all
+/// objections are about the health of nodes.
 pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMove]) -> Result<(), Error> {
     let side = |shard| Some(Side { seen: survey.member(shard)?, nodes: inspection.get(&shard)? });
     let (mut lasting, mut passing, mut gains) = (Vec::new(), Vec::new(), BTreeMap::<_, Usage>::new());
@@ -53,12 +53,12 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
             gain.memory_bytes += share(leader.usage.memory_bytes);
             gain.disk_bytes += share(leader.usage.disk_bytes);
         }
-        lasting.extend([source.seen, target.seen].map(misdirects));
-        lasting.extend([clocks_differ(source.seen, target.seen), target.weakness(&source), source.batches()]);
-        passing.extend([source.leader().map_or_else(|| source.illness(), |_| None), target.illness()]);
+        lasting.extend([source.seen, target.seen].map(wrong_address_warning));
+        lasting.extend([clocks_differ(source.seen, target.seen), target.durability_objection(&source), source.batch_objection()]);
+        passing.extend([source.leader().map_or_else(|| source.health_objection(), |_| None), target.health_objection()]);
     }
-    // Programs find the reason in the first words.
-    lasting.splice(..0, gains.iter().map(|(to, gain)| side(*to)?.shortage(gain)));
+    // A lack of space comes first, because programs read the reason from the first words of the error.
+    lasting.splice(..0, gains.iter().map(|(to, gain)| side(*to)?.space_objection(gain)));
     let mut said = BTreeSet::new();
     let all: Vec<_> = lasting
         .iter()
@@ -83,7 +83,7 @@ impl Side<'_> {
     }
 
     /// Why `quorate status` would not call the shard well.
-    fn illness(&self) -> Option<String> {
+    fn health_objection(&self) -> Option<String> {
         let own = self.nodes.iter().find_map(|node| match node {
             Ok(its) if its.usage.is_disk_unmeasured => {
                 Some(format!("node {} is starting", its.status.view().node))
@@ -105,7 +105,7 @@ impl Side<'_> {
         Some(format!("shard {shard} is not well ({why}): see `quorate --shard {shard} status`"))
     }
 
-    fn weakness(&self, source: &Self) -> Option<String> {
+    fn durability_objection(&self, source: &Self) -> Option<String> {
         let (own, other) = (self.leader()?.status.view(), source.leader()?.status.view());
         let (n, needed) = (own.quorums.quorum(), other.quorums.quorum());
         let (m, wanted) = (own.quorums.replicas(), other.quorums.replicas());
@@ -124,7 +124,7 @@ impl Side<'_> {
         ))
     }
 
-    fn shortage(&self, gain: &Usage) -> Option<String> {
+    fn space_objection(&self, gain: &Usage) -> Option<String> {
         let lack = |what, gain: u64, free: u64, remedy| {
             let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
             let shard = self.seen.shard();
@@ -144,8 +144,9 @@ impl Side<'_> {
         })
     }
 
-    /// Each node has counted while it led. One of release 0.1.3 tells only in the leader's report.
-    fn batches(&self) -> Option<String> {
+    /// Returns an objection if applications send batches across slots. Each node counts those while it leads. Release
+    /// 0.1.3 gives the count only in the leader's report.
+    fn batch_objection(&self) -> Option<String> {
         let counted: u64 = self.nodes.iter().flatten().map(|its| its.usage.batches_across_slots).sum();
         let batches = counted.max(self.seen.report.batches_across_slots);
         (batches > 0 && self.seen.state()?.owned == Slots::all()).then(|| {
@@ -157,15 +158,15 @@ impl Side<'_> {
     }
 }
 
-/// Says so if clients would not find a cluster by the map.
-pub(super) fn misdirects(its: &Seen) -> Option<String> {
+/// Returns a warning if a cluster does not answer at the addresses that it advertises.
+pub(super) fn wrong_address_warning(its: &Seen) -> Option<String> {
     let (shard, address, error) = (its.shard(), its.address(), its.unreached.as_ref()?);
     Some(format!(
         "shard {shard} answers at {address}, but not where it sends clients ({error}): correct its --advertise"
     ))
 }
 
-/// Says so if keys would expire at another time after a move between these two.
+/// Returns a warning if the clocks of two shards differ so much that moved keys would expire at the wrong time.
 pub(super) fn clocks_differ(one: &Seen, other: &Seen) -> Option<String> {
     let (own, others) = one.clock.as_ref().zip(other.clock.as_ref())?;
     let ms = (own.start() - others.end()).max(others.start() - own.end());

@@ -1,9 +1,9 @@
-//! The judgement of the whole: what is wrong, and what mends it. `quorate status` and all commands share it.
+//! Finds what is wrong with a sharded cluster, and how to repair it. `quorate status` and all commands share this code.
 
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, ShardId};
 
-use super::fitness::{clocks_differ, misdirects};
+use super::fitness::{clocks_differ, wrong_address_warning};
 use super::{Seen, Survey};
 use crate::model::error::{Error, ErrorKind};
 
@@ -41,7 +41,7 @@ pub enum FlawKind {
 }
 
 impl FlawKind {
-    /// The name for programs.
+    /// The name of this kind of flaw in machine-readable output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Foreign => "foreign",
@@ -62,20 +62,20 @@ impl FlawKind {
     }
 }
 
-/// One thing that is wrong.
+/// One problem of a sharded cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flaw {
     /// What is wrong, for programs.
     pub kind: FlawKind,
-    /// The shard that it is about.
+    /// The shard that has the flaw.
     pub shard: Option<ShardId>,
-    /// The addresses of the cluster that it is about.
+    /// The addresses of the cluster that has the flaw.
     pub servers: Vec<String>,
     /// What is wrong and what to do, for people.
     pub text: String,
-    /// The command that mends it, if one is enough.
+    /// The command that repairs the flaw, if one command is enough.
     pub command: Option<String>,
-    /// Whether it may end by itself.
+    /// Whether the flaw may end by itself.
     may_pass: bool,
 }
 
@@ -101,19 +101,19 @@ impl From<Flaw> for Error {
 }
 
 impl Survey {
-    /// All that is wrong, the worst first.
+    /// Returns all flaws of the shards, the worst first.
     pub fn flaws(&self) -> Vec<Flaw> {
-        // The map of two worlds means nothing, and neither would advice that follows from it.
-        if let Some(flaw) = self.other_origin().or_else(|| self.apart()) {
+        // A map that was merged from unrelated clusters is meaningless, so no further flaws are derived from it.
+        if let Some(flaw) = self.other_origin().or_else(|| self.find_disconnected_shards()) {
             return vec![flaw];
         }
         let Some(map) = &self.map else { return Vec::new() };
         let mut flaws: Vec<_> = self.seen.iter().filter_map(|its| self.flaw_of(its, map)).collect();
         flaws.extend(self.shards().filter_map(|(shard, _)| self.not_reached(shard)));
-        flaws.extend(self.overlaps());
+        flaws.extend(self.find_slots_owned_twice());
         flaws.extend(
             self.members()
-                .filter_map(|its| Some(Flaw::new(FlawKind::Advertised, Some(its), misdirects(its)?))),
+                .filter_map(|its| Some(Flaw::new(FlawKind::Advertised, Some(its), wrong_address_warning(its)?))),
         );
         flaws.extend(self.wrong_clocks());
         let unowned = self.unowned();
@@ -151,8 +151,9 @@ impl Survey {
         Some(Flaw::new(FlawKind::Foreign, None, text))
     }
 
-    /// Finds two serving clusters that no chain of maps connects, or of which only a stranger calls one replaced.
-    fn apart(&self) -> Option<Flaw> {
+    /// Finds two serving clusters that no chain of maps connects. Also finds a cluster that counts as replaced although
+    /// no shard in its own map confirms that.
+    fn find_disconnected_shards(&self) -> Option<Flaw> {
         let (mut joined, mut others) =
             (Vec::new(), Vec::from_iter(self.seen.iter().filter(|its| its.serves())));
         let is_linked = |one: &Seen, other: &Seen| one.names(other) || other.names(one);
@@ -178,7 +179,7 @@ impl Survey {
         Some(Flaw::new(FlawKind::Apart, None, text))
     }
 
-    /// The worst that is wrong with one cluster.
+    /// Returns the worst flaw of one cluster.
     fn flaw_of(&self, its: &Seen, map: &Map) -> Option<Flaw> {
         let (shard, address, is_member) = (its.shard(), its.address(), self.is_member(its));
         let flaw = |kind, text| Flaw::new(kind, Some(its), text);
@@ -196,7 +197,7 @@ impl Survey {
             ),
             None => return None,
             Some(state) if state.is_restored => match self.member(shard).filter(|_| !is_member) {
-                Some(original) => flaw(FlawKind::Copy, still_runs(original, its)),
+                Some(original) => flaw(FlawKind::Copy, still_runs_message(original, its)),
                 None => {
                     mended(FlawKind::Restored, format!("shard {shard}: it was restored, and serves nothing"))
                 }
@@ -215,7 +216,7 @@ impl Survey {
                     FlawKind::Users,
                     format!("shard {shard} has other users than shard {}", newer.shard()),
                 ),
-                None if places(&state.map).eq(places(map)) => return None,
+                None if shard_locations(&state.map).eq(shard_locations(map)) => return None,
                 None => mended(
                     FlawKind::Addresses,
                     format!("shard {shard} has an old list of the shards' addresses"),
@@ -263,7 +264,7 @@ impl Survey {
             .filter_map(move |its| Some(Flaw::new(FlawKind::Clocks, Some(its), clocks_differ(right?, its)?)))
     }
 
-    fn overlaps(&self) -> Vec<Flaw> {
+    fn find_slots_owned_twice(&self) -> Vec<Flaw> {
         let sure = self.members().filter(|its| its.doubt().is_none());
         let owners: Vec<_> = sure.filter_map(|its| Some((its, &its.running()?.owned))).collect();
         let pairs = owners
@@ -294,11 +295,11 @@ impl Survey {
     }
 }
 
-fn places(map: &Map) -> impl Iterator<Item = impl PartialEq> {
+fn shard_locations(map: &Map) -> impl Iterator<Item = impl PartialEq> {
     map.shards().map(|(shard, its)| (shard, its.cluster, &its.addresses))
 }
 
-pub(super) fn still_runs(original: &Seen, other: &Seen) -> String {
+pub(super) fn still_runs_message(original: &Seen, other: &Seen) -> String {
     format!(
         "shard {} still runs at {}: stop its nodes before the cluster at {} replaces it, or leave that address out. \
          Replacing it loses its writes since the backup: to get only some keys back, use `quorate-server export`",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::shard::{Location, Map, Move, ShardId, Slots, Standing, State};
 
 use super::decision::check_name;
-use super::flaws::still_runs;
+use super::flaws::still_runs_message;
 use super::survey::newest_users;
 use super::{Flaw, FlawKind, Plan, Seen, Survey};
 use crate::model::error::Error;
@@ -24,7 +24,7 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
     survey.check(|flaw| {
         flaw.kind <= FlawKind::TwoOwners && (flaw.kind, flaw.shard) != (FlawKind::Foreign, Some(1))
     })?;
-    let (known, heirs) = (survey.sharded()?, heirs(survey)?);
+    let (known, heirs) = (survey.sharded()?, find_replacements(survey)?);
     let is_missing = |flaw: &Flaw| {
         flaw.kind == FlawKind::NotReached && flaw.shard.is_some_and(|shard| !heirs.contains_key(&shard))
     };
@@ -43,13 +43,13 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
             silent.addresses.join(",")
         )));
     }
-    let map = with_heirs(known, &heirs)?;
+    let map = map_with_replacements(known, &heirs)?;
     let all = || survey.seen.iter().filter(|its| its.is_in(&map));
     let settlement = match heirs.is_empty() {
         true => survey.check(|flaw| flaw.kind == FlawKind::Unowned).map(|()| Settlement::default())?,
-        false => settle(survey, &map, &heirs, accept_empty)?,
+        false => assign_restored_slots(survey, &map, &heirs, accept_empty)?,
     };
-    // If no shard has run on, the users of a removed one are as good as those of a backup.
+    // If all shards were lost, a removed shard is as good a source of users as a backup.
     let sources =
         || survey.seen.iter().filter(|its| its.state().is_some() && (are_all_lost || its.is_in(&map)));
     let newest = newest_users(sources());
@@ -60,7 +60,7 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
     Ok(Plan { settlement, users_from, users_to, ..Plan::new(map) })
 }
 
-fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
+fn find_replacements(survey: &Survey) -> Result<Heirs<'_>, Error> {
     let (mut heirs, map) = (Heirs::new(), survey.sharded()?);
     for its in &survey.seen {
         let (shard, is_member) = (its.shard(), survey.is_member(its));
@@ -73,7 +73,7 @@ fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
         map.location(shard).ok_or_else(|| unknown(shard))?;
         survey.members().find(|its| its.serves()).map_or(Ok(()), |running| check_name(its, running))?;
         let why = if let Some(original) = survey.member(shard).filter(|_| !is_member) {
-            still_runs(original, its)
+            still_runs_message(original, its)
         } else if let Some(error @ Error::Refused(_)) = survey.silence(shard).filter(|_| !is_member) {
             format!(
                 "shard {shard} still runs, and says: {error}; stop its nodes before another cluster replaces it"
@@ -104,8 +104,9 @@ fn heirs(survey: &Survey) -> Result<Heirs<'_>, Error> {
     Ok(heirs)
 }
 
-/// A restored shard merges its own map with this one, which must therefore outbid it.
-fn with_heirs(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
+/// Returns the map with the replacement clusters in it. A restored shard merges its own map with the result, so changed
+/// locations need higher versions.
+fn map_with_replacements(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
     let mut map = known.clone();
     heirs.values().filter_map(|its| its.state()).for_each(|state| map.merge(&state.map));
     for shard in
@@ -135,12 +136,12 @@ fn with_heirs(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
     Ok(map)
 }
 
-/// Gives out the slots as they will be once the open moves have ended.
-fn settle(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> Result<Settlement, Error> {
+/// Assigns slots to the restored shards, as if all unfinished moves had ended.
+fn assign_restored_slots(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> Result<Settlement, Error> {
     let running = || survey.members().filter_map(|its| Some((its.shard(), its.running()?)));
     let mut states: BTreeMap<_, _> = running().map(|(shard, state)| (shard, state.clone())).collect();
     states.extend(
-        heirs.iter().map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| blank(map)))),
+        heirs.iter().map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| empty_shard_state(map)))),
     );
     for (shard, state) in running() {
         // Clients would believe the backup, whose moves have higher numbers.
@@ -174,12 +175,12 @@ fn settle(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> 
 }
 
 /// The state of an empty cluster that stands for a lost shard.
-fn blank(map: &Map) -> State {
+fn empty_shard_state(map: &Map) -> State {
     let (map, owned) = (map.clone(), Slots::default());
     State { map, owned, is_divided: true, is_restored: true, is_sweeping: false, last_move: 0, moving: None }
 }
 
-/// Whether no shard has owned some of the released slots since.
+/// Whether the move's source has the only copy of some released slots, because no shard has owned them since.
 fn has_only_copy(Move { id, slots, .. }: &Move, states: &BTreeMap<ShardId, State>) -> bool {
     let later = states.values().filter(|state| state.map.last_move(slots) >= id.number);
     !later.fold(slots.clone(), |left, state| left.without(&state.owned)).is_empty()

@@ -9,31 +9,31 @@ use quorate_protocol::{ClusterId, Index};
 
 use crate::model::error::{Error, ErrorKind};
 
-/// What all clusters have said.
+/// The reports of all clusters that a command has asked, and the shard map that follows from them.
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Each cluster once, in the order of the shards.
     pub seen: Vec<Seen>,
-    /// What has not answered.
+    /// The addresses that have not answered.
     pub silent: Vec<Silent>,
-    /// What they know together, with the present addresses; none if no cluster is a shard.
+    /// The merged shard map of the clusters, with their present addresses; none if no cluster is a shard.
     pub map: Option<Map>,
 }
 
 /// A cluster that has answered.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// Its report.
+    /// The cluster's report about its shard.
     pub report: Report,
-    /// Those of the operator's addresses that lead to it.
+    /// The addresses that the operator has named and that lead to this cluster.
     pub named: Vec<String>,
-    /// Whether one of them is an argument of the command, and not only a way into the cluster.
+    /// Whether an address in `named` is an argument of the command, and not only a server to connect to.
     pub is_argument: bool,
-    /// Its users. They are read before the report, and linearizably.
+    /// The cluster's users. They are read linearizably, before the report.
     pub users: Result<Users, Error>,
-    /// By how many milliseconds its time may be ahead of this machine's; none if it has not told.
+    /// By how many milliseconds the cluster's clock may be ahead of this machine's; none if that is unknown.
     pub clock: Option<RangeInclusive<i64>>,
-    /// Why the addresses that it advertises do not lead to it.
+    /// Why the cluster cannot be reached at the addresses that it advertises.
     pub unreached: Option<Error>,
 }
 
@@ -44,7 +44,7 @@ pub struct Silent {
     pub addresses: Vec<String>,
     /// The cluster that a map expects there; none if the operator has named the address.
     pub cluster: Option<ClusterId>,
-    /// What has happened instead.
+    /// The error with which the request to these addresses has failed.
     pub error: Error,
     /// Whether a process has one of the addresses, and hangs or lets no client in. Only a repair finds that out.
     pub listens: bool,
@@ -53,7 +53,7 @@ pub struct Silent {
 /// The users of one shard.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Users {
-    /// This rises with each change, and a copy carries it.
+    /// The version of the list of users. It rises with each change, and is copied with the users.
     pub version: u64,
     /// The revision of the key that holds the version, if it exists.
     pub revision: Option<Index>,
@@ -68,32 +68,32 @@ impl Seen {
         Self { report, named, is_argument, users: Err(Error::Deadline), clock, unreached }
     }
 
-    /// The number of the shard that it is, or is to become.
+    /// The shard number that the cluster has, or will have once it is added.
     pub fn shard(&self) -> ShardId {
         self.report.shard
     }
 
-    /// None until the cluster has joined.
+    /// The cluster's state as a shard; none until the cluster has joined.
     pub fn state(&self) -> Option<&State> {
         self.report.state.as_ref()
     }
 
-    /// Whether it waits for a repair.
+    /// Whether the cluster was restored from a backup, and waits for a repair.
     pub fn is_restored(&self) -> bool {
         self.state().is_some_and(|state| state.is_restored)
     }
 
-    /// Its state, unless that is from a backup.
+    /// The cluster's state as a shard, unless that state is from a backup.
     pub fn running(&self) -> Option<&State> {
         self.state().filter(|state| !state.is_restored)
     }
 
-    /// Whether it takes itself for a shard that is neither removed nor replaced.
+    /// Whether the cluster's own map lists it as a shard that is neither removed nor replaced.
     pub fn serves(&self) -> bool {
         self.names(self)
     }
 
-    /// The error if it has no working leader, so that its report may be old.
+    /// The error that shows that the cluster has no working leader, so that its report may be stale.
     pub fn doubt(&self) -> Option<&Error> {
         self.users.as_ref().err().filter(|error| error.kind() != ErrorKind::Refused)
     }
@@ -103,13 +103,13 @@ impl Seen {
         self.named.iter().chain(&self.report.addresses).next().map_or("?", String::as_str)
     }
 
-    /// All addresses that may lead to it.
+    /// All addresses that may lead to the cluster.
     pub fn addresses(&self) -> Vec<String> {
         let further = self.named.iter().filter(|its| !self.report.addresses.contains(its));
         self.report.addresses.iter().chain(further).cloned().collect()
     }
 
-    /// Whether it takes the other for a shard of its cluster.
+    /// Whether this cluster is a running shard whose map lists `other`.
     pub(super) fn names(&self, other: &Self) -> bool {
         self.running().is_some_and(|state| other.is_in(&state.map))
     }
@@ -121,7 +121,7 @@ impl Seen {
 }
 
 impl Survey {
-    /// Puts the answers together.
+    /// Creates a survey from the clusters' answers, and merges their shard maps.
     pub fn new(mut seen: Vec<Seen>, mut silent: Vec<Silent>) -> Self {
         seen.sort_by_key(|its| (its.shard(), its.report.cluster.0));
         silent.sort_by(|one, other| one.addresses.cmp(&other.addresses));
@@ -154,7 +154,7 @@ impl Survey {
         self.map.iter().flat_map(Map::shards)
     }
 
-    /// The clusters that are these shards, as far as they have answered.
+    /// The clusters that the map lists as shards, and that have answered.
     pub fn members(&self) -> impl Iterator<Item = &Seen> {
         self.seen.iter().filter(|its| self.is_member(its))
     }
@@ -164,7 +164,7 @@ impl Survey {
         self.members().find(|its| its.shard() == shard)
     }
 
-    /// That cluster, or else another with its number, such as a restored or a removed one.
+    /// The cluster that the map lists as `shard`, or else another with that number, such as a restored or removed one.
     pub fn standing_for(&self, shard: ShardId) -> Option<&Seen> {
         let fits = |its: &&Seen| its.shard() == shard && its.state().is_some() && !self.is_replaced(its);
         self.member(shard).or_else(|| self.seen.iter().find(fits))
@@ -220,26 +220,26 @@ impl Survey {
         }
     }
 
-    /// Slots that are on their way do not count: the first client that needs them ends their move.
+    /// The slots that no shard owns. Moving slots do not count: the first client that needs them ends their move.
     pub fn unowned(&self) -> Slots {
         let all = self.map.as_ref().map(|_| Slots::all()).unwrap_or_default();
         let owned = self.shards().map(|(shard, _)| self.slots_of(shard));
         owned.chain(self.moves().map(|its| its.slots.clone())).fold(all, |left, slots| left.without(&slots))
     }
 
-    /// The clusters that still serve, although others have their places.
+    /// The clusters that still serve, although other clusters have replaced them in the map.
     pub fn usurpers(&self) -> impl Iterator<Item = &Seen> {
         self.seen.iter().filter(|its| its.serves() && self.is_replaced(its))
     }
 
-    /// The running clusters that lack some of the map, each with what it is to learn.
+    /// The running clusters whose shard map is out of date, each with the map to send to it.
     pub fn news(&self) -> Vec<(&Seen, Map)> {
         let news = |its: &Seen| {
             let (mut own, map) = (its.running()?.map.clone(), self.map.as_ref()?);
             if self.is_member(its) {
                 return (own != *map).then(|| map.clone());
             }
-            // A shard that has slots ignores a map that calls it removed, as its heir may be by now.
+            // A shard that has slots ignores a map that calls it removed, and its replacement may be removed by now.
             let place = map.location(its.shard()).filter(|_| its.serves())?;
             let limit = if self.is_replaced(its) { Standing::Leaving } else { Standing::Removed };
             own.locate(its.shard(), &Location { standing: place.standing.min(limit), ..place.clone() });
@@ -262,7 +262,8 @@ impl Survey {
     }
 }
 
-/// Equal versions are from release 0.1.2, or from a command that was interrupted. Both change the lowest shard first.
+/// Returns the cluster with the newest users. On equal versions the lowest shard wins: they come from release 0.1.2 or
+/// from an interrupted command, and both change the lowest shard first.
 pub(super) fn newest_users<'a>(of: impl Iterator<Item = &'a Seen>) -> Option<(&'a Seen, &'a Users)> {
     let known = of.filter_map(|its| Some((its, its.users.as_ref().ok()?, its.state()?)));
     let newest = known.max_by_key(|(its, users, state)| {
