@@ -316,7 +316,12 @@ impl<'a> Quorum<'a> {
             healthy.map(|row| row.runs.iter().all(|run| run.keeps_up() && waits::keep_up(quorum, run)));
         let goal_us =
             goal.and_then(|goal| row?.median(|run| Some(run.latency_of_due(&run.writes, goal.percentile))));
-        let stops: Vec<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(|run| stops_after_leader_failures(run)).collect();
+        let stops: Vec<_> = self
+            .rows
+            .iter()
+            .flat_map(|row| &row.runs)
+            .flat_map(|run| stops_after_leader_failures(run))
+            .collect();
         let figure = |figure| row?.figure(figure).map(rounded);
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
         AnswerRow {

@@ -35,7 +35,11 @@ impl LatencyGoal {
 
     /// The name of the percentile.
     pub fn name(&self) -> &'static str {
-        PERCENTILE_NAMES.into_iter().find(|(_, percentile)| *percentile == self.percentile).expect("all are listed").0
+        PERCENTILE_NAMES
+            .into_iter()
+            .find(|(_, percentile)| *percentile == self.percentile)
+            .expect("all are listed")
+            .0
     }
 }
 

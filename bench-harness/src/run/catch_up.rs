@@ -30,7 +30,8 @@ pub(super) fn catch_ups<'a>(
             // A new leader does not know what a follower lacks until the follower has answered. Until then,
             // the leader counts only the entries since its own election. So the last sample of the lag may be
             // too low, and the highest sample since the fault began is used instead.
-            let held_up = injected[..number].iter().rfind(|earlier| action_targets_node(&earlier.action, node));
+            let held_up =
+                injected[..number].iter().rfind(|earlier| action_targets_node(&earlier.action, node));
             let since_s = held_up.map_or(first_s, |fault| fault.t_s);
             let meanwhile = samples(node).iter().filter(|sample| (since_s..=*t_s).contains(&sample.t_s));
             let Some(then) = meanwhile.max_by_key(|sample| sample.entries) else { continue };

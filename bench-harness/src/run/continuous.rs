@@ -97,7 +97,12 @@ impl Stage {
     }
 
     /// Begins a load. Returns its handle, and when it began.
-    async fn begin_load(&mut self, case: &Case, length: Duration, context: &RunContext<'_>) -> (Control, Instant) {
+    async fn begin_load(
+        &mut self,
+        case: &Case,
+        length: Duration,
+        context: &RunContext<'_>,
+    ) -> (Control, Instant) {
         let control = self.generator.begin(&case.load, length, context.plan.seed, self.record.take());
         while control.measuring_since().is_none() && !self.generator.is_idle() {
             Timer::after(Duration::from_millis(1)).await;

@@ -31,7 +31,8 @@ pub(super) fn effects(
     let gaps = common_gaps(&load.gaps, pulse, load.elapsed);
     let effect = |(number, fault): (usize, &InjectedFault)| {
         let next = injected.get(number + 1).map(|next| next.began);
-        let failed = load.failed_writes.iter().filter(|failed| causing_fault(injected, failed) == Some(number));
+        let failed =
+            load.failed_writes.iter().filter(|failed| causing_fault(injected, failed) == Some(number));
         let (refused, unknown) = failed
             .fold((0, 0), |(refused, unknown), failed| (refused + failed.refused, unknown + failed.unknown));
         let longest_s = |gaps| longest_gap(gaps, load.elapsed, fault.began, next).map(rounded_s);
@@ -100,7 +101,8 @@ fn longest_gap(gaps: &[Gap], elapsed: Duration, fault: Duration, next: Option<Du
 /// The position of the fault that made these writes fail. None if they failed before the first fault.
 fn causing_fault(injected: &[InjectedFault], failed: &FailedWrites) -> Option<usize> {
     let began_in_time = |fault: &InjectedFault| fault.began <= failed.last_ended;
-    let latest = |fault: &InjectedFault| began_in_time(fault) && fault.began <= failed.first_sent + FAULT_MARGIN;
+    let latest =
+        |fault: &InjectedFault| began_in_time(fault) && fault.began <= failed.first_sent + FAULT_MARGIN;
     injected.iter().rposition(latest).or_else(|| injected.iter().position(began_in_time))
 }
 
@@ -116,7 +118,8 @@ fn new_leader(leaders: &[LeaderSeen], fault: Duration, next: Option<Duration>) -
 /// Seconds from a fault until all followers that fell behind because of it had caught up. None if no follower
 /// had to catch up, or if the run ended earlier. `later` has the faults after this one.
 fn caught_up_s(fault: &InjectedFault, later: &[InjectedFault], catch_ups: &[CatchUp]) -> Option<f64> {
-    let end = later.iter().find(|later| !fault.action.is_end() && ends_fault(&later.action, &fault.action))?;
+    let end =
+        later.iter().find(|later| !fault.action.is_end() && ends_fault(&later.action, &fault.action))?;
     let held_up = fault.action.nodes();
     let mut latest_s: Option<f64> = None;
     for catch_up in catch_ups {

@@ -142,7 +142,10 @@ impl Search {
         if best.kept < TRIES_FOR_VERDICT {
             return Some(best.rate);
         }
-        let others = [Some(best.rate / CONTRADICTION_RATIO), self.lowest_missed().map(|missed| missed * CONTRADICTION_RATIO)];
+        let others = [
+            Some(best.rate / CONTRADICTION_RATIO),
+            self.lowest_missed().map(|missed| missed * CONTRADICTION_RATIO),
+        ];
         let mut others = others.into_iter().flatten().map(three_digits);
         others.find(|rate| (self.lowest..=RATE_RANGE.1).contains(rate) && !self.checked.contains(rate))
     }

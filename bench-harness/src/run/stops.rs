@@ -57,7 +57,8 @@ mod tests {
                 unknown: 1,
             };
             let gap = Gap { begin: s(10), end: Some(s(110)) };
-            length(&stop_in_gap(gap, s(120), s(2), &Vec::from_iter(sent_s.iter().map(failed))), s(120)).as_secs()
+            length(&stop_in_gap(gap, s(120), s(2), &Vec::from_iter(sent_s.iter().map(failed))), s(120))
+                .as_secs()
         };
         assert_eq!([&[9, 50][..], &[1, 30], &[1, 115], &[]].map(stopped_s), [100, 80, 2, 2]);
     }

@@ -54,7 +54,8 @@ pub struct Token(pub(crate) String);
 impl Token {
     /// The token in `file`, or else the one in the environment. None if there is neither.
     pub fn find(file: Option<&Path>) -> Result<Option<Self>, Failure> {
-        let source = file.map_or(TOKEN_VARIABLE.to_owned(), |file| format!("--token-file {}", file.display()));
+        let source =
+            file.map_or(TOKEN_VARIABLE.to_owned(), |file| format!("--token-file {}", file.display()));
         let text = match (file, env::var_os(TOKEN_VARIABLE)) {
             (Some(file), _) => text::read(file, FILE_BYTES_MAX)
                 .map_err(|error| Failure::WrongUse(format!("{source} cannot be read: {error}")))?,

@@ -106,7 +106,12 @@ fn write_faults(document: &mut Document, row: &Row<'_>) {
 fn write_repeats(document: &mut Document, row: &Row<'_>) {
     let lines = row.runs.iter().map(|run| {
         let latency = &run.writes.latency_us;
-        [run.repeat.to_string(), count(Some(run.writes.per_second)), show_percentile(latency, P50), show_percentile(latency, P99)]
+        [
+            run.repeat.to_string(),
+            count(Some(run.writes.per_second)),
+            show_percentile(latency, P50),
+            show_percentile(latency, P99),
+        ]
     });
     document.table("Repeats", ["repeat", "writes/s", "p50", "p99"], lines);
 }

@@ -91,7 +91,11 @@ fn result(comparison: &Comparison) -> String {
             format!("{} of {judged} differ: {how}", differing.len())
         }
     };
-    if unjudged > 0 { format!("{result}; {unjudged} more have too few runs") } else { result }
+    if unjudged > 0 {
+        format!("{result}; {unjudged} more metrics have too few runs to compare")
+    } else {
+        result
+    }
 }
 
 fn row(figure: &FigureComparison, tolerance: f64, all: bool) -> [String; 6] {

@@ -142,7 +142,8 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
         let ratios: Vec<_> =
             group.lines.iter().filter(|line| is_other(&line.row.case.system)).filter_map(ratio).collect();
         let figure = if is_closed { "throughput" } else { "median latency" };
-        (!ratios.is_empty()).then(|| format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&ratios)))
+        (!ratios.is_empty())
+            .then(|| format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&ratios)))
     };
     let of_proxy = row(proxy.clone())
         .and_then(|ours| compared("The Redis proxy", ours, &|its| *its == System::Peer(PeerKind::Redis)));
@@ -154,7 +155,10 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
 /// How this build differs from another one.
 fn builds(group: &Group<'_>) -> Option<String> {
     let Some(cost) = group.lines.get(1)?.row.cost else {
-        return Some(format!("There is no verdict{}: it needs --repeats {PAIRS_MIN} or more.", title_suffix(group)));
+        return Some(format!(
+            "There is no verdict{}: it needs --repeats {PAIRS_MIN} or more.",
+            title_suffix(group)
+        ));
     };
     let change =
         |its: Estimate| format!("{:+.1} % ± {:.1} %", its.amount * 100.0, (its.high - its.amount) * 100.0);

@@ -92,7 +92,9 @@ pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
             Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
         }),
         line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= AVAILABLE_SHARE_MIN)),
-        line("writes that go on when another site is lost", &|its| Some(its.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)),
+        line("writes that go on when another site is lost", &|its| {
+            Some(its.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)
+        }),
     ];
     lines.into_iter().flatten().collect()
 }

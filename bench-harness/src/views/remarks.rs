@@ -31,7 +31,13 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
         .filter(|goal| runs().any(|run| run.due(&run.writes) < goal.percentile.values_needed()));
     let few =
         few.map(|goal| format!("So few writes leave {} to chance: choose a longer --duration.", goal.name()));
-    troubles(report).into_iter().chain(of_report(report)).chain(busy_warning(&rows)).chain(late).chain(few).collect()
+    troubles(report)
+        .into_iter()
+        .chain(of_report(report))
+        .chain(busy_warning(&rows))
+        .chain(late)
+        .chain(few)
+        .collect()
 }
 
 /// Formats a ratio, such as `1.50 ×`.

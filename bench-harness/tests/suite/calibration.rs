@@ -47,7 +47,9 @@ fn the_data_at_risk_is_all_that_the_link_has_not_carried() {
     let at_risk = runs[0].followers[0].entries_behind_max;
     assert!(at_risk >= runs[0].writes.acknowledged / 2, "{said}");
     assert!(
-        code == 3 && said.starts_with("A backlog grows") && said.contains(&format!("up to {at_risk} writes")),
+        code == 3
+            && said.starts_with("A backlog grows")
+            && said.contains(&format!("up to {at_risk} acknowledged writes")),
         "{said}"
     );
 }

@@ -212,7 +212,9 @@ impl Future for Conditional<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.0
-            .running(|write| Box::pin(async move { write.run(|reply| condition_result(&write, reply)).await }))
+            .running(|write| {
+                Box::pin(async move { write.run(|reply| condition_result(&write, reply)).await })
+            })
             .as_mut()
             .poll(cx)
     }

@@ -10,7 +10,7 @@ use quorate_protocol::request::{Consistency, Operation, Token};
 use crate::cluster::call::{Call, Policy};
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::{Deadline, within};
-use crate::cluster::shared::{PROBE_TIMEOUT, PROBE_KEY, Shared};
+use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::lock;
 use crate::model::reply::Reply;
 
@@ -80,7 +80,8 @@ fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
         // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
         // limit `nodes_pause` makes the call end before the leader is asked again.
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
-        let deadline = Deadline::after(PROBE_TIMEOUT.saturating_add(connecting).min(shared.settings.nodes_pause));
+        let deadline =
+            Deadline::after(PROBE_TIMEOUT.saturating_add(connecting).min(shared.settings.nodes_pause));
         shared.spawn(async move {
             let mut call = Call::new(&asking, deadline, Policy::Brief);
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };

@@ -303,7 +303,8 @@ impl Attempts {
     }
 
     fn retry(&mut self, error: Error) -> RetryDecision {
-        let replaces = |best: &Error| usefulness(best) <= usefulness(&error) && !redirects_to_unreachable(&error, best);
+        let replaces =
+            |best: &Error| usefulness(best) <= usefulness(&error) && !redirects_to_unreachable(&error, best);
         if self.best_error.as_deref().is_none_or(replaces) {
             self.best_error = Some(error.into());
         }

@@ -13,7 +13,7 @@ use quorate_protocol::response::Refusal;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{self, Link, PING_WAIT};
 use crate::cluster::route::Route;
-use crate::cluster::shared::{PROBE_TIMEOUT, PROBE_KEY, Shared};
+use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::reply::Answer;
 
 /// The pause between two requests that look for the leader is an eighth of the silence so far, within these bounds.

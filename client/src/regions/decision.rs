@@ -70,7 +70,8 @@ impl Plan {
                 return refuse("none of these is a region yet: say with --prefix which keys they share");
             }
         };
-        let mut seats: Vec<_> = assign_member_slots(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
+        let mut seats: Vec<_> =
+            assign_member_slots(&mut roster, clusters, reports)?.into_iter().enumerate().collect();
         // Existing regions come first: all must keep tombstones for a new region before it can get a page (R38).
         seats.sort_by_key(|(at, _)| state(&reports[*at]).is_none());
         let is_first = |at| is_new && at == 0;
@@ -180,7 +181,11 @@ impl Loss {
 }
 
 /// Gives each cluster a member slot in `roster`, unless it has one.
-fn assign_member_slots(roster: &mut Roster, clusters: &[Named], reports: &[Report]) -> Result<Vec<Occupant>, Error> {
+fn assign_member_slots(
+    roster: &mut Roster,
+    clusters: &[Named],
+    reports: &[Report],
+) -> Result<Vec<Occupant>, Error> {
     let is_present = |cluster| reports.iter().any(|report| report.cluster.0 == cluster);
     if let Some((_, absent)) = roster.regions().find(|(_, region)| !is_present(region.cluster)) {
         let name = &absent.name;

@@ -95,9 +95,10 @@ impl Plan {
         if let Some(drain) = &self.drain {
             // Sending the backlog is ordinary replication. If a receiver has no room, the leaving region still takes
             // writes.
-            let sent =
-                try_join_all(drain.to.iter().map(|to| self.send_backlog(network, drain, *to, progress)).collect())
-                    .await;
+            let sent = try_join_all(
+                drain.to.iter().map(|to| self.send_backlog(network, drain, *to, progress)).collect(),
+            )
+            .await;
             sent.map_err(|error| error.advised(&how_to_give_up(self.name(drain.from))))?;
         }
         let written = self.write(network, progress).await;
@@ -126,13 +127,16 @@ impl Plan {
         let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
         let (mut furthest, mut stalls) = (0, 0);
         loop {
-            match try_join_all(others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect())
-                .await
+            match try_join_all(
+                others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect(),
+            )
+            .await
             {
                 Err(error) if replicator::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
                 copied => return copied,
             }
-            try_join_all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect()).await?;
+            try_join_all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect())
+                .await?;
             let last = replicator::state(network, new).await.map_err(self.of(new))?.last;
             stalls = if replace(&mut furthest, last) < last { 0 } else { stalls + 1 };
             network.pause(STALL_PAUSE * stalls).await;

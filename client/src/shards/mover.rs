@@ -281,7 +281,10 @@ impl Mover<'_> {
     }
 
     async fn report(&self, shard: ShardId, request: Request) -> Result<Report, Error> {
-        self.router.report(shard, request, self.patience).await.map_err(|error| error_with_shard(shard, error))
+        self.router
+            .report(shard, request, self.patience)
+            .await
+            .map_err(|error| error_with_shard(shard, error))
     }
 
     async fn ask(&self, shard: ShardId, request: Request) -> Result<Answer, Error> {

@@ -275,7 +275,11 @@ impl Router {
     }
 
     /// Splits a read by shard, and chooses each part's consistency. Also returns the current epoch.
-    fn plan_read(&self, slots: &Slots, consistency: Consistency) -> (u64, Vec<(ShardId, Slots, Consistency)>) {
+    fn plan_read(
+        &self,
+        slots: &Slots,
+        consistency: Consistency,
+    ) -> (u64, Vec<(ShardId, Slots, Consistency)>) {
         // The epoch is read after the map, so it is at least that of this map.
         let (parts, epoch) = (self.split(slots), self.epoch.load(Ordering::Acquire));
         let known = lock(&self.known);

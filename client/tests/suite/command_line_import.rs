@@ -8,8 +8,8 @@ use crate::commands::{WAIT_MAX, end, end_by_itself, quorate, quorate_fed, start,
 use crate::fake::{Fake, Peer, store, written};
 use crate::programs::wait_for;
 use quorate_command_line::hangup;
-use quorate_protocol::parse;
-use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::parse_prefix;
+use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -63,8 +63,7 @@ fn an_import_that_is_refused_says_which_lines_are_written() {
     drop(import.stdin.take());
     // The import may have sent the third line before it saw the refusal. After that it closes its session.
     while let Some(body) = peer.frame() {
-        let request: Request<'_> = parse(&body).unwrap();
-        peer.answer(request.id, written(3));
+        peer.answer(parse_prefix(&body).unwrap(), written(3));
     }
     let (code, stdout, stderr) = end(import);
     assert_eq!(code, Some(4), "{stderr}");

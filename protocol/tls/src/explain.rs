@@ -48,7 +48,7 @@ fn found(error: &CertificateError) -> String {
         NotValidForNameContext, NotValidYet, NotValidYetContext, UnknownIssuer,
     };
     let what = match error {
-        Expired | ExpiredContext { .. } => "has expired: make another there".to_owned(),
+        Expired | ExpiredContext { .. } => "has expired: make another for that side".to_owned(),
         NotValidYet | NotValidYetContext { .. } => {
             "is not valid yet: compare the clocks of both machines".to_owned()
         }
@@ -62,10 +62,10 @@ fn found(error: &CertificateError) -> String {
             "belongs to another cluster, or to a client: check the address".to_owned()
         }
         InvalidPurpose | InvalidPurposeContext { .. } => {
-            "is of the wrong kind: nodes need a node's certificate, clients a client's; make another there"
+            "is of the wrong kind: nodes need a node's certificate, clients a client's; make another for that side"
                 .to_owned()
         }
-        _ => "is damaged, or of a kind that Quorate does not support: make another there".to_owned(),
+        _ => "is damaged, or of a kind that Quorate does not support: make another for that side".to_owned(),
     };
     format!("the certificate of the other side {what}")
 }

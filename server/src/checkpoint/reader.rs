@@ -226,7 +226,9 @@ pub(super) fn hand_out(
             Ok((Kind::Terms | Kind::Members | Kind::Configuration, _)) => {}
             Ok((Kind::Sessions, payload)) => {
                 format::sessions(payload).try_for_each(|session| {
-                    on(session.map(|(id, session)| Item::Session(id, session)).map_err(block_damage_at(offset)))
+                    on(session
+                        .map(|(id, session)| Item::Session(id, session))
+                        .map_err(block_damage_at(offset)))
                 })?;
             }
             Ok((Kind::Records, payload)) => {

@@ -378,8 +378,9 @@ mod tests {
 
     #[test]
     fn a_replica_that_other_machines_reach_without_encryption_says_so() {
-        let warning =
-            |addresses: &[&str]| unencrypted_warning(None, addresses.iter().map(|at| at.parse().unwrap()).collect());
+        let warning = |addresses: &[&str]| {
+            unencrypted_warning(None, addresses.iter().map(|at| at.parse().unwrap()).collect())
+        };
         let said = warning(&["127.0.0.1:7401", "10.0.0.1:7501"]).unwrap();
         assert!(said.contains("to 10.0.0.1:7501 are") && said.contains("--tls DIR"), "{said}");
         assert!(warning(&["0.0.0.0:7401"]).is_some());

@@ -139,9 +139,9 @@ pub fn create_joined(
 
 /// Whether a directory with these files is empty, or its creation was interrupted.
 fn is_unfinished(names: &[String]) -> bool {
-    names
-        .iter()
-        .all(|name| UNFINISHED_FILES.contains(&name.as_str()) || FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))
+    names.iter().all(|name| {
+        UNFINISHED_FILES.contains(&name.as_str()) || FILE_SYSTEM_DIRECTORIES.contains(&name.as_str())
+    })
 }
 
 /// The identity of the new node. The error says why it cannot join.

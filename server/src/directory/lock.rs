@@ -125,9 +125,10 @@ impl SharedLock {
             Ok(file) => Ok(Self { _file: Some(file) }),
             Err(error) => match error.kind() {
                 io::ErrorKind::NotFound => Ok(Self { _file: None }),
-                io::ErrorKind::WouldBlock => {
-                    Err(DirectoryError::InUse { path: directory.to_owned(), holder: read_lock_holder(disk, &path) })
-                }
+                io::ErrorKind::WouldBlock => Err(DirectoryError::InUse {
+                    path: directory.to_owned(),
+                    holder: read_lock_holder(disk, &path),
+                }),
                 _ => Err(failed("lock", &path)(error)),
             },
         }

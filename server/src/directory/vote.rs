@@ -681,13 +681,13 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "after Promise")]
+    #[should_panic(expected = "after HardState")]
     fn a_term_never_goes_back() {
         open(&voted()).unwrap().0.store(hard_state(6, 0)).unwrap();
     }
 
     #[test]
-    #[should_panic(expected = "after Promise")]
+    #[should_panic(expected = "after HardState")]
     fn a_vote_is_not_changed_within_its_term() {
         open(&voted()).unwrap().0.store(hard_state(7, 1)).unwrap(); // R6
     }

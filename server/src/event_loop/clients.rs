@@ -62,9 +62,11 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
     stream.flush(event_loop.now());
     let link = Rc::new(ClientLink::new(stream.clone()));
     event_loop.add_client(permit.id(), link.clone(), credentials.unwrap_or_default());
-    let error =
-        future::or(receive_requests(event_loop, &permit, &link, receiver), stream.keep_writing(|| event_loop.now()))
-            .await;
+    let error = future::or(
+        receive_requests(event_loop, &permit, &link, receiver),
+        stream.keep_writing(|| event_loop.now()),
+    )
+    .await;
     event_loop.remove_client(permit.id());
     error
 }
@@ -189,7 +191,8 @@ async fn receive_requests(
         event_loop.inbox.wake();
         if let Some(reason) = error {
             // Earlier requests are answered before the connection ends.
-            future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS_TIMEOUT)).await;
+            future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS_TIMEOUT))
+                .await;
             close_after_bad_frame(event_loop, link, reason);
             return StreamError::Closed;
         }

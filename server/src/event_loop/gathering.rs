@@ -108,8 +108,12 @@ impl Gathering {
         let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
         self.wait = match () {
             () if is_complete => None,
-            () if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) => Some(Wait::AllWrites),
-            () if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) => Some(Wait::ShareOfCrowd),
+            () if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) => {
+                Some(Wait::AllWrites)
+            }
+            () if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) => {
+                Some(Wait::ShareOfCrowd)
+            }
             () => None,
         };
     }

@@ -177,7 +177,11 @@ async fn receive_messages(
 
 /// Checks the hello of another replica, and with TLS its certificate. Returns the protocol version that it
 /// offers, and the replica, unless the hello is for another node.
-fn check_replica_hello(event_loop: &EventLoop, stream: &Stream, body: &[u8]) -> Result<(u16, Option<Member>), HelloRefusal> {
+fn check_replica_hello(
+    event_loop: &EventLoop,
+    stream: &Stream,
+    body: &[u8],
+) -> Result<(u16, Option<Member>), HelloRefusal> {
     let ReplicaHello { version, hello, address, wanted, .. } =
         ReplicaHello::parse(body).map_err(|error| match error {
             // A replica of a later release learns from this refusal which version it can offer instead.

@@ -80,7 +80,8 @@ impl BusyPoll {
     pub(super) fn note(&self, waited: Duration) {
         let long_waits = if waited < 2 * self.at_most { 0 } else { self.long_waits.get().saturating_add(1) };
         self.long_waits.set(long_waits);
-        self.waits_since_pause.update(|waits| if waited < TRAFFIC_PAUSE_MIN { waits.saturating_add(1) } else { 0 });
+        self.waits_since_pause
+            .update(|waits| if waited < TRAFFIC_PAUSE_MIN { waits.saturating_add(1) } else { 0 });
     }
 
     /// Whether events keep coming. A node also counts as idle between a client's reads, but polling speeds those reads

@@ -14,8 +14,8 @@ use quorate_protocol::frame::{self, FrameError};
 use quorate_tls::TlsError;
 use smol::Async;
 
-use super::set_socket_options;
 use super::reactor::{Reactor, Socket};
+use super::set_socket_options;
 use super::tls::Channel;
 use crate::replica::Time;
 

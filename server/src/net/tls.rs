@@ -301,7 +301,11 @@ mod tests {
             let directory = parent.path().join("node-1");
             save(&files, &directory).unwrap();
             let settings = TlsSettings::load(&directory, 1.try_into().unwrap(), None).unwrap();
-            assert!(settings.effect_of_wrong_files().ends_with(words), "{}", settings.effect_of_wrong_files());
+            assert!(
+                settings.effect_of_wrong_files().ends_with(words),
+                "{}",
+                settings.effect_of_wrong_files()
+            );
         }
     }
 }

@@ -50,8 +50,10 @@ impl Expiry {
         }
         let Ok(time) = base.members.clocks.time_for_entry(*now, replica, effects) else { return };
         let (store, mut last) = (&base.storage.store, None);
-        let mut examined =
-            store.due(self.from, time).take(ENTRIES_PER_TICK_MAX * ENTRY_KEYS_MAX).inspect(|(at, _)| last = Some(*at));
+        let mut examined = store
+            .due(self.from, time)
+            .take(ENTRIES_PER_TICK_MAX * ENTRY_KEYS_MAX)
+            .inspect(|(at, _)| last = Some(*at));
         let mut due = examined.by_ref().map(|(_, key)| key).filter(|key| store.may_expire(key));
         for _ in 0..std::mem::take(&mut self.ticks) {
             // After a refusal, a later tick tries again.

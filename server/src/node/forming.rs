@@ -22,7 +22,13 @@ pub(super) fn handle(base: &mut Base, now: Time, event: Event<'_>, effects: &mut
     }
 }
 
-fn handle_request(base: &mut Base, now: Time, client: ClientId, request: &Request<'_>, effects: &mut impl Effects) {
+fn handle_request(
+    base: &mut Base,
+    now: Time,
+    client: ClientId,
+    request: &Request<'_>,
+    effects: &mut impl Effects,
+) {
     let requester = Requester::new(now, client, request);
     if let Err(refusal) = answer_request(base, requester, &request.operation, effects) {
         requester.refuse(refusal, effects);

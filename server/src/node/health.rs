@@ -86,7 +86,12 @@ pub(super) fn obstacle(Base { storage, .. }: &Base, leads: bool) -> Option<Probl
 }
 
 /// Adds the problems of disk, memory and the links to the members, which are `nodes`.
-fn with_storage_and_link_problems(base: &Base, nodes: NodeSet, leads: bool, mut problems: Vec<Problem>) -> Health {
+fn with_storage_and_link_problems(
+    base: &Base,
+    nodes: NodeSet,
+    leads: bool,
+    mut problems: Vec<Problem>,
+) -> Health {
     let members = &base.members;
     problems.extend(obstacle(base, leads));
     let others = members.others(nodes);

@@ -34,7 +34,8 @@ const START_REFUSED_ADVICE: &str = "no node starts with this directory (exit cod
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
                              of the directory; if there is none, keep the directory: 'quorate-server recover' \
                              may get more from it than if you restore a backup into an empty directory";
-const LOG_REPAIR_ADVICE: &str = "the next start sets the log aside, and gets its entries from the other replicas";
+const LOG_REPAIR_ADVICE: &str =
+    "the next start sets the log aside, and gets its entries from the other replicas";
 const LOST_VOTE: &str =
     "this replica's term and vote are lost, so it does not vote under this identity again";
 const LOST_VOTE_ALONE: &str = "this replica's term and vote are lost, so no node starts with this directory \
@@ -188,7 +189,8 @@ pub(crate) fn check_and_judge(
     })?;
     let mut check = Check::new(disk, directory, is_backup);
     check.check_file_names(&names);
-    let (identity, manifest) = if is_backup { check.check_backup(has(BACKUP)) } else { (check.check_identity(), None) };
+    let (identity, manifest) =
+        if is_backup { check.check_backup(has(BACKUP)) } else { (check.check_identity(), None) };
     // If the identity cannot be read, it is unknown whether there must be a log. A missing log is then
     // reported as a problem, too. That does no harm, because no node can start on such a directory anyway.
     let may_be_absent =
@@ -332,9 +334,10 @@ impl<'a> Check<'a> {
                     );
                     self.find(Severity::Note, &directory.join(name), None, what, act);
                 }
-                _ if is_being_replaced(std::slice::from_ref(name)) => {
-                    self.report_leftover(&directory.join(name), "from a restore or takeover that was interrupted")
-                }
+                _ if is_being_replaced(std::slice::from_ref(name)) => self.report_leftover(
+                    &directory.join(name),
+                    "from a restore or takeover that was interrupted",
+                ),
                 known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
                 _ => self.unknown_file(&directory.join(name)),
             }

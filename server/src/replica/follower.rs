@@ -76,7 +76,13 @@ impl Replica {
 
     /// Whether a message comes from the leader of this node's term or of a later term. If the term is later,
     /// this node enters it. Any other sender gets a rejection with the index and round of its message.
-    fn accept_as_leader(&mut self, now: Time, from: NodeId, term: Term, (index, round): (Index, u64)) -> bool {
+    fn accept_as_leader(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        term: Term,
+        (index, round): (Index, u64),
+    ) -> bool {
         if self.has_deserted(from, term) {
             return false;
         }

@@ -120,7 +120,8 @@ impl Replica {
         let Some(transfer) = &mut leader.leadership_transfer else { return };
         let LeadershipTransfer { to, began, asked, .. } = *transfer;
         if is_draining && asked.is_none() {
-            transfer.deadline = (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began + TRANSFER_TIMEOUTS_MAX * timeout);
+            transfer.deadline =
+                (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began + TRANSFER_TIMEOUTS_MAX * timeout);
         }
         if now >= transfer.deadline {
             leader.leadership_transfer = None;

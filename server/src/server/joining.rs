@@ -72,7 +72,8 @@ pub(super) async fn complete(mut settings: ServerSettings) -> Result<ServerSetti
         create_data_directory(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
-    let stored = smol::unblock(move || load_stored_settings(&*disk, &data)).await.map_err(RecoveryError::from)?;
+    let stored =
+        smol::unblock(move || load_stored_settings(&*disk, &data)).await.map_err(RecoveryError::from)?;
     adopt_stored_settings(&mut settings, stored);
     Ok(settings)
 }

@@ -275,7 +275,9 @@ async fn serve(
     let keeping_current = settings.tls.clone().map(keep_current);
     let mut killed = pin!(killed);
     let joining = joining::complete(settings);
-    let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else { return Ok(()) };
+    let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
+        return Ok(());
+    };
     let mut settings = settings?;
     // If the replica is told to stop during its recovery, it soon gives the recovery up. The next start
     // repeats it.
@@ -283,7 +285,9 @@ async fn serve(
         stop_request.wait().await;
         reactor.sleep(recovery_timeout(&settings)).await;
     };
-    let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recover(&settings)).await else { return Ok(()) };
+    let Some(opened) = unless_interrupted(killed.as_mut(), stopped, recover(&settings)).await else {
+        return Ok(());
+    };
     let (opened, election_seed, warnings) = opened?;
     settings.node.election_seed = election_seed;
     settings.node.warnings = warnings;
@@ -293,8 +297,14 @@ async fn serve(
     listeners.need_peers(settings.node.nodes.len() > 1)?;
     let lock = opened.lock.location();
     let pulse = inquiries.pulse.clone();
-    let event_loop =
-        start_event_loop(&settings, (shard, is_stand_in), opened, reactor.clone(), stop_request.clone(), pulse)?;
+    let event_loop = start_event_loop(
+        &settings,
+        (shard, is_stand_in),
+        opened,
+        reactor.clone(),
+        stop_request.clone(),
+        pulse,
+    )?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
     let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
@@ -363,7 +373,11 @@ async fn wait_for_end(
 }
 
 /// Ends the tasks, and then the event loop.
-async fn shut_down(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReason) -> Result<(), ServerError> {
+async fn shut_down(
+    event_loop: &EventLoop,
+    tasks: Vec<Task<()>>,
+    reason: EndReason,
+) -> Result<(), ServerError> {
     // Every task is cancelled and awaited. A task that is only dropped stays in the executor, and the
     // listeners' tasks keep the executor alive. If the process continues, sockets and the log thread would
     // then outlive the replica.
@@ -385,7 +399,10 @@ async fn shut_down(event_loop: &EventLoop, tasks: Vec<Task<()>>, reason: EndReas
 
 /// Returns a function that creates the dialer for another member. Also logs the addresses at which this
 /// replica listens for the other members, and those at which it connects to them.
-fn dialer_factory(settings: &ServerSettings, listeners: &Listeners) -> impl Fn(NodeId, String) -> PeerDialer + use<> {
+fn dialer_factory(
+    settings: &ServerSettings,
+    listeners: &Listeners,
+) -> impl Fn(NodeId, String) -> PeerDialer + use<> {
     // An error is ignored: a socket without an address is not listening either.
     let addresses = listeners.peer_addresses().unwrap_or_default();
     members::log_peer_addresses(settings, &addresses);
@@ -542,7 +559,9 @@ async fn accept(
 ) {
     loop {
         let accepted = listener.accept().await;
-        match accepted.and_then(|(socket, _)| accepted_stream(&event_loop.reactor, socket, kind, tls.as_ref())) {
+        match accepted
+            .and_then(|(socket, _)| accepted_stream(&event_loop.reactor, socket, kind, tls.as_ref()))
+        {
             Ok(stream) => {
                 let event_loop = event_loop.clone();
                 let serving = async move { serve_connection(&event_loop, Rc::new(stream), kind).await };

@@ -75,7 +75,8 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
             continue;
         }
         is_other_machine |= weight == Weight::Machine;
-        remarks.push(Remark { warning: weight != Weight::Note, text: difference_text(name, &before, &after) });
+        remarks
+            .push(Remark { warning: weight != Weight::Note, text: difference_text(name, &before, &after) });
     }
     if is_other_machine {
         let text = "DIFFERENT MACHINES: a change may come from the machines, not from the code".to_owned();

@@ -168,7 +168,11 @@ fn called_by_time(figures: &[Vec<f64>], runs: usize, group_runs: usize, alpha: f
 
 /// Counts for each figure, such as writes per second, how many pairs of groups differ. A group is given by
 /// the positions of its runs.
-fn count_differing_pairs(figures: &[Vec<f64>], pairs: impl Iterator<Item = [Vec<usize>; 2]>, alpha: f64) -> Vec<usize> {
+fn count_differing_pairs(
+    figures: &[Vec<f64>],
+    pairs: impl Iterator<Item = [Vec<usize>; 2]>,
+    alpha: f64,
+) -> Vec<usize> {
     let mut called = vec![0; figures.len()];
     for pair in pairs {
         let values = |figure: &Vec<f64>| {

@@ -21,8 +21,8 @@ pub(super) fn read(file: &Path) -> Result<Plan, String> {
     if text.trim().is_empty() {
         return Err(format!("the file is empty: {advice}"));
     }
-    let plan: Plan =
-        serde_json::from_str(&text).map_err(|error| format!("{}; {advice}", describe_parse_error(&text, &error)))?;
+    let plan: Plan = serde_json::from_str(&text)
+        .map_err(|error| format!("{}; {advice}", describe_parse_error(&text, &error)))?;
     plan.check().map_err(|error| {
         let case = plan.cases.iter().position(|case| case.check().as_ref() == Err(&error));
         let error = case.and_then(|case| reads_in_percent(&plan.cases[case])).unwrap_or(error);

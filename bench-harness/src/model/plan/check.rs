@@ -61,7 +61,12 @@ impl Plan {
         if self.cases.is_empty() {
             return Err("the plan has no case to measure: make a new plan with --dry-run".to_owned());
         }
-        check_range("repeats", self.repeats.into(), 1, RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64)?;
+        check_range(
+            "repeats",
+            self.repeats.into(),
+            1,
+            RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64,
+        )?;
         if self.case_repeats.len() > self.cases.len()
             || self.case_repeats.iter().any(|repeats| !(1..=self.repeats).contains(repeats))
         {

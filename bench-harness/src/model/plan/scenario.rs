@@ -57,7 +57,9 @@ impl Scenario {
             Self::FollowerRestart => from_to(Action::Kill(node), Action::Restart(node)),
             Self::FollowerCut => from_to(Action::Isolate(node), Action::Heal),
             Self::OneWayCut => from_to(Action::Cut { from: leader, to: node }, Action::Heal),
-            Self::SlowDisk => from_to(Action::SlowSync(node, ADDED_DELAY), Action::SlowSync(node, Duration::ZERO)),
+            Self::SlowDisk => {
+                from_to(Action::SlowSync(node, ADDED_DELAY), Action::SlowSync(node, Duration::ZERO))
+            }
             Self::SlowLink => from_to(Action::Link(node, LinkSettings::delay(ADDED_DELAY)), Action::Heal),
             Self::LeaderKill => from_to(Action::Kill(leader), Action::Restart(leader)),
             Self::LeaderPause => from_to(Action::Pause(leader), Action::Resume(leader)),

@@ -211,15 +211,20 @@ mod tests {
     fn a_line_fits_a_terminal() {
         let live = Live { per_second: 1_234_567.0, p50_us: 1, p99_us: 123_456 };
         let state = LoadState { elapsed: Duration::from_secs(3600), live, ..LoadState::default() };
-        let line = format!("{}: {}", short_name("[12/12] quorum 2 of 3, fsync, link 3 = 10ms"), progress_text(&state));
+        let line = format!(
+            "{}: {}",
+            short_name("[12/12] quorum 2 of 3, fsync, link 3 = 10ms"),
+            progress_text(&state)
+        );
         assert_eq!(line, "[12/12] quorum 2 of 3, fsync,…: measuring 3600 s, 1,234,567 calls/s, p99 123 ms");
         assert!(line.chars().count() <= WIDTH, "{line}");
     }
 
     #[test]
     fn a_load_that_is_not_answered_is_told_and_one_that_has_just_begun_is_not() {
-        let at =
-            |seconds| progress_text(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() });
+        let at = |seconds| {
+            progress_text(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() })
+        };
         assert_eq!([at(1), at(2)], ["measuring 1 s", "measuring 2 s, no call was answered"]);
         let first =
             LoadState { elapsed: Duration::from_secs(2), has_just_begun: true, ..LoadState::default() };

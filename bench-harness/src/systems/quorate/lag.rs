@@ -180,7 +180,8 @@ mod tests {
             Vec::from_iter((0..=50).map(|tenth| (start + Duration::from_millis(100 * tenth), 10 * tenth)));
         let lag_ms = |held: u64| {
             let mut follower = crate::model::report::sample::run(2).followers.remove(0);
-            follower.lag_us = Some(Distribution::of(&decode_histogram(&serialised((0..held).map(|_| 5_000))).unwrap()));
+            follower.lag_us =
+                Some(Distribution::of(&decode_histogram(&serialised((0..held).map(|_| 5_000))).unwrap()));
             add_lacked(&mut follower, held, &log_ends, log_ends[50].0).unwrap();
             let lag = follower.lag_us.unwrap();
             [lag.min, lag.p50, lag.max].map(|us| us as u64 / 5_000 * 5)

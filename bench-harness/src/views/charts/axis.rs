@@ -137,7 +137,8 @@ fn logarithmic_ticks(least: f64, most: f64) -> Vec<f64> {
         .flat_map(|power| [1.0, 2.0, 5.0].map(|factor| factor * power_of_ten(power)))
         .collect();
     let begin = round.iter().rposition(|number| *number <= least * (1.0 + TICK_TOLERANCE)).unwrap_or(0);
-    let end = round.iter().position(|number| *number >= most * (1.0 - TICK_TOLERANCE)).unwrap_or(round.len() - 1);
+    let end =
+        round.iter().position(|number| *number >= most * (1.0 - TICK_TOLERANCE)).unwrap_or(round.len() - 1);
     match round[end] / round[begin] < RATIO_MIN {
         true => round[begin - 1..=end + 1].to_vec(),
         false => round[begin..=end].to_vec(),
@@ -146,7 +147,8 @@ fn logarithmic_ticks(least: f64, most: f64) -> Vec<f64> {
 
 /// Returns ticks at 0.5 and 0.9, and at those of 0.99, 0.999 and 0.9999 that are not above `most`.
 fn quantile_ticks(most: f64) -> Vec<f64> {
-    let further = [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + TICK_TOLERANCE));
+    let further =
+        [0.99, 0.999, QUANTILE_MAX].into_iter().filter(|tick| *tick <= most * (1.0 + TICK_TOLERANCE));
     [0.5, 0.9].into_iter().chain(further).collect()
 }
 

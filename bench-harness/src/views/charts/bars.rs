@@ -207,7 +207,8 @@ fn shown_length(mut lengths: Vec<f64>) -> Option<f64> {
     lengths.retain(|length| *length > 0.0);
     lengths.sort_by(f64::total_cmp);
     let middle = *lengths.get(lengths.len().saturating_sub(1) / 2)?;
-    let near = lengths.iter().copied().filter(|length| *length <= middle * OUTLIER_RATIO).fold(middle, f64::max);
+    let near =
+        lengths.iter().copied().filter(|length| *length <= middle * OUTLIER_RATIO).fold(middle, f64::max);
     let longest = lengths.last().copied()?;
     Some(longest.min(near * AXIS_HEADROOM))
 }

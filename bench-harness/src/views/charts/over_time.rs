@@ -59,7 +59,12 @@ impl Figures {
                 let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
                 let writes = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
                 let name = Some(format!("{}, offered", names[style]));
-                Series { name, style, kind: Kind::Dashed, lines: stepped_if_faults(rows, lines(row.typical(), writes)) }
+                Series {
+                    name,
+                    style,
+                    kind: Kind::Dashed,
+                    lines: stepped_if_faults(rows, lines(row.typical(), writes)),
+                }
             });
         let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
             true => "was due (this report does not have when it was answered)",

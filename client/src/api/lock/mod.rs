@@ -55,7 +55,10 @@ impl Client {
     /// [`value`](Lock::value). Others follow the leader with [`holders`](Lock::holders).
     pub fn lock<'a>(&self, name: impl Into<Data<'a>>) -> Lock {
         let key = name.into().0.into_owned();
-        Lock { terms: Terms { client: self.clone(), key, value: Vec::new(), ttl: DEFAULT_TTL }, waiting: None }
+        Lock {
+            terms: Terms { client: self.clone(), key, value: Vec::new(), ttl: DEFAULT_TTL },
+            waiting: None,
+        }
     }
 }
 

@@ -192,7 +192,8 @@ impl<'a> Call<'a> {
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if link.why_unreachable().is_some() => {
-                    Box::pin(self.shared.ask_on_new_connection(&link, operation.borrow(), self.deadline)).await
+                    Box::pin(self.shared.ask_on_new_connection(&link, operation.borrow(), self.deadline))
+                        .await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,
             };

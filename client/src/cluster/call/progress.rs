@@ -32,7 +32,8 @@ impl<'a> ProgressCall<'a> {
             match parts.next().await {
                 Part::Reply(reply) => return Ok(reply),
                 Part::Last(Answer::Silent)
-                    if self.call.policy.stamp().is_none() || !self.call.prefers_other_server(parts.link()) => {}
+                    if self.call.policy.stamp().is_none()
+                        || !self.call.prefers_other_server(parts.link()) => {}
                 Part::Last(answer) => {
                     let link = parts.link().clone();
                     self.parts = None;

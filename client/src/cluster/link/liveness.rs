@@ -109,7 +109,8 @@ impl Liveness {
         }
         let silence =
             self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_broken: false });
-        let patience = interval.map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
+        let patience = interval
+            .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
         let Some(ping) = self.ping else {
             return if now >= silence.since + patience { ServerState::Silent } else { ServerState::Alive };
         };
@@ -164,8 +165,14 @@ mod tests {
 
     #[test]
     fn a_call_keeps_its_silent_connection_unless_a_new_one_works() {
-        assert_eq!(found(Some(CALL_CHECK_INTERVAL), 100, false), [(Silent, 150), (Suspected, 300), (Gone, 30_150)]);
-        assert_eq!(found(Some(CALL_CHECK_INTERVAL), 100, true), [(Silent, 150), (Suspected, 300), (Gone, 1450)]);
+        assert_eq!(
+            found(Some(CALL_CHECK_INTERVAL), 100, false),
+            [(Silent, 150), (Suspected, 300), (Gone, 30_150)]
+        );
+        assert_eq!(
+            found(Some(CALL_CHECK_INTERVAL), 100, true),
+            [(Silent, 150), (Suspected, 300), (Gone, 1450)]
+        );
     }
 
     #[test]

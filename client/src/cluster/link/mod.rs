@@ -39,7 +39,7 @@ pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::{ConnectError, ask_for_welcome};
 use lanes::Lanes;
 pub(crate) use liveness::PING_WAIT;
-use liveness::{Liveness, CALL_CHECK_INTERVAL};
+use liveness::{CALL_CHECK_INTERVAL, Liveness};
 pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
@@ -313,7 +313,8 @@ impl Link {
         if is_watch && !state.takes_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
-        let ends_at = (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.connect_deadline() });
+        let ends_at =
+            (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.connect_deadline() });
         let id = state.slots.insert(ends_at);
         if answers != Answers::One {
             state.slots.expect_several_answers(id);

@@ -4,7 +4,7 @@ use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Response};
 use quorate_protocol::{VERSION, frame};
 
-use super::liveness::{WATCH_CHECK_INTERVAL, Ping, ServerState};
+use super::liveness::{Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::*;
 use crate::cluster::deadline::TIMEOUT_MAX;
 

@@ -9,7 +9,7 @@ use quorate_protocol::request::{CONGESTED_PING_MS, Operation};
 
 use super::handshake::ConnectError;
 use super::lanes::Lanes;
-use super::liveness::{WATCH_CHECK_INTERVAL, Liveness, Ping, ServerState};
+use super::liveness::{Liveness, Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::slots::Phase;
 use super::{DEADLINE_GRAIN, Link, Outgoing, State};
 use crate::model::error::failure_at;
@@ -213,7 +213,8 @@ impl State {
         if self.liveness.ping.is_none() {
             let deadline_ms = if std::mem::take(&mut self.lanes.has_refused) { CONGESTED_PING_MS } else { 0 };
             let start = self.queued_bytes;
-            self.liveness.ping = Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent: now, start });
+            self.liveness.ping =
+                Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent: now, start });
         }
     }
 

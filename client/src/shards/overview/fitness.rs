@@ -54,8 +54,15 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
             gain.disk_bytes += share(leader.usage.disk_bytes);
         }
         lasting.extend([source.seen, target.seen].map(wrong_address_warning));
-        lasting.extend([clocks_differ(source.seen, target.seen), target.durability_objection(&source), source.batch_objection()]);
-        passing.extend([source.leader().map_or_else(|| source.health_objection(), |_| None), target.health_objection()]);
+        lasting.extend([
+            clocks_differ(source.seen, target.seen),
+            target.durability_objection(&source),
+            source.batch_objection(),
+        ]);
+        passing.extend([
+            source.leader().map_or_else(|| source.health_objection(), |_| None),
+            target.health_objection(),
+        ]);
     }
     // A lack of space comes first, because programs read the reason from the first words of the error.
     lasting.splice(..0, gains.iter().map(|(to, gain)| side(*to)?.space_objection(gain)));

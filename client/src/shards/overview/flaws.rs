@@ -112,8 +112,9 @@ impl Survey {
         flaws.extend(self.shards().filter_map(|(shard, _)| self.not_reached(shard)));
         flaws.extend(self.find_slots_owned_twice());
         flaws.extend(
-            self.members()
-                .filter_map(|its| Some(Flaw::new(FlawKind::Advertised, Some(its), wrong_address_warning(its)?))),
+            self.members().filter_map(|its| {
+                Some(Flaw::new(FlawKind::Advertised, Some(its), wrong_address_warning(its)?))
+            }),
         );
         flaws.extend(self.wrong_clocks());
         let unowned = self.unowned();

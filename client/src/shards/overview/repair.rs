@@ -137,11 +137,18 @@ fn map_with_replacements(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
 }
 
 /// Assigns slots to the restored shards, as if all unfinished moves had ended.
-fn assign_restored_slots(survey: &Survey, map: &Map, heirs: &Heirs<'_>, accept_empty: bool) -> Result<Settlement, Error> {
+fn assign_restored_slots(
+    survey: &Survey,
+    map: &Map,
+    heirs: &Heirs<'_>,
+    accept_empty: bool,
+) -> Result<Settlement, Error> {
     let running = || survey.members().filter_map(|its| Some((its.shard(), its.running()?)));
     let mut states: BTreeMap<_, _> = running().map(|(shard, state)| (shard, state.clone())).collect();
     states.extend(
-        heirs.iter().map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| empty_shard_state(map)))),
+        heirs
+            .iter()
+            .map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| empty_shard_state(map)))),
     );
     for (shard, state) in running() {
         // Clients would believe the backup, whose moves have higher numbers.

@@ -60,7 +60,11 @@ impl Changes {
         let is_recorded = member.address == address;
         if node == identity.node {
             let is_alone = current.voters().all(|(voter, _)| voter == node);
-            return if is_recorded || is_alone { Ok(false) } else { Err(hand_over_for_address_trial(context)) };
+            return if is_recorded || is_alone {
+                Ok(false)
+            } else {
+                Err(hand_over_for_address_trial(context))
+            };
         }
         let is_heard = context.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
         let mut worked_at = match context.base.members.links.attempts.get(&node) {
@@ -105,7 +109,11 @@ impl Changes {
     }
 
     /// Begins the change if the member has answered at the address. `None` if the trial continues.
-    fn try_finish_trial(&mut self, context: &mut Context<'_>, trial: &mut Trial) -> Option<Result<(), Refusal>> {
+    fn try_finish_trial(
+        &mut self,
+        context: &mut Context<'_>,
+        trial: &mut Trial,
+    ) -> Option<Result<(), Refusal>> {
         let Trial { requester, node, ref address, is_recorded, ref worked_at, ref mut until } = *trial;
         if context.base.is_stopping {
             return Some(Err(Refusal::Stopping));

@@ -73,7 +73,13 @@ impl HandOvers {
         Err(Refusal::BadRequest(error.to_string()))
     }
 
-    fn wait_for_next_leader(&mut self, context: &Context<'_>, requester: Requester, from: NodeId, to: Option<NodeId>) {
+    fn wait_for_next_leader(
+        &mut self,
+        context: &Context<'_>,
+        requester: Requester,
+        from: NodeId,
+        to: Option<NodeId>,
+    ) {
         let until = context.now + TRANSFER_TIMEOUTS * context.base.settings.election_timeout;
         self.0.push(HandOver { requester, to, from, term: context.replica.term(), until });
     }
@@ -177,7 +183,10 @@ fn begin_transfer(
 }
 
 /// The successor in a leadership transfer, if its clock is wrong while a node with a right clock could lead.
-fn successor_with_wrong_clock(Context { now, replica, .. }: &mut Context<'_>, to: Option<NodeId>) -> Option<NodeId> {
+fn successor_with_wrong_clock(
+    Context { now, replica, .. }: &mut Context<'_>,
+    to: Option<NodeId>,
+) -> Option<NodeId> {
     let wrong = replica.survey().wrong_clocks;
     let successor =
         replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;

@@ -100,7 +100,8 @@ impl Links {
     /// with broken links among many good ones, makes no other node unready, and the leader stays ready.
     pub(crate) fn needed(&self, now: Time, replica: &Replica, others: NodeSet) -> NodeSet {
         let voters = || others.iter().filter(|node| replica.members().incarnation(*node).is_some());
-        let helpers = voters().filter(|node| Some(*node) != replica.leader() && self.open_directions(*node) == 2);
+        let helpers =
+            voters().filter(|node| Some(*node) != replica.leader() && self.open_directions(*node) == 2);
         if replica.is_leader() || 1 + helpers.count() >= replica.quorums().election_quorum().into() {
             return NodeSet::default();
         }

@@ -116,7 +116,8 @@ pub(super) fn answer(
             Ok(ITEM_BYTES + store.get(key).map_or(0, |found| found.value.len()))
         }
         Query::Keys { keys, values } => {
-            let records: Vec<_> = keys.iter().map(|key| Some(with_value_if(store.get(key)?, *values))).collect();
+            let records: Vec<_> =
+                keys.iter().map(|key| Some(with_value_if(store.get(key)?, *values))).collect();
             let (bytes, max) =
                 (records.iter().flatten().map(|its| its.value.len()).sum::<usize>(), limits::READ_BYTES_MAX);
             if bytes > max {
@@ -127,7 +128,8 @@ pub(super) fn answer(
             Ok(ITEM_BYTES * keys.len() + bytes)
         }
         Query::Range(range, paging, slots) => {
-            let (mut found, mut page) = (visible_items(store, range, *paging), Page::new(*paging, slots.as_ref()));
+            let (mut found, mut page) =
+                (visible_items(store, range, *paging), Page::new(*paging, slots.as_ref()));
             let (mut items, mut last) = (Vec::new(), None);
             while !page.is_full()
                 && let Some(item) = found.next()
@@ -179,7 +181,11 @@ pub(super) fn due<'a>(
 }
 
 /// The keys of a range as a scan shows them.
-fn visible_items<'a>(store: &'a Store, range: &'a Range<'a>, paging: Paging) -> impl Iterator<Item = Item<'a>> {
+fn visible_items<'a>(
+    store: &'a Store,
+    range: &'a Range<'a>,
+    paging: Paging,
+) -> impl Iterator<Item = Item<'a>> {
     store
         .scan_shown(range, paging.reverse)
         .map(move |item| Item { record: with_value_if(item.record, paging.values), ..item })
@@ -213,7 +219,9 @@ impl<'a> Page<'a> {
     }
 
     fn is_full(&self) -> bool {
-        self.items >= self.items_max || self.bytes >= limits::SCAN_PAGE_BYTES_MAX || self.passed >= SKIPPED_KEYS_MAX
+        self.items >= self.items_max
+            || self.bytes >= limits::SCAN_PAGE_BYTES_MAX
+            || self.passed >= SKIPPED_KEYS_MAX
     }
 
     fn add(&mut self, item: &Item<'_>) {

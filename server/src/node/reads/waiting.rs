@@ -200,7 +200,8 @@ impl WaitingReads {
             let client = read.requester.client;
             let is_first = !self.held.contains_key(&client);
             let state = state_of(context, &read);
-            if state == ReadState::Ready && !(is_first && self.may_answer_more() && has_room(client, effects)) {
+            if state == ReadState::Ready && !(is_first && self.may_answer_more() && has_room(client, effects))
+            {
                 self.held.entry(client).or_default().push_back(read);
             } else {
                 self.answer_read(context, freshness, &read, state, effects);
@@ -230,7 +231,9 @@ impl WaitingReads {
                     requester.client,
                     &Operation::Read { consistency: Consistency::Local, query: query.clone() },
                 )
-                .and_then(|()| self.answer_ready_read(context, freshness, *requester, *condition, &query, effects)),
+                .and_then(|()| {
+                    self.answer_ready_read(context, freshness, *requester, *condition, &query, effects)
+                }),
             ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
         };
         if let Err(refusal) = answered {

@@ -69,7 +69,8 @@ impl Judge<'_> {
 
     fn difference(&self, other: Occupant, region: &region::Region) -> Option<Problem> {
         let keys = Some(self.own.differences(other)).filter(|keys| *keys > 0)?;
-        let (name, other, steps) = (&self.this.name, &region.name, self.replacement_commands(region, self.this));
+        let (name, other, steps) =
+            (&self.this.name, &region.name, self.replacement_commands(region, self.this));
         let text = format!(
             "{name} and {other} differ in {keys} or more shared keys, and lag does not explain it. To keep those of \
              {name}, {steps}"

@@ -78,7 +78,9 @@ impl Running {
             Output::InstallPart { index } => {
                 base.storage.install_part(index, base.members.identity(), effects)
             }
-            Output::Restore { index, generation } => self.restore_checkpoint(base, now, index, generation, effects),
+            Output::Restore { index, generation } => {
+                self.restore_checkpoint(base, now, index, generation, effects)
+            }
             Output::Apply(_) if self.work.stopped_at.is_some() => {}
             Output::Apply(entries) => self.apply_entries(base, now, &entries, effects)?,
             Output::Report(report) => tracing::warn!("{report}"),

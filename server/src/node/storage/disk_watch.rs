@@ -101,8 +101,11 @@ impl DiskWatch {
 
     /// How long a sync takes now. A single slow one counts only while it lasts.
     pub(crate) fn sync_time(&self, now: Time) -> Time {
-        let recent =
-            if now < self.synced + SYNC_TIME_VALID_FOR { self.syncs[0].min(self.syncs[1]) } else { Time::ZERO };
+        let recent = if now < self.synced + SYNC_TIME_VALID_FOR {
+            self.syncs[0].min(self.syncs[1])
+        } else {
+            Time::ZERO
+        };
         recent.max(self.silent)
     }
 

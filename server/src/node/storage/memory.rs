@@ -145,8 +145,9 @@ impl MemoryLimit {
     #[inline]
     fn try_admit(&mut self, now: Time, store: &Store, growth: Growth, is_in_session: bool) -> bool {
         let fits = self.fits(store, growth, self.growth, is_in_session);
-        self.refused
-            .take_if(|(at, _)| fits && growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_REMEMBERED_FOR);
+        self.refused.take_if(|(at, _)| {
+            fits && growth.has_keys() && now.saturating_sub(*at) >= REFUSAL_REMEMBERED_FOR
+        });
         fits
     }
 

@@ -74,7 +74,8 @@ impl Test {
         self.shortest = if bytes == 0 { way } else { self.shortest.min(way) };
         let (took, noticeable) =
             (way - self.shortest, (NOTICEABLE_DELAY + SLOW_START_ROUNDS * distance).as_secs_f64());
-        let enough = (LOAD_FACTOR_MIN * load as f64 * BALLAST_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
+        let enough =
+            (LOAD_FACTOR_MIN * load as f64 * BALLAST_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
         self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };
         if took >= noticeable || bytes >= enough.max(FIRST_BYTES) || self.largest == SLOW_START_ROUNDS {
             self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
@@ -85,8 +86,9 @@ impl Test {
     }
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {
-        self.outcome(load)
-            .is_some_and(|its| now < its.at + 2 * TEST_PAUSE && its.bytes_per_second >= LOAD_FACTOR_MIN * load as f64)
+        self.outcome(load).is_some_and(|its| {
+            now < its.at + 2 * TEST_PAUSE && its.bytes_per_second >= LOAD_FACTOR_MIN * load as f64
+        })
     }
 }
 

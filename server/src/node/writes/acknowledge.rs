@@ -323,19 +323,24 @@ impl Acknowledgements {
         }
     }
 
-    /// Sends the messages that are due to clients that wait for copies of their writes. `learns` says whether this
+    /// Sends the messages that are due to clients that wait for copies of their writes. `tracks_copies` says whether this
     /// node will learn of further copies.
-    pub(crate) fn answer_tracked(&mut self, replica: &Replica, learns: bool, effects: &mut impl Effects) {
+    pub(crate) fn answer_tracked(
+        &mut self,
+        replica: &Replica,
+        tracks_copies: bool,
+        effects: &mut impl Effects,
+    ) {
         if self.tracked.is_empty() {
             return;
         }
-        let positions = DurablePositions::of(replica, self.node, learns);
+        let positions = DurablePositions::of(replica, self.node, tracks_copies);
         let Some(after) = positions.changed_after(&self.positions) else { return };
         self.positions = positions;
         let mut tracked = std::mem::take(&mut self.tracked);
         let mut answered = Vec::new();
         for (index, write) in tracked.range_mut(after + 1..) {
-            if learns {
+            if tracks_copies {
                 write.holders = replica.holders(*index);
             } else if write.result.is_none() {
                 continue; // The next leader decides about this entry.
@@ -345,7 +350,7 @@ impl Acknowledgements {
             // If a member was removed since the request, the client may wait for more copies than there can
             // be now. So the answer is also due when all members hold the write.
             let is_on_all = write.holders.len() >= usize::from(replica.quorums().replicas());
-            let update = write.next_update(!learns || is_on_all);
+            let update = write.next_update(!tracks_copies || is_on_all);
             let is_committed = write.result.is_some();
             let receipt = self.public(self.receipt(replica, write.place, write.holders, is_committed));
             let (requester, (_, entry)) = (&write.requester, write.place);

@@ -11,7 +11,7 @@ use crate::replica::Replica;
 pub(super) struct DurablePositions {
     /// Whether this node still learns which replicas store a write. It does so only while it leads and is not
     /// stopping.
-    learns: bool,
+    tracks_copies: bool,
     /// The number of voting members. A member whose disk was replaced counts, too, although its new disk has
     /// no vote yet.
     replicas: u8,
@@ -21,11 +21,11 @@ pub(super) struct DurablePositions {
 }
 
 impl DurablePositions {
-    pub(super) fn of(replica: &Replica, node: NodeId, learns: bool) -> Self {
+    pub(super) fn of(replica: &Replica, node: NodeId, tracks_copies: bool) -> Self {
         let others = replica.followers().filter(|(_, progress)| progress.voting);
         let others = others.map(|(other, progress)| (other, progress.durable));
         let durable = others.chain([(node, replica.durable())]).collect();
-        Self { learns, replicas: replica.quorums().replicas(), applied: replica.applied(), durable }
+        Self { tracks_copies, replicas: replica.quorums().replicas(), applied: replica.applied(), durable }
     }
 
     /// Compares these positions with the earlier ones in `before`. Only writes after the returned index can
@@ -33,7 +33,7 @@ impl DurablePositions {
     pub(super) fn changed_after(&self, before: &Self) -> Option<Index> {
         // A write can now be complete without a new copy, because there are fewer members, or because this
         // node learns of no further copies. So every waiting write must be checked.
-        if self.learns != before.learns || self.replicas < before.replicas {
+        if self.tracks_copies != before.tracks_copies || self.replicas < before.replicas {
             return Some(0);
         }
         let old = |node| before.durable.iter().find(|(known, _)| *known == node).map_or(0, |(_, old)| *old);

@@ -142,7 +142,8 @@ impl WriteQueue {
     /// eighth is for connections with few of them, so that one flood does not shut out the others.
     fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
         let memory = self.count * size_of::<HeldWrite>() + self.bytes + context.replica.pending_bytes();
-        let is_flood = self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FLOOD_WRITES_MIN);
+        let is_flood =
+            self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FLOOD_WRITES_MIN);
         let bytes_max = context.base.settings.uncommitted_bytes_max;
         let has_memory = memory < bytes_max - if is_flood { bytes_max / 8 } else { 0 };
         if has_memory {
@@ -161,8 +162,8 @@ impl WriteQueue {
         let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
         let (now, timeout, batch) = (context.now, requester.timeout(), context.replica.batch_bytes());
         self.window.note_waiting(now);
-        let is_batch_full =
-            batch > 0 && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES_PER_WINDOW);
+        let is_batch_full = batch > 0
+            && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES_PER_WINDOW);
         let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
         } else if would_miss_deadline(&mut self.window, now, &requester) {
@@ -310,9 +311,9 @@ impl WriteQueue {
 }
 
 fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester) -> bool {
-    requester
-        .deadline
-        .is_some_and(|at| at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout()))
+    requester.deadline.is_some_and(|at| {
+        at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout())
+    })
 }
 
 /// Whether this node would append a write if its log had room.

@@ -17,7 +17,7 @@ use crate::offline::{checkpoints_of, hex, log_of, newest_vote, relative};
 use crate::replica::Membership;
 
 const OBSOLETE_SEGMENT_ADVICE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
-                        contain its entries; followers get no entries from it";
+                        contain its entries; followers cannot catch up from it";
 
 pub(super) struct LogEnd {
     last: Index,
@@ -217,9 +217,13 @@ impl Check<'_> {
                     "no node of this version starts with this directory: use the program that wrote the file",
                 );
             }
-            other => {
-                self.find(Severity::Wrong, &log_of(self.directory), None, other.to_string(), self.damage_advice())
-            }
+            other => self.find(
+                Severity::Wrong,
+                &log_of(self.directory),
+                None,
+                other.to_string(),
+                self.damage_advice(),
+            ),
         }
     }
 
@@ -234,11 +238,14 @@ impl Check<'_> {
                 path,
                 None,
                 what,
-                "it is kept until there are newer checkpoints, but followers get no entries from it",
+                "it is kept until there are newer checkpoints, but followers cannot catch up from it",
             );
         }
         for path in &inspected.obsolete {
-            self.report_leftover(path, "a removed segment that reappeared; the checkpoints contain its entries");
+            self.report_leftover(
+                path,
+                "a removed segment that reappeared; the checkpoints contain its entries",
+            );
         }
         if let Some(torn) = &inspected.torn {
             let what = format!("a write of {} bytes that a crash has torn", torn.bytes);

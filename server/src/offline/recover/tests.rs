@@ -164,7 +164,8 @@ fn a_copy_that_a_node_uses_is_refused_and_a_found_one_is_kept_from_nodes() {
 
 #[test]
 fn a_copy_lacks_nothing_only_if_every_write_needed_it() {
-    let lacks = |identity: &Identity, members: &Membership| possibly_missing_writes(identity, Some(members), 5);
+    let lacks =
+        |identity: &Identity, members: &Membership| possibly_missing_writes(identity, Some(members), 5);
     let [two, all] = [2, 3].map(|quorum| member(quorum, Leadership::Elected));
     assert_eq!(lacks(&two, &two.membership()), Lacking::HeldByOthers(two.quorums));
     assert_eq!(lacks(&all, &all.membership()), Lacking::Nothing);

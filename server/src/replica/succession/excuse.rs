@@ -105,7 +105,8 @@ impl Replica {
     }
 
     fn excuses(&self, now: Time, leader: NodeId, rank: Rank, earlier_load: u64) -> bool {
-        let has_collapsed = self.succession.survey.load.is_some_and(|load| load < earlier_load / LOAD_COLLAPSE_FACTOR);
+        let has_collapsed =
+            self.succession.survey.load.is_some_and(|load| load < earlier_load / LOAD_COLLAPSE_FACTOR);
         rank == self.rank(now, leader) && !(rank == Rank::Late && has_collapsed) && !is_on(Mutant::NoExcuse)
     }
 }

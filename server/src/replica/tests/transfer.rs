@@ -293,6 +293,7 @@ fn answers(outputs: &[Output]) -> Vec<CheckpointState> {
 #[test]
 fn a_log_that_differs_from_the_checkpoint_goes_and_its_syncs_no_longer_count() {
     let mut replica = follower(&[1, 1, 2, 2]);
+    receive(&mut replica, 1, &chunk(3, 3, 0, 1, &[])); // The sender's term arrives before its checkpoint.
     let outputs =
         iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 3]), members: founders(3) });
     assert!(outputs.contains(&Output::Restore { index: 3, generation: Some(1) }), "{outputs:?}");

@@ -159,7 +159,8 @@ fn has_bit(key: &[u8], bit: u16) -> bool {
 fn first_difference(one: &[u8], other: &[u8]) -> usize {
     let offset = one.iter().zip(other).take_while(|(one, other)| one == other).count();
     offset * BYTE_STRIDE
-        + ((bits_of_byte(one, offset) ^ bits_of_byte(other, offset)).leading_zeros() - (u16::BITS - 9)) as usize
+        + ((bits_of_byte(one, offset) ^ bits_of_byte(other, offset)).leading_zeros() - (u16::BITS - 9))
+            as usize
 }
 
 #[inline]

@@ -131,7 +131,9 @@ impl Order {
         let first = self.leaf(self.leaf_for(start));
         let later = self.leaves_between(Excluded(&Start::of(start)), Unbounded).map(|leaf| self.slots(leaf));
         let leaves = [&first.slots()[first.count_before(records, start)..]].into_iter().chain(later);
-        leaves.flat_map(|slots| slots.chunks(GROUP_KEYS)).flat_map(|group| prefetched_addresses(records, group))
+        leaves
+            .flat_map(|slots| slots.chunks(GROUP_KEYS))
+            .flat_map(|group| prefetched_addresses(records, group))
     }
 
     /// The records before `end`, or all records if `end` is `None`, from the last to the first.
@@ -145,7 +147,9 @@ impl Order {
         let last = self.leaf(leaves.next().expect("the first leaf starts at the empty key"));
         let last = end.map_or(last.slots(), |end| &last.slots()[..last.count_before(records, end)]);
         let leaves = [last].into_iter().chain(leaves.map(|leaf| self.slots(leaf)));
-        leaves.flat_map(|slots| slots.rchunks(GROUP_KEYS)).flat_map(|group| prefetched_addresses(records, group).rev())
+        leaves
+            .flat_map(|slots| slots.rchunks(GROUP_KEYS))
+            .flat_map(|group| prefetched_addresses(records, group).rev())
     }
 
     fn leaf(&self, leaf: u32) -> &Leaf {
@@ -241,7 +245,10 @@ impl Order {
     }
 }
 
-fn prefetched_addresses<'a>(records: &Records, group: &'a [Slot]) -> impl DoubleEndedIterator<Item = Address> + use<'a> {
+fn prefetched_addresses<'a>(
+    records: &Records,
+    group: &'a [Slot],
+) -> impl DoubleEndedIterator<Item = Address> + use<'a> {
     let addresses = group.iter().map(|slot| slot.address);
     records.look_ahead(addresses.clone());
     addresses

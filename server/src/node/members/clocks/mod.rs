@@ -74,7 +74,8 @@ impl Clocks {
     ) -> Result<Timestamp, Refusal> {
         if self.is_waiting && replica.quorums().replicas() > 1 {
             return Err(Refusal::NotReady(
-                "it has just started, and still compares its clock: try again".into(),
+                "it has just started, and still compares its clock with those of the other nodes: try again"
+                    .into(),
             ));
         }
         Ok(self.time(now, effects))

@@ -92,7 +92,8 @@ impl<E: Effects> Round<'_, E> {
         let (applied, terms) = (self.replica.applied(), self.replica.terms());
         let table = &mut self.watches.table;
         let watch = table.get(id);
-        let after = watch.after.map_or(Some(token_at(self.replica, applied)), |after| self.store.local(after));
+        let after =
+            watch.after.map_or(Some(token_at(self.replica, applied)), |after| self.store.local(after));
         let Some(Token { term, index }) = after else { return table.end(id, shard::moved(), self.effects) };
         let refusal = if index > applied {
             if terms.rule_out(term, index, applied) {

@@ -98,7 +98,8 @@ impl Budget {
             bytes: self.left_beside(others),
             // If waiting frees nothing, only deletes can help, and they need the log.
             is_firm: self.reclaimable() > 0 && self.lack() != Lack::Checkpoint,
-            keeps_spares: self.log_room_bytes().saturating_sub(self.spares) >= self.wanted_room_bytes(u64::MAX),
+            keeps_spares: self.log_room_bytes().saturating_sub(self.spares)
+                >= self.wanted_room_bytes(u64::MAX),
         }
     }
 
@@ -108,7 +109,8 @@ impl Budget {
     }
 
     fn left_beside(&self, checkpoints: u64) -> u64 {
-        self.usable.saturating_sub(self.newest + checkpoints + MARGIN_BYTES + self.next_checkpoint_bytes() / 64)
+        self.usable
+            .saturating_sub(self.newest + checkpoints + MARGIN_BYTES + self.next_checkpoint_bytes() / 64)
     }
 
     fn wanted_room_bytes(&self, reclaimable: u64) -> u64 {

@@ -184,7 +184,8 @@ impl Storage {
     pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
         let failure =
             self.checkpoints.retries.why().map(|why| (ProblemKind::CheckpointFails, why.to_owned()));
-        let found = self.shortage_message().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
+        let found =
+            self.shortage_message().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
         found.map(|(kind, text)| Problem::new(kind, None, text))
     }
 

@@ -175,7 +175,9 @@ impl Overview {
             !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS, NOT_ASKED].contains(&shard.health().0)
         };
         let verdict = match self.shards_where(stops) {
-            _ if self.worst_flaw() == Some(FlawKind::Foreign) => "the addresses lead to different clusters".into(),
+            _ if self.worst_flaw() == Some(FlawKind::Foreign) => {
+                "the addresses lead to different clusters".into()
+            }
             _ if self.worst_flaw().is_some_and(|worst| worst <= FlawKind::Replaced) => {
                 "some slots have two owners: clients can read different values, and hold the same lock".into()
             }
@@ -188,7 +190,10 @@ impl Overview {
             _ if !ill.is_empty() => format!("takes writes, but has problems: see {}", numbered("shard", ill)),
             _ => format!(
                 "well: all slots are served, and all nodes of {} are up",
-                count(self.shards_where(|shard| shard.location.standing != Standing::Removed).len() as u64, "shard")
+                count(
+                    self.shards_where(|shard| shard.location.standing != Standing::Removed).len() as u64,
+                    "shard"
+                )
             ),
         };
         wrapped("", &verdict)

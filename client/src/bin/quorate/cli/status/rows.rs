@@ -56,7 +56,8 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
             return asked.is_named.then_some(Row { id, ..row });
         };
         // Only the leader surely knows who is a member.
-        let is_outside = leader.map_or(answer.is_outside, |leader| !is_leader_or_its_follower(leader, answer))
+        let is_outside = leader
+            .map_or(answer.is_outside, |leader| !is_leader_or_its_follower(leader, answer))
             || answer.problem(ProblemKind::NotMember).is_some();
         let (own, health) = (answer.status.view(), answer.health.as_ref());
         Some(Row {

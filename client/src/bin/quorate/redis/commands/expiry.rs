@@ -20,8 +20,9 @@ fn invalid_expiry_error(command: &Command) -> Reply {
 /// `at` at the end it counts from 1970. A time that has passed becomes the earliest that the store takes, and one that
 /// is too far away the latest.
 fn any_expiry(unit: &str, time: i64, command: &Command) -> Result<Expiry, Reply> {
-    let ms =
-        time.checked_mul(if unit.starts_with('p') { 1 } else { 1000 }).ok_or_else(|| invalid_expiry_error(command))?;
+    let ms = time
+        .checked_mul(if unit.starts_with('p') { 1 } else { 1000 })
+        .ok_or_else(|| invalid_expiry_error(command))?;
     // Redis refuses an expiry that it cannot count. For that, any clock will do.
     let overflows = || {
         SystemTime::now().duration_since(UNIX_EPOCH).is_ok_and(|now| ms > i64::MAX - now.as_millis() as i64)

@@ -47,7 +47,8 @@ impl Copies {
             Err(_) => Err(Reply::error("ERR timeout is not an integer or out of range"))?,
         };
         for (key, receipt) in self.0.values_mut() {
-            *receipt = wait_for_copies(client, key, *receipt, followers.clamp(0, 254) as u8 + 1, until).await?;
+            *receipt =
+                wait_for_copies(client, key, *receipt, followers.clamp(0, 254) as u8 + 1, until).await?;
         }
         let receipts = self.0.values().map(|(_, receipt)| (receipt.holders.len(), receipt.durability));
         let (copies, durability) =

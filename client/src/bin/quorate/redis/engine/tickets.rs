@@ -217,7 +217,9 @@ impl Board {
         while let Some(change) = watch.next().await {
             match change {
                 Ok(change) => self.note(&change, patience),
-                Err(error) if error.kind() == ErrorKind::Retryable => _ = Timer::after(QUEUE_HEAD_TIME_MAX).await,
+                Err(error) if error.kind() == ErrorKind::Retryable => {
+                    _ = Timer::after(QUEUE_HEAD_TIME_MAX).await
+                }
                 Err(error) if error.reason() == Reason::HistoryLost => return,
                 Err(error) => return self.note_refusal(error.reason()),
             }

@@ -68,8 +68,8 @@ impl Unit {
     /// Returns the keys that the unit reads, each with whether its value is certainly needed.
     pub(super) fn keys_to_read(&self) -> impl Iterator<Item = (Bytes, bool)> {
         let reading = self.commands().filter(|command| command.reads());
-        let named = reading
-            .flat_map(|command| valid_keys(command).map(|key| (key.clone(), command.uses_value(key))));
+        let named =
+            reading.flat_map(|command| valid_keys(command).map(|key| (key.clone(), command.uses_value(key))));
         self.watched().map(|key| (key.clone(), false)).chain(named)
     }
 
