@@ -67,7 +67,7 @@ impl Cost {
             case_number: row.case_number,
             baseline: baseline.case_number,
             p50_us: difference(slices, |slice| slice.p50_us)?,
-            per_second: [whole, slices]
+            per_second: [as_one_slice, slices]
                 .into_iter()
                 .find_map(|parts| difference(parts, |slice| Some(slice.per_second)))?,
         })
@@ -98,10 +98,10 @@ pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
 
 /// The slices of a run, or the whole run if it has none.
 pub(super) fn slices(run: &Run) -> Vec<Slice> {
-    if run.slices.is_empty() { whole(run) } else { run.slices.clone() }
+    if run.slices.is_empty() { as_one_slice(run) } else { run.slices.clone() }
 }
 
-fn whole(run: &Run) -> Vec<Slice> {
+fn as_one_slice(run: &Run) -> Vec<Slice> {
     let calls = run.calls();
     let [p50_us, p99_us] = [Percentile::P50, Percentile::P99].map(|at| calls.latency_us.known(at));
     vec![Slice { per_second: calls.per_second, p50_us, p99_us }]

@@ -222,12 +222,12 @@ fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
             let seen = smol::block_on(executor.run(longest_time_between_writes(&client, &nodes)));
             let seen_s = seen.as_secs_f64();
             let output = child.wait_with_output().unwrap();
-assert!(output.status.success(), "{}", text(&output.stderr));
+            assert!(output.status.success(), "{}", text(&output.stderr));
             let kill = saved(directory.path()).runs[0].effects[0].clone();
             eprintln!("quorum {quorum}: another client saw {seen_s} s, and the report has {kill:?}");
-assert!(kill.hit_leader);
-(kill.failover_s.unwrap() - seen_s).abs()
-});
+            assert!(kill.hit_leader);
+            (kill.failover_s.unwrap() - seen_s).abs()
+        });
         differences_s.sort_by(f64::total_cmp);
         assert!(differences_s[2] <= 0.01, "the median of {differences_s:?}");
     }

@@ -1,4 +1,4 @@
-//! The one way to leave a test out. Under `CI=true`, only the listed reasons pass.
+//! Leaves out a test that lacks something. Under `CI=true`, only the listed reasons pass.
 
 /// A runner may refuse mounts and namespaces, and the searches that judge times run at night.
 const MAY_LACK_IN_CI: [&str; 2] = ["root privileges", "QUORATE_EXHAUSTIVE=1"];

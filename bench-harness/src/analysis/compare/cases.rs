@@ -15,7 +15,7 @@ use crate::model::statistics::median;
 
 /// If other programs used at least this fraction of the machine's processor time during the runs of a case,
 /// the comparison says so.
-const OTHERS_SHARE_REMARKED: f64 = 0.1;
+const BUSY_MACHINE_CPU_SHARE: f64 = 0.1;
 
 /// All runs of one case in one report.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ impl<'a> Repeats<'a> {
             )));
         }
         let others: Vec<_> = self.runs.iter().filter_map(|run| run.others_share).collect();
-        if let Some(share) = median(&others).filter(|share| *share >= OTHERS_SHARE_REMARKED) {
+        if let Some(share) = median(&others).filter(|share| *share >= BUSY_MACHINE_CPU_SHARE) {
             remarks.push(Remark::note(format!(
                 "other programs used {:.0} % of the machine during the runs of {name}",
                 share * 100.0

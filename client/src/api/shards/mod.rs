@@ -120,7 +120,7 @@ impl Shards {
             survey.check(|flaw| {
                 flaw.kind <= FlawKind::Apart || (flaw.kind, flaw.shard) == (FlawKind::Copy, Some(shard))
             })?;
-            match (survey.standing_for(shard), survey.map.as_ref().and_then(|map| map.location(shard))) {
+            match (survey.cluster_of_shard(shard), survey.map.as_ref().and_then(|map| map.location(shard))) {
                 (Some(seen), _) => Ok(client_at(&self.client, seen)),
                 (None, Some(location)) if survey.seen.iter().any(|its| its.running().is_some()) => {
                     Ok(self.client.beside(location.addresses.clone(), Some(location.cluster)))
@@ -212,7 +212,7 @@ impl Shards {
         }
         // An address that has refused the client may be the very shard that seems to be missing.
         if is_repair
-            && survey.shards().any(|(shard, _)| survey.standing_for(shard).is_none())
+            && survey.shards().any(|(shard, _)| survey.cluster_of_shard(shard).is_none())
             && let Some(silent) =
                 survey.unexplained().find(|its| its.error.reason() == Reason::Unauthenticated)
         {

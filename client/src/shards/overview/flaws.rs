@@ -227,7 +227,7 @@ impl Survey {
     }
 
     fn not_reached(&self, shard: ShardId) -> Option<Flaw> {
-        let (seen, repair) = (self.standing_for(shard), self.command("repair HOST:PORT"));
+        let (seen, repair) = (self.cluster_of_shard(shard), self.command("repair HOST:PORT"));
         let error = match seen {
             Some(its) => Some(its.doubt()?),
             None => self.silence(shard),

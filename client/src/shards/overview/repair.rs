@@ -65,7 +65,7 @@ fn find_replacements(survey: &Survey) -> Result<Heirs<'_>, Error> {
     for its in &survey.seen {
         let (shard, is_member) = (its.shard(), survey.is_member(its));
         let is_wanted =
-            survey.shards().any(|(known, _)| known == shard) && survey.standing_for(shard).is_none();
+            survey.shards().any(|(known, _)| known == shard) && survey.cluster_of_shard(shard).is_none();
         let is_blank = its.state().is_none() && !is_member && (its.is_argument || shard == 1 || is_wanted);
         if !its.is_restored() && !is_blank {
             continue;

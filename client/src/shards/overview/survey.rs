@@ -165,7 +165,7 @@ impl Survey {
     }
 
     /// The cluster that the map lists as `shard`, or else another with that number, such as a restored or removed one.
-    pub fn standing_for(&self, shard: ShardId) -> Option<&Seen> {
+    pub fn cluster_of_shard(&self, shard: ShardId) -> Option<&Seen> {
         let fits = |its: &&Seen| its.shard() == shard && its.state().is_some() && !self.is_replaced(its);
         self.member(shard).or_else(|| self.seen.iter().find(fits))
     }
@@ -214,7 +214,7 @@ impl Survey {
 
     /// The slots that a shard owns. If it cannot tell, they are those that the map gives it.
     pub fn slots_of(&self, shard: ShardId) -> Slots {
-        match self.standing_for(shard).filter(|its| its.doubt().is_none()) {
+        match self.cluster_of_shard(shard).filter(|its| its.doubt().is_none()) {
             Some(its) => its.state().map(|state| state.owned.clone()).unwrap_or_default(),
             None => self.map.as_ref().map(|map| map.slots_of(shard)).unwrap_or_default(),
         }

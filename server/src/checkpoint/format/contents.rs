@@ -141,7 +141,7 @@ impl Contents {
         let (mut last_start, mut end) = (0, 0);
         for session in sessions(payload) {
             let (id, session) = session?;
-            if session.last_used > self.index || !session.results().all(|done| self.can_have(done)) {
+            if session.last_used > self.index || !session.results().all(|done| self.can_store_result(done)) {
                 return Err(BlockProblem::Session);
             }
             if id <= self.last_session || self.sessions == limits::SESSIONS_MAX as u64 {
@@ -160,7 +160,7 @@ impl Contents {
     }
 
     /// Whether a checkpoint of this version can have a result.
-    fn can_have(&self, done: &Done) -> bool {
+    fn can_store_result(&self, done: &Done) -> bool {
         match done.result {
             _ if self.is_shard => true,
             WriteResult::Moved => false,

@@ -78,8 +78,8 @@ impl State {
     }
 
     /// The time from which the next bytes may be read. None if they may be read now.
-    fn turn(&self, now: Instant) -> Option<Instant> {
-        self.sent_at.map(|sent_at| sent_at - READ_AHEAD).filter(|turn| *turn > now)
+    fn throttled_until(&self, now: Instant) -> Option<Instant> {
+        self.sent_at.map(|sent_at| sent_at - READ_AHEAD).filter(|until| *until > now)
     }
 
     /// Highest number of bytes that may be read at once.
@@ -155,8 +155,8 @@ impl Direction {
         let _next = self.next.lock().await;
         loop {
             let change = self.change();
-            let turn = self.state().turn(Instant::now());
-            match turn {
+            let throttled_until = self.state().throttled_until(Instant::now());
+            match throttled_until {
                 Some(later) => wait_until(later, change).await,
                 None => return,
             }
@@ -262,10 +262,10 @@ mod tests {
     fn what_is_too_much_for_the_rate_is_not_read() {
         let now = Instant::now();
         let mut narrow = state("1MB/s");
-        assert_eq!(narrow.turn(now), None);
+        assert_eq!(narrow.throttled_until(now), None);
         narrow.arrival(10_000, now, false);
-        assert_eq!(narrow.turn(now), Some(now + 5 * MS));
-        assert_eq!(narrow.turn(now + 5 * MS), None);
+        assert_eq!(narrow.throttled_until(now), Some(now + 5 * MS));
+        assert_eq!(narrow.throttled_until(now + 5 * MS), None);
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
         for sleep_ms in [1, 20, 200] {
             let (start, mut narrow, mut bytes) = (Instant::now(), state("20ms,1MB/s"), 0);
             for now in (0..=1000).step_by(sleep_ms).map(|ms| start + ms * MS) {
-                while narrow.turn(now).is_none() {
+                while narrow.throttled_until(now).is_none() {
                     assert!(narrow.arrival(1000, now, true) >= now + 20 * MS);
                     bytes += 1000;
                 }

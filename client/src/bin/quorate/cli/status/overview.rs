@@ -90,12 +90,13 @@ impl Overview {
     async fn ask(arguments: &Arguments, token: Option<&str>, found: Survey) -> Self {
         let named = found.seen.iter().filter(|its| !its.named.is_empty()).map(Seen::shard);
         let ids =
-            found.shards().map(|(id, _)| id).chain(named.filter(|id| found.standing_for(*id).is_some()));
+            found.shards().map(|(id, _)| id).chain(named.filter(|id| found.cluster_of_shard(*id).is_some()));
         let mut shards: Vec<_> =
             BTreeSet::from_iter(ids).into_iter().filter_map(|id| Shard::new(&found, id)).collect();
         for some in shards.chunks_mut(SHARDS_AT_ONCE) {
             let ask = async |shard: &mut Shard| {
-                let named = found.standing_for(shard.id).map(|its| &its.named).filter(|its| !its.is_empty());
+                let named =
+                    found.cluster_of_shard(shard.id).map(|its| &its.named).filter(|its| !its.is_empty());
                 shard.nodes =
                     survey(arguments, token, named.unwrap_or(&shard.location.addresses), Format::Text)
                         .await
@@ -263,7 +264,7 @@ impl Overview {
 impl Shard {
     fn new(found: &Survey, id: ShardId) -> Option<Self> {
         let mut location = found.map.as_ref()?.location(id)?.clone();
-        let report = match (found.standing_for(id), found.silence(id)) {
+        let report = match (found.cluster_of_shard(id), found.silence(id)) {
             (Some(Seen { report, .. }), _) => {
                 (location.cluster, location.addresses) = (report.cluster, report.addresses.clone());
                 Ok(report.clone())

@@ -47,7 +47,7 @@ pub(super) fn fields(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     command[2..].iter().map(|name| overlay.field(&command[1], name).map(Reply::from)).collect()
 }
 
-pub(super) fn whole(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
+pub(super) fn read_all_fields(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
     let none = IndexMap::new();
     let fields = overlay.hash(&command[1])?.unwrap_or(&none);
     let bulk = |bytes: &Bytes| Reply::Bulk(bytes.clone());

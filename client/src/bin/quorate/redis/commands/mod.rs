@@ -107,7 +107,7 @@ pub(super) static TABLE: &[Spec] = table! {
     "hsetnx", 4, One, Changes(hashes::set_if_absent);
     "hget" | "hexists" | "hstrlen", 3, One, Reads(hashes::field);
     "hmget", -3, One, Reads(hashes::fields);
-    "hgetall" | "hkeys" | "hvals" | "hlen", 2, One, Reads(hashes::whole);
+    "hgetall" | "hkeys" | "hvals" | "hlen", 2, One, Reads(hashes::read_all_fields);
     "hdel", -3, One, Changes(hashes::delete);
     "hincrby", 4, One, Changes(hashes::add);
     "hincrbyfloat", 4, One, Changes(hashes::add_fraction);
