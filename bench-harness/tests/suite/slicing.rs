@@ -41,12 +41,12 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     let rows = answer(directory.path())["quorums"].take();
     assert!(rows[1]["writes_stopped_s"].is_f64() && rows[1]["highest_per_second"].is_f64(), "{rows}");
     assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
-    assert!(
-        rows[2]["keeps_goal"] == false
-            && rows[2]["waits_for_node"] == 3
-            && rows[2]["waits_for_stage"] == "network",
-        "{rows}"
-    );
+    assert!(rows[2]["keeps_goal"] == false && rows[2]["waits_for_stage"] == "network", "{rows}");
+    // An election moves the point from which distances count, and the report says so.
+    match three.leaders.as_slice() {
+        [] => assert_eq!(rows[2]["waits_for_node"], 3, "{rows}"),
+        _ => assert!(text(&output.stdout).contains("An election after"), "{output:?}"),
+    }
 }
 
 #[test]

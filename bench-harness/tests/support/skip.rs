@@ -1,7 +1,7 @@
 //! Leaves out a test that lacks something. Under `CI=true`, only the listed reasons pass.
 
-/// A runner may refuse mounts and namespaces, and the searches that judge times run at night.
-const MAY_LACK_IN_CI: [&str; 2] = ["root privileges", "QUORATE_EXHAUSTIVE=1"];
+/// A runner may refuse mounts, namespaces and IPv6, and the searches that judge times run at night.
+const MAY_LACK_IN_CI: [&str; 3] = ["root privileges", "IPv6", "QUORATE_EXHAUSTIVE=1"];
 
 /// Reports that a test, or a part of it, does not run without `lacking`.
 #[track_caller]

@@ -5,9 +5,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use crate::fake::node;
-use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
+use crate::programs::{PATIENCE, Program, quorate, servers};
 use quorate_server::server::Resolver;
 use quorate_server::testing::TestCluster;
 
@@ -25,7 +26,10 @@ impl Named {
             let found = known.lock().unwrap().get(name).copied();
             Ok(vec![found.ok_or(io::ErrorKind::NotFound)?])
         });
-        let builder = TestCluster::builder(3, quorum).patience(PATIENCE);
+        // The leader tries a new address for four election timeouts.
+        let builder = TestCluster::builder(3, quorum)
+            .patience(PATIENCE)
+            .settings(|node| node.election_timeout = Duration::from_secs(1));
         Self { cluster: builder.start_with(|settings| settings.resolver = resolver.clone()).unwrap(), names }
     }
 
@@ -39,24 +43,13 @@ impl Named {
         quorate(&servers(&self.cluster), arguments).printed()
     }
 
-    /// Runs a command until it succeeds. On a busy machine, a node may answer too late at a new address.
-    fn succeed(&self, arguments: &[&str]) {
-        wait_for("success", || {
-            quorate(&servers(&self.cluster), arguments).ended().status.success().then_some(())
-        });
-    }
-
-    /// Runs a command, which must fail, until it says these words.
+    /// Runs a command, which must fail with these words.
     fn fail(&self, arguments: &[&str], words: &[&str]) {
-        wait_for(&format!("{words:?}"), || {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-            command.args(["--servers", &servers(&self.cluster), "--timeout", "500ms"]).args(arguments);
-            let ended = command.ended();
-            let said =
-                String::from_utf8(ended.stderr).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
-            assert!(!ended.status.success(), "{said}");
-            words.iter().all(|words| said.contains(words)).then_some(())
-        });
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["--servers", &servers(&self.cluster), "--timeout", "3s"]).args(arguments);
+        let ended = command.ended();
+        let said = String::from_utf8(ended.stderr).unwrap().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(!ended.status.success() && words.iter().all(|words| said.contains(words)), "{said}");
     }
 }
 
@@ -96,8 +89,8 @@ fn two_nodes_that_have_exchanged_their_addresses_are_recorded() {
         for id in (1..=3).filter(|_| is_restarted) {
             cluster.cluster.restart(node(id)).unwrap();
         }
-        cluster.succeed(&["members", "replace", &format!("2={}", names[0])]);
-        cluster.succeed(&["members", "replace", &format!("3={}", names[1])]);
+        cluster.printed(&["members", "replace", &format!("2={}", names[0])]);
+        cluster.printed(&["members", "replace", &format!("3={}", names[1])]);
     }
     cluster.cluster.restart(node(2)).unwrap();
     cluster.printed(&["set", "a", "1", "--acks", "3"]);

@@ -4,9 +4,7 @@
 use std::io::{self, BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::programs::{
-    NOTHING_DONE, OUTCOME_UNKNOWN, PATIENCE, Program, cluster, quorate, servers, wait_for,
-};
+use crate::programs::{PATIENCE, Program, cluster, quorate, servers, wait_for};
 use quorate_client::{Client, SessionToken, internal};
 use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
@@ -71,15 +69,13 @@ fn a_watch_behind_what_no_replica_has_yet_says_so(cluster: &TestCluster) {
     let servers = servers(cluster);
     let written = json(quorate(&servers, &["set", "a", "1", "--format", "json"]));
     let future = format!("{}0", written["token"].as_str().unwrap());
-    let watch = ["--servers", &servers, "--timeout", "1s", "watch", "--after", &future];
-    let said = wait_for("a replica answers in time", || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        command.args(watch);
-        let ended = command.ended();
-        assert_eq!((ended.status.code(), ended.stdout.len()), (Some(4), 0));
-        let said = String::from_utf8(ended.stderr).unwrap();
-        said.contains("the given position needs a later one").then_some(said)
-    });
+    let watch = ["--servers", &servers, "--timeout", "2s", "watch", "--after", &future];
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(watch);
+    let ended = command.ended();
+    assert_eq!((ended.status.code(), ended.stdout.len()), (Some(4), 0));
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert!(said.contains("the given position needs a later one"), "{said}");
     assert!(
         said.contains("the position is from another cluster") && !said.contains("continue with"),
         "{said}"
@@ -89,18 +85,6 @@ fn a_watch_behind_what_no_replica_has_yet_says_so(cluster: &TestCluster) {
 fn import(servers: &str) -> Child {
     let mut import = quorate(servers, &["import"]);
     import.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-}
-
-/// Returns the line at which an import that has ended asks to continue; none if it has written all lines.
-fn next_line(import: Child) -> Option<usize> {
-    let ended = import.wait_with_output().unwrap();
-    let said = String::from_utf8(ended.stderr).unwrap();
-    if ended.status.success() {
-        return None;
-    }
-    assert!([NOTHING_DONE, OUTCOME_UNKNOWN].contains(&ended.status.code()), "{said}");
-    let (_, line) = said.trim_end().rsplit_once("continue with line ").expect("it says where to go on");
-    Some(line.parse().unwrap())
 }
 
 #[test]
@@ -120,17 +104,8 @@ fn lines_are_imported_while_the_leader_is_killed_and_exported_the_same() {
     // An import that has failed reads no further input.
     let _ = input.write_all(after.as_bytes());
     drop(input);
-    let mut next = next_line(import);
-    // On a busy machine, the import may give up before a new leader is ready. Then import the remaining lines
-    // again.
-    wait_for("all lines are written", || {
-        let Some(line) = next else { return Some(()) };
-        let rest: String = lines.split_inclusive('\n').skip(line - 1).collect();
-        let mut import = self::import(&servers);
-        let _ = import.stdin.take().unwrap().write_all(rest.as_bytes());
-        next = next_line(import);
-        None
-    });
+    let ended = import.wait_with_output().unwrap();
+    assert!(ended.status.success(), "{ended:?}");
     assert_ne!(cluster.leader().unwrap(), killed, "it went on with another leader");
     assert!(quorate(&servers, &["export"]).printed() == lines, "every line is there once, as it was");
 }
@@ -166,21 +141,12 @@ fn copies_beyond_the_quorum_are_waited_for_and_said_to_be_missing(cluster: &mut 
     let leader = cluster.leader().unwrap();
     let follower = cluster.nodes().find(|node| *node != leader).unwrap();
     cluster.kill(follower).unwrap();
-    let said = wait_for("the leader's answer at the deadline comes in time", || {
-        let mut short = Command::new(env!("CARGO_BIN_EXE_quorate"));
-        short.args(["--servers", &servers, "--timeout", "1s", "set", "a", "3", "--acks", "all"]);
-        let ended = short.ended();
-        let said = String::from_utf8(ended.stderr).unwrap();
-        let code = ended.status.code();
-        assert!([NOTHING_DONE, OUTCOME_UNKNOWN, Some(6)].contains(&code), "{said}");
-        (code == Some(6)).then_some(said)
-    });
-    assert!(said.contains("known on 2 of the 3 nodes"), "{said}");
-    let code = wait_for("the condition is decided", || {
-        let code =
-            quorate(&servers, &["cas", "a", "4", "--revision", "1", "--acks", "1"]).ended().status.code();
-        (![NOTHING_DONE, OUTCOME_UNKNOWN].contains(&code)).then_some(code)
-    });
+    let mut short = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    short.args(["--servers", &servers, "--timeout", "2s", "set", "a", "3", "--acks", "all"]);
+    let ended = short.ended();
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert!(ended.status.code() == Some(6) && said.contains("known on 2 of the 3 nodes"), "{said}");
+    let code = quorate(&servers, &["cas", "a", "4", "--revision", "1", "--acks", "1"]).ended().status.code();
     assert_eq!(code, Some(1), "a condition is known only when it is committed");
 }
 

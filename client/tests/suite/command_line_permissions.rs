@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 
 use crate::programs::users::{add, fed, quorate_as, refused};
-use crate::programs::{OUTCOME_UNKNOWN, PATIENCE, Program, cluster, quorate, servers, wait_for};
+use crate::programs::{PATIENCE, Program, cluster, quorate, servers, wait_for};
 use quorate_client::blocking::Wait;
 use quorate_client::{
     Client, ConfigurationChange, Consistency, ErrorKind, Mutation, NodeId, Range, RangeEnd,
@@ -167,7 +167,7 @@ fn a_command_without_its_right_does_nothing_and_names_the_right(
         let arguments: Vec<&str> = line.split(' ').collect();
         let token = &tokens[user];
         let (code, stdout, stderr) =
-            fed(|| File::open(input.path()).unwrap().into(), || quorate_as(token, servers, &arguments));
+            fed(File::open(input.path()).unwrap().into(), quorate_as(token, servers, &arguments));
         assert_eq!(code, Some(1), "{user}: {line}: {stderr}");
         let refusal = stderr.lines().last().unwrap_or_default();
         let advice = format!("'quorate users allow {user} {right}'");
@@ -203,13 +203,8 @@ fn an_import_names_the_line_whose_key_the_user_may_not_write(servers: &str, root
     let input = tempfile::NamedTempFile::new().unwrap();
     // The line that is skipped counts, too.
     fs::write(input.path(), "a/1\tx\nno tab\na/3\tx\na/4\tx\nb/5\tx\na/6\tx\nb/7\tx\n").unwrap();
-    let said = wait_for("no election interrupts the import", || {
-        let (code, _, said) = fed(
-            || File::open(input.path()).unwrap().into(),
-            || quorate_as(app, servers, &["import", "--skip-bad"]),
-        );
-        (code != OUTCOME_UNKNOWN).then_some(said)
-    });
+    let (.., said) =
+        fed(File::open(input.path()).unwrap().into(), quorate_as(app, servers, &["import", "--skip-bad"]));
     assert!(said.contains("refused at line 5: user \"importer\" may not write"), "{said}");
     assert!(said.ends_with("continue with line 5\n"), "{said}");
     let written = quorate_as(root, servers, &["scan", "a/"]).printed();

@@ -19,7 +19,7 @@ fn a_cluster_gets_users_without_a_pause() {
     assert!(quorate(&servers, &["users"]).printed().starts_with("there are no users"));
     assert!(refused("", &servers, &["users", "add", "app", "--read", "orders/"]).contains("add --admin"));
 
-    let (code, root, said) = ended(|| quorate(&servers, &["users", "add", "root", "--admin"]));
+    let (code, root, said) = ended(quorate(&servers, &["users", "add", "root", "--admin"]));
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("'quorate --token-file FILE users remove anonymous'"), "{said}");
     let root = root.trim_end();
@@ -70,7 +70,7 @@ fn a_client_with_the_certificate_of_a_user_needs_no_token() {
     for (name, key, advice) in
         [("app", "b", "--read b'"), ("ann", "a/1", "'quorate users add ann --no-token'")]
     {
-        let (code, _, said) = ended(|| quorate_of(name, "", &["get", key]));
+        let (code, _, said) = ended(quorate_of(name, "", &["get", key]));
         assert!(code == Some(1) && said.contains(advice), "{said}");
     }
 }

@@ -233,16 +233,15 @@ fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
 
 #[test]
 fn writes_at_one_copy_are_found_to_be_kept() {
-    let cluster = cluster();
+    // An election may drop such writes, so the timeout is above the pauses of a busy machine.
+    let builder =
+        crate::shards::builder(3).settings(|node| node.election_timeout = std::time::Duration::from_secs(2));
+    let cluster = builder.start().unwrap();
     let servers = servers(&cluster);
-    wait_for("no election comes between", || {
-        let written = example("low_latency", &[&servers, "write"]).ended();
-        let printed = String::from_utf8(written.stdout).unwrap();
-        let [times, token] = printed.lines().collect::<Vec<_>>()[..] else { return None };
-        assert!(times.contains("at a quorum"), "{times}");
-        let checked = example("low_latency", &[&servers, "check", token]).printed();
-        checked.starts_with("kept").then_some(())
-    });
+    let printed = example("low_latency", &[&servers, "write"]).printed();
+    let [times, token] = printed.lines().collect::<Vec<_>>()[..] else { panic!("{printed}") };
+    assert!(times.contains("at a quorum"), "{times}");
+    assert!(example("low_latency", &[&servers, "check", token]).printed().starts_with("kept"));
 }
 
 #[test]

@@ -258,25 +258,21 @@ fn a_short_run_of_slow_calls_has_no_more_of_them_in_a_second_than_can_be() {
             let duration = duration_ms * MILLISECOND;
             let workload =
                 Workload { clients: 2, in_flight: 1, warmup: Duration::ZERO, duration, arrivals, ..closed() };
-            let measure = || {
-                let control = Control::default();
-                thread::scope(|scope| {
-                    let load = scope.spawn(|| run(&workload, &Slow, &control, None).unwrap());
-                    // An open loop that is behind its schedule goes on after its planned end, so the test has
-                    // to stop it.
-                    while control.measuring_since().is_none_or(|since| since.elapsed() < duration) {
-                        thread::yield_now();
-                    }
-                    control.stop();
-                    load.join().unwrap()
-                })
-            };
-            // On a busy machine, a run may be over before both clients have begun. Then measure again.
-            let report =
-                std::iter::repeat_with(measure).find(|report| report.writes.acknowledged >= 2).unwrap();
+            let control = Control::default();
+            let report = thread::scope(|scope| {
+                let load = scope.spawn(|| run(&workload, &Slow, &control, None).unwrap());
+                // An open loop that is behind its schedule goes on after its planned end, so the test has
+                // to stop it.
+                while control.measuring_since().is_none_or(|since| since.elapsed() < duration) {
+                    thread::yield_now();
+                }
+                control.stop();
+                load.join().unwrap()
+            });
             let most = 2.0 / SLOW_CALL.as_secs_f64();
             assert!(report.per_second() <= most, "{report:?}");
-            assert!(report.taken >= SLOW_CALL && report.elapsed <= duration, "{report:?}");
+            let least = SLOW_CALL * report.writes.acknowledged.div_ceil(2) as u32;
+            assert!(report.taken >= least && report.elapsed <= duration, "{report:?}");
         }
     }
 }

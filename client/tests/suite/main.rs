@@ -53,6 +53,8 @@ mod shards_fitness;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;
+#[path = "../../../bench-harness/tests/support/skip.rs"]
+mod skip;
 mod slowness;
 mod streams;
 mod table_keys;

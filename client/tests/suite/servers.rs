@@ -312,7 +312,7 @@ fn a_name_that_nobody_knows_is_tried_until_the_deadline() {
 
 #[test]
 fn a_server_by_an_ipv6_address_and_with_spaces_around_it_is_reached() {
-    let Ok(listener) = TcpListener::bind("[::1]:0") else { return };
+    let Ok(listener) = TcpListener::bind("[::1]:0") else { return crate::skip::skip("IPv6") };
     listener.set_nonblocking(true).unwrap();
     let client = client([format!(" {} ", listener.local_addr().unwrap())]);
     let error = block_on(client.with_deadline(TIMEOUT).get("a")).unwrap_err();

@@ -69,8 +69,6 @@ fn ask_node(cluster: &TestCluster, node: NodeId, operation: Operation<'_>) -> Op
     match parse::<Response<'_>>(&body).unwrap().outcome {
         Outcome::Members(members) => Some(*members),
         Outcome::Refused(Refusal::NotReady(_) | Refusal::NotLeader { .. }) | Outcome::Unknown { .. } => None,
-        // On a busy machine, a node may answer too late at its new address.
-        Outcome::Refused(Refusal::BadRequest(why)) if why.contains("no answer in time") => None,
         other => panic!("not expected here: {other:?}"),
     }
 }

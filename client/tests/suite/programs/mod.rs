@@ -16,12 +16,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// How long to wait for something that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The exit code of `quorate` if nothing was done and the command can be repeated later.
-pub(crate) const NOTHING_DONE: Option<i32> = Some(4);
-
-/// The exit code of `quorate` if the outcome is unknown.
-pub(crate) const OUTCOME_UNKNOWN: Option<i32> = Some(5);
-
 /// Starts three replicas, of which two must hold a write. Waits long for them, because other tests use the
 /// machine, too.
 pub(crate) fn cluster() -> TestCluster {
@@ -59,8 +53,7 @@ pub(crate) trait Program {
     /// Waits until the program has ended.
     fn ended(self) -> Output;
 
-    /// Waits until the program has succeeded, and returns its output. On a busy machine, an election may
-    /// interrupt it. If `quorate` reports that, it is run again.
+    /// Waits until the program has succeeded, and returns its output.
     fn printed(self) -> String;
 }
 
@@ -73,12 +66,8 @@ impl Program for Command {
         self.start().wait_with_output().unwrap()
     }
 
-    fn printed(mut self) -> String {
-        self.stdin(Stdio::null());
-        let output = wait_for("it is told what came of it", || {
-            let output = self.output().unwrap();
-            (![NOTHING_DONE, OUTCOME_UNKNOWN].contains(&output.status.code())).then_some(output)
-        });
+    fn printed(self) -> String {
+        let output = self.ended();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }

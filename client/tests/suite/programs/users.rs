@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use super::{NOTHING_DONE, quorate, wait_for};
+use super::quorate;
 
 /// Returns the command for `quorate` with a token.
 pub(crate) fn quorate_as(token: &str, servers: &str, arguments: &[&str]) -> Command {
@@ -11,24 +11,21 @@ pub(crate) fn quorate_as(token: &str, servers: &str, arguments: &[&str]) -> Comm
     command
 }
 
-/// Runs a command until a leader has answered. Returns its exit code, standard output and standard error.
-pub(crate) fn ended(command: impl Fn() -> Command) -> (Option<i32>, String, String) {
-    fed(Stdio::null, command)
+/// Runs a command. Returns its exit code, standard output and standard error.
+pub(crate) fn ended(command: Command) -> (Option<i32>, String, String) {
+    fed(Stdio::null(), command)
 }
 
 /// Like [`ended`], for a command that reads an input.
-pub(crate) fn fed(input: impl Fn() -> Stdio, command: impl Fn() -> Command) -> (Option<i32>, String, String) {
-    let output = wait_for("a leader answers", || {
-        let output = command().stdin(input()).output().unwrap();
-        (output.status.code() != NOTHING_DONE).then_some(output)
-    });
+pub(crate) fn fed(input: Stdio, mut command: Command) -> (Option<i32>, String, String) {
+    let output = command.stdin(input).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
 
 /// Runs a command that must be refused, and returns the only line that it prints.
 pub(crate) fn refused(token: &str, servers: &str, arguments: &[&str]) -> String {
-    let (code, stdout, stderr) = ended(|| quorate_as(token, servers, arguments));
+    let (code, stdout, stderr) = ended(quorate_as(token, servers, arguments));
     assert_eq!((code, &*stdout, stderr.lines().count()), (Some(1), "", 1), "{arguments:?}: {stderr}");
     stderr
 }
@@ -36,7 +33,7 @@ pub(crate) fn refused(token: &str, servers: &str, arguments: &[&str]) -> String 
 /// Adds a user, and returns its token.
 pub(crate) fn add(token: &str, servers: &str, arguments: &[&str]) -> String {
     let (code, stdout, stderr) =
-        ended(|| quorate_as(token, servers, &[&["users", "add"][..], arguments].concat()));
+        ended(quorate_as(token, servers, &[&["users", "add"][..], arguments].concat()));
     assert_eq!(code, Some(0), "{stderr}");
     stdout.trim_end().to_owned()
 }

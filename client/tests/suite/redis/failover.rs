@@ -173,13 +173,12 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
 #[test]
 fn a_script_that_never_has_all_its_keys_fails_alone() {
     let cluster = crate::shards::builder(1).start().unwrap();
-    let proxy = impatient(&cluster, "1s");
+    let proxy = impatient(&cluster, "2s");
     let mut raw = proxy.connect();
     let fill = format!("MSET {}", (0..4000).map(|at| format!("{at} 1")).collect::<Vec<_>>().join(" "));
-    wait_for("it has the keys", || (raw.ask(&fill) == "+OK").then_some(()));
+    assert_eq!(Proxy::start(&cluster, &[]).connect().ask(&fill), "+OK");
     let pipeline = r#"SET a 1 ; EVAL "local n = 0 while true do n = n + redis.call('GET', n) end" 0 ; GET a"#;
-    let replies =
-        wait_for("the cluster is in time", || Some(raw.ask(pipeline)).filter(|its| !its.contains("-UN")));
+    let replies = raw.ask(pipeline);
     assert!(kinds(&replies) == ["+OK", "-ERR", "$1"] && replies.contains("in KEYS"), "{replies}");
 }
 

@@ -17,6 +17,7 @@ mod users;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
+use std::time::Instant;
 
 use quorate_server::testing::TestCluster;
 
@@ -120,4 +121,9 @@ impl Raw {
 /// The first word of each reply.
 pub(crate) fn kinds(replies: &str) -> Vec<&str> {
     replies.split(" ; ").map(|reply| reply.split(' ').next().unwrap()).collect()
+}
+
+/// How many groups of commands a proxy may have cut short since then, because they had run for 20 ms.
+fn cuts_since(began: Instant) -> u64 {
+    began.elapsed().as_millis() as u64 / 20
 }

@@ -5,13 +5,14 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process};
 use socket2::{Domain, Socket, Type};
 
 use super::tls::Host;
-use super::{Proxy, Raw, small};
+use super::{Proxy, Raw, cuts_since, small};
 use crate::programs::{Program, quorate, servers, wait_for};
 
 /// A proxy for a node that never answers, which does not wait long for it.
@@ -254,9 +255,9 @@ fn the_commands_of_many_connections_share_a_request_and_get_their_own_answers() 
         clients.iter_mut().zip(0..).for_each(|(raw, at)| assert_eq!(raw.reply(), own(reply, at)));
     };
     all("PING", "+PONG");
-    let before = metric(&http, "commits_total");
+    let (before, began) = (metric(&http, "commits_total"), Instant::now());
     all("SET k# #", "+OK");
-    assert!(metric(&http, "commits_total") - before <= 16);
+    assert!(metric(&http, "commits_total") - before <= 4 + cuts_since(began));
     all("GET k#", "$#");
     // Together, these values are too much for one read.
     all("SETRANGE k# 199999 x", ":200000");

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
+use std::time::Instant;
 
 use quorate_client::blocking::Wait;
 use quorate_client::shard::{Slots, slot_of};
 
 use super::atomic::STEP;
-use super::{Proxy, kinds};
+use super::{Proxy, cuts_since, kinds};
 use crate::shards::{builder, connect};
 
 #[test]
@@ -110,12 +111,13 @@ fn a_pipeline_in_the_order_of_slots_takes_few_writes_for_each_shard() {
     let shards = builder(1).start_shards(3).unwrap();
     let (proxy, client) = (Proxy::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));
     let pipeline = (0..60).map(|at| format!("INCR {at}")).collect::<Vec<_>>().join(" ; ");
-    // A busy machine may cut a group short. In the order of the connection, this takes about 40 writes.
+    let began = Instant::now();
+    // In the order of the connection, this takes about 40 writes.
     proxy.connect().ask(&pipeline);
     let entries = client.get_many((0..60).map(|at| at.to_string())).wait().unwrap().entries;
     let revisions: std::collections::BTreeSet<_> =
         entries.into_iter().map(|entry| entry.unwrap().revision).collect();
-    assert!(revisions.len() <= 15);
+    assert!(revisions.len() as u64 <= 3 + cuts_since(began));
     let barrier =
         r#"SET b 1 ; SET a 1 ; EVAL "return redis.call('INCR', 'a')" 0 ; INCR a ; DEL a b ; INCR a"#;
     assert_eq!(proxy.connect().ask(barrier), "+OK ; +OK ; :2 ; :3 ; :2 ; :1");
