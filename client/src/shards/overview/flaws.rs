@@ -190,7 +190,7 @@ impl Survey {
             newest.filter(|(_, newest)| its.users.as_ref().is_ok_and(|its| its.records != newest.records));
         Some(match its.state() {
             _ if is_member && its.doubt().is_some() => return None,
-            None if is_member => flaw(FlawKind::NotAdded, format!("shard {shard} was added only in part"))
+            None if is_member => flaw(FlawKind::NotAdded, format!("shard {shard} was only partly added"))
                 .mended_by(self.command(&format!("add {address}"))),
             None if shard == 1 && !its.is_argument => flaw(
                 FlawKind::Foreign,
@@ -215,7 +215,7 @@ impl Survey {
             Some(state) => match newer {
                 Some((newer, _)) => mended(
                     FlawKind::Users,
-                    format!("shard {shard} has other users than shard {}", newer.shard()),
+                    format!("shard {shard} has different users from shard {}", newer.shard()),
                 ),
                 None if shard_locations(&state.map).eq(shard_locations(map)) => return None,
                 None => mended(
@@ -241,10 +241,10 @@ impl Survey {
             ),
             Some(error) => format!(
                 "shard {shard}: {error}; start its nodes. If they have moved, run `{repair}` with a new address. If \
-                 they are lost, do so with that of a restored backup, or of an empty cluster with --shard {shard} --stand-in"
+                 they are lost, run it with the address of a restored backup, or of an empty cluster with --shard {shard} --stand-in"
             ),
             None => format!(
-                "shard {shard} is not among these addresses, and a restored shard leads to no other: run `{repair}` \
+                "shard {shard} is not among these addresses, and a restored shard cannot find the others: run `{repair}` \
                  with an address of shard {shard}. For a copy of the cluster, restore that shard, too"
             ),
         };

@@ -95,7 +95,7 @@ impl Judge<'_> {
     fn clock(&self, other: Occupant, other_name: &str) -> Option<Problem> {
         let seconds = self.own.link(other).ahead_ms.filter(|ms| *ms > SKEW_MS_MAX)? / 1000;
         let text = format!(
-            "{} takes no changes from {other_name}, as their clocks last differed by {seconds} s: set both, as by NTP",
+            "{} takes no changes from {other_name}, as their clocks last differed by {seconds} s: synchronise both with NTP",
             self.this.name
         );
         some_problem(ProblemKind::RegionClock, text)
@@ -104,7 +104,7 @@ impl Judge<'_> {
     fn floor(&self) -> Option<Problem> {
         let ahead_ms = (self.own.floor() / 1000).checked_sub(self.now).filter(|ms| *ms > SKEW_MS_MAX)?;
         let text = format!(
-            "{} dates all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
+            "{} timestamps all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
              is right, wait that long, or remove all regions and add them again",
             self.this.name,
             ahead_ms / 1000

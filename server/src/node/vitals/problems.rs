@@ -66,7 +66,7 @@ pub(super) fn slow_disk(sync: Time) -> Problem {
 pub(super) fn slow_link(node: NodeId, delay: Time, is_silent: bool) -> Problem {
     let seconds = delay.as_secs_f32();
     let text = match is_silent {
-        true => format!("this node has waited {seconds:.1} s for an answer of node {node}"),
+        true => format!("this node has waited {seconds:.1} s for an answer from node {node}"),
         false => {
             format!("the link between this node and node {node} is slow: a round trip takes {seconds:.1} s")
         }
@@ -76,7 +76,7 @@ pub(super) fn slow_link(node: NodeId, delay: Time, is_silent: bool) -> Problem {
 
 /// Messages queue on the links to the nodes in `queued`.
 pub(super) fn slow_writes(queued: NodeSet) -> Problem {
-    let cause = if queued.is_empty() { "" } else { ", and queue on this node's links" };
+    let cause = if queued.is_empty() { "" } else { ", and messages queue on this node's links" };
     let text = format!("writes are late or refused{cause}");
     Problem::new(ProblemKind::SlowWrites, queued.iter(), text)
 }

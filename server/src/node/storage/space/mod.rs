@@ -170,8 +170,8 @@ impl Storage {
     fn shortage_message(&self) -> Option<String> {
         let effect = match self.space.lack {
             Lack::Nothing => self.space.is_low.then_some("new data may be refused")?,
-            Lack::Growth => "it refuses new data as the leader",
-            Lack::Checkpoint => "no checkpoint fits, and it refuses to set keys as the leader",
+            Lack::Growth => "it refuses new data while it leads",
+            Lack::Checkpoint => "a checkpoint does not fit, and it refuses to set keys while it leads",
         };
         let DiskSpace { usable_bytes, needed_bytes, .. } = self.disk_space();
         Some(format!(

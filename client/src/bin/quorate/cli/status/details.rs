@@ -38,7 +38,7 @@ fn log(status: &Status<'_>) -> String {
         status;
     format!(
         "last entry {last}, durable to {durable}, committed to {commit}, applied to {applied}; checkpoint at {checkpoint}; \
-         files from {log_first} on with {log_bytes} bytes, {log_bytes_held} of them only for followers; durability {}",
+         files start at entry {log_first} and hold {log_bytes} bytes, {log_bytes_held} of them only for followers; durability {}",
         status.durability
     )
 }

@@ -66,7 +66,7 @@ impl<'a> Look<'a> {
     fn member(&self, id: NodeId) -> Result<&'a Row<'a>, Failure> {
         self.members.iter().find(|its| its.0 == id).map(|its| its.1).ok_or_else(|| {
             let all = nodes(self.members.iter().map(|its| its.0));
-            Failure::new(Exit::Refused, format!("node {id} is no member: this cluster has {all}"))
+            Failure::new(Exit::Refused, format!("node {id} is not a member: this cluster has {all}"))
         })
     }
 

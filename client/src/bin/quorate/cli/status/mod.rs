@@ -203,7 +203,7 @@ fn unasked(asked: &[QueriedServer]) -> BTreeMap<NodeId, String> {
 fn no_answer(asked: &[QueriedServer]) -> &'static str {
     let mut errors = asked.iter().filter_map(|asked| asked.answer.as_ref().err());
     match errors.any(|error| matches!(error, NoAnswer::Failed(error) if error.reason() == Reason::Tls)) {
-        true => "no node has answered; check that --tls fits the nodes",
+        true => "no node has answered; check that --tls matches the nodes' TLS settings",
         false => "no node has answered; check --servers, and that the nodes run",
     }
 }

@@ -168,7 +168,7 @@ impl<'a> Cluster<'a> {
         };
         if self.rows.iter().any(|row| row.problem(ProblemKind::SplitBrain).is_some()) {
             let words =
-                "split brain: after a takeover, nodes of the old and the new cluster run; stop one side";
+                "split brain: after a takeover, both the old and the new cluster are running; stop one side";
             return (Verdict::Unusable, words.into());
         }
         let kinds = [ProblemKind::Outvoted, ProblemKind::Diverged];
@@ -176,7 +176,7 @@ impl<'a> Cluster<'a> {
             true => (verdict, words),
             false => (
                 Verdict::Unusable,
-                format!("the data of the nodes differs: repair it as said below; {words}"),
+                format!("the data of the nodes differs: repair it as described below; {words}"),
             ),
         }
     }
@@ -269,7 +269,7 @@ impl<'a> Cluster<'a> {
                 true => format!("{leads}, and was not reached: see the errors below"),
                 false => format!(
                     "{leads}, but advertises an address that cannot be reached from here, {address}: if it runs, \
-                     correct its --advertise, or add an address that leads to it to --servers"
+                     correct its --advertise, or add its reachable address to --servers"
                 ),
             };
         }
@@ -278,7 +278,7 @@ impl<'a> Cluster<'a> {
         let is_refused = self.rows.iter().any(|row| !row.is_outside && row.is_refused());
         let unknown = usize::from(replicas).saturating_sub(self.rows.len());
         if !newest.formed && !is_refused {
-            format!("the cluster has not formed: it waits until all {replicas} nodes have met")
+            format!("the cluster has not formed: it waits until all {replicas} nodes are connected")
         } else if unknown >= needed.into() {
             let cause = if is_refused { ", and is refused by other members" } else { "" };
             format!("node {} knows no leader{cause}: add the other nodes to --servers", newest.node)
