@@ -19,13 +19,13 @@ use crate::model::error::Error;
 use crate::model::lock;
 
 pub(crate) struct InFlight {
-    state: Mutex<State>,
+    state: Mutex<CallsState>,
     /// Wakes the tasks that wait for open calls to end. A call that ends wakes them only if the client is
     /// closed.
     ended: Changes,
 }
 
-struct State {
+struct CallsState {
     open: u64,
     /// The latest deadline of all calls since the client was last idle, including those that have ended.
     latest_deadline: Instant,
@@ -69,7 +69,7 @@ impl Drop for Restore {
 
 impl InFlight {
     pub(crate) fn new() -> Self {
-        let state = State { open: 0, latest_deadline: Instant::now(), is_closed: false, is_over: false };
+        let state = CallsState { open: 0, latest_deadline: Instant::now(), is_closed: false, is_over: false };
         Self { state: Mutex::new(state), ended: Changes::default() }
     }
 
@@ -140,7 +140,7 @@ impl InFlight {
         }
     }
 
-    async fn until(&self, holds: impl Fn(&State) -> bool) {
+    async fn until(&self, holds: impl Fn(&CallsState) -> bool) {
         loop {
             let listener = self.ended.listen();
             if holds(&lock(&self.state)) {

@@ -21,13 +21,13 @@ const LEADER_QUERY_PAUSE: Duration = Duration::from_millis(250);
 /// behind. All watches of the client share this value, so the leader is asked only once for all of them.
 #[derive(Default)]
 pub(crate) struct LeaderPosition {
-    state: Mutex<State>,
+    state: Mutex<PositionState>,
     /// Wakes waiting tasks when a request for the leader's commit index has ended.
     answered: Changes,
 }
 
 #[derive(Default)]
-struct State {
+struct PositionState {
     /// The term and index of the last entry that the leader had committed; index 0 if the leader did not
     /// answer.
     committed: Token,

@@ -30,14 +30,14 @@ pub(crate) enum AckLevel {
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    state: Mutex<State>,
+    state: Mutex<SessionState>,
     /// Tells waiting writes that the opening of a session has ended, or that a session has expired.
     pub(crate) changed: Changes,
     freed: [Changes; 2],
 }
 
 #[derive(Default)]
-struct State {
+struct SessionState {
     /// One session for writes that wait until they are committed, and one for writes that wait for a number
     /// of copies. The latter may take long. In a shared session they would hold up other writes, because only
     /// a limited number of writes can begin after the oldest unfinished one.
@@ -169,7 +169,7 @@ impl Sessions {
     }
 }
 
-impl State {
+impl SessionState {
     fn saw(&mut self, token: Token) {
         // Compare terms first. An entry of an earlier term may have a higher index, but then a failover has
         // dropped it.

@@ -76,11 +76,11 @@ pub(super) struct Arrival {
 #[derive(Debug)]
 pub(super) struct Pacer {
     start: Instant,
-    state: RefCell<State>,
+    state: RefCell<ArrivalState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ArrivalState {
     schedule: Schedule,
     /// The intended start of the next call that no task has taken; `None` after the last call.
     next: Option<Instant>,
@@ -101,7 +101,7 @@ impl Pacer {
     /// Creates a pacer for this number of tasks, which are all idle.
     pub(super) fn new(start: Instant, mut schedule: Schedule, tasks: usize) -> Self {
         let next = schedule.next().map(|intended| start + intended);
-        let state = State {
+        let state = ArrivalState {
             schedule,
             next,
             closed: false,
@@ -147,7 +147,7 @@ impl Pacer {
 
     /// Returns how many calls should have started between `from` and `to`, but were never made.
     pub(super) fn left(self, from: Instant, to: Instant) -> u64 {
-        let State { schedule, next, .. } = self.state.into_inner();
+        let ArrivalState { schedule, next, .. } = self.state.into_inner();
         let rest = next.into_iter().chain(schedule.map(|intended| self.start + intended));
         rest.take_while(|intended| *intended < to).filter(|intended| *intended >= from).count() as u64
     }
@@ -157,7 +157,7 @@ impl Pacer {
     }
 }
 
-impl State {
+impl ArrivalState {
     fn upcoming(&self) -> Option<Instant> {
         self.next.filter(|_| !self.closed)
     }

@@ -7,10 +7,10 @@ use std::time::Instant;
 
 /// Observes and stops a load test from any thread. All clones belong to the same load test.
 #[derive(Clone, Debug, Default)]
-pub struct Control(Arc<State>);
+pub struct Control(Arc<ControlState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct ControlState {
     acknowledged: AtomicU64,
     missed: AtomicU64,
     stop: AtomicBool,

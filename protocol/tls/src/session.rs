@@ -40,12 +40,12 @@ pub struct Session {
     /// sent before any later record.
     output: Vec<u8>,
     keys: KeyRanges,
-    state: State,
+    state: TlsState,
     domain: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum TlsState {
     /// Nothing was received yet.
     New,
     Open,
@@ -61,7 +61,7 @@ impl Session {
             early: Vec::new(),
             output: Vec::new(),
             keys: KeyRanges::default(),
-            state: State::New,
+            state: TlsState::New,
             domain,
         }
     }
@@ -79,15 +79,15 @@ impl Session {
             return Ok(());
         }
         let result = match self.state {
-            State::Ended => return Err(TlsError::Closed),
-            State::New if !begins_record(received) => Err(TlsError::NotTls),
-            State::New | State::Open => {
-                self.state = State::Open;
+            TlsState::Ended => return Err(TlsError::Closed),
+            TlsState::New if !begins_record(received) => Err(TlsError::NotTls),
+            TlsState::New | TlsState::Open => {
+                self.state = TlsState::Open;
                 self.decrypt_and_keep_rest(received, plain)
             }
         };
         self.keys.update();
-        result.inspect_err(|_| self.state = State::Ended)
+        result.inspect_err(|_| self.state = TlsState::Ended)
     }
 
     fn decrypt_and_keep_rest(&mut self, received: &mut [u8], plain: &mut Vec<u8>) -> Result<(), TlsError> {
@@ -127,7 +127,7 @@ impl Session {
             }
         }
         if buffers.is_closed {
-            self.state = State::Ended;
+            self.state = TlsState::Ended;
         }
         if buffers.to_send.is_empty() {
             self.early.clear();
@@ -147,9 +147,9 @@ impl Session {
         match self.state {
             // With nothing to encrypt, the call is done. Only a `New` session continues below, because it may
             // still have to send the first message of the handshake.
-            State::Open | State::Ended if plain.is_empty() => return Ok(()),
-            State::Ended => return Err(TlsError::Closed.into()),
-            State::New | State::Open => {}
+            TlsState::Open | TlsState::Ended if plain.is_empty() => return Ok(()),
+            TlsState::Ended => return Err(TlsError::Closed.into()),
+            TlsState::New | TlsState::Open => {}
         }
         // Nothing is decrypted here, because `receive` has processed all complete records.
         let mut buffers = Buffers { to_send: plain, output, plain: &mut Vec::new(), is_closed: false };
@@ -161,7 +161,7 @@ impl Session {
                 Ok(Step::Idle) => break,
                 Ok(Step::Decrypted | Step::Answered) => {}
                 Err(error) => {
-                    self.state = State::Ended;
+                    self.state = TlsState::Ended;
                     return Err(explain(&error).into());
                 }
             }

@@ -7,7 +7,7 @@
 use quorate_protocol::Index;
 use quorate_protocol::extension::{Event, Timestamp};
 
-use super::{Change, ExpiryKey, History, Store};
+use super::{ExpiryKey, History, MapChange, Store};
 use crate::mutant::{Mutant, is_on};
 
 impl Store {
@@ -29,7 +29,7 @@ impl Store {
     /// Whether the expiry of any key is before `now`.
     #[inline]
     pub fn has_due(&self, now: Timestamp) -> bool {
-        self.map.earliest_expiry().is_some_and(|deadline| deadline < now)
+        self.map.earliest_expiry().is_some_and(|expiry| expiry < now)
     }
 
     /// Removes each of `keys` that is due. `hashes` has the hash of each key. The entry `index` may then add
@@ -45,7 +45,7 @@ impl Store {
         let is_spared = |revision| is_on(Mutant::BusyKeyNeverExpires) && revision + 1 == index;
         let mut due = Vec::new();
         for (at, (key, &hash)) in keys.zip(hashes).enumerate() {
-            self.look_ahead_within(hashes, at, Change::Remove);
+            self.look_ahead_within(hashes, at, MapChange::Remove);
             let is_due =
                 self.map.get(hash, key).is_some_and(|its| its.is_due(now) && !is_spared(its.revision));
             if is_due && self.owns(key) {

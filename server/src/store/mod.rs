@@ -48,7 +48,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
 use crate::mutant::{Mutant, is_on};
-use map::{Change, Map};
+use map::{Map, MapChange};
 use sessions::Sessions;
 use shard::SlotCopy;
 use snapshot::{Saved, Snapshot};
@@ -224,13 +224,13 @@ impl Store {
     /// Prefetches the records of up to [`AHEAD`] keys that are about to be read.
     pub(crate) fn look_ahead_of_reads<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let hashes: SmallVec<[_; AHEAD]> = keys.take(AHEAD).map(|key| self.map.hash(key)).collect();
-        self.map.look_ahead(hashes.iter().map(|hash| (*hash, Change::Other)));
+        self.map.look_ahead(hashes.iter().map(|hash| (*hash, MapChange::Other)));
     }
 
     /// Prefetches for the key `at` of an entry with many keys, and for those after it. [`Self::look_ahead`] reaches
     /// only the first ones.
     #[inline]
-    fn look_ahead_within(&self, hashes: &[u64], at: usize, change: Change) {
+    fn look_ahead_within(&self, hashes: &[u64], at: usize, change: MapChange) {
         if hashes.len() > 1 && at.is_multiple_of(AHEAD) {
             self.map.look_ahead(hashes[at..].iter().map(|hash| (*hash, change)));
         }

@@ -20,7 +20,7 @@ use quorate_protocol::user::{self, User};
 use quorate_protocol::{Index, limits};
 
 use super::stored::ATTRIBUTES_BYTES;
-use super::{Change, Growth, History, Saved, Store};
+use super::{Growth, History, MapChange, Saved, Store};
 use crate::mutant::{Mutant, is_on};
 
 /// The longest number that [`Action::Add`] writes.
@@ -40,17 +40,17 @@ pub(super) fn plain_set<'a>(write: &Write<'a>) -> Option<(&'a [u8], &'a [u8])> {
 
 /// What a write will probably do to its keys, judged by its first step.
 #[inline]
-pub(super) fn change(write: &Write<'_>) -> Change {
+pub(super) fn change(write: &Write<'_>) -> MapChange {
     if let Some((key, value)) = plain_set(write) {
-        return Change::Set { content_bytes: key.len() + value.len() };
+        return MapChange::Set { content_bytes: key.len() + value.len() };
     }
-    let Some(Step { key, action, .. }) = write.steps().next() else { return Change::Other };
+    let Some(Step { key, action, .. }) = write.steps().next() else { return MapChange::Other };
     match action {
         Action::Put { value, kind, expiry } => {
-            Change::Set { content_bytes: key.len() + put_bytes(value, kind, expiry) }
+            MapChange::Set { content_bytes: key.len() + put_bytes(value, kind, expiry) }
         }
-        Action::Delete => Change::Remove,
-        Action::Check | Action::Retime(_) | Action::Add { .. } => Change::Other,
+        Action::Delete => MapChange::Remove,
+        Action::Check | Action::Retime(_) | Action::Add { .. } => MapChange::Other,
         _ => unknown(),
     }
 }

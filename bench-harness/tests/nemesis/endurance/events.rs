@@ -29,7 +29,7 @@ const ALL: [Event; 11] = [
     Event { name: "restart", act: restart },
     Event { name: "crash", act: crash },
     Event { name: "failover", act: failover },
-    Event { name: "hand-over", act: hand_over },
+    Event { name: "hand-over", act: transfer_leadership },
     Event { name: "pause", act: pause },
     Event { name: "long absence", act: long_absence },
     Event { name: "backup", act: backup },
@@ -80,14 +80,14 @@ fn crash(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
 
 fn failover(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
     if leader(deployment)? == VETERAN {
-        hand_over(deployment, rng)?;
+        transfer_leadership(deployment, rng)?;
     }
     let node = leader(deployment)?;
     deployment.change_leader(|deployment| deployment.kill(node))?;
     bring_back(deployment, node)
 }
 
-fn hand_over(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
+fn transfer_leadership(deployment: &mut Deployment<'_>, rng: &mut Rng) -> Result<()> {
     let node = node_except(&[leader(deployment)?], rng);
     deployment.change_leader(|deployment| deployment.administer(&format!("hand-over --to {node}")))
 }

@@ -39,7 +39,7 @@ pub struct LockGuard {
 
 impl LockGuard {
     pub(super) fn new(claim: Claim) -> Self {
-        let state = Arc::new(State {
+        let state = Arc::new(LockState {
             name: claim.terms.key.clone(),
             lease: Mutex::new(Some(claim.lease)),
             trouble: Mutex::default(),
@@ -130,9 +130,9 @@ impl LockTrouble {
 
 /// The time for which a lock is held. The guard and the task that keeps the lock have one each, and dropping
 /// either ends both.
-struct Tenure(Arc<State>);
+struct Tenure(Arc<LockState>);
 
-struct State {
+struct LockState {
     name: Vec<u8>,
     /// The lease of the last write that has succeeded; none once the tenure has ended.
     lease: Mutex<Option<Lease>>,

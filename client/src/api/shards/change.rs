@@ -1,4 +1,4 @@
-//! [`Change`]: carries out a plan. All refusals come before it, except those that another command causes meanwhile.
+//! [`Resharding`]: carries out a plan. All refusals come before it, except those that another command causes meanwhile.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::{Client, Error};
 const DRAINS_MAX: u32 = 12;
 
 /// A plan, with all that it takes to carry it out.
-pub(super) struct Change<'a> {
+pub(super) struct Resharding<'a> {
     shards: &'a Shards,
     pub(super) look: Look,
     pub(super) survey: Survey,
@@ -25,7 +25,7 @@ pub(super) struct Change<'a> {
     client: Client,
 }
 
-impl<'a> Change<'a> {
+impl<'a> Resharding<'a> {
     pub(super) fn new(shards: &'a Shards, look: Look, survey: Survey, plan: Plan) -> Result<Self, Error> {
         let client = look.at(survey.seen.iter().find(|its| its.is_in(&plan.map)).ok_or(Error::BadAnswer)?);
         client.handle.routing.router.learn(&plan.map);
@@ -217,7 +217,7 @@ impl<'a> Change<'a> {
     }
 }
 
-impl Copies for Change<'_> {
+impl Copies for Resharding<'_> {
     fn are_safe(&self, from: ShardId, to: ShardId) -> Boxed<'_, Result<(), Error>> {
         Box::pin(safety::await_copies(&self.client, from, to, self.shards.is_forced))
     }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Map, Report, Request, Secret, ShardId, Slots};
 
-use self::change::{Change, tell};
+use self::change::{Resharding, tell};
 use self::look::{Look, refused_at};
 use super::address::all_checked;
 use super::client::of_older_server;
@@ -196,7 +196,7 @@ impl Shards {
     }
 
     /// Looks and decides. `arguments` are the addresses that the task is about.
-    async fn begin(&self, task: &Task, arguments: &[String]) -> Result<Change<'_>, Error> {
+    async fn begin(&self, task: &Task, arguments: &[String]) -> Result<Resharding<'_>, Error> {
         let arguments = if arguments.is_empty() { Vec::new() } else { all_checked(arguments)? };
         let mut look = self.look().await?;
         // A user who lacks the permission is told so at once.
@@ -219,7 +219,7 @@ impl Shards {
             return Err(refused_at(&silent.addresses[0], silent.error.clone()));
         }
         let plan = decide(&survey, task, self.is_forced)?;
-        let change = Change::new(self, look, survey, plan)?;
+        let change = Resharding::new(self, look, survey, plan)?;
         change.check_permissions()?;
         self.check_targets(&change.survey, &change.plan.moves).await?;
         Ok(change)

@@ -2,7 +2,7 @@
 
 use quorate_protocol::shard::{Location, Request, ShardId, Slots, Step};
 
-use super::change::{Change, tell};
+use super::change::{Resharding, tell};
 use super::{Shards, overtaken, users};
 use crate::Error;
 use crate::shards::overview::{Seen, Task, decide};
@@ -40,7 +40,7 @@ impl Shards {
     }
 }
 
-impl Change<'_> {
+impl Resharding<'_> {
     async fn repair(mut self, task: &Task) -> Result<Repaired, Error> {
         let mut repaired = Repaired {
             resumed: self.plan.settlement.slots.keys().copied().collect(),

@@ -28,7 +28,7 @@ use quorate_protocol::{extension, frame, limits, parse};
 use super::handshake::{ConnectError, Connected, ServerName, check_serves, connect};
 use super::liveness::ServerState;
 use super::tls::Channel;
-use super::{DEADLINE_GRAIN, Link, State};
+use super::{ConnectionState, DEADLINE_GRAIN, Link};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::trace;
 use crate::model::error::{Error, failure_at, is_permanent};
@@ -351,7 +351,7 @@ impl<'a> Connection<'a> {
 
 /// Gives a response to its call. `body` is the frame body from which the response was parsed.
 pub(super) fn answer(
-    state: &mut State,
+    state: &mut ConnectionState,
     response: Response<'_>,
     body: &[u8],
     wakers: &mut Vec<Waker>,
@@ -373,7 +373,14 @@ pub(super) fn answer(
 
 /// Gives a call one of its answers, which had `bytes` on the wire.
 #[inline(always)]
-fn deliver(state: &mut State, id: u64, answer: Answer, is_last: bool, bytes: usize, wakers: &mut Vec<Waker>) {
+fn deliver(
+    state: &mut ConnectionState,
+    id: u64,
+    answer: Answer,
+    is_last: bool,
+    bytes: usize,
+    wakers: &mut Vec<Waker>,
+) {
     match answer {
         Answer::Reply(reply) if !is_last => {
             if state.slots.answer_part(id, reply, bytes, wakers) {

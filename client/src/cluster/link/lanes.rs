@@ -15,7 +15,7 @@ use quorate_protocol::window::{Allowance, Window, Work};
 use quorate_protocol::{frame, limits};
 
 use super::outgoing::Traffic;
-use super::{OUTPUT_BYTES_MAX, Outgoing, State};
+use super::{ConnectionState, OUTPUT_BYTES_MAX, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
@@ -116,7 +116,7 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
     }
 }
 
-impl State {
+impl ConnectionState {
     /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
     /// `has_waited` for its slot is always held first, as it may be too late already.
     pub(super) fn queue_or_hold(

@@ -1,6 +1,6 @@
 //! The link to one server: the calls that go there, and their queued frames.
 //!
-//! A call writes its frame straight into [`State::output`]. The task that runs the connection, here called
+//! A call writes its frame straight into [`ConnectionState::output`]. The task that runs the connection, here called
 //! the driver, takes all frames from there at once. Frames are written only while there is a connection.
 //! Without one, calls wait, so a waiting call is certainly unsent. After a failed attempt to connect, the
 //! link refuses calls for a while, so that they go to other servers.
@@ -63,7 +63,7 @@ pub(crate) struct Link {
     /// The server's position in the client's list of servers.
     pub(crate) at: usize,
     pub(crate) settings: Arc<Settings>,
-    state: Mutex<State>,
+    state: Mutex<ConnectionState>,
     /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
     freed: Changes,
 }
@@ -89,7 +89,7 @@ enum BeginError {
 }
 
 /// The state that the calls share with the task that runs the connection.
-struct State {
+struct ConnectionState {
     slots: Slots,
     /// Whether there is a connection, so that frames may be queued.
     is_open: bool,
@@ -141,7 +141,7 @@ struct State {
     watches_max: usize,
 }
 
-impl State {
+impl ConnectionState {
     fn new(in_flight_max: usize, down_reason: Arc<str>) -> Self {
         Self {
             slots: Slots::default(),
@@ -220,7 +220,7 @@ impl State {
 impl Link {
     pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
         let down_reason = failure_at(&address, "no connection has been made yet");
-        let state = Mutex::new(State::new(settings.in_flight_max, down_reason));
+        let state = Mutex::new(ConnectionState::new(settings.in_flight_max, down_reason));
         Self { address, at, settings, state, freed: Changes::default() }
     }
 
@@ -353,7 +353,7 @@ impl Link {
 
     /// Frees the slot of a call that was given up, and releases the lock. If the server has not answered the
     /// call yet, also asks the server to cancel it. Otherwise the server could keep the call for a long time.
-    fn give_up(&self, mut state: MutexGuard<'_, State>, id: u64) {
+    fn give_up(&self, mut state: MutexGuard<'_, ConnectionState>, id: u64) {
         let waker = match state.slots.is_queued(id) {
             true => {
                 state.cancel(id);
@@ -367,7 +367,7 @@ impl Link {
     }
 
     /// Reserves free slots for the calls that have waited longest, releases the lock, and tells these calls.
-    fn tell_of_free_slots(&self, mut state: MutexGuard<'_, State>) {
+    fn tell_of_free_slots(&self, mut state: MutexGuard<'_, ConnectionState>) {
         let free = state.in_flight_max.saturating_sub(state.slots.open() + state.reserved);
         let reserved = free.min(state.slot_waiters.saturating_sub(state.reserved));
         // Only the first reserved slot sets the time when the reservation ends. If each further slot

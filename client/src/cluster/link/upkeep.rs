@@ -11,7 +11,7 @@ use super::handshake::ConnectError;
 use super::lanes::Lanes;
 use super::liveness::{Liveness, Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::slots::Phase;
-use super::{DEADLINE_GRAIN, Link, Outgoing, State};
+use super::{ConnectionState, DEADLINE_GRAIN, Link, Outgoing};
 use crate::model::error::failure_at;
 use crate::model::lock;
 use crate::model::reply::Answer;
@@ -104,7 +104,7 @@ impl Link {
         self.disconnect_if(|state| state.slots.open() == 0);
     }
 
-    fn disconnect_if(&self, may: impl FnOnce(&State) -> bool) {
+    fn disconnect_if(&self, may: impl FnOnce(&ConnectionState) -> bool) {
         let mut state = lock(&self.state);
         if state.is_open && may(&state) {
             (state.is_open, state.is_given_up) = (false, true);
@@ -141,7 +141,7 @@ impl Link {
     }
 }
 
-impl State {
+impl ConnectionState {
     pub(super) fn open(&mut self, handshake: Duration) {
         self.is_open = true;
         self.shut_until = None;

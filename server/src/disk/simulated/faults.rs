@@ -17,7 +17,7 @@ use std::sync::MutexGuard;
 
 use rustix::io::Errno;
 
-use super::{BLOCK_BYTES, Inode, SECTOR_BYTES, SimDisk, State};
+use super::{BLOCK_BYTES, DiskState, Inode, SECTOR_BYTES, SimDisk};
 
 /// The kinds of calls to the disk that can be counted and made to fail.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -112,7 +112,7 @@ pub(crate) enum Room {
     None,
 }
 
-impl State {
+impl DiskState {
     /// Returns an error if the disk is full and the call needs a new block.
     pub(super) fn find_room(&self, needs: bool) -> io::Result<()> {
         if self.room != Room::Any && needs { Err(Failure::Full.error()) } else { Ok(()) }
@@ -180,7 +180,7 @@ impl SimDisk {
     }
 
     /// Counts a call. If it must fail, returns an error, or the failure that the caller must simulate.
-    pub(super) fn call(&self, call: Call) -> Result<(MutexGuard<'_, State>, Option<Failure>), io::Error> {
+    pub(super) fn call(&self, call: Call) -> Result<(MutexGuard<'_, DiskState>, Option<Failure>), io::Error> {
         let mut state = self.lock_state();
         let changes = !matches!(call, Call::Open | Call::List | Call::Read | Call::Length);
         if let Some(power) = &mut state.power

@@ -39,7 +39,7 @@ const BLOCK_BYTES: usize = 4096;
 type Inode = usize;
 
 #[derive(Debug, Default)]
-struct State {
+struct DiskState {
     images: Images,
     inodes: Inode,
     fault: Option<Fault>,
@@ -55,7 +55,7 @@ struct State {
     has_direct_writes: bool,
 }
 
-impl State {
+impl DiskState {
     fn change(&mut self, change: Change) {
         if let Some(recorded) = &mut self.recorded {
             recorded.push(change.clone());
@@ -70,7 +70,7 @@ impl State {
 
 /// A disk in memory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SimDisk(Arc<Mutex<State>>);
+pub(crate) struct SimDisk(Arc<Mutex<DiskState>>);
 
 struct SimFile {
     disk: SimDisk,
@@ -82,7 +82,7 @@ impl SimDisk {
     /// Creates a disk with the given content.
     pub(crate) fn with(images: Images) -> Self {
         let inodes = images.live.inodes().max(images.durable.inodes());
-        Self(Arc::new(Mutex::new(State { images, inodes, ..State::default() })))
+        Self(Arc::new(Mutex::new(DiskState { images, inodes, ..DiskState::default() })))
     }
 
     /// Lets files be [opened for direct writes](Disk::open_direct).
@@ -90,7 +90,7 @@ impl SimDisk {
         self.lock_state().has_direct_writes = true;
     }
 
-    fn lock_state(&self) -> MutexGuard<'_, State> {
+    fn lock_state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap()
     }
 
@@ -108,7 +108,7 @@ impl SimDisk {
         Arc::new(SimFile { disk: self.clone(), inode, is_direct: false })
     }
 
-    fn create_file(&self, state: &mut State, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+    fn create_file(&self, state: &mut DiskState, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         if state.room == Room::None {
             return Err(Failure::Full.error());
         }

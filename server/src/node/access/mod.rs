@@ -43,7 +43,7 @@ use crate::store::Store;
 use audit::{AuditLog, Cause};
 use permissions::MissingPermission;
 use session_owners::SessionOwners;
-use user_changes::{Change, UsersInLog};
+use user_changes::{UserChange, UsersInLog};
 
 pub(crate) use credentials::Credentials;
 pub(super) use user_changes::changes_users;
@@ -73,7 +73,7 @@ pub(super) struct Access {
     pub(super) exist_elsewhere: bool,
     clients: BTreeMap<ClientId, Client>,
     /// The last change that this node has appended as a leader.
-    change: Option<Change>,
+    change: Option<UserChange>,
     owners: SessionOwners,
     audit: AuditLog,
 }

@@ -83,7 +83,7 @@ fn apply_to_users(users: &mut BTreeMap<String, Arc<User>>, write: &Write<'_>) {
 
 /// A change of users that this leader has appended.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(super) struct UserChange {
     term: Term,
     index: Index,
     /// The name and the address of the client that has asked for the change.
@@ -120,7 +120,8 @@ impl Access {
         leader: &Replica,
         members: &Members,
     ) -> Result<(), Refusal> {
-        let is_pending = |change: &Change| change.term == leader.term() && change.index > leader.applied();
+        let is_pending =
+            |change: &UserChange| change.term == leader.term() && change.index > leader.applied();
         if !leader.has_applied_earlier_terms() || self.change.as_ref().is_some_and(is_pending) {
             return Err(Refusal::NotReady("an earlier change of users is not complete: try again".into()));
         }
@@ -182,7 +183,7 @@ impl Access {
         let client = self.clients.get(&client);
         let by = client.map_or(ANONYMOUS, |client| client.credentials.name()).to_owned();
         let remote = shown(client.and_then(|client| client.remote));
-        self.change = Some(Change { term, index, by, remote });
+        self.change = Some(UserChange { term, index, by, remote });
     }
 
     /// Reads the users again after an entry may have changed them, and logs each change.

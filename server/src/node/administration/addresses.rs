@@ -63,7 +63,7 @@ impl Changes {
             return if is_recorded || is_alone {
                 Ok(false)
             } else {
-                Err(hand_over_for_address_trial(context))
+                Err(transfer_for_address_trial(context))
             };
         }
         let is_heard = context.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
@@ -161,7 +161,7 @@ impl Changes {
 }
 
 /// Begins a leadership transfer. The client then asks the next leader, which tries this node's address.
-fn hand_over_for_address_trial(context: &mut Context<'_>) -> Refusal {
+fn transfer_for_address_trial(context: &mut Context<'_>) -> Refusal {
     let transfer = context.replica.hand_over(context.now, None).err();
     let state = transfer.map_or("it is transferring its leadership".into(), |error| error.to_string());
     Refusal::NotReady(format!("another node has to lead, and to reach it at the new address; {state}"))

@@ -31,13 +31,13 @@ use crate::replica::{ConfigureError, ReadState, ReadTicket, Replica};
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(super) trials: Vec<Trial>,
-    begun: Vec<Change>,
+    begun: Vec<BegunChange>,
 }
 
 /// A change that is in the log, but may not be complete yet: quorums are then still counted among the earlier
 /// members, too.
 #[derive(Debug)]
-struct Change {
+struct BegunChange {
     requester: Requester,
     /// The index of the log entry with the configuration.
     index: Index,
@@ -76,7 +76,7 @@ impl Changes {
         context.base.access.audit_change(requester.client, &Operation::Configure(change.clone()));
         let removes_this = removes_this(context, change);
         let must_settle = confirmation.is_none() || matches!(change, ConfigurationChange::Remove { .. });
-        self.begun.push(Change { requester, index, removes_this, must_settle, confirmation });
+        self.begun.push(BegunChange { requester, index, removes_this, must_settle, confirmation });
         Ok(())
     }
 
@@ -90,7 +90,7 @@ impl Changes {
         let replica = &*context.replica;
         let is_settled = replica.members().is_settled(replica.commit());
         let committed = members(context).ok().filter(|members| members.settled);
-        self.begun.retain(|Change { requester, index, removes_this, must_settle, confirmation }| {
+        self.begun.retain(|BegunChange { requester, index, removes_this, must_settle, confirmation }| {
             let confirmed = confirmation.map_or(ReadState::Ready, |ticket| replica.read_state(&ticket));
             let leads = replica.is_leader() && confirmed != ReadState::Lost;
             let is_done = confirmed == ReadState::Ready && (is_settled || !must_settle);

@@ -18,7 +18,7 @@ const TRANSFER_TIMEOUTS: u32 = TRANSFER_TIMEOUTS_MAX + 3;
 
 /// The clients that have asked for a leadership transfer.
 #[derive(Debug, Default)]
-pub(crate) struct HandOvers(Vec<HandOver>);
+pub(crate) struct LeadershipTransfers(Vec<HandOver>);
 
 #[derive(Debug)]
 struct HandOver {
@@ -32,7 +32,7 @@ struct HandOver {
     until: Time,
 }
 
-impl HandOvers {
+impl LeadershipTransfers {
     /// Begins a transfer, and lets its client wait for the next leader.
     pub(crate) fn begin(
         &mut self,

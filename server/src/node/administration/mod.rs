@@ -12,7 +12,7 @@ use super::base::Context;
 use crate::mutant::{Mutant, is_on};
 use admission::Admissions;
 use configuring::Changes;
-use hand_over::HandOvers;
+use hand_over::LeadershipTransfers;
 
 pub(super) use admission::{admit, admit_caught_up};
 pub(super) use configuring::members;
@@ -23,7 +23,7 @@ pub(super) use hand_over::handle_forwarded_transfer;
 pub(super) struct Administration {
     pub(super) admissions: Admissions,
     pub(super) changes: Changes,
-    pub(super) hand_overs: HandOvers,
+    pub(super) transfers: LeadershipTransfers,
 }
 
 /// Refuses a change of the members if this leader's disk may have no room for its entry, or for the file that

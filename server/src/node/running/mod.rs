@@ -44,7 +44,7 @@ pub(super) struct Running {
     /// election timeout is extended by the duration of the write. `None` once the timeout has been extended.
     promised: Option<Time>,
     /// This node was the leader when it was told to stop, and it has begun a leadership transfer.
-    hands_over_to_stop: bool,
+    transfers_to_stop: bool,
     /// The last entry that was applied at the last tick.
     applied_at_tick: Index,
     outputs: Vec<Output>,
@@ -101,7 +101,7 @@ impl Running {
             administration: Administration::default(),
             led: None,
             promised: None,
-            hands_over_to_stop: false,
+            transfers_to_stop: false,
             applied_at_tick: 0,
             outputs: Vec::new(),
             work: outputs::Work::default(),
@@ -226,13 +226,13 @@ impl Running {
 
     /// Begins a leadership transfer, because the node is about to stop. A leader that cannot do so just stops.
     pub(super) fn stop(&mut self, now: Time) {
-        self.hands_over_to_stop = self.replica.hand_over(now, None).is_ok();
+        self.transfers_to_stop = self.replica.hand_over(now, None).is_ok();
     }
 
     /// Whether a leadership transfer is under way. It lasts until a new leader is elected, because the election
     /// may need the vote of this node.
     pub(super) fn is_handing_over(&self) -> bool {
-        self.replica.is_handing_over() || self.hands_over_to_stop && self.replica.leader().is_none()
+        self.replica.is_handing_over() || self.transfers_to_stop && self.replica.leader().is_none()
     }
 
     /// The earliest protocol version whose replicas know the extensions in the log; none if it has none.

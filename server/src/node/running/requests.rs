@@ -170,8 +170,8 @@ impl Running {
             }
             Operation::HandOver { to, may_pass_on } => {
                 match *may_pass_on && !context.replica.is_leader() {
-                    true => self.administration.hand_overs.pass_on(context, requester, *to, effects)?,
-                    false => self.administration.hand_overs.begin(context, requester, *to, effects)?,
+                    true => self.administration.transfers.pass_on(context, requester, *to, effects)?,
+                    false => self.administration.transfers.begin(context, requester, *to, effects)?,
                 }
                 base.access.audit_change(requester.client, operation);
             }

@@ -83,7 +83,7 @@ impl Running {
             self.moves.hold.answer_due(context, effects);
             self.regions.answer_due(context, effects);
         }
-        self.administration.hand_overs.answer_due(now, context.replica, effects);
+        self.administration.transfers.answer_due(now, context.replica, effects);
         self.redirects.answer_due(context, effects);
     }
 
@@ -112,7 +112,7 @@ impl Running {
         self.administration.changes.forget(client);
         self.reads.waiting.forget(client);
         self.reads.watches.forget(client);
-        self.administration.hand_overs.forget(client);
+        self.administration.transfers.forget(client);
         self.redirects.forget(client);
         self.moves.hold.forget(client);
         self.regions.forget(client);

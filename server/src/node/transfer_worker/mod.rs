@@ -137,9 +137,9 @@ struct Changes {
 }
 
 /// A change to files that is under way. Dropping this value marks the change as ended.
-struct Change<'a>(&'a TransferWorker);
+struct ChangeGuard<'a>(&'a TransferWorker);
 
-impl Drop for Change<'_> {
+impl Drop for ChangeGuard<'_> {
     fn drop(&mut self) {
         self.0.changes().under_way -= 1;
         self.0.ended.notify_all();
@@ -292,13 +292,13 @@ impl TransferWorker {
     }
 
     /// Begins a change to files. Returns `None` if the worker was stopped.
-    fn change(&self) -> Option<Change<'_>> {
+    fn change(&self) -> Option<ChangeGuard<'_>> {
         let mut changes = self.changes();
         if changes.is_stopped {
             return None;
         }
         changes.under_way += 1;
-        Some(Change(self))
+        Some(ChangeGuard(self))
     }
 
     fn changes(&self) -> MutexGuard<'_, Changes> {

@@ -13,7 +13,7 @@ use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{ConfigurationChange, Leadership, Member, Members, NodeId, parse};
 
 use super::Cluster;
-use super::configurations::Roster;
+use super::configurations::MemberSet;
 use super::machine::{Arrived, host_of};
 use super::plan::address;
 use super::schedule::{Happening, Host, LifeNumber, MILLISECOND, SECOND};
@@ -77,14 +77,14 @@ impl Cluster {
     }
 
     /// The members of every configuration that may count for quorums now, or after the requested change.
-    pub(super) fn may_count(&self) -> Vec<Roster> {
+    pub(super) fn may_count(&self) -> Vec<MemberSet> {
         let counting = self.oracle.counting().into_iter().cloned();
         let after = self.open_change().map(|change| self.members_after(change));
         counting.chain(after.unwrap_or_default()).collect()
     }
 
     /// The members after a change. There are several possibilities while an earlier change has not settled.
-    fn members_after(&self, change: &ConfigurationChange) -> Vec<Roster> {
+    fn members_after(&self, change: &ConfigurationChange) -> Vec<MemberSet> {
         let disk = |node: NodeId| self.members[host_of(node)].incarnation;
         self.oracle.counting().into_iter().filter_map(|members| members.after(change, disk)).collect()
     }
@@ -95,7 +95,7 @@ impl Cluster {
         let Some(leader) = self.leader().filter(|_| self.open_change().is_none()) else { return };
         let change = self.choose_change(leader);
         let is_possible =
-            |members: &Roster| self.bears_present_harm(members) && self.has_disks_for_writes(members);
+            |members: &MemberSet| self.bears_present_harm(members) && self.has_disks_for_writes(members);
         if !self.members_after(&change).iter().all(is_possible) {
             return;
         }
@@ -118,7 +118,7 @@ impl Cluster {
     /// Whether enough members have the disks with which they are members. A leader may not know yet that a disk
     /// was replaced. If it raises n then, it cannot commit this change, and admits no disk until an operator
     /// takes the change back.
-    fn has_disks_for_writes(&self, members: &Roster) -> bool {
+    fn has_disks_for_writes(&self, members: &MemberSet) -> bool {
         let is_in_place = |member: &Member| self.members[host_of(member.node)].member() == *member;
         members.voters().filter(is_in_place).count() >= usize::from(members.quorums().quorum())
     }
@@ -157,7 +157,7 @@ impl Cluster {
                     && host_of(node) == from
                 {
                     self.changes.leaving = Some(node);
-                    self.ask_to_hand_over(from, None);
+                    self.transfer_leadership(from, None);
                 }
             }
             other => panic!("{other:?} is no answer to a change of the members"),
@@ -184,7 +184,7 @@ impl Cluster {
         };
         assert!(
             known.has_settled(index)
-                || self.has_settled_unapplied(from, &Roster::of(&configuration))
+                || self.has_settled_unapplied(from, &MemberSet::of(&configuration))
                 || !self.changes.open.as_ref().is_some_and(must_settle),
             "the change with entry {index} is answered as done, but has not settled"
         );
@@ -201,7 +201,7 @@ impl Cluster {
 
     /// Whether a node has committed a `Settle` that no node has applied, and n of `members` really hold it. The oracle
     /// learns of a commit only by its apply, which a checkpoint can hold back.
-    fn has_settled_unapplied(&self, host: Host, members: &Roster) -> bool {
+    fn has_settled_unapplied(&self, host: Host, members: &MemberSet) -> bool {
         let Some(replica) = self.members[host].replica() else { return false };
         let (commit, needed) = (replica.commit(), usize::from(members.quorums().quorum()));
         replica.members().is_settled(commit)

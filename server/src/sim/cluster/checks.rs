@@ -9,7 +9,7 @@ use quorate_protocol::peer::{Ack, Append, PeerMessage, RequestVote, Vote};
 use quorate_protocol::{Index, Leadership, Member, NodeSet, Term};
 
 use super::Cluster;
-use super::configurations::{Configurations, Roster};
+use super::configurations::{Configurations, MemberSet};
 use super::holdings::Mark;
 use super::machine::{Machine, host_of};
 use super::schedule::Host;
@@ -51,8 +51,9 @@ impl Cluster {
     /// quorum of the members after a later change that is committed, too. The copies of that change also
     /// commit all entries before it (R27).
     fn has_copies(&self, index: Index) -> bool {
-        let is_on_quorum =
-            |members: &Roster| self.holders(index, members).len() >= usize::from(members.quorums().quorum());
+        let is_on_quorum = |members: &MemberSet| {
+            self.holders(index, members).len() >= usize::from(members.quorums().quorum())
+        };
         let mut later = self.members.iter().filter_map(|member| self.known_change(member.host, index));
         is_on_quorum(self.oracle.configurations.at(index)) || later.any(|(_, members)| is_on_quorum(&members))
     }
@@ -69,7 +70,7 @@ impl Cluster {
     /// this also checks that a read quorum of the old members holds the change, and also a read quorum of the
     /// new members. Then every election needs the vote of a node that holds the change, so no node that lacks
     /// the change can be elected (R27).
-    pub(super) fn known_change(&self, host: Host, index: Index) -> Option<(Index, Roster)> {
+    pub(super) fn known_change(&self, host: Host, index: Index) -> Option<(Index, MemberSet)> {
         let members = self.members[host].replica()?.members();
         let change = members.last_committed(0);
         if change <= index {
@@ -79,12 +80,12 @@ impl Cluster {
             return Some((change, self.oracle.configurations.at(change).clone()));
         }
         let roster = |index| match members.configuration_at(index) {
-            Some(configuration) => Roster::of(&configuration),
-            None => Roster::formed(members.at(index), self.plan.quorums()),
+            Some(configuration) => MemberSet::of(&configuration),
+            None => MemberSet::formed(members.at(index), self.plan.quorums()),
         };
         let rosters = [roster(change - 1), roster(change)];
         let is_held = |mark| {
-            let holders = |members: &Roster| self.holders_of(change, Some(mark), members).len();
+            let holders = |members: &MemberSet| self.holders_of(change, Some(mark), members).len();
             rosters.iter().all(|members| holders(members) >= usize::from(members.quorums().read_quorum()))
         };
         let is_safe = self.oracle.made_at(change).any(is_held);
@@ -94,11 +95,11 @@ impl Cluster {
 
     /// The voting members whose disks hold a committed entry, or held the entry before the disks were harmed.
     /// Of each node, only the disk with the incarnation in `members` counts.
-    fn holders(&self, index: Index, members: &Roster) -> Vec<Host> {
+    fn holders(&self, index: Index, members: &MemberSet) -> Vec<Host> {
         self.holders_of(index, self.oracle.mark(index), members)
     }
 
-    pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &Roster) -> Vec<Host> {
+    pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &MemberSet) -> Vec<Host> {
         let holds = |member: &&Machine| {
             let counts = members.incarnation(member.id());
             counts.is_some_and(|incarnation| member.has_held(incarnation, index, mark))

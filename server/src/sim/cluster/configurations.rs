@@ -18,14 +18,14 @@ use crate::sim::node::node_id;
 
 /// The members of the cluster at one index of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Roster {
+pub(super) struct MemberSet {
     /// The voting members, with the incarnations of their disks.
     voters: BTreeMap<NodeId, Incarnation>,
     learners: NodeSet,
     quorums: Quorums,
 }
 
-impl Roster {
+impl MemberSet {
     /// The replicas that form the cluster.
     fn founding(quorums: Quorums) -> Self {
         let voters = (0..usize::from(quorums.replicas())).map(|host| (id(host), founder(host))).collect();
@@ -123,20 +123,20 @@ fn id(host: Host) -> NodeId {
 pub(super) struct Configurations {
     /// The members after each committed entry that has changed them. The first item has the founders, with
     /// index 0.
-    committed: Vec<(Index, Roster)>,
+    committed: Vec<(Index, MemberSet)>,
     /// The committed entries that have set a configuration.
     configured: Vec<Index>,
     /// The committed `Settle` entries. Each of them records that the configuration before it is committed.
     settled: Vec<Index>,
     /// The configurations that leaders have appended, whether they were committed later or not.
-    appended: Vec<(Index, Roster)>,
+    appended: Vec<(Index, MemberSet)>,
     /// The admissions that leaders have appended, whether they were committed later or not.
     admissions: BTreeSet<(Index, Member)>,
 }
 
 impl Configurations {
     pub(super) fn new(founding: Quorums) -> Self {
-        Self { committed: vec![(0, Roster::founding(founding))], ..Self::default() }
+        Self { committed: vec![(0, MemberSet::founding(founding))], ..Self::default() }
     }
 
     /// Records a committed entry that admits a replaced disk.
@@ -150,7 +150,7 @@ impl Configurations {
     /// Records a committed entry that sets a configuration. A configuration never gives a node another
     /// incarnation. The last change need not have settled, because a failure may have made that impossible.
     pub(super) fn configure(&mut self, index: Index, configuration: &Configuration) {
-        let (before, after) = (self.newest(), Roster::of(configuration));
+        let (before, after) = (self.newest(), MemberSet::of(configuration));
         let is_same = |member: Member| !before.has_another(member);
         assert!(after.voters().all(is_same), "entry {index} replaces a disk: {after:?} after {before:?}");
         self.committed.push((index, after));
@@ -164,7 +164,7 @@ impl Configurations {
 
     /// Records a configuration that a node has added to its log.
     pub(super) fn append(&mut self, index: Index, configuration: &Configuration) {
-        let appended = (index, Roster::of(configuration));
+        let appended = (index, MemberSet::of(configuration));
         if !self.appended.contains(&appended) {
             self.appended.push(appended);
         }
@@ -188,19 +188,19 @@ impl Configurations {
 
     /// These configurations, and in addition the members after a later change. That change is committed, but
     /// no node has applied it yet.
-    pub(super) fn with(&self, index: Index, members: Roster) -> Self {
+    pub(super) fn with(&self, index: Index, members: MemberSet) -> Self {
         let mut with = self.clone();
         with.committed.push((index, members));
         with
     }
 
     /// The members after an entry.
-    pub(super) fn at(&self, index: Index) -> &Roster {
+    pub(super) fn at(&self, index: Index) -> &MemberSet {
         let known = self.committed.partition_point(|(since, _)| *since <= index);
         &self.committed[known - 1].1
     }
 
-    pub(super) fn newest(&self) -> &Roster {
+    pub(super) fn newest(&self) -> &MemberSet {
         self.at(Index::MAX)
     }
 
@@ -226,7 +226,7 @@ impl Configurations {
     pub(super) fn hears_of_all(&self, member: Member, known: Index) -> bool {
         let before = self.at(known);
         let needed = before.quorums().quorum().max(2) - u8::from(before.has(member));
-        let copies = |after: &Roster| {
+        let copies = |after: &MemberSet| {
             let new = after.voters().filter(|voter| !before.has(*voter)).count();
             usize::from(after.quorums().quorum()).saturating_sub(new)
         };
@@ -254,7 +254,7 @@ impl Configurations {
     /// The members that may count for the quorums of a node that knows the entries up to `commit` to be
     /// committed: those at `commit`, and those before each change that has not settled. Changes after
     /// `commit` are left out, although the node may have them in its log.
-    fn known(&self, commit: Index) -> impl Iterator<Item = &Roster> {
+    fn known(&self, commit: Index) -> impl Iterator<Item = &MemberSet> {
         let settled = self.settled.iter().rev().find(|at| **at <= commit).copied().unwrap_or(0);
         let unsettled = self.configured.iter().filter(move |at| (settled + 1..=commit).contains(*at));
         let before = unsettled.map(|configured| self.at(configured - 1));
@@ -263,7 +263,7 @@ impl Configurations {
 
     /// All members that may count for the quorums of any node after the committed entry `last`: the newest,
     /// those before a change that has not settled, and those of changes that may still be committed.
-    pub(super) fn counting(&self, last: Index) -> Vec<&Roster> {
+    pub(super) fn counting(&self, last: Index) -> Vec<&MemberSet> {
         let appended = self.appended.iter().filter(|(index, _)| *index > last).map(|(_, roster)| roster);
         self.known(last).chain(appended).collect()
     }
@@ -271,7 +271,7 @@ impl Configurations {
     /// The quorums of all configurations so far, also of those that were never committed.
     pub(super) fn quorums(&self) -> Vec<Quorums> {
         let mut all = Vec::new();
-        for (_, Roster { quorums, .. }) in self.committed.iter().chain(&self.appended) {
+        for (_, MemberSet { quorums, .. }) in self.committed.iter().chain(&self.appended) {
             if !all.contains(quorums) {
                 all.push(*quorums);
             }
@@ -305,7 +305,7 @@ impl Configurations {
     /// that was removed must not campaign. A node that joins may campaign once its log has the entry that
     /// makes it a voting member.
     pub(super) fn may_campaign(&self, member: Member, commit: Index) -> bool {
-        let joins = |(index, roster): &(Index, Roster)| *index > commit && roster.has(member);
+        let joins = |(index, roster): &(Index, MemberSet)| *index > commit && roster.has(member);
         let is_new = self.at(commit).incarnation(member.node).is_none();
         self.known(commit).any(|roster| roster.has(member)) || is_new && self.appended.iter().any(joins)
     }

@@ -261,12 +261,12 @@ impl Cluster {
             }
             Fault::HandOver => {
                 let to = self.random.below(u64::from(self.plan.m) + 1) as u8;
-                self.ask_to_hand_over(victim, (to > 0).then(|| node_id(to)));
+                self.transfer_leadership(victim, (to > 0).then(|| node_id(to)));
             }
         }
     }
 
-    pub(super) fn ask_to_hand_over(&mut self, leader: Host, to: Option<NodeId>) {
+    pub(super) fn transfer_leadership(&mut self, leader: Host, to: Option<NodeId>) {
         let request = Request { id: 0, deadline_ms: 0, operation: Operation::HandOver { to } };
         let message = postcard::to_stdvec(&request).unwrap().into();
         self.request_arrives(OPERATOR, leader, message);
@@ -427,7 +427,7 @@ impl Cluster {
             Repair::Return => self.return_leadership(),
             Repair::HandOver => {
                 if let Some(leader) = self.leader() {
-                    self.ask_to_hand_over(leader, None);
+                    self.transfer_leadership(leader, None);
                 }
             }
             Repair::Succeed(leader, links, until) => self.await_successor(leader, links, until),

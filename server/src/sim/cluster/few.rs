@@ -79,7 +79,7 @@ impl Cluster {
             Blip::Pause => self.members[leader].paused_until = until,
             Blip::FullDisk => self.members[leader].full_until = until,
             Blip::StalledDisk => self.members[leader].stalled_until = until,
-            Blip::HandOver => self.ask_to_hand_over(leader, None),
+            Blip::HandOver => self.transfer_leadership(leader, None),
         }
     }
 }

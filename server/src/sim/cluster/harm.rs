@@ -37,7 +37,7 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::{Incarnation, Index, Leadership, Term};
 
 use super::Cluster;
-use super::configurations::Roster;
+use super::configurations::MemberSet;
 use super::holdings::Mark;
 use super::machine::{Machine, founder};
 use super::oracle::Oracle;
@@ -271,13 +271,13 @@ impl Cluster {
         }
         let counting = self.may_count();
         let is_changing = counting.len() > 1;
-        let bears = |roster: &Roster| self.bears_harm_with(roster, host, is_replaced);
+        let bears = |roster: &MemberSet| self.bears_harm_with(roster, host, is_replaced);
         !(is_replaced && is_changing) && counting.iter().all(bears)
     }
 
     /// Whether the cluster survives if this node is harmed now, and the members in `roster` count for
     /// quorums.
-    fn bears_harm_with(&self, roster: &Roster, host: Host, is_replaced: bool) -> bool {
+    fn bears_harm_with(&self, roster: &MemberSet, host: Host, is_replaced: bool) -> bool {
         let is_other = |member: &&Machine| member.host != host && roster.votes(member.host);
         let others = || self.members.iter().filter(is_other);
         let harmed = 1 + others().filter(|other| other.harm.is_some()).count();
@@ -315,7 +315,7 @@ impl Cluster {
     }
 
     /// Whether the cluster survives the present damage if the members in `roster` count for quorums.
-    pub(super) fn bears_present_harm(&self, roster: &Roster) -> bool {
+    pub(super) fn bears_present_harm(&self, roster: &MemberSet) -> bool {
         let is_harmed = |member: &&Machine| member.harm.is_some() && roster.votes(member.host);
         let harmed = || self.members.iter().filter(is_harmed);
         let mute = harmed().filter(|member| self.is_mute(member.host)).count();

@@ -3,7 +3,7 @@
 use quorate_protocol::Leadership;
 
 use super::Cluster;
-use super::configurations::Roster;
+use super::configurations::MemberSet;
 use super::machine::Machine;
 use super::schedule::{Host, MILLISECOND, Moment, SECOND};
 use super::trace::Line;
@@ -60,7 +60,7 @@ impl Cluster {
         let counting = self.oracle.counting();
         let mut hosts: Vec<Host> = Vec::new();
         for (.., host) in ranked {
-            let lacks = |members: &&Roster| {
+            let lacks = |members: &&MemberSet| {
                 let (quorums, voters) = (members.quorums(), hosts.iter().filter(|its| members.votes(**its)));
                 let needed = match self.plan.leadership {
                     Leadership::Configured(_) => quorums.quorum(),

@@ -9,7 +9,7 @@ use quorate_protocol::peer::{POSTSCRIPT_VERSION, PeerMessage};
 use quorate_protocol::{CONFIGURATION_VERSION, REPLICA_VERSION, STEPS_VERSION, parse};
 
 use super::Cluster;
-use super::configurations::Roster;
+use super::configurations::MemberSet;
 use super::plan::Plan;
 use super::schedule::Host;
 use super::trace::Happened;
@@ -55,7 +55,7 @@ impl Cluster {
     pub(super) fn check_entry_for_older(&mut self, entry: &Entry<'_>) {
         let Some(older) = self.plan.older else { return };
         if let Some(MembershipChange::Configure(configuration)) = entry.membership_change() {
-            self.older.may_have_left |= !Roster::of(&configuration).has_host(older.host);
+            self.older.may_have_left |= !MemberSet::of(&configuration).has_host(older.host);
         }
         assert!(
             !entry.is_extension() || self.older.may_have_left,

@@ -26,7 +26,7 @@ use quorate_protocol::request::{Range, RangeEnd, SessionSequence, Token};
 use quorate_protocol::response::SessionError;
 use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumber, SessionId, Term, parse};
 
-use super::configurations::{Configurations, Roster};
+use super::configurations::{Configurations, MemberSet};
 use super::holdings::Mark;
 use super::increments::Increments;
 use super::schedule::{Host, Moment};
@@ -393,7 +393,7 @@ impl Oracle {
 
     /// The members of every configuration that may count for quorums now: the newest, and others while a
     /// change has not settled.
-    pub(super) fn counting(&self) -> Vec<&Roster> {
+    pub(super) fn counting(&self) -> Vec<&MemberSet> {
         self.configurations.counting(self.last())
     }
 

@@ -87,7 +87,7 @@ impl Cluster {
         if let Some(other) = leader.filter(|other| *other != returning.leader) {
             self.mend_links(std::mem::take(&mut returning.cut));
             returning.stage = Stage::Succeeded;
-            self.ask_to_hand_over(other, Some(node_id(returning.leader as u8 + 1)));
+            self.transfer_leadership(other, Some(node_id(returning.leader as u8 + 1)));
         }
         self.returning = Some(returning);
         self.schedule.after(10 * MILLISECOND, Happening::Repair(Repair::Return));

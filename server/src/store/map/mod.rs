@@ -56,7 +56,7 @@ const LINE_BYTES: usize = 64;
 
 /// What will probably happen to a key. It decides only what is prefetched.
 #[derive(Clone, Copy)]
-pub(super) enum Change {
+pub(super) enum MapChange {
     /// The key will be set. `content_bytes` is the total size of the key, its value and its attributes.
     Set {
         content_bytes: usize,
@@ -142,7 +142,7 @@ impl Map {
         from: Option<ExpiryKey>,
         now: Timestamp,
     ) -> impl Iterator<Item = (ExpiryKey, &[u8])> {
-        let due = self.expiries.ascending(from).take_while(move |place| place.deadline < now);
+        let due = self.expiries.ascending(from).take_while(move |place| place.expiry < now);
         due.map(|place| (place, self.records.key(place.address)))
     }
 
@@ -151,8 +151,8 @@ impl Map {
     /// A look-up reads three places in turn: the hash table's control byte, the address, and the record. Each loop
     /// loads one of these for all keys. The loops are short, because the processor overlaps only loads that are at
     /// most a few hundred instructions apart.
-    pub(super) fn look_ahead(&self, changes: impl Iterator<Item = (u64, Change)>) {
-        let (mut found, mut count) = ([(None, Change::Other); AHEAD], 0);
+    pub(super) fn look_ahead(&self, changes: impl Iterator<Item = (u64, MapChange)>) {
+        let (mut found, mut count) = ([(None, MapChange::Other); AHEAD], 0);
         changes.take(AHEAD).for_each(|(hash, change)| {
             found[count] = (self.table.probable_slot(hash), change);
             count += 1;
@@ -162,9 +162,9 @@ impl Map {
         let mut leaves = SmallVec::<[_; AHEAD]>::new();
         for (address, change) in found {
             match change {
-                Change::Set { content_bytes } if self.records.keeps_address(address, *content_bytes) => {}
-                Change::Set { .. } | Change::Remove => leaves.push(self.records.leaf(address)),
-                Change::Other => {}
+                MapChange::Set { content_bytes } if self.records.keeps_address(address, *content_bytes) => {}
+                MapChange::Set { .. } | MapChange::Remove => leaves.push(self.records.leaf(address)),
+                MapChange::Other => {}
             }
         }
         self.order.look_ahead(&leaves);
@@ -203,15 +203,16 @@ impl Map {
 
     /// Gives a key that exists another revision and expiry. Its value is copied only if the record gains or loses its
     /// attributes.
-    pub(super) fn retime(&mut self, hash: u64, key: &[u8], revision: Index, deadline: Option<Timestamp>) {
+    pub(super) fn retime(&mut self, hash: u64, key: &[u8], revision: Index, expiry: Option<Timestamp>) {
         let address = self.table.find(&self.records, hash, key).expect("the key exists");
         let old = self.records.get(address).record;
-        let (new, old_expiry) = (Record { revision, deadline, kind: old.kind, value: &[] }, old.deadline);
+        let (new, old_expiry) =
+            (Record { revision, deadline: expiry, kind: old.kind, value: &[] }, old.deadline);
         self.touched_kib += old.value.len() as u64 >> 10;
         if let Some(attributes) = attributes(&new).filter(|_| !old.is_plain())
             && self.records.relabel(address, revision, attributes)
         {
-            return self.change_expiry(address, old_expiry, deadline);
+            return self.change_expiry(address, old_expiry, expiry);
         }
         let value = &self.records.get(address).record.value.to_vec();
         self.replace(hash, address, &Item { key, record: Record { value, ..new } });
@@ -222,9 +223,9 @@ impl Map {
         self.index_loaded();
         let Some(address) = self.table.remove(&self.records, hash, key) else { return false };
         let old = self.records.get(address).record;
-        let (bytes, deadline) = (Size::of(&old), old.deadline);
+        let (bytes, expiry) = (Size::of(&old), old.deadline);
         self.subtract_from_totals(key, bytes);
-        self.change_expiry(address, deadline, None);
+        self.change_expiry(address, expiry, None);
         self.order.remove(&mut self.records, address);
         self.free(address);
         true
@@ -295,25 +296,25 @@ impl Map {
         // While a class shrinks, its last records move one after the other.
         let mut next = moved.from.next_to_move().peekable();
         if next.peek().is_some() {
-            self.look_ahead(next.map(|address| (self.hash(self.records.key(address)), Change::Remove)));
+            self.look_ahead(next.map(|address| (self.hash(self.records.key(address)), MapChange::Remove)));
         }
     }
 
     /// Gives all indexes the new address of a record.
     fn follow(&mut self, hash: u64, moved: Moved) {
-        let deadline = self.records.get(moved.to).record.deadline;
+        let expiry = self.records.get(moved.to).record.deadline;
         self.table.follow(hash, moved);
         self.order.follow(self.records.leaf(moved.to), moved);
-        self.change_expiry(moved.from, deadline, None);
-        self.change_expiry(moved.to, None, deadline);
+        self.change_expiry(moved.from, expiry, None);
+        self.change_expiry(moved.to, None, expiry);
     }
 
     fn change_expiry(&mut self, address: Address, old: Option<Timestamp>, new: Option<Timestamp>) {
         if let Some(old) = old {
-            self.expiries.remove(ExpiryKey { deadline: old, address });
+            self.expiries.remove(ExpiryKey { expiry: old, address });
         }
         if let Some(new) = new {
-            self.expiries.insert(ExpiryKey { deadline: new, address });
+            self.expiries.insert(ExpiryKey { expiry: new, address });
         }
     }
 

@@ -60,7 +60,7 @@ impl Both {
         let all: Vec<_> = self.model.iter().map(|(key, its)| Item { key, record: its.record() }).collect();
         map.order.check(&map.records);
         map.expiries.check();
-        map.look_ahead(all.iter().map(|item| (map.hash(item.key), Change::Remove)));
+        map.look_ahead(all.iter().map(|item| (map.hash(item.key), MapChange::Remove)));
         assert!(all.iter().all(|item| map.get(map.hash(item.key), item.key) == Some(item.record)));
         assert!(map.ascending(b"").eq(all.iter().copied()));
         assert!(map.descending(None).eq(all.iter().rev().copied()));

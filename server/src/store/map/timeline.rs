@@ -25,13 +25,13 @@ pub(in crate::store) const EXPIRY_BYTES: u64 = 30;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(C, packed(4))]
 pub struct ExpiryKey {
-    pub(super) deadline: Timestamp,
+    pub(super) expiry: Timestamp,
     pub(super) address: Address,
 }
 
 impl ExpiryKey {
-    const FIRST: Self = Self { deadline: 0, address: Address::MIN };
-    const LAST: Self = Self { deadline: Timestamp::MAX, address: Address::MAX };
+    const FIRST: Self = Self { expiry: 0, address: Address::MIN };
+    const LAST: Self = Self { expiry: Timestamp::MAX, address: Address::MAX };
 }
 
 #[derive(Debug, Default)]
@@ -67,7 +67,7 @@ impl Timeline {
         }
         self.insert_into_run(place);
         self.len += 1;
-        self.earliest = Some(self.earliest.unwrap_or(Timestamp::MAX).min(place.deadline));
+        self.earliest = Some(self.earliest.unwrap_or(Timestamp::MAX).min(place.expiry));
     }
 
     /// Removes an expiry, which must be in the index.
@@ -82,7 +82,7 @@ impl Timeline {
             self.dissolve_run(end, number);
         }
         if is_first {
-            self.earliest = self.ends.first_key_value().map(|(_, run)| self.runs[*run][0].deadline);
+            self.earliest = self.ends.first_key_value().map(|(_, run)| self.runs[*run][0].expiry);
         }
     }
 
@@ -117,7 +117,7 @@ impl Timeline {
     pub(super) fn check(&self) {
         let places: Vec<_> = self.ascending(None).collect();
         assert!(places.is_sorted() && self.runs.len() <= 2 + self.len / RUN_MIN);
-        assert_eq!((places.len(), places.first().map(|its| its.deadline)), (self.len, self.earliest));
+        assert_eq!((places.len(), places.first().map(|its| its.expiry)), (self.len, self.earliest));
         assert!(places.iter().all(|place| self.ascending(Some(*place)).next() == Some(*place)));
     }
 }

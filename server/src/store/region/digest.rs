@@ -13,7 +13,7 @@
 
 use quorate_protocol::region::{Micros, Position, REGIONS_MAX, Seat};
 
-use super::Change;
+use super::ChangeRecord;
 
 const BUCKETS: usize = if cfg!(test) { 4 } else { 1024 };
 
@@ -42,7 +42,7 @@ impl Default for Digest {
 }
 
 impl Digest {
-    pub(super) fn add(&mut self, position: Position, change: &Change<'_>) {
+    pub(super) fn add(&mut self, position: Position, change: &ChangeRecord<'_>) {
         let (bucket, hash) = self.bucket_and_hash(change);
         bucket.sum = bucket.sum.wrapping_add(hash);
         for (seat, owed) in (0..).zip(&mut bucket.owed) {
@@ -54,7 +54,7 @@ impl Digest {
         self.deleted_bytes += deleted_bytes(change);
     }
 
-    pub(super) fn remove(&mut self, change: &Change<'_>) {
+    pub(super) fn remove(&mut self, change: &ChangeRecord<'_>) {
         let (bucket, hash) = self.bucket_and_hash(change);
         bucket.sum = bucket.sum.wrapping_sub(hash);
         self.deleted_bytes -= deleted_bytes(change);
@@ -86,7 +86,7 @@ impl Digest {
     }
 
     /// Regions of different releases compare their sums, so this function must never change.
-    fn bucket_and_hash(&mut self, change: &Change<'_>) -> (&mut Bucket, u32) {
+    fn bucket_and_hash(&mut self, change: &ChangeRecord<'_>) -> (&mut Bucket, u32) {
         /// 2⁶⁴ divided by the golden ratio. A CRC alone is linear, so the errors of similar keys could cancel.
         const HASH_MIX_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
         let mix = |hash: u64, word: u64| (hash.rotate_left(32) ^ word).wrapping_mul(HASH_MIX_FACTOR);
@@ -97,6 +97,6 @@ impl Digest {
     }
 }
 
-fn deleted_bytes(change: &Change<'_>) -> u64 {
+fn deleted_bytes(change: &ChangeRecord<'_>) -> u64 {
     if change.is_tombstone { change.key.len() as u64 } else { 0 }
 }

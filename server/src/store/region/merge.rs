@@ -10,7 +10,7 @@ use quorate_protocol::region::{
     Stamp, Version,
 };
 
-use super::{COUNTS_KEY, Change, Counts, Region, micros};
+use super::{COUNTS_KEY, ChangeRecord, Counts, Region, micros};
 use crate::mutant::{Mutant, is_on};
 use crate::store::Store;
 use crate::store::mutation::Target;
@@ -161,7 +161,7 @@ impl Store {
     }
 
     fn compare(&self, version: &Version) -> Merged {
-        let Some((_, Change { stamp: old, is_tombstone, .. })) = self.change_of(&version.key) else {
+        let Some((_, ChangeRecord { stamp: old, is_tombstone, .. })) = self.change_of(&version.key) else {
             return Merged { stamp: version.stamp, wins: true, rivals: None, has_effect: true };
         };
         let is_tie = is_on(Mutant::NoWriterInOrder)

@@ -6,7 +6,7 @@
 //! |---|---|
 //! | `standing`, `counts` | [`Standing`] and [`Counts`] |
 //! | `links` | [`Links`], once the region is upgraded |
-//! | `#`, position | the [`Change`] with that number. Each key has one, its latest |
+//! | `#`, position | the [`ChangeRecord`] with that number. Each key has one, its latest |
 //! | `=`, hash of a key | the position of that change |
 //! | `conflict\0`, number | one of the latest conflicts |
 //!
@@ -115,7 +115,7 @@ struct Counts {
 
 /// The latest change of a key.
 #[derive(Debug, Serialize, Deserialize)]
-struct Change<'a> {
+struct ChangeRecord<'a> {
     stamp: Stamp,
     is_tombstone: bool,
     /// The region that has sent exactly this version, and so need not get it back.
@@ -336,12 +336,12 @@ impl Store {
         })
     }
 
-    fn change_of(&self, key: &[u8]) -> Option<(Position, Change<'_>)> {
+    fn change_of(&self, key: &[u8]) -> Option<(Position, ChangeRecord<'_>)> {
         let position = self.load(&twin_key(key))?;
         Some((position, self.load(&change_key(position))?))
     }
 
-    fn changes_after(&self, after: Position) -> impl Iterator<Item = (Position, Change<'_>)> {
+    fn changes_after(&self, after: Position) -> impl Iterator<Item = (Position, ChangeRecord<'_>)> {
         const CHANGES: &[u8] = b"\0quorate\0region\0#";
         let items = self.map.ascending(&change_key(after.saturating_add(1)));
         items.map_while(|item| {
@@ -360,14 +360,14 @@ impl Store {
         (counts.changes, counts.tombstones) =
             (counts.changes + 1, counts.tombstones + u64::from(is_tombstone));
         self.save(&twin, &counts.last);
-        let change = Change { stamp, is_tombstone, from, key };
+        let change = ChangeRecord { stamp, is_tombstone, from, key };
         counts.digest.add(counts.last, &change);
         self.save(&change_key(counts.last), &change);
     }
 
     fn forget_change(&mut self, counts: &mut Counts, position: Position) {
         let key = change_key(position);
-        let change: Change<'_> = self.load(&key).expect("each stamped key has its change");
+        let change: ChangeRecord<'_> = self.load(&key).expect("each stamped key has its change");
         counts.digest.remove(&change);
         (counts.changes, counts.tombstones) =
             (counts.changes - 1, counts.tombstones - u64::from(change.is_tombstone));

@@ -98,7 +98,7 @@ pub(super) fn type_name(kind: ValueKind) -> &'static str {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-enum Change {
+enum KeyChange {
     #[default]
     None,
     /// An absent key was deleted. That is written all the same, as another region may have the key.
@@ -112,7 +112,7 @@ struct Slot {
     /// What must still hold at the commit; none if the key was overwritten before any command looked at it.
     condition: Option<Condition<'static>>,
     item: Option<Item>,
-    change: Change,
+    change: KeyChange,
     searches: u8,
     /// What the slot adds to [`Overlay::bytes_written`].
     bytes: usize,
@@ -158,7 +158,7 @@ impl<'a> Overlay<'a> {
     pub(super) fn need_value(&mut self, key: &Bytes) {
         let is_read =
             self.snapshot.keys.get(key).is_some_and(|its| its.iter().all(|its| its.value.is_some()));
-        if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != Change::Value) {
+        if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != KeyChange::Value) {
             self.note_missed_key(key, true);
         }
     }
@@ -177,7 +177,7 @@ impl<'a> Overlay<'a> {
             self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
         });
         // A read finds no key that is due, but a command may have written one.
-        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: Change::Value, .. } =
+        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: KeyChange::Value, .. } =
             self.slots[at]
             && deadline < self.now()
         {
@@ -187,13 +187,13 @@ impl<'a> Overlay<'a> {
     }
 
     /// Changes a key that was looked at, or is being overwritten.
-    fn change<T>(&mut self, key: &Bytes, change: Change, act: impl FnOnce(&mut Option<Item>) -> T) -> T {
+    fn change<T>(&mut self, key: &Bytes, change: KeyChange, act: impl FnOnce(&mut Option<Item>) -> T) -> T {
         let slot = self.slots.entry(key.clone()).or_default();
         let result = act(&mut slot.item);
         slot.change = slot.change.max(change);
         self.bytes_written -= slot.bytes;
         slot.bytes = key.len()
-            + match slot.item.as_ref().filter(|_| slot.change == Change::Value).map(|item| &item.value) {
+            + match slot.item.as_ref().filter(|_| slot.change == KeyChange::Value).map(|item| &item.value) {
                 Some(Value::String(value) | Value::Encoded(_, value)) => value.len(),
                 Some(Value::Hash { bytes, .. }) => *bytes,
                 None => 0,
@@ -209,18 +209,18 @@ impl<'a> Overlay<'a> {
     /// Whether a key is still as `WATCH` has found it.
     pub(super) fn is_unchanged(&mut self, key: &Bytes, revision: Option<Index>) -> bool {
         let slot = self.load_slot(key);
-        slot.change <= Change::Tombstone && slot.condition == Some(condition(revision))
+        slot.change <= KeyChange::Tombstone && slot.condition == Some(condition(revision))
     }
 
     pub(super) fn put(&mut self, key: &Bytes, mut new: Item) {
         if new.expiry == Expiry::Keep {
             new.expiry = self.get(key).map_or(Expiry::Never, |old| old.expiry);
         }
-        self.change(key, Change::Value, |item| *item = Some(new));
+        self.change(key, KeyChange::Value, |item| *item = Some(new));
     }
 
     pub(super) fn remove(&mut self, key: &Bytes) -> Option<Item> {
-        let change = if self.get(key).is_some() { Change::Value } else { Change::Tombstone };
+        let change = if self.get(key).is_some() { KeyChange::Value } else { KeyChange::Tombstone };
         self.change(key, change, Option::take)
     }
 
@@ -235,7 +235,7 @@ impl<'a> Overlay<'a> {
 
     pub(super) fn retime(&mut self, key: &Bytes, expiry: Expiry) {
         if self.get(key).is_some_and(|item| (item.expiry, expiry) != (Expiry::Never, Expiry::Never)) {
-            self.change(key, Change::Expiry, |item| item.iter_mut().for_each(|item| item.expiry = expiry));
+            self.change(key, KeyChange::Expiry, |item| item.iter_mut().for_each(|item| item.expiry = expiry));
         }
     }
 
@@ -294,7 +294,7 @@ impl<'a> Overlay<'a> {
                 "ERR a hash may have 1 MiB with all its fields: spread them over several keys",
             ));
         }
-        self.change(key, Change::Value, |item| match item {
+        self.change(key, KeyChange::Value, |item| match item {
             Some(Item { value: Value::Hash { fields, bytes }, .. }) => {
                 fields.extend(new);
                 *bytes = after;
@@ -311,7 +311,7 @@ impl<'a> Overlay<'a> {
         if !self.hash(key)?.is_some_and(|fields| names.iter().any(|name| fields.contains_key(name))) {
             return Ok(0);
         }
-        Ok(self.change(key, Change::Value, |item| {
+        Ok(self.change(key, KeyChange::Value, |item| {
             let Some(Item { value: Value::Hash { fields, bytes }, .. }) = item else { return 0 };
             let before = fields.len();
             for name in names {
@@ -332,10 +332,10 @@ impl<'a> Overlay<'a> {
     pub(super) fn steps(&self) -> Option<Vec<Step<'_>>> {
         let steps = self.slots.iter().map(|(key, slot)| {
             let action = match (slot.change, &slot.item) {
-                (Change::None, _) => Action::Check,
-                (Change::Tombstone, _) | (_, None) => Action::Delete,
-                (Change::Expiry, Some(item)) => Action::Retime(item.expiry),
-                (Change::Value, Some(Item { value, expiry })) => {
+                (KeyChange::None, _) => Action::Check,
+                (KeyChange::Tombstone, _) | (_, None) => Action::Delete,
+                (KeyChange::Expiry, Some(item)) => Action::Retime(item.expiry),
+                (KeyChange::Value, Some(Item { value, expiry })) => {
                     let stored = match value {
                         Value::String(bytes) | Value::Encoded(_, bytes) => bytes.into(),
                         Value::Hash { fields, .. } => {
@@ -356,7 +356,7 @@ impl<'a> Overlay<'a> {
 
     /// The first key that has changed.
     pub(super) fn key_written(&self) -> Option<&Bytes> {
-        self.slots.iter().find(|(_, slot)| slot.change != Change::None).map(|(key, _)| key)
+        self.slots.iter().find(|(_, slot)| slot.change != KeyChange::None).map(|(key, _)| key)
     }
 }
 

@@ -68,7 +68,7 @@ async fn set_address(client: &Client, new: &MemberAddress) -> Result<Members, Fa
 }
 
 /// Transfers the leadership away from `node`, which leads.
-async fn hand_over(client: &Client, node: NodeId) -> Result<(), Failure> {
+async fn transfer_leadership(client: &Client, node: NodeId) -> Result<(), Failure> {
     say(format_args!("node {node} leads: transferring the leadership first"));
     match client.with_deadline(client.deadline() * PATIENCE).hand_over(None).await {
         // If the outcome of the leadership transfer is unknown, the next steps find out which node leads.
@@ -101,7 +101,7 @@ async fn remove_one(client: &Client, node: NodeId) -> Result<Members, Failure> {
     let mut tries = 1;
     loop {
         if leader(client).await? == Some(node) {
-            hand_over(client, node).await?;
+            transfer_leadership(client, node).await?;
         }
         let removed = client.configure(ConfigurationChange::Remove { node }).await;
         // A leader refuses to remove itself. After such a refusal, perhaps this node leads again, because the
@@ -127,7 +127,7 @@ pub(super) async fn replace(client: &Client, new: &MemberAddress) -> Result<Memb
     let is_voter = votes(&members.configuration, *node);
     // Only another leader can tell whether the node is reached at the address.
     if members.configuration.quorums().replicas() > 1 && leader(client).await? == Some(*node) {
-        hand_over(client, *node).await?;
+        transfer_leadership(client, *node).await?;
     }
     let members = set_address(client, new).await?;
     say(format_args!("node {node} has the address {address}"));

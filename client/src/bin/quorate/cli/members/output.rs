@@ -34,7 +34,7 @@ pub(super) fn members(
     table.load_style(UTF8_FULL_CONDENSED).set_header(["node", "role", "address", "state"]);
     table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
     for member in members.configuration.members() {
-        let state = State::of(member, status).map_or_else(|| "unknown".to_owned(), State::words);
+        let state = MemberState::of(member, status).map_or_else(|| "unknown".to_owned(), MemberState::words);
         table.add_row([member.node.to_string(), role(member).into(), member.address.clone(), state]);
     }
     // The reason is printed first, because the next line would suggest that writes go on.
@@ -83,7 +83,7 @@ fn role(member: &ConfiguredMember) -> &'static str {
 
 /// How a member is doing, as the leader reports it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State<'a> {
+enum MemberState<'a> {
     Leads,
     /// The member stores every new write.
     Up,
@@ -95,7 +95,7 @@ enum State<'a> {
     NotReached,
 }
 
-impl<'a> State<'a> {
+impl<'a> MemberState<'a> {
     /// Returns the state of a member; none if it is unknown.
     fn of(member: &ConfiguredMember, status: Option<&'a Status<'a>>) -> Option<Self> {
         let status = status?;
@@ -139,17 +139,17 @@ impl<'a> State<'a> {
 fn members_json(members: &Members, status: Option<&Status<'_>>) -> Json {
     let quorums = members.configuration.quorums();
     let member = |member: &ConfiguredMember| {
-        let state = State::of(member, status);
+        let state = MemberState::of(member, status);
         let entries_behind = match state {
-            Some(State::Leads | State::Up | State::NotAdmitted) => Some(0),
-            Some(State::Behind(follower)) => Some(follower.entries_behind),
-            Some(State::NotReached) | None => None,
+            Some(MemberState::Leads | MemberState::Up | MemberState::NotAdmitted) => Some(0),
+            Some(MemberState::Behind(follower)) => Some(follower.entries_behind),
+            Some(MemberState::NotReached) | None => None,
         };
         json!({
             "node": member.node.get(),
             "role": role(member),
             "address": member.address,
-            "state": state.map(State::word),
+            "state": state.map(MemberState::word),
             "entries_behind": entries_behind,
         })
     };
