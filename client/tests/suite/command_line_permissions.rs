@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 
 use crate::programs::users::{add, fed, quorate_as, refused};
-use crate::programs::{PATIENCE, Program, cluster, quorate, servers, wait_for};
+use crate::programs::{PATIENCE, Program, cluster, quorate, servers};
 use quorate_client::blocking::Wait;
 use quorate_client::{
     Client, ConfigurationChange, Consistency, ErrorKind, Mutation, NodeId, Range, RangeEnd,

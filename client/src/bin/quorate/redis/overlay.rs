@@ -177,8 +177,9 @@ impl<'a> Overlay<'a> {
             self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
         });
         // A read finds no key that is due, but a command may have written one.
-        if let Slot { item: Some(Item { expiry: Expiry::At(deadline), .. }), change: KeyChange::Value, .. } =
-            self.slots[at]
+        if let Slot {
+            item: Some(Item { expiry: Expiry::At(deadline), .. }), change: KeyChange::Value, ..
+        } = self.slots[at]
             && deadline < self.now()
         {
             self.slots[at].item = None;
