@@ -157,7 +157,6 @@ impl<'a> Steps<'a> {
     fn as_mutations(&self) -> Option<Write<'_>> {
         match self {
             Self::One(step) => step.mutation().map(Write::One),
-            Self::OfShard(_) => None,
             _ => self.all().iter().map(Step::mutation).collect::<Option<_>>().map(Write::Batch),
         }
     }
@@ -215,17 +214,16 @@ impl Outgoing for WriteTry<'_> {
     #[inline]
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
         let options = self.options;
-        match self.steps.as_mutations() {
-            Some(write) => Operation::Write { options, write }.encode(id, deadline_ms, out),
-            None => {
-                let write = self.steps.as_steps();
-                let operation = match self.steps {
-                    Steps::OfShard(_) => extension::Operation::WriteSlots { options, write },
-                    _ => extension::Operation::Write { options, write },
-                };
-                encode_extension(operation, id, deadline_ms, out);
-            }
-        }
+        // Steps are sent only if needed, because the first ones in a log rule out a downgrade.
+        let operation = match (self.steps, self.steps.as_mutations()) {
+            (Steps::OfShard(_), write) => extension::Operation::WriteSlots {
+                options,
+                write: write.map_or_else(|| self.steps.as_steps(), Into::into),
+            },
+            (_, Some(write)) => return Operation::Write { options, write }.encode(id, deadline_ms, out),
+            (_, None) => extension::Operation::Write { options, write: self.steps.as_steps() },
+        };
+        encode_extension(operation, id, deadline_ms, out);
     }
 
     fn name(&self) -> &'static str {

@@ -32,6 +32,16 @@ fn an_import_of_many_lines_writes_each_and_the_later_of_two_with_one_key() {
 }
 
 #[test]
+fn an_import_of_plain_keys_keeps_the_format_that_old_releases_read() {
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let identity = || std::fs::read(cluster.directory().join("node-1/identity")).unwrap();
+    let (server, before) = (crate::programs::servers(&cluster), identity());
+    quorate_fed(&server, &["import"], "a\t1\nb\t2\n").success();
+    quorate(&server, &["get", "b"]).success();
+    assert_eq!(identity(), before);
+}
+
+#[test]
 fn a_line_that_comes_alone_is_written_at_once() {
     let server = store();
     let mut import = start(&server, &["import"]);
