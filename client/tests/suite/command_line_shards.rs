@@ -185,7 +185,7 @@ fn users_hold_in_all_shards_and_a_missed_shard_is_named() {
     let newest = &missed(&["users", "new-token", "root"]);
     waits(newest, &first, "users new-token root --drop-old", 4, &["the old token stays valid"]);
     shards[1].restart(node(1)).unwrap();
-    assert!(refused(root, &first, &["shards", "move", "0", "--to", "2"]).contains("other users"));
+    assert!(refused(root, &first, &["shards", "move", "0", "--to", "2"]).contains("different users"));
     waits(newest, &first, "shards", 4, &["refuses", "if its users differ"]);
     assert!(quorate_as(root, &second, &["shards", "repair"]).printed().contains("copied to shard 2"));
     refused(app, &second, &["set", "a", "2"]);

@@ -348,3 +348,16 @@ fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
         assert!(errors.iter().all(is_said));
     }
 }
+
+#[test]
+fn the_cause_of_a_failed_attempt_is_not_hidden_by_the_next_one() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let builder = Client::builder().servers([listener.local_addr().unwrap().to_string()]);
+    let client =
+        builder.deadline(Duration::from_secs(2)).connect_timeout(Duration::from_secs(60)).connect().unwrap();
+    let call = std::thread::spawn(move || block_on(client.get("a")).unwrap_err());
+    let (mut first, _) = listener.accept().unwrap();
+    std::io::Write::write_all(&mut first, b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+    let error = call.join().unwrap();
+    assert!(error.to_string().contains("another program"), "{error}");
+}

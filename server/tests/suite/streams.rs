@@ -111,8 +111,9 @@ fn a_watcher_that_does_not_read_is_cut_off_and_takes_no_memory() {
     let mut raw = Raw::client(address);
     raw.send(&request(7, watch(None)));
     page(&mut raw, 7).unwrap();
-    let value = vec![b'v'; 100 << 10];
-    const WRITES: usize = 600; // More than all buffers on the way hold together.
+    // The writes are few and large, because the server closes a connection that takes nothing for ten seconds.
+    let value = vec![b'v'; 480 << 10];
+    const WRITES: usize = 100; // More than all buffers on the way hold together.
     for _ in 0..WRITES {
         // These writes also fill the history of changes up to its limit, so it cannot grow later, when the
         // test measures memory.

@@ -71,12 +71,19 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
     let mut deadlines = Deadlines::new(link.clone());
     let mut backoff = Backoff::new(link.settings.pause_max);
     let mut name = ServerName::new(link.address.clone());
+    // What the server has answered to the last attempt says more than that it has not answered this one yet.
+    let mut has_answered = false;
     for attempt in 0.. {
         if !deadlines.wait_for_call().await {
             return;
         }
+        let accepted = || {
+            if !has_answered {
+                link.accepted()
+            }
+        };
         let connected = async {
-            let mut connected = connect(&mut name, &link.settings, attempt, || link.accepted()).await?;
+            let mut connected = connect(&mut name, &link.settings, attempt, accepted).await?;
             if listener.has_choice(&connected.welcome) {
                 check_serves(&mut connected, &link.settings).await?;
             }
@@ -88,6 +95,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
             Some(Ok(connected)) => {
                 trace::connected(&link.address, connected.welcome.node);
                 backoff.reset();
+                has_answered = false;
                 let mut connection = Connection::new(&link, connected);
                 let (ended, reason) = poll_fn(|cx| {
                     let iterated = connection.iterate(cx, &mut deadlines);
@@ -113,6 +121,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                     listener.turned_away();
                 }
                 listener.lost(permanent_error(&link, &error));
+                has_answered = !matches!(error, ConnectError::Io(_));
                 link.failed(&error, backoff.next_pause());
             }
         }
