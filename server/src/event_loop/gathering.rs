@@ -14,7 +14,7 @@
 //! Even then, a sync for a few of many unanswered writes (a *crowd*) is a waste, as it costs each replica CPU time and
 //! a disk operation. So with a fast disk, the leader always waits briefly for nearly half of a crowd.
 //!
-//! The node does not know that entries are held back. To the node, the disk and the network only seem a little slower.
+//! Only the node's metrics know that entries are held back. To the rest, the disk and the network seem slower.
 
 use std::time::Duration;
 use std::vec::Drain;
@@ -62,7 +62,7 @@ pub(super) struct Gathering {
     held: Vec<LogCommand>,
     held_bytes: usize,
     wait: Option<Wait>,
-
+    held_since: Option<Time>,
     /// The last entry that was passed on to the log thread, and when.
     released: (Index, Time),
     /// When the disk became idle; `None` while the entries that were passed on are not stored.
@@ -165,6 +165,15 @@ impl Gathering {
             }
         }
         Some(self.held.drain(..))
+    }
+
+    /// If this iteration has passed on entries that were held back, returns since when they were.
+    pub(super) fn end_iteration(&mut self, now: Time) -> Option<Time> {
+        if self.is_holding() {
+            self.held_since.get_or_insert(now);
+            return None;
+        }
+        self.held_since.take()
     }
 
     /// The time at which the caller must begin an iteration, to end the wait. Each time is returned once.

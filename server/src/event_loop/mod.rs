@@ -176,6 +176,9 @@ impl EventLoop {
         effects.gathering.begin_iteration(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
+        if let Some(since) = effects.gathering.end_iteration(now) {
+            self.node.borrow_mut().note_held_back(since, now);
+        }
         if let Some(at) = effects.gathering.take_alarm() {
             self.reactor.wake_after(at.saturating_sub(self.now()), self.inbox.clone().into());
         }

@@ -187,6 +187,11 @@ impl Node {
         self.phase.running()?.backlog(after)
     }
 
+    /// Tells the metrics that the event loop has held back all entries from `since` until now.
+    pub(crate) fn note_held_back(&mut self, since: Time, now: Time) {
+        self.base.metrics.lag.held_back(since, now);
+    }
+
     /// Whether another iteration of the event loop should follow even if no event comes: committed entries are not
     /// applied yet, or reads are not answered yet.
     pub fn has_more_to_do(&self) -> bool {

@@ -32,6 +32,13 @@ impl Times {
         self.runs.push_back((first, now));
     }
 
+    /// Replaces all times from `since` on with `now`.
+    pub(super) fn postpone(&mut self, since: Time, now: Time) {
+        if let Some(&(first, _)) = self.runs.iter().rev().take_while(|(_, time)| *time >= since).last() {
+            self.push(first, now);
+        }
+    }
+
     /// Returns the time of an entry, and the last entry that has the same time. An entry before the first run
     /// gets the time of the first run. `None` if no time is stored.
     pub(super) fn of(&self, index: Index) -> Option<(Time, Index)> {

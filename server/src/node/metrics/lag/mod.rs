@@ -6,8 +6,8 @@
 //! └───────────────────────────────────── lag ──────────────────────────────────────┘
 //! ```
 //!
-//! - Queue: from the append until the leader last sent the entry to this follower. The entry waits for room
-//!   in the follower's window, for a connection, or for a read of the log.
+//! - Queue: from the append until the leader last sent the entry to this follower. The entry waits for its batch,
+//!   for room in the follower's window, for a connection, or for a read of the log.
 //! - Disk: from the arrival of the entry at the follower until the entry is durable there, including the wait
 //!   for the disk. The follower reports this time in its acknowledgement.
 //! - Sync: the part of the disk time that the write and the sync took.
@@ -127,6 +127,11 @@ impl Lag {
         if let Some(follower) = self.followers.get_mut(&node) {
             follower.sent.push(first, now);
         }
+    }
+
+    /// Records that the entries that count as sent from `since` on were held back until now.
+    pub(crate) fn held_back(&mut self, since: Time, now: Time) {
+        self.followers.values_mut().for_each(|follower| follower.sent.postpone(since, now));
     }
 
     /// Records a follower's acknowledgement. The caller has checked the indexes in it.

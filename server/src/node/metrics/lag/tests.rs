@@ -58,6 +58,19 @@ fn every_entry_counts_once_in_every_stage_and_the_stages_add_up() {
 }
 
 #[test]
+fn the_wait_for_a_batch_counts_as_queue_and_not_as_network() {
+    let mut lag = lag();
+    for (index, at) in [(11, 0), (12, 10), (13, 40)] {
+        lag.append_and_send(index, index, us(at));
+    }
+    lag.held_back(us(10), us(100));
+    lag.acknowledged(node(2), &durable(11, 90, 60), us(110));
+    lag.acknowledged(node(2), &durable(13, 60, 60), us(180));
+    assert_eq!(values(&lag.of(2).queue), [(0, 1), (60, 1), (90, 1)]);
+    assert_eq!(values(&lag.of(2).network), [(20, 3)]);
+}
+
+#[test]
 fn the_means_of_queue_network_and_disk_add_up_to_the_mean_of_the_lag() {
     let mut lag = lag();
     let mut index = 10;
