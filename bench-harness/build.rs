@@ -1,5 +1,5 @@
-//! Tells the harness what it is built from: the commit, whether tracked files differ from it, and the
-//! compiler.
+//! Tells the harness what it is built from: the commit, whether tracked files differ from it, the
+//! compiler and the profile.
 //!
 //! Without git, or outside a checkout of this repository, the commit is "unknown" and the build continues.
 //! Cargo runs this script again only when HEAD, a manifest or a crate's source changes. So a change to
@@ -25,6 +25,15 @@ fn main() {
     tell("QUORATE_COMMIT", commit.as_deref());
     tell("QUORATE_DIRTY", dirty.map(|dirty| if dirty { "true" } else { "false" }));
     tell("QUORATE_RUSTC", compiler().as_deref());
+    tell("HARNESS_PROFILE", profile().as_deref());
+    tell("HARNESS_OPT_LEVEL", env::var("OPT_LEVEL").ok().as_deref());
+}
+
+/// The name of the profile's directory. Cargo's variable `PROFILE` has only the profile that it inherits from.
+fn profile() -> Option<String> {
+    let out = PathBuf::from(env::var_os("OUT_DIR")?);
+    let build = out.ancestors().find(|directory| directory.ends_with("build"))?;
+    Some(build.parent()?.file_name()?.to_str()?.to_owned())
 }
 
 fn tell(name: &str, value: Option<&str>) {

@@ -9,7 +9,7 @@
 //!
 //! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
 
-use quorate_protocol::{Durability, Quorums};
+use quorate_protocol::Durability;
 use serde::Serialize;
 
 use super::names::settings_of;
@@ -17,10 +17,10 @@ use super::question::Question;
 use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
-use crate::model::figures::{LAG_P99, WRITE_P99, WRITES_PER_S};
-use crate::model::goal::LatencyGoal;
-use crate::model::plan::{Arrivals, Case, System, durability_text};
-use crate::model::report::{FaultEffect, Report, Run};
+use crate::model::figures::{Better, LAG_P99, Limit, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::plan::{Arrivals, Case, Plan, System, durability_text};
+use crate::model::report::Report;
+use crate::model::slo::Slo;
 use crate::model::statistics::median;
 use crate::model::units::rounded;
 
@@ -54,11 +54,11 @@ pub(crate) struct AnswerRow {
     /// 99th percentile of the lag of the slowest follower, in microseconds.
     pub(crate) lag_p99_us: Option<f64>,
     /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
-    /// time until its end counts. None if the leader never failed.
+    /// time until its end counts. Kills come before pauses. None if the leader never failed.
     pub(crate) writes_stopped_s: Option<f64>,
-    /// Whether the leader was paused. A silent leader stops writes far longer than one whose connections close.
+    /// How long writes stopped after the leader was killed, and after it fell silent.
     #[serde(skip)]
-    pub(crate) leader_was_paused: bool,
+    pub(crate) stops: [Option<Stop>; 2],
     /// Whether writes went on before the end of each run in which the leader failed. None if it never failed.
     pub(crate) writes_went_on: Option<bool>,
     /// Number of nodes whose failure does not stop writes, whichever nodes they are.
@@ -78,16 +78,26 @@ pub(crate) struct AnswerRow {
     pub(crate) sustained: Option<bool>,
     /// Whether this quorum sustains the load and meets the plan's latency goal. None without a goal.
     pub(crate) keeps_goal: Option<bool>,
+    /// The same, apart from limits on what a fault does.
+    #[serde(skip)]
+    pub(crate) keeps_goal_without_faults: Option<bool>,
     /// Whether this is the quorum to take in its section.
     pub(crate) recommended: bool,
     /// The node that led.
     pub(crate) leader: Option<u8>,
-    /// The node whose copy completes the quorum.
+    /// The node whose copy completes the quorum, if that is clearly one.
     pub(crate) waits_for_node: Option<u8>,
     /// The longest stage in the lag of the node whose copy completes the quorum.
     pub(crate) waits_for_stage: Option<Stage>,
     /// Number of voting members that were down, but not by a fault of the harness.
     pub(crate) nodes_down: u8,
+    /// Seconds without an acknowledged write after the leader fell silent. None if it never did.
+    pub(crate) silent_leader_s: Option<f64>,
+    /// What the median write takes at most once the fastest follower is gone. None if writes then stop, or if the next
+    /// quorum was not measured.
+    pub(crate) degraded_p50_us: Option<f64>,
+    /// Whether the goal is still met then.
+    pub(crate) degraded_keeps_goal: Option<bool>,
 }
 
 impl AnswerRow {
@@ -96,21 +106,16 @@ impl AnswerRow {
         let run = row.filter(|row| row.case.faults.is_empty()).map(Row::typical);
         let wait = run.and_then(|run| Wait::at(quorum, run));
         let followers = run.iter().flat_map(|run| &run.followers);
-        // The remaining nodes must be enough to hold a write and to elect a leader. No node replaces a configured one.
-        let node_losses = match (Quorums::new(settings.replicas, quorum), settings.leadership.leader) {
-            (Ok(quorums), None) => quorums.replicas() - quorum.max(quorums.election_quorum()),
-            _ => 0,
-        };
         Self {
             replicas: settings.replicas,
             quorum,
             durability: settings.durability,
             section,
             lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
-            node_losses,
+            node_losses: settings.node_losses(quorum),
             disk_losses: quorum.saturating_sub(1),
             leader: run.and_then(|run| Some(run.leader().filter(|_| settings.shards.is_none())?.node)),
-            waits_for_node: wait.map(|wait| wait.node),
+            waits_for_node: wait.filter(|wait| wait.is_clear).map(|wait| wait.node),
             waits_for_stage: wait.and_then(|wait| wait.stage),
             nodes_down: followers.filter(|follower| follower.down && !follower.learner).count() as u8,
             writes_per_second: None,
@@ -118,7 +123,10 @@ impl AnswerRow {
             p99_us: None,
             highest_per_second: None,
             writes_stopped_s: None,
-            leader_was_paused: false,
+            stops: [None; 2],
+            silent_leader_s: None,
+            degraded_p50_us: None,
+            degraded_keeps_goal: None,
             writes_went_on: None,
             until_back: None,
             adds_us: None,
@@ -126,6 +134,7 @@ impl AnswerRow {
             adds_high_us: None,
             sustained: None,
             keeps_goal: None,
+            keeps_goal_without_faults: None,
             recommended: false,
         }
     }
@@ -160,8 +169,8 @@ pub(crate) struct Line<'a> {
     /// What tells this case from the others of its group.
     pub(crate) name: String,
     pub(crate) row: Row<'a>,
-    /// The answer for its quorum. None for other systems.
-    pub(crate) answer: Option<AnswerRow>,
+    /// The maximum throughput of its quorum, in each repeat. Empty if that was not measured.
+    pub(crate) highest_rates: Vec<f64>,
 }
 
 /// Returns the summary table. Cases that only measure the highest rate or a failover of another case have no
@@ -182,7 +191,9 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
         }
         let line = Line {
             name: String::new(),
-            answer: found.map(|(its, usual)| its.answer(usual, report.plan.slo)),
+            highest_rates: found
+                .and_then(|(its, usual)| Some(WRITES_PER_S.of_runs(&its.highest(usual)?.runs)))
+                .unwrap_or_default(),
             row,
         };
         match groups.iter_mut().find(|group| group[0].row.case.is_compared_with(line.row.case)) {
@@ -223,15 +234,22 @@ pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
     let Some(usual) = usual(report, &quorums) else { return Vec::new() };
     let mut rows: Vec<_> = match Question::of(report) {
         Question::Receipts => {
-            cases(report).iter().flat_map(|row| receipts::answers(row, report.plan.slo)).collect()
+            cases(report).iter().flat_map(|row| receipts::answers(row, report.plan.slo.as_ref())).collect()
         }
-        _ => quorums.iter().map(|quorum| quorum.answer(usual, report.plan.slo)).collect(),
+        _ => quorums.iter().map(|quorum| quorum.answer(usual, &report.plan)).collect(),
     };
     for section in
         rows.chunk_by_mut(|one, next| one.section == next.section).filter(|section| section.len() > 1)
     {
         if let Some(best) = section.iter_mut().filter(|row| row.fits()).max_by_key(|row| row.merit()) {
             best.recommended = true;
+        }
+        for at in 0..section.len() {
+            // Without its fastest follower, a write waits for the copy that the next quorum waits for now.
+            let like = if section[at].quorum == 1 { 1 } else { section[at].quorum + 1 };
+            let like = section.iter().find(|row| row.quorum == like && row.replicas > 1);
+            (section[at].degraded_p50_us, section[at].degraded_keeps_goal) =
+                like.map_or((None, None), |row| (row.p50_us, row.keeps_goal_without_faults));
         }
     }
     rows
@@ -308,39 +326,61 @@ impl<'a> Quorum<'a> {
         self.rows.iter().find(|row| is_same_load(row.case, usual))
     }
 
-    fn answer(&self, usual: &Case, goal: Option<LatencyGoal>) -> AnswerRow {
+    fn answer(&self, usual: &Case, plan: &Plan) -> AnswerRow {
         let (quorum, row) = (self.settings.quorum, self.with_usual_load(usual));
         let base = AnswerRow::new(&self.settings, quorum, self.section.clone(), row);
         let healthy = row.filter(|row| row.case.faults.is_empty());
         let sustained =
             healthy.map(|row| row.runs.iter().all(|run| run.keeps_up() && waits::keep_up(quorum, run)));
-        let goal_us =
-            goal.and_then(|goal| row?.median(|run| Some(run.latency_of_due(&run.writes, goal.percentile))));
-        let stops: Vec<_> = self
-            .rows
-            .iter()
-            .flat_map(|row| &row.runs)
-            .flat_map(|run| stops_after_leader_failures(run))
-            .collect();
+        let goal = plan.slo.as_ref().filter(|_| row.is_some());
+        let keeps = |goal: &Slo| sustained != Some(false) && goal.is_met(|limit| self.worst(limit, plan));
+        let stops @ [killed, paused] = [false, true].map(|is_pause| self.stop(is_pause));
+        let stop = killed.or(paused);
         let figure = |figure| row?.figure(figure).map(rounded);
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
         AnswerRow {
             writes_per_second: figure(&WRITES_PER_S),
-            p50_us: row.and_then(Row::write_median_us).map(rounded),
+            p50_us: figure(&WRITE_P50),
             p99_us: figure(&WRITE_P99),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
-
-            leader_was_paused: stops.iter().any(|stop| stop.is_pause),
-            writes_stopped_s: median(&stops.iter().map(|stop| stop.seconds).collect::<Vec<_>>()).map(rounded),
-            writes_went_on: (!stops.is_empty()).then(|| stops.iter().all(|stop| stop.has_ended)),
-            until_back: (!stops.is_empty()).then_some(base.node_losses == 0),
+            stops,
+            writes_stopped_s: stop.map(|stop| stop.seconds),
+            writes_went_on: stop.map(|stop| stop.has_ended),
+            until_back: stop.map(|_| base.node_losses == 0),
+            silent_leader_s: paused.map(|stop| stop.seconds),
             adds_us: added.map(|added| added.amount),
             adds_low_us: added.map(|added| added.low),
             adds_high_us: added.map(|added| added.high),
             sustained,
-            keeps_goal: goal.zip(goal_us).map(|(goal, us)| sustained != Some(false) && goal.is_met(us)),
+            keeps_goal: goal.map(keeps),
+            keeps_goal_without_faults: goal.map(|goal| {
+                keeps(&Slo(goal.0.iter().filter(|limit| !limit.is_of_faults()).cloned().collect()))
+            }),
             ..base
         }
+    }
+
+    /// The worst value among the cases that a limit judges. A quorum that cannot replace its leader has no bound on what
+    /// a fault does.
+    fn worst(&self, limit: &Limit, plan: &Plan) -> Option<f64> {
+        let rows = self.rows.iter().filter(|row| limit.applies_to(row.case, plan));
+        let worse = if limit.figure.better() == Better::Lower { f64::max } else { f64::min };
+        let is_bounded = !limit.is_of_faults() || self.settings.node_losses(self.settings.quorum) > 0;
+        rows.filter_map(|row| row.judged(limit)).reduce(worse).filter(|_| is_bounded)
+    }
+
+    /// How long writes stopped when the leader was paused, or else when it failed in another way.
+    fn stop(&self, is_pause: bool) -> Option<Stop> {
+        let (mut seconds, mut has_ended) = (Vec::new(), true);
+        for run in self.rows.iter().flat_map(|row| &row.runs) {
+            for effect in
+                run.effects.iter().filter(|its| its.hit_leader && its.what.starts_with("pause") == is_pause)
+            {
+                seconds.push(effect.without_writes_s.unwrap_or(run.duration_s - effect.t_s));
+                has_ended &= effect.without_writes_s.is_some();
+            }
+        }
+        Some(Stop { seconds: rounded(median(&seconds)?), has_ended })
     }
 
     /// The case without faults that has the highest rate of acknowledged writes. None if no load was high
@@ -360,23 +400,12 @@ impl<'a> Quorum<'a> {
     }
 }
 
-/// A time without acknowledged writes after the leader failed.
-struct Stop {
-    seconds: f64,
-    /// False if the run ended before writes went on.
-    has_ended: bool,
-    is_pause: bool,
-}
-
-/// Returns how long writes stopped after each failure of the leader in a run.
-fn stops_after_leader_failures(run: &Run) -> Vec<Stop> {
-    let failures = run.effects.iter().filter(|effect| effect.hit_leader);
-    let stop = |effect: &FaultEffect| Stop {
-        seconds: effect.without_writes_s.unwrap_or(run.duration_s - effect.t_s),
-        has_ended: effect.without_writes_s.is_some(),
-        is_pause: effect.what.starts_with("pause"),
-    };
-    failures.map(stop).collect()
+/// The median time without acknowledged writes after the leader failed.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(crate) struct Stop {
+    pub(crate) seconds: f64,
+    /// False if a run ended before writes went on.
+    pub(crate) has_ended: bool,
 }
 
 #[cfg(test)]
@@ -384,6 +413,7 @@ mod tests {
     use super::*;
     use crate::model::plan::PeerKind;
     use crate::model::plan::System;
+    use crate::model::report::Run;
     use crate::model::report::sample::{large, report, run, run_with_a_kill, whole};
 
     /// A report with these runs, each of a case of its own.
@@ -492,7 +522,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (24, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (27, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

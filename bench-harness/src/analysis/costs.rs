@@ -1,22 +1,26 @@
 //! What a case costs, compared with its baseline: the difference between measurements that were made side by
 //! side.
 //!
-//! For the latency, a pair consists of the slices that the two cases had in one round, or without slices of their
-//! runs in one repeat. For the rate, continuous runs come first.
+//! For the latency, a pair consists of the slices that the two cases had in one round, or else of their runs in
+//! one repeat. Each slice begins with an empty queue, so near capacity slices are too quick. They count only if they
+//! agree with the continuous runs. For the rate, continuous runs come first.
 
 use serde::Serialize;
 
-use super::rows::{Row, rows};
-use crate::model::failure::Failure;
+use super::pairs::by_repeat;
+use super::rows::Row;
 use crate::model::plan::Plan;
-use crate::model::report::{Percentile, Report, Run, Slice};
+use crate::model::report::{Percentile, Run, Slice};
 use crate::model::statistics::{Estimate, median};
-use crate::model::units::{percent, rounded};
+use crate::model::units::rounded;
 
 /// Two clusters can differ by chance for as long as they run, for example in where their files lie. Slices
 /// cannot tell that from a real difference, but new clusters can. So from this many repeats on, each repeat
 /// counts as one pair, unless both cases ran on the same cluster.
 pub(crate) const REPEATS_MIN: usize = 5;
+
+/// The machine's drift may move the median of a continuous run by this share.
+const DRIFT_SHARE: f64 = 0.25;
 
 /// The differences between a case and its baseline.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -45,9 +49,7 @@ pub(crate) struct Difference {
 impl Cost {
     /// Estimates how `row` differs from `baseline`. None if there are too few pairs of measurements.
     pub(super) fn of<'a>(row: &Row<'a>, baseline: &Row<'a>, plan: &Plan) -> Option<Self> {
-        let of_repeat =
-            |run: &&'a Run| Some([*run, *baseline.runs.iter().find(|its| its.repeat == run.repeat)?]);
-        let repeats: Vec<_> = row.runs.iter().filter_map(of_repeat).collect();
+        let repeats = by_repeat(&row.runs, &baseline.runs);
         let by_repeat = repeats.len() >= REPEATS_MIN && !row.case.shares_cluster_with(baseline.case);
         let alpha = plan.alpha(&plan.cases[row.case_number]);
         let difference = |parts: fn(&Run) -> Vec<Slice>, figure: fn(&Slice) -> Option<f64>| {
@@ -63,10 +65,17 @@ impl Cost {
             let (pairs, base) = (differences.len(), rounded(median(&bases).filter(|base| *base > 0.0)?));
             Some(Difference { added: Estimate::of(differences, alpha)?.map(rounded), base, pairs })
         };
+        let [its_us, base_us] = [row, baseline].map(|row| row.median(|run| Some(run.calls().latency_us.p50)));
+        let (continuous_us, drift_us) = (its_us? - base_us?, DRIFT_SHARE * its_us?.max(base_us?));
+        let agrees = |Difference { added, .. }: &Difference| {
+            (continuous_us - added.amount).abs() <= drift_us.max(added.high - added.amount)
+        };
         Some(Self {
             case_number: row.case_number,
             baseline: baseline.case_number,
-            p50_us: difference(slices, |slice| slice.p50_us)?,
+            p50_us: difference(slices, |slice| slice.p50_us)
+                .filter(agrees)
+                .or_else(|| difference(as_one_slice, |slice| slice.p50_us))?,
             per_second: [as_one_slice, slices]
                 .into_iter()
                 .find_map(|parts| difference(parts, |slice| Some(slice.per_second)))?,
@@ -81,23 +90,8 @@ impl Difference {
     }
 }
 
-/// Fails if any case is slower than its baseline, by more than chance explains and by more than `tolerance`.
-pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
-    for cost in rows(report).iter().filter_map(|row| row.cost) {
-        let (latency, rate) = (cost.p50_us.relative(), cost.per_second.relative());
-        let losses =
-            [("the median rose", latency.amount, latency.low), ("calls/s fell", -rate.amount, -rate.high)];
-        if let Some((what, loss, _)) =
-            losses.iter().find(|(_, loss, least)| *least > 0.0 && *loss > tolerance)
-        {
-            return Err(Failure::Worse(format!("this build is slower: {what} by {} %", percent(*loss))));
-        }
-    }
-    Ok(())
-}
-
 /// The slices of a run, or the whole run if it has none.
-pub(super) fn slices(run: &Run) -> Vec<Slice> {
+fn slices(run: &Run) -> Vec<Slice> {
     if run.slices.is_empty() { as_one_slice(run) } else { run.slices.clone() }
 }
 
@@ -110,6 +104,8 @@ fn as_one_slice(run: &Run) -> Vec<Slice> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::analysis::rows::rows;
+    use crate::model::report::Report;
     use crate::model::report::sample::{in_slices, whole};
 
     fn added(report: &Report) -> Vec<Option<Difference>> {
@@ -126,10 +122,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_loss_that_is_shown_and_exceeds_the_tolerance_fails() {
-        let fails = |later, tolerance| check(&in_slices("", [400.0, later]), tolerance).is_err();
-        assert_eq!([412.0, 400.0, 388.0].map(|later| fails(later, 0.0)), [true, false, false]);
-        assert!(!fails(412.0, 0.05));
+    fn slices_that_contradict_the_continuous_runs_give_no_cost() {
+        let mut report = in_slices("", [24_000.0, 106_000.0]);
+        assert!(added(&report)[1].is_some());
+        report.runs[1].writes.latency_us.p50 = 178_000.0;
+        assert_eq!(added(&report)[1], None);
     }
 
     #[test]

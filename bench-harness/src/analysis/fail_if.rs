@@ -5,8 +5,6 @@
 //! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats. And if
 //! calls never resumed or recovered in one run, the case exceeds every limit on that time.
 //!
-//! Percentiles are those of all calls that were due. One that failed, or was never sent, is infinitely slow.
-//!
 //! A search for the highest rate (--slo) also tries rates that are too high. So only the rate that the search
 //! finds is checked.
 
@@ -14,18 +12,16 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::model::failure::Failure;
-use crate::model::figures::{self, Figure, Unit};
-use crate::model::plan::{Arrivals, Case};
-use crate::model::report::{Follower, Percentile, Report, Run};
-use crate::model::units::{listed, parse_duration};
+use crate::model::figures::Limit;
+use crate::model::plan::{Arrivals, Case, Plan};
+use crate::model::report::Report;
 
 /// A condition under which a measurement counts as failed.
 #[derive(Clone, Debug)]
 pub struct Condition {
-    figure: Named,
+    /// The figure and its limit.
+    pub limit: Limit,
     bound: Bound,
-    /// The limit, in the unit of the figure.
-    limit: f64,
     /// The condition as it was typed.
     text: String,
 }
@@ -37,33 +33,29 @@ enum Bound {
     Below,
 }
 
-const FEW_WRITES: &str = "too few writes were made: choose a longer --duration";
-const FEW_READS: &str = "too few reads were made: choose --reads, or a longer --duration";
-const NO_RUN: &str = "no run of it is complete: measure again";
-
-/// The figures that conditions can limit: the name, the figure, and why a run may not have measured it.
-const NAMED: [Named; 18] = [
-    ("p50", &figures::WRITE_P50, FEW_WRITES),
-    ("p90", &figures::WRITE_P90, FEW_WRITES),
-    ("p99", &figures::WRITE_P99, FEW_WRITES),
-    ("p99.9", &figures::WRITE_P99_9, FEW_WRITES),
-    ("max", &figures::WRITE_MAX, FEW_WRITES),
-    ("read-p50", &figures::READ_P50, FEW_READS),
-    ("read-p99", &figures::READ_P99, FEW_READS),
-    ("lag", &figures::LAG_P99, "nothing was written, or no follower was measured"),
-    ("stopped", &figures::STOPPED, "no fault was injected: choose --scenario leader-kill or a --fault"),
-    ("failover", &figures::FAILOVER, "no leader failed: choose --scenario leader-kill"),
-    ("goodput", &figures::GOODPUT, "no fault lasted 100ms: choose --scenario overload or a --fault"),
-    ("recovery", &figures::RECOVERY, "no fault ended: choose --scenario overload, or a --fault such as heal"),
-    ("writes/s", &figures::WRITES_PER_S, NO_RUN),
-    ("reads/s", &figures::READS_PER_S, FEW_READS),
-    ("refused", &figures::REFUSED, NO_RUN),
-    ("unknown", &figures::UNKNOWN, NO_RUN),
-    ("unsent", &figures::UNSENT, NO_RUN),
-    ("failed", &figures::FAILED, NO_RUN),
-];
-
-type Named = (&'static str, &'static Figure, &'static str);
+/// Fails if the plan cannot measure what a condition limits.
+pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> {
+    for (condition, case) in conditions.iter().flat_map(|its| plan.cases.iter().map(move |case| (its, case)))
+    {
+        let (limit, load) = (&condition.limit, &case.load);
+        let calls = match load.arrivals {
+            Arrivals::Open { per_second, .. } if case.faults.is_empty() => {
+                per_second * load.duration.as_secs_f64()
+            }
+            _ => f64::INFINITY,
+        };
+        if limit.applies_to(case, plan)
+            && !(limit.is_measured_in(case) && calls >= limit.calls_needed(load).round())
+        {
+            return Err(Failure::WrongUse(format!(
+                "--fail-if {condition}: {} cannot be measured, as {}",
+                limit.words[0],
+                limit.why_unmeasured()
+            )));
+        }
+    }
+    Ok(())
+}
 
 /// Checks every case. Fails if a condition is true, or if what it limits was not measured. The error names
 /// the cases.
@@ -72,66 +64,26 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
         return Ok(());
     }
     let mut failures = Vec::new();
-    let cases = cases(report)?;
-    let has_faults = cases.iter().any(|(_, case)| !case.faults.is_empty());
-    for (number, case) in cases {
+    for (number, case) in cases(report)? {
         let name = name(case, &report.plan.cases);
-        for condition in conditions {
-            let (short, figure, missing) = condition.figure;
-            // If the plan has cases with and without faults, these conditions apply only to those with faults.
-            let is_of_faults =
-                [figures::STOPPED, figures::FAILOVER, figures::GOODPUT, figures::RECOVERY].contains(figure);
-            if is_of_faults && has_faults && case.faults.is_empty() {
-                continue;
-            }
-            if figure.percentile().is_some() && case.is_only_for_its_fault() {
-                continue;
-            }
-            // An emulated topology has a separate case at full load. Rates and p99.9 are checked only in that case.
-            let is_slow = !case.place.is_empty() && !case.receipts && case.load.arrivals != Arrivals::Closed;
-            if is_slow && !is_of_faults && (figure.unit == Unit::PerSecond || *figure == figures::WRITE_P99_9)
-            {
-                continue;
-            }
-            let values: Option<Vec<_>> = report.repeats_of(number).map(|run| of_due(figure, run)).collect();
-            let Some(value) = values.and_then(|values| figure.of_repeats(&values)) else {
+        for condition in conditions.iter().filter(|its| its.limit.applies_to(case, &report.plan)) {
+            let limit = &condition.limit;
+            let known =
+                |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
+            let values: Option<Vec<_>> = report.repeats_of(number).map(known).collect();
+            let Some(value) = values.and_then(|values| limit.figure.of_repeats(&values)) else {
                 return Err(Failure::WrongUse(format!(
-                    "--fail-if {condition}: {short} is not known for \"{name}\", as {missing}"
+                    "--fail-if {condition}: {} is not known for \"{name}\", as {}",
+                    limit.words[0],
+                    limit.why_unmeasured()
                 )));
             };
             if condition.is_true(value) {
-                let shown = match figure.percentile().filter(|_| value.is_infinite()) {
-                    None => figure.show(value),
-                    Some(_) if *figure == figures::LAG_P99 => "a follower is down or silent".to_owned(),
-                    Some(_) => "too many calls failed".to_owned(),
-                };
-                failures.push(format!("{condition}: {shown} with {name}"));
+                failures.push(format!("{condition}: {} with {name}", limit.show(value)));
             }
         }
     }
     if failures.is_empty() { Ok(()) } else { Err(Failure::Condition(failures.join("; "))) }
-}
-
-/// The figure of a run, with what has failed or still waits. None if it was not measured, or depends on chance.
-fn of_due(figure: &Figure, run: &Run) -> Option<f64> {
-    let Some(percentile) = figure.percentile() else { return figure.known(run) };
-    if *figure == figures::LAG_P99 {
-        return run.followers.iter().filter_map(lag_p99_us).reduce(f64::max);
-    }
-    let calls = if [figures::READ_P50, figures::READ_P99].contains(figure) {
-        run.reads.as_ref()?
-    } else {
-        &run.writes
-    };
-    let latency_us = run.latency_of_due(calls, percentile);
-    (latency_us.is_infinite() || run.due(calls) >= percentile.values_needed().max(Percentile::BEYOND_MIN))
-        .then_some(latency_us)
-}
-
-/// A follower that is down, or has acknowledged none of its entries, exceeds every limit.
-fn lag_p99_us(follower: &Follower) -> Option<f64> {
-    let is_silent = follower.stages.is_none() && follower.samples.last().is_some_and(|last| last.entries > 0);
-    if follower.down || is_silent { Some(f64::INFINITY) } else { Some(follower.lag_us.as_ref()?.p99) }
 }
 
 /// The cases to check, with their positions in the plan. After a search for the highest rate (--slo), these
@@ -166,22 +118,9 @@ fn name(case: &Case, cases: &[Case]) -> String {
 impl Condition {
     fn is_true(&self, value: f64) -> bool {
         match self.bound {
-            Bound::Above => value > self.limit,
-            Bound::Below => value < self.limit,
+            Bound::Above => value > self.limit.value,
+            Bound::Below => value < self.limit.value,
         }
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        let bound = if text.contains('>') { Bound::Above } else { Bound::Below };
-        let (name, limit) = text.split_once(['>', '<'])?;
-        let figure = NAMED.into_iter().find(|(known, ..)| *known == name.trim())?;
-        let limit = match figure.1.unit {
-            Unit::Seconds => parse_duration(limit).ok()?.as_secs_f64(),
-            Unit::Microseconds => parse_duration(limit).ok()?.as_secs_f64() * 1e6,
-            Unit::PerSecond | Unit::FailedCalls | Unit::Bytes | Unit::Ratio => limit.trim().parse().ok()?,
-        };
-        let is_possible = limit.is_finite() && limit >= 0.0;
-        is_possible.then(|| Self { figure, bound, limit, text: text.to_owned() })
     }
 }
 
@@ -189,14 +128,11 @@ impl FromStr for Condition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Self::parse(text.trim()).ok_or_else(|| {
-            let names = NAMED.map(|(name, ..)| name);
-            format!(
-                "{text:?} is not a condition: write a metric, > or <, and a limit, such as p99>5ms; \
-                 the metrics are {}",
-                listed(&names)
-            )
-        })
+        let bound = if text.contains('>') { Bound::Above } else { Bound::Below };
+        let (name, limit) = text.split_once(['>', '<']).filter(|_| !text.contains('=')).ok_or_else(|| {
+            format!("{text:?} is not a condition: write a metric, > or <, and a limit in quotes, such as 'p99>5ms'")
+        })?;
+        Ok(Self { limit: Limit::parse(name, limit)?, bound, text: text.trim().to_owned() })
     }
 }
 
@@ -209,6 +145,7 @@ impl fmt::Display for Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::figures;
     use crate::model::plan::Spacing;
     use crate::model::report::Run;
     use crate::model::report::{FaultEffect, Goal, sample};
@@ -235,13 +172,16 @@ mod tests {
     }
 
     #[test]
-    fn in_a_place_a_condition_on_the_rate_is_about_the_highest_rate() {
+    fn in_a_topology_rates_are_judged_at_full_load_and_latency_at_the_given_rate() {
         let mut report = sample::whole();
         report.plan.cases.iter_mut().for_each(|case| case.place = "one machine".to_owned());
         report.plan.cases[1].load.arrivals = Arrivals::Open { per_second: 1e3, spacing: Spacing::Poisson };
         report.runs[1].writes.per_second = 1e3;
+        report.runs[0].writes.latency_us.p50 = 2e6;
         let checked = |condition: &str| check(&[condition.parse().unwrap()], &report);
-        checked("writes/s<10000").unwrap();
+        checked("writes/s<10k").unwrap();
+        checked("p50>500ms").unwrap();
+        assert!(matches!(checked("p50>1ms"), Err(Failure::Condition(_))));
         assert!(matches!(checked("writes/s<1000000"), Err(Failure::Condition(_))));
     }
 
@@ -251,12 +191,38 @@ mod tests {
         {
             assert_eq!(text.parse::<Condition>().unwrap().to_string(), text);
         }
-        for text in ["", "p99", "p98>5ms", "p99>=5ms", "p99>5", "writes/s<many", "unknown<-1", "refused>nan"]
-        {
-            let refused = text.parse::<Condition>().unwrap_err();
-            assert!(refused.contains("p99>5ms") && refused.contains("unsent and failed"), "{refused}");
-            assert_eq!(refused.lines().count(), 1, "{refused}");
+        for (text, advice) in [
+            ("p99", "'p99>5ms'"),
+            ("p99>=5ms", "'p99>5ms'"),
+            ("p999>5ms", "unsent and failed"),
+            ("p99>5", "a number and a unit"),
+            ("writes/s<many", "not a number"),
+            ("unknown<-1", "from 0 on"),
+            ("refused>nan", "from 0 on"),
+            ("failed>101%", "not a percentage"),
+        ] {
+            assert!(text.parse::<Condition>().unwrap_err().contains(advice), "{text}");
         }
+    }
+
+    #[test]
+    fn any_percentile_and_the_share_of_failures_can_be_limited() {
+        let fails = |text| checked(&[text], |run| run.writes.refused = 10_000).is_err();
+        assert_eq!(
+            ["failed>2.4%", "failed>2.5%", "unknown>0%", "p97>1h", "p98>1h"].map(fails),
+            [true, false, false, false, true]
+        );
+    }
+
+    #[test]
+    fn what_a_plan_cannot_measure_is_refused_before_the_run() {
+        let mut plan = sample::report().plan;
+        plan.cases[0].load.arrivals = Arrivals::Open { per_second: 100.0, spacing: Spacing::Constant };
+        let passes = |text: &str| check_plan(&[text.parse().unwrap()], &plan).is_ok();
+        assert_eq!(
+            ["p99>1s", "p99.5>1s", "read-p50>1s", "failover>1s"].map(passes),
+            [true, false, false, false]
+        );
     }
 
     #[test]

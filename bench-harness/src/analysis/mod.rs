@@ -2,12 +2,14 @@
 //! would do.
 
 pub(crate) mod answer;
+pub(crate) mod builds;
 pub mod compare;
 pub(crate) mod costs;
 pub mod fail_if;
 pub mod merge;
 pub(crate) mod models;
 pub(crate) mod names;
+pub(crate) mod pairs;
 pub(crate) mod predict;
 pub(crate) mod question;
 pub(crate) mod receipts;

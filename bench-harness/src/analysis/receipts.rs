@@ -3,12 +3,14 @@
 use super::answer::AnswerRow;
 use super::rows::Row;
 use super::waits;
-use crate::model::goal::LatencyGoal;
+use crate::model::figures::Limit;
 use crate::model::report::{Distribution, Percentile, Run};
+use crate::model::slo::Slo;
+use crate::model::statistics::median;
 use crate::model::units::rounded;
 
 /// The answer for each n.
-pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow> {
+pub(crate) fn answers(row: &Row<'_>, goal: Option<&Slo>) -> Vec<AnswerRow> {
     let answer = |quorum| {
         let known =
             |quorum, percentile| known_us(row, quorum, percentile).filter(|us| us.is_finite()).map(rounded);
@@ -19,7 +21,11 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
                 && latency_us(run, quorum, Percentile::P99).is_finite()
         };
         let sustained = row.runs.iter().all(is_sustained);
-        let goal_us = goal.and_then(|goal| row.median(|run| Some(latency_us(run, quorum, goal.percentile))));
+        let measured = |limit: &Limit| match limit.figure.write_percentile() {
+            Some(percentile) => row.median(|run| Some(latency_us(run, quorum, percentile))),
+            None => row.judged(limit),
+        };
+        let keeps_goal = goal.filter(|_| shows(row, quorum)).map(|goal| sustained && goal.is_met(measured));
         AnswerRow {
             writes_per_second: row
                 .median(|run| Some(run.writes.per_second))
@@ -30,10 +36,8 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<LatencyGoal>) -> Vec<AnswerRow
                 .zip(known(quorum - 1, Percentile::P50))
                 .map(|(its, before)| rounded(its - before)),
             sustained: shows(row, quorum).then_some(sustained),
-            keeps_goal: goal
-                .zip(goal_us)
-                .filter(|_| shows(row, quorum))
-                .map(|(goal, us)| sustained && goal.is_met(us)),
+            keeps_goal,
+            keeps_goal_without_faults: keeps_goal,
             ..AnswerRow::new(row.case, quorum, row.case.place.clone(), Some(row))
         }
     };
@@ -48,7 +52,12 @@ pub(crate) fn shows(row: &Row<'_>, quorum: u8) -> bool {
 
 /// The time to this number of copies. None if there were too few writes for the percentile.
 pub(crate) fn known_us(row: &Row<'_>, copies: u8, percentile: Percentile) -> Option<f64> {
-    row.median(|run| {
+    median(&of_runs_us(row, copies, percentile))
+}
+
+/// The time to this number of copies, in each run that has enough writes for the percentile.
+pub(crate) fn of_runs_us(row: &Row<'_>, copies: u8, percentile: Percentile) -> Vec<f64> {
+    row.values(|run| {
         (shows(row, copies) && run.due(&run.writes) >= percentile.values_needed())
             .then(|| latency_us(run, copies, percentile))
     })

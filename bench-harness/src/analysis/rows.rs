@@ -5,7 +5,7 @@
 
 use super::costs::Cost;
 use super::names::settings_and_loads;
-use crate::model::figures::{Figure, WRITE_P50};
+use crate::model::figures::{Figure, Limit};
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::median;
@@ -115,25 +115,26 @@ impl<'a> Row<'a> {
 
     /// Returns the median of a value over the runs that have it.
     pub(crate) fn median(&self, figure: impl Fn(&Run) -> Option<f64>) -> Option<f64> {
-        median(&self.runs.iter().filter_map(|run| figure(run)).collect::<Vec<_>>())
+        median(&self.values(figure))
+    }
+
+    /// Returns a value of each run that has it.
+    pub(crate) fn values(&self, figure: impl Fn(&Run) -> Option<f64>) -> Vec<f64> {
+        self.runs.iter().filter_map(|run| figure(run)).collect()
+    }
+
+    /// Returns the value that a limit judges.
+    pub(crate) fn judged(&self, limit: &Limit) -> Option<f64> {
+        limit.figure.of_repeats(&self.values(|run| limit.measured(run)))
     }
 
     /// Returns a figure over all runs in which it is known. A maximum is the greatest of any run.
     pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
-        let values: Vec<_> = self.runs.iter().filter_map(|run| figure.known(run)).collect();
+        let values = self.values(|run| figure.known(run));
         match figure.percentile() {
             Some(Percentile::Max) => values.into_iter().reduce(f64::max),
             _ => figure.of_repeats(&values),
         }
-    }
-
-    /// The median latency of writes, to be read beside that of other cases. At a given rate it is that of the slices,
-    /// as the machine drifts between two continuous runs by more than cases may differ.
-    pub(crate) fn write_median_us(&self) -> Option<f64> {
-        let slices = self.runs.iter().flat_map(|run| &run.slices).filter_map(|slice| slice.p50_us);
-        let continuous = self.figure(&WRITE_P50)?;
-        let are_all_sliced = !self.is_closed() && self.runs.iter().all(|run| !run.slices.is_empty());
-        median(&slices.collect::<Vec<_>>()).filter(|_| are_all_sliced).or(Some(continuous))
     }
 
     /// Returns a figure with its unit.

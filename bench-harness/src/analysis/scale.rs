@@ -53,9 +53,14 @@ impl Line<'_> {
 
     /// The median ratio of the rates in the two runs of a repeat.
     pub(crate) fn ratio(&self) -> Option<f64> {
+        median(&self.ratios())
+    }
+
+    /// The ratio of the rates in the two runs of each repeat.
+    pub(crate) fn ratios(&self) -> Vec<f64> {
         let runs = self.row.runs.iter().zip(&self.first.runs);
         let ratios = runs.map(|(its, first)| its.calls().per_second / first.calls().per_second);
-        median(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())
+        ratios.filter(|ratio| ratio.is_finite()).collect()
     }
 
     /// A figure of this case, divided by that of the first.

@@ -1,10 +1,16 @@
 //! Which replica a write waits for at each quorum, and in which stage.
 //!
 //! A copy counts as soon as it is on a disk. So no write waits for a follower to apply it: only reads there do.
+//!
+//! A replica or a stage is named only if it is clearly slower than another: its median is above the other's p90.
 
 use serde::Serialize;
 
-use crate::model::report::{Follower, Run};
+use crate::model::plan::System;
+use crate::model::report::{Distribution, Follower, Run};
+
+/// A leader waits at most this long for a batch to fill.
+const BATCHING_MAX_US: f64 = 10_000.0;
 
 /// The replica that makes the last copy of a quorum.
 #[derive(Clone, Copy, Debug)]
@@ -12,12 +18,15 @@ pub(crate) struct Wait<'a> {
     pub(crate) node: u8,
     /// The replica's measurements as a follower. None if the replica is the leader.
     pub(crate) follower: Option<&'a Follower>,
-    /// The longest stage of the replica's lag. None if the replica is down, or has acknowledged nothing.
+    /// Whether this replica is clearly the one. Among equally quick replicas it is chance.
+    pub(crate) is_clear: bool,
+    /// The stage that clearly takes longest there.
     pub(crate) stage: Option<Stage>,
-    median_us: f64,
+    /// How long a copy takes. None if the replica is down, or has acknowledged nothing.
+    pub(crate) times: Option<&'a Distribution>,
 }
 
-/// A part of the lag. Entries wait in the leader's queue only because one of these is slow.
+/// A part of the lag. Entries also wait in the leader's queue: for a batch, or because one of these is slow.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Stage {
@@ -33,28 +42,52 @@ impl<'a> Wait<'a> {
             node: leader.node,
             follower: None,
             stage: Some(Stage::Disk),
-            median_us: leader.log.as_ref()?.sync_us.p50,
+            is_clear: true,
+            times: Some(&leader.log.as_ref()?.sync_us),
         };
         let mut voters = vec![own];
-        voters.extend(run.followers.iter().filter(|follower| !follower.learner).map(Self::of));
-        voters.sort_by(|one, other| one.median_us.total_cmp(&other.median_us));
-        let last = *voters.get(usize::from(quorum).checked_sub(1)?)?;
+        voters
+            .extend(run.followers.iter().filter(|follower| !follower.learner).map(|its| Self::of(its, run)));
+        voters.sort_by(|one, other| one.median_us().total_cmp(&other.median_us()));
+        let mut last = *voters.get(usize::from(quorum).checked_sub(1)?)?;
+        last.is_clear = voters.iter().filter(|other| other.node != last.node).all(|other| {
+            last.times
+                .zip(other.times)
+                .is_none_or(|(one, other)| is_slower(one, other) || is_slower(other, one))
+        });
         let needs_leader =
-            quorum == 1 || (run.case.leadership.leader.is_some() && own.median_us > last.median_us);
+            quorum == 1 || (run.case.leadership.leader.is_some() && own.median_us() > last.median_us());
         Some(if needs_leader { own } else { last })
     }
 
-    pub(crate) fn of(follower: &'a Follower) -> Self {
-        let measured = follower.lag_us.as_ref().zip(follower.stages.as_ref()).filter(|_| !follower.down);
+    pub(crate) fn of(follower: &'a Follower, run: &Run) -> Self {
+        let stages = follower.stages.as_ref().filter(|_| !follower.down);
+        // The network's time is what the other stages leave. On loopback, it is mostly a wait for a CPU.
+        let has_network = matches!(run.case.system, System::Connected(_)) || run.case.needs_proxy();
+        let stage = stages.and_then(|its| {
+            let is_batching = its.queue_us.p50 < BATCHING_MAX_US;
+            let leads = |times: &Distribution, other| {
+                is_slower(times, other) && !(is_batching && its.queue_us.p50 > times.p50)
+            };
+            let network = (has_network && leads(&its.network_us, &its.disk_us)).then_some(Stage::Network);
+            network.or(leads(&its.disk_us, &its.network_us).then_some(Stage::Disk))
+        });
         Self {
             node: follower.node,
             follower: Some(follower),
-            stage: measured.map(|(_, its)| {
-                if its.network_us.p50 > its.disk_us.p50 { Stage::Network } else { Stage::Disk }
-            }),
-            median_us: measured.map_or(f64::INFINITY, |(lag, _)| lag.p50),
+            is_clear: true,
+            stage,
+            times: stages.and(follower.lag_us.as_ref()),
         }
     }
+
+    fn median_us(&self) -> f64 {
+        self.times.map_or(f64::INFINITY, |times| times.p50)
+    }
+}
+
+fn is_slower(one: &Distribution, other: &Distribution) -> bool {
+    one.p50 > other.p90
 }
 
 /// Whether the followers that a quorum needs have kept up. At n = 1 that is the quickest, as the data on one disk

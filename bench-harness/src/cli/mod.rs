@@ -17,11 +17,11 @@ use quorate_command_line::message;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::analysis::compare::{Comparison, EqualRuns};
-use crate::analysis::{costs, fail_if, merge};
+use crate::analysis::{builds, fail_if, merge};
 use crate::model::failure::Failure;
-use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Plan, System, check_open_files};
 use crate::model::report::{Environment, Report};
+use crate::model::slo::Slo;
 use crate::model::units::show_bytes;
 use crate::run::interrupt::Interrupt;
 use crate::systems::access::Access;
@@ -99,10 +99,10 @@ fn measure(options: &Measure) -> Result<(), Failure> {
     }
     let plan = options.plan(replicas)?;
     if options.dry_run {
-        return print(plan.json());
+        return print_plan(&plan, &options.output_options);
     }
     let access = options.access(uses_running_cluster(&plan))?;
-    run(plan, &options.output_options, options.slo, &access).map(drop)
+    run(plan, &options.output_options, options.slo.clone(), &access).map(drop)
 }
 
 /// Measures every quorum: in emulated topologies, or in each shard of a running cluster.
@@ -128,7 +128,7 @@ fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
         return Err(Failure::WrongUse(down.join("; ")));
     }
     let end = if options.dry_run {
-        print(plan.json())
+        print_plan(&plan, &options.output_options)
     } else {
         run(plan, &options.output_options, None, &access).map(drop)
     };
@@ -142,9 +142,14 @@ fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
 /// Runs a subcommand's plan, or only prints the plan if `dry_run` is true.
 fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Result<(), Failure> {
     if dry_run {
-        return print(plan.json());
+        return print_plan(&plan, output_options);
     }
     run(plan, output_options, None, &Access::default()).map(drop)
+}
+
+fn print_plan(plan: &Plan, output_options: &OutputOptions) -> Result<(), Failure> {
+    fail_if::check_plan(&output_options.fail_if, plan)?;
+    print(plan.json())
 }
 
 /// Measures Quorate and other stores, one after the other.
@@ -153,7 +158,7 @@ fn versus(options: &Versus) -> Result<(), Failure> {
     let (plan, left_out) = options.plan()?;
     options.pages.check()?;
     if options.dry_run {
-        return print(plan.json());
+        return print_plan(&plan, &options.output_options);
     }
     left_out.iter().for_each(|reason| message::say("left out", reason));
     options.pages.write(&run(plan, &options.output_options, None, &Access::default())?)
@@ -197,11 +202,11 @@ fn compare(options: &Compare) -> Result<(), Failure> {
 fn compare_builds(options: &Compare) -> Result<(), Failure> {
     let path = options.builds.against.as_deref().expect("it is required if there is no report");
     warn(options.builds.load.without_effect(false));
-    let plan = options.builds.plan(path)?;
+    let plan = Plan { metrics: options.figure.clone(), ..options.builds.plan(path)? };
     let build = Program::other_build(path).with_context(|| format!("--against {}", path.display()));
     let build = Some(build.map_err(|error| Failure::WrongUse(format!("{error:#}")))?);
     let report = run(plan, &options.output_options(), None, &Access { build, ..Access::default() })?;
-    costs::check(&report, options.tolerance)
+    builds::check(&report, options.tolerance)
 }
 
 /// Writes the files of a report again, or merges several reports into one.
@@ -230,9 +235,10 @@ fn raise_open_files() -> Option<u64> {
 fn run(
     mut plan: Plan,
     output_options: &OutputOptions,
-    goal: Option<LatencyGoal>,
+    goal: Option<Slo>,
     access: &Access,
 ) -> Result<Report, Failure> {
+    fail_if::check_plan(&output_options.fail_if, &plan)?;
     check_open_files(&plan, raise_open_files()).map_err(Failure::WrongUse)?;
     systems::check(&plan, access)?;
     smol::block_on(read_cluster_settings(&mut plan, access))?;
@@ -316,7 +322,7 @@ fn measure_and_report(
     report: &mut Report,
     output: &Output,
     output_options: &OutputOptions,
-    goal: Option<LatencyGoal>,
+    goal: Option<Slo>,
     access: &Access,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
@@ -340,6 +346,11 @@ fn measure_and_report(
     print_or_warn(render(output_options.format, output_options.verbose, report));
     if output.page().is_file() {
         message::say("Report", output.page().display());
+    }
+    // A plan cannot start another build.
+    if let (Err(Failure::Interrupted), None, Some(directory)) = (&end, &access.build, output.page().parent())
+    {
+        message::say("To go on", format!("bench-harness --resume {}", directory.display()));
     }
     end?;
     fail_if::check(&output_options.fail_if, report)

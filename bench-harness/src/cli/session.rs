@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::output::Output;
 use crate::model::failure::Failure;
-use crate::model::goal::LatencyGoal;
 use crate::model::plan::{Arrivals, Case, Spacing, Step, System};
 use crate::model::report::{Goal, Report, Run, State, Trial, Verified};
+use crate::model::slo::Slo;
 use crate::model::units::{counted, named_nodes};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Progress;
@@ -43,7 +43,7 @@ impl Session<'_> {
     /// Searches for the highest rate at which the plan's only case meets a latency goal. Each rate that is
     /// tried is added to the plan as a case. Trying a rate again counts as a repeat of its case. An
     /// interrupted search goes on with its earlier results.
-    pub(super) async fn search(mut self, goal: LatencyGoal) -> Result<(), Failure> {
+    pub(super) async fn search(mut self, goal: Slo) -> Result<(), Failure> {
         self.keep_earlier()?;
         let end = self.search_rates(goal).await;
         self.close(end)
@@ -89,9 +89,10 @@ impl Session<'_> {
         Ok(())
     }
 
-    async fn search_rates(&mut self, goal: LatencyGoal) -> Result<(), Failure> {
+    async fn search_rates(&mut self, goal: Slo) -> Result<(), Failure> {
         let asked = asked_case(self.report);
-        let length = RunLength::new(&goal, &asked.load);
+        let goal = goal.for_load(&asked.load);
+        let length = RunLength::new(&goal.0, &asked.load);
         let mut search = Search::new(length.lowest_rate());
         let trials = self.report.goal.take().map(|earlier| earlier.trials).unwrap_or_default();
         trials.iter().for_each(|trial| search.tried(trial.asked_per_second, trial.kept));
@@ -152,7 +153,7 @@ impl Session<'_> {
 }
 
 /// The goal of a search that was interrupted. None if the report has no search, or a finished one.
-pub(super) fn unfinished_search(report: &Report) -> Option<LatencyGoal> {
+pub(super) fn unfinished_search(report: &Report) -> Option<Slo> {
     let goal = report.goal.as_ref().filter(|_| report.state != State::Complete)?;
     goal.goal.parse().ok()
 }
@@ -181,14 +182,20 @@ fn add_step(report: &mut Report, case: &Case) -> Step {
     Step { case: position, repeat: report.repeats_of(position).count() as u32 + 1 }
 }
 
-/// Whether a run met the latency goal: the latency was low enough, no call failed, and no backlog grew.
-fn judge_trial(run: &Run, rate: f64, goal: &LatencyGoal) -> Trial {
-    let latency_us = run.calls().latency_us.at(goal.percentile);
+/// Whether a run met the goal, and no backlog grew. No call may fail unless the goal has a limit for that.
+fn judge_trial(run: &Run, rate: f64, goal: &Slo) -> Trial {
+    let latency_us = goal
+        .latency()
+        .and_then(|limit| limit.figure.of_at_least(1, run))
+        .unwrap_or(run.calls().latency_us.p99);
+    let may_fail = goal.0.iter().any(|limit| limit.figure.counts_failures());
     Trial {
         asked_per_second: rate,
         per_second: run.all_calls().map(|calls| calls.per_second).sum(),
         latency_us,
-        kept: goal.is_met(latency_us) && run.failed() == 0 && run.is_sustained(),
+        kept: goal.is_met(|limit| limit.measured(run))
+            && (may_fail || run.failed() == 0)
+            && !run.has_backlog(),
     }
 }
 
@@ -207,7 +214,7 @@ fn describe_loss(runs: &[Run]) -> Option<String> {
 fn keep_work_dir(work_dir: WorkDir, case: &Case) -> String {
     match case.system {
         System::Connected(_) => String::new(),
-        _ => format!("\nthe nodes' data and logs are kept in {}", work_dir.keep().display()),
+        _ => format!(".\nThe nodes' data and logs are kept in {}", work_dir.keep().display()),
     }
 }
 
@@ -252,7 +259,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_search_goes_on_with_the_case_for_which_it_was_asked() {
-        let goal: LatencyGoal = "p99=5ms".parse().unwrap();
+        let goal: Slo = "p99=5ms".parse().unwrap();
         let mut report = report();
         report.plan.cases.truncate(1);
         assert_eq!(unfinished_search(&report), None, "it is no search");
@@ -260,7 +267,7 @@ mod tests {
         let at = |rate| {
             let mut case = asked.clone();
             case.load.arrivals = Arrivals::Open { per_second: rate, spacing: Spacing::Poisson };
-            case.load.duration = RunLength::new(&goal, &asked.load).at(rate);
+            case.load.duration = RunLength::new(&goal.0, &asked.load).at(rate);
             case
         };
         report.plan.cases = [50.0, 1_000.0].map(at).into();
@@ -274,7 +281,7 @@ mod tests {
 
     #[test]
     fn a_rate_keeps_the_goal_only_if_its_calls_were_carried_out() {
-        let goal: LatencyGoal = "max=10s".parse().unwrap();
+        let goal: Slo = "max=10s".parse().unwrap();
         let is_met = |run: &Run| judge_trial(run, 39_000.0, &goal).kept;
         let (mut failed, mut slow) = (run(2), run(2));
         failed.writes.unknown = 1;

@@ -3,8 +3,8 @@
 pub mod failure;
 pub mod figures;
 pub mod floor;
-pub mod goal;
 pub mod plan;
 pub mod report;
+pub mod slo;
 pub mod statistics;
 pub mod units;

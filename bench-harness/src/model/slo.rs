@@ -1,80 +1,86 @@
-//! A goal for the latency.
+//! The goal of `--slo`.
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::report::Percentile;
-use super::units::{format_duration, parse_duration, text};
+use super::figures::{Better, Figure, Limit, Series};
+use super::plan::{Load, Plan};
+use super::units::text;
 
-/// A goal for the latency: an upper limit for one percentile, such as `p99=5ms`.
-#[derive(Clone, Copy, PartialEq, Debug)]
-pub struct LatencyGoal {
-    /// The percentile that is limited.
-    pub percentile: Percentile,
-    /// The limit.
-    pub at_most: Duration,
-}
+/// A goal, such as `p99=5ms` or `p95=2ms,failed=1%`. Rates must reach their limits, and all else must stay within them.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Slo(pub Vec<Limit>);
 
-/// The name of each percentile on the command line.
-const PERCENTILE_NAMES: [(&str, Percentile); 5] = [
-    ("p50", Percentile::P50),
-    ("p90", Percentile::P90),
-    ("p99", Percentile::P99),
-    ("p99.9", Percentile::P99_9),
-    ("max", Percentile::Max),
-];
-
-impl LatencyGoal {
-    /// Whether a latency at the goal's percentile meets it.
-    pub fn is_met(&self, latency_us: f64) -> bool {
-        latency_us <= self.at_most.as_secs_f64() * 1e6
+impl Slo {
+    /// Whether all limits are kept, if `measured` gives their values. One without a value is not.
+    pub fn is_met(&self, measured: impl Fn(&Limit) -> Option<f64>) -> bool {
+        self.0.iter().all(|limit| {
+            measured(limit).is_some_and(|value| match limit.figure.better() {
+                Better::Higher => value >= limit.value,
+                Better::Lower => value <= limit.value,
+            })
+        })
     }
 
-    /// The name of the percentile.
-    pub fn name(&self) -> &'static str {
-        PERCENTILE_NAMES
-            .into_iter()
-            .find(|(_, percentile)| *percentile == self.percentile)
-            .expect("all are listed")
-            .0
+    /// The first limit on a percentile.
+    pub fn latency(&self) -> Option<&Limit> {
+        self.0.iter().find(|limit| limit.figure.percentile().is_some())
+    }
+
+    /// The goal for this load. Without writes, a plain percentile is that of the reads.
+    #[must_use]
+    pub fn for_load(mut self, load: &Load) -> Self {
+        for Limit { figure, .. } in self.0.iter_mut().filter(|_| load.reads >= 1.0) {
+            *figure = figure.write_percentile().map_or(*figure, |at| Figure::time(Series::Reads, at));
+        }
+        self
+    }
+
+    /// Fails if the plan cannot show whether the goal is met.
+    pub fn check(&self, plan: &Plan) -> Result<(), String> {
+        let Self(limits) = self.clone().for_load(&plan.cases[0].load);
+        match limits.iter().find(|limit| !plan.cases.iter().any(|case| limit.is_measured_in(case))) {
+            Some(limit) => Err(format!(
+                "--slo {self}: {} cannot be measured, as {}",
+                limit.words[0],
+                limit.why_unmeasured()
+            )),
+            None => Ok(()),
+        }
     }
 }
 
-impl Serialize for LatencyGoal {
+impl Serialize for Slo {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-impl<'de> Deserialize<'de> for LatencyGoal {
+impl<'de> Deserialize<'de> for Slo {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         text::deserialize(deserializer)
     }
 }
 
-impl FromStr for LatencyGoal {
+impl FromStr for Slo {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let advice =
-            || format!("{text:?} is not a goal: write for example p99=5ms, with p50, p90, p99, p99.9 or max");
-        let (name, at_most) = text.split_once('=').ok_or_else(advice)?;
-        let (_, percentile) =
-            PERCENTILE_NAMES.into_iter().find(|(known, _)| *known == name.trim()).ok_or_else(advice)?;
-        let at_most = parse_duration(at_most.trim())?;
-        if at_most.is_zero() {
-            return Err(advice());
-        }
-        Ok(Self { percentile, at_most })
+        let advice = || format!("{text:?} is not a goal: write for example p99=5ms, or p95=2ms,failed=1%");
+        let limit = |part: &str| {
+            let (name, value) = part.split_once('=').ok_or_else(advice)?;
+            let limit = Limit::parse(name, value)?;
+            if limit.value == 0.0 && limit.figure.percentile().is_some() { Err(advice()) } else { Ok(limit) }
+        };
+        text.split(',').map(limit).collect::<Result<_, _>>().map(Self)
     }
 }
 
-impl fmt::Display for LatencyGoal {
+impl fmt::Display for Slo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.name(), format_duration(self.at_most))
+        f.write_str(&self.0.iter().map(|limit| limit.words.join("=")).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -83,15 +89,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_a_percentile_and_a_time() {
-        for text in ["p99=5ms", "p99.9=20ms", "max=1s"] {
-            assert_eq!(text.parse::<LatencyGoal>().unwrap().to_string(), text);
+    fn a_goal_has_limits_on_any_figures() {
+        for text in ["p99=5ms", "p99.9=20ms", "max=1s", "p95=2ms,failed=1%,lag=1s"] {
+            assert_eq!(text.parse::<Slo>().unwrap().to_string(), text);
         }
-        for text in ["p99", "p98=5ms", "p99=5", "p99=0s"] {
-            assert!(text.parse::<LatencyGoal>().is_err(), "{text}");
+        for text in ["p99", "p101=5ms", "p99=5", "p99=0s", "p99=1%", "p99=5ms,"] {
+            assert!(text.parse::<Slo>().is_err(), "{text}");
         }
-        let goal: LatencyGoal = "p99=5ms".parse().unwrap();
-        assert!(goal.is_met(5000.0));
-        assert!(!goal.is_met(5000.1));
+    }
+
+    #[test]
+    fn a_rate_must_reach_its_limit_and_a_time_must_not_pass_it() {
+        let goal: Slo = "p99=5ms,writes/s=5k".parse().unwrap();
+        let values = [None, Some(4_999.9), Some(5_000.0), Some(5_000.1)];
+        assert_eq!(values.map(|value| goal.is_met(|_| value)), [false, false, true, false]);
     }
 }

@@ -33,13 +33,20 @@ const RATE_PREFIXES: [(&str, u32); 7] = [
 /// Longest accepted duration.
 const DURATION_HOURS_MAX: f64 = 1_000.0;
 
-/// Parses a duration such as `10s`, `100ms`, `1.5m` or `0s`. A number without a unit is refused, as its unit
+/// Parses a duration such as `10s`, `100ms`, `1.5m` or `1m30s`. A number without a unit is refused, as its unit
 /// would be unclear. The error tells the user what to write.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let advice = || format!("{text:?} is not a duration: write a number and a unit, like 10s, 100ms or 2m");
-    let (number, unit) = split_number_and_unit(text).ok_or_else(advice)?;
-    let (_, unit_us) = TIME_UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(advice)?;
-    let micros = number * *unit_us as f64;
+    let advice =
+        || format!("{text:?} is not a duration: write a number and a unit, like 10s, 100ms or 1m30s");
+    // Each unit must be shorter than the one before.
+    let (mut micros, mut units, mut rest) = (0.0, TIME_UNITS.iter(), Some(text));
+    while let Some(part) = rest {
+        let (number, after) = split_number_and_unit(part).ok_or_else(advice)?;
+        let (unit, next) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
+        let (_, unit_us) = units.find(|(name, _)| *name == unit).ok_or_else(advice)?;
+        micros += number * *unit_us as f64;
+        rest = Some(next).filter(|next| !next.is_empty());
+    }
     if micros > DURATION_HOURS_MAX * 3.6e9 {
         return Err(format!("{text:?} is too long: choose at most {DURATION_HOURS_MAX}h"));
     }
@@ -79,6 +86,23 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         return Err(advice());
     }
     Ok(bytes as u64)
+}
+
+/// Parses a number such as `2500`, `2.5k` or `1M`.
+pub fn parse_number(text: &str) -> Result<f64, String> {
+    let scaled = |(suffix, exponent)| format!("{}{exponent}", text.trim().strip_suffix(suffix)?).parse().ok();
+    let number = [("", ""), ("k", "e3"), ("K", "e3"), ("M", "e6")].into_iter().find_map(scaled);
+    number.ok_or_else(|| format!("{text:?} is not a number: write for example 2500 or 2.5k"))
+}
+
+/// Parses a fraction, written as `50%` or `0.5`.
+pub fn parse_percent(text: &str) -> Result<f64, String> {
+    let advice = || format!("{text:?} is not a percentage: write for example 50%");
+    let part = match text.strip_suffix('%') {
+        Some(number) => number.trim().parse::<f64>().map_err(|_| advice())? / 100.0,
+        None => text.parse().map_err(|_| advice())?,
+    };
+    if (0.0..=1.0).contains(&part) { Ok(part) } else { Err(advice()) }
 }
 
 /// Whether a text is meant as a rate rather than a duration.
@@ -132,7 +156,8 @@ pub fn show_us(micros: u64) -> String {
     }
 }
 
-fn three_digits(number: f64) -> String {
+/// Formats a number with three digits, or with all before its decimal point.
+pub fn three_digits(number: f64) -> String {
     match number {
         ..9.995 => format!("{number:.2}"),
         ..99.95 => format!("{number:.1}"),
@@ -333,6 +358,17 @@ pub fn named_nodes(nodes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_take_a_prefix_and_durations_several_units() {
+        assert_eq!(
+            ["2k", "1.1K", "1M", "1e3", "0.5"].map(parse_number),
+            [2e3, 1_100.0, 1e6, 1e3, 0.5].map(Ok)
+        );
+        assert!(["", "k", "2k5", "2m", "2kk"].iter().all(|text| parse_number(text).is_err()));
+        assert_eq!(["1m30s", "1h 2m"].map(parse_duration), [90, 3_720].map(Duration::from_secs).map(Ok));
+        assert!(["1m30", "30s1m", "1s1s", "1m-3s"].iter().all(|text| parse_duration(text).is_err()));
+    }
 
     #[test]
     fn durations_are_read_with_their_unit() {

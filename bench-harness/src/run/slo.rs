@@ -13,9 +13,10 @@
 
 use std::time::Duration;
 
-use crate::model::goal::LatencyGoal;
+use crate::model::figures::Limit;
 use crate::model::plan::Load;
-use crate::model::report::{Goal, Percentile, Trial};
+use crate::model::report::{Goal, Trial};
+use crate::model::slo::Slo;
 use crate::model::units::{show_count, show_us};
 
 /// The first rate that is tried, in calls per second.
@@ -239,10 +240,12 @@ pub fn sentence(goal: &Goal) -> String {
 /// a backlog grew. The text then says so.
 pub fn outcome(goal: &str, trial: &Trial) -> String {
     let latency = show_us(trial.latency_us.round() as u64);
-    let limit_us = goal.parse::<LatencyGoal>().map_or(0.0, |goal| goal.at_most.as_secs_f64() * 1e6);
-    match trial.kept || trial.latency_us > limit_us {
-        true => latency,
-        false => format!("{latency} and a backlog or failed calls"),
+    let goal = goal.parse().unwrap_or(Slo(Vec::new()));
+    match goal.latency() {
+        _ if trial.kept => latency,
+        Some(limit) if trial.latency_us > limit.value => latency,
+        Some(_) if goal.0.len() == 1 => format!("{latency} and a backlog or failed calls"),
+        _ => format!("{latency} and another limit missed, or a backlog"),
     }
 }
 
@@ -263,16 +266,11 @@ pub struct RunLength {
 }
 
 impl RunLength {
-    /// The length of the runs in a search with this goal and load.
-    pub fn new(goal: &LatencyGoal, load: &Load) -> Self {
-        let needed = match goal.percentile {
-            Percentile::Max => 0.0,
-            percentile => percentile.values_needed() as f64,
-        };
-        // The goal is about the latency of writes, or of reads if there are no writes. Only these calls
-        // count.
-        let counted = if load.reads < 1.0 { 1.0 - load.reads } else { 1.0 };
-        Self { asked: load.duration, calls: needed / counted * CALLS_SAFETY_FACTOR }
+    /// The length of the runs of this load, if these limits are judged.
+    pub fn new<'a>(limits: impl IntoIterator<Item = &'a Limit>, load: &Load) -> Self {
+        let needed =
+            limits.into_iter().map(|limit| limit.calls_needed(load)).filter(|calls| calls.is_finite());
+        Self { asked: load.duration, calls: needed.fold(0.0, f64::max) * CALLS_SAFETY_FACTOR }
     }
 
     /// How long to measure this rate.
@@ -392,7 +390,7 @@ mod tests {
     fn low_rates_are_measured_until_ten_calls_are_slower_than_the_percentile() {
         let length = |goal: &str, reads| {
             let load = Load { reads, ..crate::model::plan::tests::case(2).load };
-            RunLength::new(&goal.parse().unwrap(), &load)
+            RunLength::new(&goal.parse::<Slo>().unwrap().for_load(&load).0, &load)
         };
         let seconds = |goal, rate| length(goal, 0.0).at(rate).as_secs();
         assert_eq!([seconds("p99=5ms", 1_000.0), seconds("p99=5ms", 50.0)], [10, 22]);

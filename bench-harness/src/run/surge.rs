@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
 use quorate_client::load::{self, FailedWrites};
 
 use crate::model::plan::Load;
@@ -24,9 +23,8 @@ impl Surge {
         seed: u64,
         notes: &Notes,
     ) -> anyhow::Result<Self> {
-        let nodes = system.nodes().context("only one cluster can have a surge: please report this bug")?;
         let mut generator = system.generator(load)?;
-        generator.note(notes.beside(nodes.keys.of_probe("")));
+        generator.note(notes.beside(system.nodes().map(|nodes| nodes.keys.of_probe("")).unwrap_or_default()));
         let left = load.duration.saturating_sub(began).max(Duration::from_millis(1));
         generator.begin(load, left, seed, None);
         Ok(Self { generator, began })

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::bail;
 use quorate_client::NodeStatus;
 use quorate_client::load::{self, Live};
+use quorate_protocol::Durability;
 
 use super::continuous::SystemState;
 use super::faults::InjectedFault;
@@ -169,7 +170,8 @@ impl<'a> Tally<'a> {
                 .get(&node)
                 .map(|its| lag::log_usage(begin, its, end.at - self.begin.at))
                 .transpose()?;
-            let written = log.as_ref().filter(|log| writes > 0 && log.entries > 0);
+            let syncs = self.case.durability == Durability::Fsync;
+            let written = log.as_ref().filter(|log| syncs && writes > 0 && log.entries > 0);
             Ok(Node {
                 node,
                 leader: leader == Some(node),
@@ -177,6 +179,9 @@ impl<'a> Tally<'a> {
                 disk_bytes_per_write: usage.and_then(|usage| per_write(usage.storage_write_bytes? as f64)),
                 syncs_per_write: written
                     .map(|log| (log.syncs as f64 / log.entries as f64 * 1e5).round() / 1e5),
+                checkpointed: begin
+                    .zip(end.statuses.get(&node))
+                    .map(|(begin, end)| end.view().checkpoint > begin.view().checkpoint),
                 usage: usage.cloned(),
                 log,
             })

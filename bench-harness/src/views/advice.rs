@@ -1,11 +1,13 @@
 //! The conclusion of a report: which quorum to take, what it pays for, and what the figures do not say.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use quorate_protocol::Durability;
 
+use super::document::Document;
 use super::troubles::waited;
-use crate::analysis::answer::{self, AnswerRow, Group, Line};
+use crate::analysis::answer::{self, AnswerRow, Group, Line, Stop};
 use crate::analysis::costs::REPEATS_MIN;
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
@@ -58,8 +60,11 @@ fn safest<'r>(report: &Report, rows: &'r [AnswerRow]) -> Option<&'r AnswerRow> {
 /// Which quorums of a section meet the goal or sustain the load, and which of them to take.
 fn verdict(report: &Report, section: &[AnswerRow]) -> String {
     let fit: Vec<_> = section.iter().filter(|row| row.fits()).map(|row| row.quorum.to_string()).collect();
-    let (verb, what) =
-        report.plan.slo.map_or(("sustain", "this load".to_owned()), |goal| ("meet", goal.to_string()));
+    let (verb, what) = report
+        .plan
+        .slo
+        .as_ref()
+        .map_or(("sustain", "this load".to_owned()), |goal| ("meet", goal.to_string()));
     let Some(best) = section.iter().find(|row| row.recommended) else {
         return match section {
             [.., last] if last.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again: the cluster lost its leader meanwhile.".to_owned(),
@@ -79,6 +84,9 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
             best.quorum, smaller.quorum
         ),
         None if best.quorum == 1 => format!("use n = 1 only if you can lose writes: {why}."),
+        None if best.degraded_keeps_goal == Some(false) => {
+            format!("use n = {}: {why}. Without its fastest follower, it may miss the goal.", best.quorum)
+        }
         None => format!("use n = {}: {why}.", best.quorum),
     }
 }
@@ -98,20 +106,46 @@ pub(super) fn survivals(report: &Report) -> Vec<String> {
     rows.iter().filter(|row| Some(size(row)) != told).map(sentence).collect()
 }
 
+/// Adds a table of what a write costs at each n once the fastest follower is gone.
+pub(super) fn bad_day(document: &mut Document, report: &Report) {
+    let rows = answer::rows(report);
+    if rows.iter().all(|row| row.degraded_p50_us.is_none())
+        || report.plan.cases.iter().all(|case| !case.faults.is_empty())
+    {
+        return;
+    }
+    let quorums: BTreeSet<_> = rows.iter().map(|row| row.quorum).collect();
+    let line = |section: &[AnswerRow]| {
+        let cell = |quorum: &u8| match section.iter().find(|row| row.quorum == *quorum) {
+            Some(row) if row.quorum + row.nodes_down >= row.replicas => "no writes".to_owned(),
+            row => us(row.and_then(|row| row.degraded_p50_us)),
+        };
+        [section[0].section.clone()].into_iter().chain(quorums.iter().map(cell)).collect()
+    };
+    let titles: Vec<_> = quorums.iter().map(|quorum| format!("n = {quorum}")).collect();
+    let header: Vec<_> = [""].into_iter().chain(titles.iter().map(String::as_str)).collect();
+    let lines = rows.chunk_by(|one, next| one.section == next.section).map(line).collect();
+    let caption = "Without the fastest follower, expect a median write of up to";
+    document.sections(caption, &header, vec![(String::new(), lines)]);
+}
+
 pub(super) fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g Line<'a>> {
     groups.iter().flat_map(|group| &group.lines)
 }
 
 fn survives(row: &AnswerRow) -> String {
-    let how = if row.leader_was_paused { "paused" } else { "killed" };
-    let failover = match (row.writes_stopped_s, row.writes_went_on) {
-        (Some(seconds), Some(true)) => format!(" (after {} if the leader is {how})", without_writes(seconds)),
-        (Some(seconds), _) => format!(" (but not within {} when the leader failed)", without_writes(seconds)),
-        (None, _) => String::new(),
+    let after = |(stop, how): (Option<Stop>, &str)| {
+        Some(format!(
+            "{} {} if the leader {how}",
+            if stop?.has_ended { "after" } else { "not within" },
+            without_writes(stop?.seconds)
+        ))
     };
+    let stops: Vec<_> = row.stops.into_iter().zip(["is killed", "falls silent"]).filter_map(after).collect();
+    let failover = if stops.is_empty() { String::new() } else { format!(" ({})", stops.join(", ")) };
     let writes = match row.node_losses {
         0 if row.quorum == row.replicas => "stop while any node is down".to_owned(),
-        0 => "stop while the leader is down".to_owned(),
+        0 => "stop while the leader is down or silent".to_owned(),
         nodes if nodes <= row.nodes_down => "can stop if one more node fails".to_owned(),
         nodes if row.nodes_down > 0 => {
             format!("go on with {} down", counted((nodes - row.nodes_down).into(), "more node"))
@@ -133,8 +167,10 @@ pub(super) fn waits(group: &Group<'_>) -> Option<String> {
         .iter()
         .map(|line| &line.row)
         .filter(|row| row.case.quorum > 1 && row.case.faults.is_empty());
-    let waits: Vec<_> =
-        rows.filter_map(|row| Some((row.case.quorum, Wait::at(row.case.quorum, row.typical())?))).collect();
+    let waits: Vec<_> = rows
+        .filter_map(|row| Some((row.case.quorum, Wait::at(row.case.quorum, row.typical())?)))
+        .filter(|(_, wait)| wait.is_clear || wait.stage.is_some())
+        .collect();
     let ((quorum, wait), further) =
         waits.split_first().filter(|_| waits.is_sorted_by(|one, next| one.0 < next.0))?;
     let further: String =
@@ -206,7 +242,7 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         "The confidence intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too."
     );
     let conditional = [
-        (lines(groups).any(lacks_cost) && Question::of(report) != Question::Builds, too_few.as_str()),
+        (lines(groups).any(lacks_cost), too_few.as_str()),
         (lines(groups).any(is_of_few_clusters), few_clusters.as_str()),
         (
             lines(groups).any(is_faster),

@@ -108,7 +108,7 @@ fn row(figure: &FigureComparison, tolerance: f64, all: bool) -> [String; 6] {
         Verdict::NoVerdict => "too few runs",
     };
     [
-        figure.of.name.to_owned(),
+        figure.of.name(),
         before,
         after,
         figure.change_of_medians().map_or(NOT_MEASURED.to_owned(), change),
@@ -132,7 +132,7 @@ pub fn of_equal_runs(equal: &EqualRuns) -> Document {
         let lines = case.figures.iter().map(|figure| {
             let spread = figure.spread.map_or(NOT_MEASURED.to_owned(), percent);
             let [called, by_time] = [figure.called, figure.called_by_time].map(|called| called.to_string());
-            [figure.of.name.to_owned(), figure.of.show(figure.median), spread, called, by_time]
+            [figure.of.name(), figure.of.show(figure.median), spread, called, by_time]
         });
         document.table(&counted(case.runs as u64, "run"), ["", "median", "spread", &random, &by_time], lines);
     }

@@ -9,7 +9,7 @@ use csv::Writer;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::names::system;
-use crate::model::figures::{DISK_BYTES, FAILOVER, GOODPUT, OFFERED, RECOVERY, STOPPED, SYNCS};
+use crate::model::figures::{DISK_BYTES, FAILOVER, GOODPUT, OFFERED, RECOVERY, SYNCS};
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::{Calls, Distribution, Follower, Report, Run, Second};
 use crate::model::units::rounded;
@@ -18,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 24] = [
+const QUORUM: [Column<AnswerRow>; 27] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.to_string()),
@@ -43,6 +43,9 @@ const QUORUM: [Column<AnswerRow>; 24] = [
     ("waits_for_node", |row| optional(row.waits_for_node)),
     ("waits_for_stage", |row| optional(row.waits_for_stage.map(|stage| stage.name()))),
     ("nodes_down", |row| row.nodes_down.to_string()),
+    ("silent_leader_s", |row| optional(row.silent_leader_s)),
+    ("degraded_p50_us", |row| optional(row.degraded_p50_us)),
+    ("degraded_keeps_goal", |row| optional(row.degraded_keeps_goal)),
 ];
 
 const CASE: [Column<Run>; 4] = [
@@ -121,14 +124,14 @@ const RUN_LAST: [Column<Run>; 21] = [
     ("reads_missed", |run| optional(run.reads_missed)),
     ("key_bytes", |run| optional(run.case.load.key_bytes)),
     ("volume", |run| optional(run.case.volume)),
-    (DISK_BYTES.key, |run| optional(DISK_BYTES.known(run))),
-    (SYNCS.key, |run| optional(SYNCS.known(run))),
-    (STOPPED.key, |run| optional(run.stop_max_s().map(rounded))),
-    (FAILOVER.key, |run| optional(FAILOVER.known(run).filter(|time| time.is_finite()))),
-    (OFFERED.key, |run| optional(OFFERED.known(run))),
-    (GOODPUT.key, |run| optional(GOODPUT.known(run))),
+    ("leader_disk_bytes_per_write", |run| optional(DISK_BYTES.known(run))),
+    ("leader_syncs_per_write", |run| optional(SYNCS.known(run))),
+    ("stopped_s", |run| optional(run.stop_max_s().map(rounded))),
+    ("failover_s", |run| optional(FAILOVER.known(run).filter(|time| time.is_finite()))),
+    ("fault_offered_per_second", |run| optional(OFFERED.known(run))),
+    ("fault_goodput_per_second", |run| optional(GOODPUT.known(run))),
     ("recovered", |run| optional(RECOVERY.known(run).map(f64::is_finite))),
-    (RECOVERY.key, |run| optional(RECOVERY.known(run).filter(|time| time.is_finite()))),
+    ("recovery_s", |run| optional(RECOVERY.known(run).filter(|time| time.is_finite()))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

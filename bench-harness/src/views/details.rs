@@ -20,13 +20,14 @@ const WRITE_FIGURES: [&Figure; 9] = [
     &figures::SYNCS,
 ];
 
-const LAG_AND_READ_FIGURES: [&Figure; 7] = [
+const LAG_AND_READ_FIGURES: [&Figure; 8] = [
     &figures::LAG_P50,
     &figures::LAG_P99,
     &figures::LAG_MAX,
     &figures::READS_PER_S,
     &figures::READ_P50,
     &figures::READ_P99,
+    &figures::READ_P99_9,
     &figures::READ_MAX,
 ];
 
@@ -34,7 +35,7 @@ const TERMS: [(&str, &str); 15] = [
     ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
     (
         "latency",
-        "the time from when a call was due to its answer, so that waiting for a stalled server counts",
+        "the time from a call to its answer. With --rate it counts from when the call was due, so that a stall counts in full",
     ),
     ("p50, p99", "the latency that 50 or 99 of 100 calls did not exceed; p50 is the median"),
     (
@@ -75,6 +76,9 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
         |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];
     table(document, "Lag and reads", rows, &LAG_AND_READ_FIGURES, ["entries behind"], more);
     document.list(report.goal.iter().map(tried).chain(remarks::of_rows(rows)));
+}
+
+pub(super) fn glossary(document: &mut Document) {
     document.add(Block::Terms(TERMS.into()));
 }
 
@@ -87,8 +91,8 @@ fn table<const N: usize>(
     titles: [&str; N],
     more: impl Fn(&Row<'_>) -> [String; N],
 ) {
-    let header: Vec<_> =
-        [""].into_iter().chain(figures.iter().map(|figure| figure.name)).chain(titles).collect();
+    let names: Vec<_> = figures.iter().map(|figure| figure.name()).collect();
+    let header: Vec<_> = [""].into_iter().chain(names.iter().map(String::as_str)).chain(titles).collect();
     let cells = |row: &Row<'_>| {
         let figures = figures.iter().map(|figure| row.shown(figure));
         [format!("n = {}", row.case.quorum)].into_iter().chain(figures).chain(more(row)).collect()

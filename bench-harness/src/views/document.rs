@@ -30,7 +30,8 @@ pub(super) enum Block {
     Verbatim(String),
 }
 
-/// A table. The first cell of each line names the line, and the others are figures.
+/// A table. The first cell of each line names the line, and the others are figures. A figure may have
+/// its spread below it, after a newline.
 pub(super) struct Table {
     pub(super) caption: String,
     pub(super) header: Vec<String>,

@@ -1,7 +1,7 @@
 //! The title and the first sentence of each kind of report.
 
 use super::summary::added;
-use super::{advice, models, scale, troubles, versus};
+use super::{advice, builds, models, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
 use crate::analysis::question::Question;
@@ -12,7 +12,7 @@ use crate::model::figures::{
 };
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::Report;
-use crate::model::statistics::{Estimate, PAIRS_MIN, median};
+use crate::model::statistics::Spread;
 use crate::model::units::listed;
 use crate::run::slo;
 
@@ -40,13 +40,13 @@ pub(super) fn sentence(report: &Report) -> String {
         Question::Quorums if !of_each(slowness).is_empty() => {
             format!("{} {}", of_each(slowness), advice::choice(report))
         }
-        Question::Speed if !of_each(slowness).is_empty() => of_each(slowness),
+        Question::Speed | Question::Versus if !of_each(slowness).is_empty() => of_each(slowness),
         Question::Quorums | Question::Receipts => advice::choice(report),
         Question::Speed => of_each(speed),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
         Question::Versus => versus::sentence(report)
             .unwrap_or_else(|| of_each(|group| compare_stores(group).or_else(|| speed(group)))),
-        Question::Builds => of_each(builds),
+        Question::Builds => builds::sentence(report, &groups),
         Question::Scale => scale::sentence(&lines(report)),
         Question::Models => models::conclusion(&columns(report)).join(" "),
     }
@@ -96,11 +96,8 @@ fn speed(group: &Group<'_>) -> Option<String> {
         false => ("read", &READS_PER_S, &READ_P50),
     };
     if group.lines.len() > 1 {
-        let mut lines: Vec<_> = group
-            .lines
-            .iter()
-            .filter_map(|line| Some((line.row.write_median_us().or(line.row.figure(latency))?, &line.name)))
-            .collect();
+        let mut lines: Vec<_> =
+            group.lines.iter().filter_map(|line| Some((line.row.figure(latency)?, &line.name))).collect();
         lines.sort_by(|one, other| one.0.total_cmp(&other.0));
         let [least, most] =
             [lines.first()?, lines.last()?].map(|(us, name)| format!("{} ({name})", latency.show(*us)));
@@ -134,10 +131,10 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
                 false => ours.calls().latency_us.p50 / its.calls().latency_us.p50,
             });
             let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
-            Some(format!(
-                "{:.2} × that of {name}",
-                median(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?
-            ))
+            let ratio = Spread::of(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?;
+            let range =
+                if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
+            Some(format!("{:.2} × that of {name}{range}", ratio.median))
         };
         let ratios: Vec<_> =
             group.lines.iter().filter(|line| is_other(&line.row.case.system)).filter_map(ratio).collect();
@@ -152,25 +149,6 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
     of_proxy.into_iter().chain(of_quorate).reduce(|one, other| format!("{one} {other}"))
 }
 
-/// How this build differs from another one.
-fn builds(group: &Group<'_>) -> Option<String> {
-    let Some(cost) = group.lines.get(1)?.row.cost else {
-        return Some(format!(
-            "There is no verdict{}: it needs --repeats {PAIRS_MIN} or more.",
-            title_suffix(group)
-        ));
-    };
-    let change =
-        |its: Estimate| format!("{:+.1} % ± {:.1} %", its.amount * 100.0, (its.high - its.amount) * 100.0);
-    let (latency, rate) = (cost.p50_us.relative(), cost.per_second.relative());
-    let verdict = match (latency.low > 0.0 || rate.high < 0.0, latency.high < 0.0 || rate.low > 0.0) {
-        (true, _) => "This build is slower",
-        (false, true) => "This build is faster",
-        (false, false) => "The builds may be equally fast",
-    };
-    Some(format!("{verdict}{}: median {}, calls/s {}.", title_suffix(group), change(latency), change(rate)))
-}
-
-fn title_suffix(group: &Group<'_>) -> String {
+pub(super) fn title_suffix(group: &Group<'_>) -> String {
     if group.title.is_empty() { String::new() } else { format!(" with {}", group.title) }
 }

@@ -119,10 +119,17 @@ fn table(table: &Table) -> String {
                 &format!("<tr><th colspan=\"{columns}\" scope=\"rowgroup\">{}</th></tr>\n", Escaped(title));
         }
         for line in lines {
-            let cells: String = line[1..].iter().map(|cell| format!("<td>{}</td>", Escaped(cell))).collect();
+            let cells: String = line[1..].iter().map(|text| cell(text)).collect();
             html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", Escaped(&line[0]));
         }
         html += "</tbody>\n";
     }
     html + "</table></div>\n"
+}
+
+fn cell(text: &str) -> String {
+    match text.split_once('\n') {
+        Some((figure, spread)) => format!("<td>{}<small>{}</small></td>", Escaped(figure), Escaped(spread)),
+        None => format!("<td>{}</td>", Escaped(text)),
+    }
 }

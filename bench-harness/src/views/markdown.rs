@@ -25,8 +25,13 @@ pub fn render(document: &Document) -> String {
 }
 
 fn table(table: &Table) -> String {
-    let line =
-        |cells: &[String]| cells.iter().map(|cell| format!("| {} ", Plain(cell))).collect::<String>() + "|\n";
+    let cell = |cell: &String| match cell.split_once('\n') {
+        Some((figure, spread)) => {
+            format!("| {}<br><sub>{}</sub> ", Plain(figure), Plain(&spread.replace('\n', ", ")))
+        }
+        None => format!("| {} ", Plain(cell)),
+    };
+    let line = |cells: &[String]| cells.iter().map(cell).collect::<String>() + "|\n";
     let others = table.header.len() - 1;
     let mut text =
         if table.caption.is_empty() { String::new() } else { format!("{}\n\n", Plain(&table.caption)) };

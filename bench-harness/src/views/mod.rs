@@ -4,6 +4,7 @@
 //! for a [`terminal`], into [`markdown`], or into an HTML page.
 
 mod advice;
+mod builds;
 mod case;
 mod charts;
 pub mod comparison;
@@ -19,6 +20,7 @@ pub(crate) mod prediction;
 mod receipts;
 mod remarks;
 mod scale;
+mod spread;
 mod summary;
 pub mod terminal;
 #[cfg(test)]
@@ -33,6 +35,7 @@ pub use document::Document;
 pub use troubles::troubles;
 
 use crate::analysis::answer::{self, AnswerRow};
+use crate::analysis::builds::{Change, changes};
 use crate::analysis::costs::Cost;
 use crate::analysis::models::columns;
 use crate::analysis::question::Question;
@@ -48,6 +51,7 @@ pub fn brief(report: &Report, verbose: bool) -> Document {
     if verbose {
         let rows = rows(report);
         details::write(&mut document, report, &rows);
+        details::glossary(&mut document);
         case::write_all(&mut document, &rows);
         conditions::write(&mut document, report);
         document.add(Block::Heading(headline::title(Question::of(report)).to_owned()));
@@ -62,6 +66,7 @@ pub fn article(report: &Report) -> Document {
     document.add(Block::Heading(headline::title(Question::of(report)).to_owned()));
     summary::write(&mut document, report);
     details::write(&mut document, report, &rows(report));
+    details::glossary(&mut document);
     document
 }
 
@@ -76,6 +81,7 @@ pub fn page(report: &Report) -> String {
             "Most charts show one run of each case: of several repeats, the one whose rate is in the middle.",
         );
         document.add(Block::Charts(charts::figures(&rows)));
+        details::glossary(&mut document);
     }
     case::write_all(&mut document, &rows);
     conditions::write(&mut document, report);
@@ -86,12 +92,16 @@ pub fn page(report: &Report) -> String {
 
 /// The picture with which a page without faults opens, as an SVG file.
 pub fn picture(report: &Report) -> String {
+    let groups = answer::groups(report);
+    let caption = summary::caption(report, &groups);
     html::svg_file(&match Question::of(report) {
         Question::Models => charts::models::svg(&columns(report)),
         Question::Scale => charts::scale::svg(&lines(report)),
-        Question::Receipts => charts::costs::side_by_side(&charts::costs::of_answers(&answer::rows(report))),
+        Question::Receipts => {
+            charts::costs::side_by_side(&charts::costs::of_answers(&answer::rows(report)), &caption)
+        }
         Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
-            charts::costs::side_by_side(&charts::costs::of_groups(&answer::groups(report)))
+            charts::costs::side_by_side(&charts::costs::of_groups(&groups), &caption)
         }
     })
 }
@@ -106,6 +116,7 @@ pub fn report_json(report: &Report) -> String {
         costs: Vec<Cost>,
         question: Question,
         warnings: Vec<String>,
+        changes: Vec<Change>,
     }
     #[derive(Serialize)]
     struct Saved<'a> {
@@ -121,6 +132,7 @@ pub fn report_json(report: &Report) -> String {
             costs,
             question: Question::of(report),
             warnings: remarks::warnings(report),
+            changes: changes(report),
         },
         report,
     })

@@ -1,7 +1,7 @@
 //! The summary of `models`: one chart, one table, and which model suits what.
 
 use super::document::{Block, Document};
-use super::{charts, remarks};
+use super::{charts, remarks, spread};
 use crate::analysis::models::{ALL, CONNECTED, Column};
 use crate::model::floor::link_between;
 use crate::model::plan::{Arrivals, Case, ReplicationModel};
@@ -17,34 +17,37 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     document.add(Block::Lead("Choose a replication model by what you need most.".to_owned()));
     document.list(conclusion(columns));
     document.add(Block::Picture(vec![charts::models::svg(columns)], charts::models::legend()));
-    let line = |name: &str, cell: &dyn Fn(&Column<'_>) -> String| -> Vec<String> {
-        [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect()
+    let line = |name: &str, show: fn(Option<f64>) -> String, of: &dyn Fn(&Column<'_>) -> Option<f64>| {
+        let cell = |column: &Column<'_>| {
+            spread::of_values(&Vec::from_iter(column.repeats().filter_map(|its| of(&its))), show)
+        };
+        [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect::<Vec<_>>()
     };
-    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), &|its| us(its.write_us(at))));
-    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), &|its| us(its.read_us(at))));
+    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), us, &|its| its.write_us(at)));
+    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), us, &|its| its.read_us(at)));
     let others = [
-        line("copies at the ack", &|its| count(its.figure(|its| its.copies))),
-        line("visible everywhere", &|its| us(its.visible_us())),
-        line("the same, p99", &|its| us(its.figure(|its| its.visible_us.known(Percentile::P99)))),
-        line("stale reads", &|its| show_share(its.stale_share())),
-        line("lost to an earlier one", &|its| show_share(its.lost_share())),
-        line("conflicts", &|its| show_share(its.conflict_share())),
+        line("copies at the ack", count, &|its| its.figure(|its| its.copies)),
+        line("visible everywhere", us, &|its| its.visible_us()),
+        line("the same, p99", us, &|its| its.figure(|its| its.visible_us.known(Percentile::P99))),
+        line("stale reads", show_share, &|its| its.stale_share()),
+        line("lost to an earlier one", show_share, &|its| its.lost_share()),
+        line("conflicts", show_share, &|its| its.conflict_share()),
     ];
     let mut sections = vec![(String::new(), writes.chain(reads).chain(others).collect())];
     if let Some(load) = columns.iter().find_map(|its| Some(&its.cut.as_ref()?.case.load)) {
         let [length, deadline] = [load.duration, load.deadline].map(format_duration);
         let lines = vec![
-            line("in site 1", &|its| show_share(its.went_on(0..1))),
-            line("in sites 2 and 3", &|its| show_share(its.went_on(CONNECTED))),
-            line("longest pause of all", &pause),
+            line("in site 1", show_share, &|its| its.went_on(0..1)),
+            line("in sites 2 and 3", show_share, &|its| its.went_on(CONNECTED)),
+            line("longest pause of all", pause, &|its| its.pause_s()),
         ];
         sections.push((
             format!("writes acknowledged within {deadline} while site 1 is cut off for {length}"),
             lines,
         ));
     }
-    let header = line("", &|its| its.replication.name.to_string());
-    let header: Vec<_> = header.iter().map(String::as_str).collect();
+    let names: Vec<_> = columns.iter().map(|its| its.replication.name.to_string()).collect();
+    let header: Vec<_> = [""].into_iter().chain(names.iter().map(String::as_str)).collect();
     document.sections(&caption(columns[0].row.case), &header, sections);
 
     columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
@@ -65,8 +68,8 @@ fn caption(case: &Case) -> String {
     format!("{} calls/s on {}; each way {}", count(rate), counted(case.load.keys, "key"), listed(&links))
 }
 
-fn pause(column: &Column<'_>) -> String {
-    column.pause_s().map_or(NOT_MEASURED.to_owned(), without_writes)
+fn pause(seconds: Option<f64>) -> String {
+    seconds.map_or(NOT_MEASURED.to_owned(), without_writes)
 }
 
 /// For each need, the replication models that have met it. Those with the fastest writes come first.

@@ -2,22 +2,23 @@
 
 use super::document::{Block, Document};
 use super::troubles::waited;
-use super::{advice, charts};
+use super::{advice, charts, spread};
 use crate::analysis::answer;
-use crate::analysis::receipts::{known_us, missed, shows};
+use crate::analysis::receipts::{known_us, missed, of_runs_us, shows};
 use crate::analysis::rows::{Row, rows};
 use crate::analysis::waits::Wait;
 use crate::model::figures::{READ_P50, READ_P99, READS_PER_S, WRITE_P50, WRITES_PER_S};
-use crate::model::goal::LatencyGoal;
-use crate::model::report::Percentile::{self, P50, P99};
+use crate::model::report::Percentile::{self, Max, P50, P99, P99_9};
 use crate::model::report::{Follower, Report};
+use crate::model::slo::Slo;
 use crate::model::units::{NOT_MEASURED, show_count, us};
 
 pub(super) fn write(document: &mut Document, report: &Report) {
     let charts = charts::costs::of_answers(&answer::rows(report));
     document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
     let rows = rows(report);
-    rows.iter().for_each(|row| table(document, row, report.plan.slo));
+    rows.iter().for_each(|row| table(document, row, report.plan.slo.as_ref()));
+    advice::bad_day(document, report);
     advice::survivals(report)
         .into_iter()
         .chain(advice::on_one_disk(rows.iter()))
@@ -25,28 +26,45 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     advice::verified(report).into_iter().for_each(|note| document.note(note));
 }
 
-fn table(document: &mut Document, row: &Row<'_>, goal: Option<LatencyGoal>) {
+fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>) {
     let (run, quorums) = (row.typical(), 1..=row.case.replicas);
-    let (tail_name, tail) = goal
-        .filter(|goal| goal.percentile != P50)
-        .map_or(("p99", P99), |goal| (goal.name(), goal.percentile));
+    let usual = [P50, P99, P99_9, Max];
+    let of_goal =
+        goal.and_then(|goal| goal.latency()?.figure.write_percentile()).filter(|at| !usual.contains(at));
     let line = |quorum: u8| {
         let [median, before] = [quorum, quorum - 1].map(|copies| known_us(row, copies, P50));
         let added = median.zip(before).map(|(its, before)| its - before).filter(|added| added.is_finite());
         let missed: u64 = row.runs.iter().map(|run| missed(run, quorum)).sum();
         let wait = Wait::at(quorum, run);
+        let time = |at| spread::of_values(&of_runs_us(row, quorum, at), |us| WRITE_P50.show(us));
         [
             format!("n = {quorum}"),
-            WRITE_P50.show(median),
+            time(P50),
             added.map_or(NOT_MEASURED.to_owned(), super::summary::signed),
-            WRITE_P50.show(known_us(row, quorum, tail)),
+            of_goal.map_or(NOT_MEASURED.to_owned(), time),
+            time(P99),
+            time(P99_9),
+            time(Max),
             if missed > 0 && shows(row, quorum) { show_count(missed) } else { NOT_MEASURED.to_owned() },
             wait.as_ref().map_or(NOT_MEASURED.to_owned(), waited),
             lag(wait.and_then(|wait| wait.follower), P50),
             lag(wait.and_then(|wait| wait.follower), P99),
         ]
     };
-    let header = ["", "median", "adds", tail_name, "missed", "waits for", "lag", "p99"];
+    let of_goal = of_goal.map(|at| at.to_string()).unwrap_or_default();
+    let header = [
+        "",
+        "median",
+        "adds",
+        &of_goal,
+        "p99",
+        "p99.9",
+        "max",
+        "missed",
+        "waits for",
+        "its lag",
+        "its lag p99",
+    ];
     document.table(&caption(row), header, quorums.clone().map(line));
     let shown: Vec<_> = quorums.filter_map(|quorum| Some(Wait::at(quorum, run)?.node)).collect();
     for follower in run.followers.iter().filter(|follower| !follower.down && !shown.contains(&follower.node))
@@ -54,7 +72,7 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<LatencyGoal>) {
         let [median, tail] = [P50, P99].map(|at| lag(Some(follower), at));
         document.text(format!(
             "No n waits for {}, which lags by {median} (p99 {tail}).",
-            waited(&Wait::of(follower))
+            waited(&Wait::of(follower, run))
         ));
     }
     if run.reads.is_some() {

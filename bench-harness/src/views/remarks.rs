@@ -25,12 +25,10 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
         let all = counted(runs().count() as u64, "run");
         format!("The load generator was late in {late} of {all}, so latencies may be too high.")
     });
-    let few = report
-        .plan
-        .slo
-        .filter(|goal| runs().any(|run| run.due(&run.writes) < goal.percentile.values_needed()));
-    let few =
-        few.map(|goal| format!("So few writes leave {} to chance: choose a longer --duration.", goal.name()));
+    let limits = report.plan.slo.iter().flat_map(|goal| &goal.0);
+    let few = limits.filter(|limit| runs().any(|run| limit.lacks_calls(run)));
+    let few = few
+        .map(|limit| format!("So few calls leave {} to chance: choose a longer --duration.", limit.words[0]));
     troubles(report)
         .into_iter()
         .chain(of_report(report))
@@ -92,6 +90,13 @@ fn of_report(report: &Report) -> Vec<String> {
     }
     if environment.profile == "debug" {
         remarks.push("This is a debug build: for results that count, build with --release.".to_owned());
+    } else if let Some(level) = environment.opt_level.as_ref().filter(|level| *level != "3")
+        && report.runs.iter().any(|run| !run.is_quorate())
+    {
+        remarks.push(format!(
+            "This build optimises the load on other stores less than that on Quorate (opt-level {level}). For a fair \
+             comparison, run ./install --profile dist."
+        ));
     }
     if report.plan.nodes_max() == 0 {
         // The remaining remarks are about this machine's disk. They are skipped because the harness did not

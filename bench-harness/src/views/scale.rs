@@ -1,7 +1,7 @@
 //! Both ways to scale: the summary of `scale`, and the result of the fault `add-shard`.
 
 use super::document::{Block, Document};
-use super::{charts, remarks};
+use super::{charts, remarks, spread};
 use crate::analysis::rows::Row;
 use crate::analysis::scale::{Line, cores, harness_cores, resident_bytes, store_bytes};
 use crate::model::plan::ReadFrom;
@@ -19,16 +19,20 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
 
     let share = |run: &Run| Some(cores(run)? / report.environment.cores as f64);
     let cells = |line: &Line<'_>| {
-        let memory = |of| line.row.median(of).filter(|_| !line.reads()).map(|bytes| show_bytes(bytes as u64));
-        let cells = [
-            Some(line.size(line.row.case)),
-            Some(count(line.row.median(|run| Some(run.calls().per_second)))),
-            line.ratio().map(remarks::times),
-            memory(store_bytes as fn(&Run) -> Option<f64>),
+        let cell = |values: Vec<f64>, show: fn(f64) -> String| {
+            spread::of_values(&values, |value| value.map_or(NOT_MEASURED.to_owned(), show))
+        };
+        let memory = |of: fn(&Run) -> Option<f64>| {
+            cell(line.row.values(|run| of(run).filter(|_| !line.reads())), |bytes| show_bytes(bytes as u64))
+        };
+        vec![
+            line.size(line.row.case),
+            spread::of_values(&line.row.values(|run| Some(run.calls().per_second)), count),
+            cell(line.ratios(), remarks::times),
+            memory(store_bytes),
             memory(resident_bytes),
-            line.row.median(share).map(|share| format!("{} %", percent(share))),
-        ];
-        cells.map(|cell| cell.unwrap_or_else(|| NOT_MEASURED.to_owned())).into()
+            cell(line.row.values(share), |share| format!("{} %", percent(share))),
+        ]
     };
     let section = |lines: &[Line<'_>]| {
         let load = &lines[0].row.case.load;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::document::{Block, Document};
-use super::{advice, charts, headline, models, receipts, remarks, scale, timeline, versus};
+use super::{advice, builds, charts, headline, models, receipts, remarks, scale, spread, timeline, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::costs::Difference;
 use crate::analysis::models::columns;
@@ -21,28 +21,32 @@ use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed,
 type Column = (&'static str, fn(&Line<'_>) -> String);
 
 /// The columns of the summary table. A column in which nothing was measured is left out.
-const COLUMNS: [Column; 21] = [
+const COLUMNS: [Column; 25] = [
     ("", |line| line.name.clone()),
-    ("median", |line| figures::WRITE_P50.show(line.row.write_median_us())),
+    ("median", |line| spread::of_figure(&line.row, &figures::WRITE_P50)),
     ("adds", |line| line.row.cost.map_or(NOT_MEASURED.to_owned(), |cost| added(cost.p50_us))),
-    ("p99", |line| line.row.shown(&figures::WRITE_P99)),
-    ("median lag", |line| line.row.shown(&figures::LAG_P50)),
-    ("lag p99", |line| line.row.shown(&figures::LAG_P99)),
-    ("writes/s", |line| count(line.row.figure(&figures::WRITES_PER_S).filter(|_| !is_offered_rate(line)))),
-    ("max writes/s", |line| count(line.answer.as_ref().and_then(|answer| answer.highest_per_second))),
-    ("reads/s", |line| line.row.shown(&figures::READS_PER_S)),
-    ("read median", |line| line.row.shown(&figures::READ_P50)),
-    ("read p99", |line| line.row.shown(&figures::READ_P99)),
+    ("p99", |line| spread::of_figure(&line.row, &figures::WRITE_P99)),
+    ("p99.9", |line| spread::of_figure(&line.row, &figures::WRITE_P99_9)),
+    ("max", |line| spread::of_figure(&line.row, &figures::WRITE_MAX)),
+    ("median lag", |line| spread::of_figure(&line.row, &figures::LAG_P50)),
+    ("lag p99", |line| spread::of_figure(&line.row, &figures::LAG_P99)),
+    ("writes/s", |line| shown_if(!is_offered_rate(line), line, &figures::WRITES_PER_S)),
+    ("max writes/s", |line| spread::of_values(&line.highest_rates, count)),
+    ("reads/s", |line| spread::of_figure(&line.row, &figures::READS_PER_S)),
+    ("read median", |line| spread::of_figure(&line.row, &figures::READ_P50)),
+    ("read p99", |line| spread::of_figure(&line.row, &figures::READ_P99)),
+    ("read p99.9", |line| spread::of_figure(&line.row, &figures::READ_P99_9)),
+    ("read max", |line| spread::of_figure(&line.row, &figures::READ_MAX)),
     ("downtime", |line| shown_if(!line.row.typical().effects.is_empty(), line, &figures::STOPPED)),
-    ("failover", |line| line.row.shown(&figures::FAILOVER)),
-    (figures::GOODPUT.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::GOODPUT)),
-    (figures::RECOVERY.name, |line| shown_if(line.row.case.has_slowness(), line, &figures::RECOVERY)),
-    ("caught up in", |line| line.row.shown(&figures::CATCH_UP)),
+    ("failover", |line| spread::of_figure(&line.row, &figures::FAILOVER)),
+    ("goodput/s in fault", |line| shown_if(line.row.case.has_slowness(), line, &figures::GOODPUT)),
+    ("recovered in", |line| shown_if(line.row.case.has_slowness(), line, &figures::RECOVERY)),
+    ("caught up in", |line| spread::of_figure(&line.row, &figures::CATCH_UP)),
     ("refused", |line| shown_if_nonzero(line, &figures::REFUSED)),
     ("outcome unknown", |line| shown_if_nonzero(line, &figures::UNKNOWN)),
     ("not sent", |line| shown_if_nonzero(line, &figures::UNSENT)),
-    ("disk per write", |line| of_disk(line, &figures::DISK_BYTES)),
-    ("syncs per write", |line| of_disk(line, &figures::SYNCS)),
+    ("disk / write", |line| of_disk(line, &figures::DISK_BYTES)),
+    ("syncs / write", |line| of_disk(line, &figures::SYNCS)),
 ];
 
 pub(super) fn write(document: &mut Document, report: &Report) {
@@ -60,9 +64,13 @@ pub(super) fn write(document: &mut Document, report: &Report) {
         Question::Scale => scale::write(document, report, &lines(report)),
         Question::Models => models::write(document, report, &columns(report)),
         Question::Receipts => receipts::write(document, report),
-        Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
+        Question::Quorums | Question::Speed | Question::Search | Question::Versus => {
             cases(document, report, question)
         }
+        Question::Builds => builds::write(document, report),
+    }
+    if !report.runs.is_empty() && !matches!(question, Question::Builds | Question::Search) {
+        document.note(spread::legend(report));
     }
 }
 
@@ -86,6 +94,7 @@ fn cases(document: &mut Document, report: &Report, question: Question) {
         titles[2] = "adds to the n before";
     }
     document.sections(&caption(report, &groups), &titles, sections.collect());
+    advice::bad_day(document, report);
     let waits = groups
         .iter()
         .filter(|_| matches!(question, Question::Quorums | Question::Speed))
@@ -96,7 +105,7 @@ fn cases(document: &mut Document, report: &Report, question: Question) {
 }
 
 /// What all lines of the table have in common.
-fn caption(report: &Report, groups: &[Group<'_>]) -> String {
+pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> String {
     let lines = || groups.iter().flat_map(|group| &group.lines);
     let cases: Vec<_> = lines().map(|line| line.row.case).collect();
     let mut words = common_settings(&cases);
@@ -180,7 +189,7 @@ fn of_disk(line: &Line<'_>, figure: &Figure) -> String {
 }
 
 fn shown_if(is_shown: bool, line: &Line<'_>, figure: &Figure) -> String {
-    figure.show(line.row.figure(figure).filter(|_| is_shown))
+    if is_shown { spread::of_figure(&line.row, figure) } else { NOT_MEASURED.to_owned() }
 }
 
 fn shown_if_nonzero(line: &Line<'_>, figure: &Figure) -> String {

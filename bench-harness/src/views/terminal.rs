@@ -1,7 +1,6 @@
 //! Writes a document as text that fits the lines of a terminal.
 
 use std::fmt::Write as _;
-use std::iter;
 
 use console::Term;
 
@@ -63,7 +62,7 @@ fn fit_table(table: &Table, width: usize) -> String {
 /// The width of each column: enough for its cells, and for its title in two lines.
 fn widths(table: &Table) -> Vec<usize> {
     let width = |(column, title): (usize, &String)| {
-        let cells = table.lines().map(|line| line[column].as_str()).chain(title.split(' '));
+        let cells = table.lines().flat_map(|line| line[column].lines()).chain(title.split(' '));
         let least = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
         (least..).find(|width| wrapped(title, *width, 0).lines().count() <= 2).expect("some width is enough")
     };
@@ -87,10 +86,12 @@ fn draw_table(table: &Table, widths: &[usize], space: &str, width: usize) -> Str
         text += &line(titles.iter().map(|title| title.lines().nth_back(above).unwrap_or("")).collect());
     }
     for (section, lines) in &table.sections {
-        text.extend(
-            iter::once(title(section))
-                .chain(lines.iter().map(|cells| line(cells.iter().map(String::as_str).collect()))),
-        );
+        text += &title(section);
+        for cells in lines {
+            for below in 0..cells.iter().map(|cell| cell.lines().count()).max().unwrap_or(0) {
+                text += &line(cells.iter().map(|cell| cell.lines().nth(below).unwrap_or("")).collect());
+            }
+        }
     }
     text
 }

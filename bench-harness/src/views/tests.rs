@@ -16,7 +16,7 @@ use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
 use crate::model::report::sample::{
     in_slices, large, report, run, run_with_a_backlog, run_with_a_kill, run_with_a_pause, whole,
 };
-use crate::model::report::{CatchUp, Event, Run, State, Verified};
+use crate::model::report::{CatchUp, Distribution, Event, Follower, Run, State, Verified};
 
 /// A report as `quorums` makes it.
 fn places() -> Report {
@@ -38,7 +38,10 @@ fn places() -> Report {
     let mut killed = run_with_a_kill(2, 0.5);
     killed.case.place = "one machine".to_owned();
     killed.writes.refused = 100_000;
-    report.runs.push(killed);
+    let mut paused = killed.clone();
+    paused.case.faults = vec!["1s pause leader".parse().unwrap()];
+    (paused.effects[0].what, paused.effects[0].without_writes_s) = ("pause 1".to_owned(), Some(0.8));
+    report.runs.extend([killed, paused]);
     of_runs(report.runs)
 }
 
@@ -68,20 +71,55 @@ fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_scre
     assert!(two.iter().chain(&three).all(|line| line.contains("s ± ")), "{text}");
     assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
     assert!(text.contains("three regions (emulated 5ms and 35ms each way; round trip "), "{text}");
-    assert!(text.starts_with("Use n = 2") && text.lines().count() <= 35, "{text}");
+    assert!(text.starts_with("Use n = 2") && text.lines().count() <= 45, "{text}");
 }
 
 #[test]
 fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
-        "Use n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed), and a lost disk loses no data.",
-        "With three regions, n = 2 waits for node 3 (disk), n = 3 for node 2 (disk).",
+        "Use n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed, after 800 ms if the leader falls silent), and a lost disk loses no data.",
+        "With three regions, n = 2 waits for a replica (disk), n = 3 for a replica (disk).",
         "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
         "would have lost up to 512 acknowledged writes",
     ] {
         assert!(text.contains(sentence), "{sentence}: {text}");
     }
+}
+
+#[test]
+fn without_its_fastest_follower_a_quorum_costs_what_the_next_one_does() {
+    let mut report = in_slices("regions", [400.0, 10_500.0, 70_500.0]);
+    report.plan.cases.iter_mut().chain(report.runs.iter_mut().map(|run| &mut run.case)).for_each(|case| {
+        case.load.arrivals = Arrivals::Open { per_second: 39_000.0, spacing: Spacing::Poisson };
+    });
+    report.plan.slo = "p50=60ms".parse().ok();
+    let (rows, text) = (answer::rows(&report), words(&report));
+    let degraded: Vec<_> = rows.iter().map(|row| (row.degraded_p50_us, row.degraded_keeps_goal)).collect();
+    assert_eq!(degraded, [(rows[0].p50_us, Some(true)), (rows[2].p50_us, Some(false)), (None, None)]);
+    assert!(
+        text.contains("Without its fastest follower, it may miss the goal.") && text.contains("ms no writes"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_node_or_a_stage_is_named_only_if_it_clearly_leads() {
+    let said = |has_link: bool, change: fn(&mut Follower)| {
+        let mut run = run(3);
+        run.case.links.extend(has_link.then(|| "3=5ms".parse().unwrap()));
+        run.followers[1].lag_us.as_mut().unwrap().p50 += 50.0;
+        change(&mut run.followers[1]);
+        let row = answer::rows(&of_runs(vec![run])).remove(0);
+        (row.waits_for_node, row.waits_for_stage.map(|stage| stage.name()))
+    };
+    let far = |follower: &mut Follower| {
+        let slow = Distribution { count: 100, p50: 1e4, p90: 2e4, ..Distribution::default() };
+        (follower.lag_us, follower.stages.as_mut().unwrap().network_us) = (Some(slow.clone()), slow);
+    };
+    assert_eq!([said(true, far), said(false, far)], [(Some(3), Some("network")), (Some(3), None)]);
+    assert_eq!(said(true, |_| ()), (None, Some("disk")));
+    assert_eq!(said(true, |its| its.stages.as_mut().unwrap().queue_us.p50 = 900.0), (None, None));
 }
 
 #[test]
@@ -184,10 +222,12 @@ fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
         (runs[0].case.system, runs[0].case.quorum) = (system, 2);
         of_runs(runs)
     };
-    for (this, verdict) in
-        [(412.0, "This build is slower"), (388.0, "This build is faster"), (400.0, "The builds may")]
-    {
-        let report = against(System::Build("old".to_owned()), [400.0, this]);
+    for (factor, verdict) in [
+        (1.1, "This build is worse in write p50 (+"),
+        (0.9, "This build is better in write p50 (-"),
+        (1.0, "No difference"),
+    ] {
+        let report = crate::analysis::builds::tests::report(1, 16, |run| run.writes.latency_us.p50 *= factor);
         assert!(
             words(&report).starts_with(verdict) && answer::rows(&report).len() == 1,
             "{}",
@@ -233,7 +273,10 @@ fn every_line_of_a_markdown_table_has_a_cell_for_each_column() {
 fn the_page_opens_with_a_chart_for_each_place_which_is_also_a_file() {
     let (page, file) = (page(&places()), picture(&places()));
     let (before, _) = page.split_once("<table>").unwrap();
-    assert_eq!([before, &file].map(|text| count_of(text, "class=\"title\"")), [4, 4]);
+    assert_eq!([before, &file].map(|text| count_of(text, "<desc ")), [4, 4]);
+    for words in ["1,000 calls/s", "5ms and 35ms each way", ", lag 730 µs"] {
+        assert!(file.contains(words), "{words}: {file}");
+    }
     assert_eq!(count_of(before, "class=\"frame\""), 8, "each step of n has its interval");
     assert!(file.starts_with("<svg xmlns=") && file.contains("<style>"), "{file}");
 }

@@ -58,10 +58,15 @@ pub(super) fn of_run(run: &Run) -> impl Iterator<Item = String> {
     [call_backlog, follower_backlog, unchecked, stall, missed].into_iter().filter_map(|kind| kind(run))
 }
 
-/// A replica with the stage that takes longest there.
+/// A replica with the stage that takes longest there, as far as they are clear.
 pub(super) fn waited(wait: &Wait<'_>) -> String {
-    let silent = if wait.follower.is_some_and(|its| its.down) { "down" } else { "silent" };
-    format!("node {} ({})", wait.node, wait.stage.map_or(silent, |stage| stage.name()))
+    let replica = if wait.is_clear { format!("node {}", wait.node) } else { "a replica".to_owned() };
+    match (wait.stage, wait.times) {
+        (Some(stage), _) => format!("{replica} ({})", stage.name()),
+        (None, Some(_)) => replica,
+        (None, None) if wait.follower.is_some_and(|its| its.down) => format!("{replica} (down)"),
+        (None, None) => format!("{replica} (silent)"),
+    }
 }
 
 fn lost(run: &Run) -> Option<String> {
@@ -114,7 +119,7 @@ fn follower_backlog(run: &Run) -> Option<String> {
         .filter(|_| run.call_backlog().is_none())?;
     Some(format!(
         "A backlog grows: {} cannot sustain {} writes/s. Its lag {}, and it lacked {} writes at the end",
-        waited(&Wait::of(follower)),
+        waited(&Wait::of(follower, run)),
         count(Some(run.writes.per_second)),
         describe_growth(growth),
         show_count(follower.samples.last()?.entries)

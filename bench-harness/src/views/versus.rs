@@ -2,9 +2,15 @@
 
 use super::document::{Block, Document};
 use super::remarks::{conditions, times, warnings};
-use crate::analysis::versus::{Line, Quantity, Standing, lines};
+use super::spread;
+use crate::analysis::pairs::Pairs;
+use crate::analysis::versus::{Section, Standing, sections};
+use crate::model::figures::{DISK_BYTES, WRITE_P50, WRITES_PER_S};
+use crate::model::plan::{Arrivals, Preparation};
 use crate::model::report::{Report, Run};
-use crate::model::units::{count, counted, listed, show_bytes, show_count, show_us};
+use crate::model::units::{
+    NOT_MEASURED, count, counted, format_duration, listed, show_count, show_us, three_digits,
+};
 use crate::systems::peers::survives;
 
 /// The load generator has one thread. If the harness uses more than this part of a core, that thread may limit
@@ -16,26 +22,16 @@ const HEADLINE_RATES: usize = 2;
 
 /// The table, with each store's guarantee and the conditions. None if the report has no such figures.
 pub fn table(report: &Report) -> Option<Document> {
-    let lines = lines(report);
-    let first = lines.first()?;
+    let sections = sections(report);
+    let first = sections.first()?;
     let mut document = Document::default();
     document.add(Block::Warnings(warnings(report)));
     document.add(Block::Lead(sentence(report)?));
-    let cells = |line: &Line<'_>| {
-        let [quorate, redis] = line.medians.map(|figure| shown(line.quantity, figure));
-        let standing = match line.standing() {
-            Standing::Ahead => "ahead",
-            Standing::Equal => "equal",
-            Standing::Behind => "behind",
-        };
-        let won = format!("{} of {}", line.pairs_won, line.pairs);
-        [name(line), quorate, redis, times(line.ratio), won, standing.to_owned()]
+    let section = |section: &Section<'_>| {
+        (title(section), section.lines.iter().map(|line| cells(section, line)).collect())
     };
-    document.table(
-        "",
-        ["", "Quorate", "Redis", "paired ratio", "pairs won", "Quorate is"],
-        lines.iter().map(cells),
-    );
+    let header = ["", "Quorate", "Redis", "paired ratio", "range", "Quorate is"];
+    document.sections("", &header, sections.iter().map(section).collect());
     document.list(guarantees(first).into_iter().chain([
         "Reads: those of Quorate's cluster are linearizable. A single Redis answers GET, and has no server that \
          could take over."
@@ -47,11 +43,14 @@ pub fn table(report: &Report) -> Option<Document> {
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
-         the leader sends its disk for each write. Results are medians. The paired ratio is the median of \
-         Quorate ÷ Redis in pairs of runs, and not the ratio of the two medians. Within 5 % the stores count as \
-         equal.",
-);
-    lines.iter().filter_map(floor).chain(generator_limits(&lines)).for_each(|note| document.note(note));
+         the leader sends its disk for each write. Figures are medians with their standard deviation. The \
+         ratio is Quorate ÷ Redis in pairs of runs.",
+    );
+    document.note(
+        "A store leads if it wins each of at least five pairs, by 5 % in the median. Equal means within 5 % in each pair. \
+         A median at full load only repeats the rate, and does not count.",
+    );
+    sections.iter().filter_map(floor).chain(generator_limits(&sections)).for_each(|note| document.note(note));
     document.note(conditions(report));
     Some(document)
 }
@@ -59,8 +58,8 @@ pub fn table(report: &Report) -> Option<Document> {
 /// The rates of writes, where Quorate is behind, and each store's guarantee. None if the report has no such
 /// figures.
 pub fn headline(report: &Report) -> Option<Document> {
-    let lines = lines(report);
-    let first = lines.iter().find(|line| line.quantity == Quantity::Writes)?;
+    let sections = sections(report);
+    let first = sections.first().filter(|its| its.lines[0].figure == WRITES_PER_S)?;
     let mut document = Document::default();
     document.add(Block::Warnings(warnings(report)));
     document.add(Block::Lead(sentence(report)?));
@@ -71,73 +70,104 @@ pub fn headline(report: &Report) -> Option<Document> {
 
 /// The rates of writes, and where Quorate is behind. None if the report has no such figures.
 pub(super) fn sentence(report: &Report) -> Option<String> {
-    let lines = lines(report);
-    let rate = |line: &Line<'_>| {
-        let load = &line.case.load;
-        format!(
-            "With {} × {} in flight, Quorate acknowledges {} writes a second, {} as many as Redis. ",
-            counted(load.clients.into(), "client"),
-            counted(load.in_flight.into(), "write"),
-            count(Some(line.medians[0])),
-            times(line.ratio)
-        )
+    let sections = sections(report);
+    let rate = |Section { case, lines, .. }: &Section<'_>| {
+        let line = lines
+            .iter()
+            .find(|line| line.figure == WRITES_PER_S && case.load.arrivals == Arrivals::Closed)?;
+        Some(format!(
+            "With {} × {} in flight, Quorate acknowledges {} writes a second, {} as many as Redis ({}). ",
+            counted(case.load.clients.into(), "client"),
+            counted(case.load.in_flight.into(), "write"),
+            count(Some(line.ours.median)),
+            times(line.ratio.median),
+            spread::range(line.ratio.range)
+        ))
     };
-    let rates: String = lines
+    let rates: String = sections.iter().filter_map(rate).take(HEADLINE_RATES).collect();
+    (!sections.is_empty()).then(|| rates + &standings(&sections))
+}
+
+/// Counts the lines of each standing, and names all in which Quorate is behind.
+fn standings(sections: &[Section<'_>]) -> String {
+    let [ahead, equal, unclear, behind] =
+        [Standing::Ahead, Standing::Equal, Standing::Unclear, Standing::Behind].map(|standing| {
+            let lines =
+                sections.iter().flat_map(|section| section.lines.iter().map(move |line| (section, line)));
+            let lines = lines.filter(|(section, line)| section.standing(line) == Some(standing));
+            Vec::from_iter(lines.map(|(section, line)| {
+                format!("{} at {} ({})", name(line), load(section), times(line.ratio.median))
+            }))
+        });
+    let named = if behind.is_empty() { String::new() } else { format!(": {}", listed(&behind)) };
+    let [ahead, equal, unclear, behind] = [ahead, equal, unclear, behind].map(|lines| lines.len());
+    let all = ahead + equal + unclear + behind;
+    format!(
+        "Of {all} results, {unclear} are unclear. Quorate is ahead in {ahead}, equal in {equal}, and behind in {behind}{named}."
+    )
+}
+
+fn cells(section: &Section<'_>, line: &Pairs) -> Vec<String> {
+    let standing = match section.standing(line) {
+        Some(Standing::Ahead) => "ahead",
+        Some(Standing::Equal) => "equal",
+        Some(Standing::Behind) => "behind",
+        Some(Standing::Unclear) => "unclear",
+        None => NOT_MEASURED,
+    };
+    let (ratio, range) = match line.ratio {
+        only if only.count == 1 => (three_digits(only.median), NOT_MEASURED.to_owned()),
+        ratio => ([ratio.median, ratio.deviation].map(three_digits).join(" ± "), spread::range(ratio.range)),
+    };
+    let [quorate, redis] = [line.ours, line.other].map(|its| spread::beside(&line.figure, its));
+    vec![name(line), quorate, redis, ratio, range, standing.to_owned()]
+}
+
+fn name(line: &Pairs) -> String {
+    if line.figure == DISK_BYTES { "disk/write".to_owned() } else { line.figure.name() }
+}
+
+/// The short name of a load.
+fn load(Section { case, .. }: &Section<'_>) -> String {
+    let load = &case.load;
+    let values =
+        if load.value_bytes.max >= 1 << 10 { format!(" of {}", load.value_bytes) } else { String::new() };
+    match load.arrivals {
+        _ if case.preparation == Some(Preparation::Restart) => format!("{} keys", show_count(load.keys)),
+        Arrivals::Open { per_second, .. } => format!("{} a second", count(Some(per_second))),
+        Arrivals::Closed => format!("{} × {}{values}", show_count(load.clients.into()), load.in_flight),
+    }
+}
+
+fn title(section @ Section { case, runs, .. }: &Section<'_>) -> String {
+    let (load, time) = (load(section), format_duration(case.load.duration));
+    let checkpoints = runs
         .iter()
-        .filter(|line| line.quantity == Quantity::Writes)
-        .take(HEADLINE_RATES)
-        .map(rate)
-        .collect();
-    (!lines.is_empty()).then(|| rates + &behind(&lines))
-}
-
-/// Names every line in which Quorate is behind.
-fn behind(lines: &[Line<'_>]) -> String {
-    let behind = lines.iter().filter(|line| line.standing() == Standing::Behind);
-    let named: Vec<_> = behind.map(|line| format!("{} ({})", name(line), times(line.ratio))).collect();
-    match named.is_empty() {
-        true => format!("Quorate is behind Redis in none of {}.", counted(lines.len() as u64, "metric")),
-        false => format!("Quorate is behind Redis in {}.", listed(&named)),
-    }
-}
-
-fn name(line: &Line<'_>) -> String {
-    let load = &line.case.load;
-    let values = line.has_other_values.then(|| format!(", {}", show_bytes(load.value_bytes.max)));
-    let calls =
-        format!("{} × {}{}", show_count(load.clients.into()), load.in_flight, values.unwrap_or_default());
-    let keys = show_count(load.keys);
-    match line.quantity {
-        Quantity::Writes => format!("writes/s at {calls}"),
-        Quantity::Median => format!("write median at {calls}"),
-        Quantity::P99 => format!("write p99 at {calls}"),
-        Quantity::Reads => format!("reads/s at {calls}"),
-        Quantity::Disk => format!("disk/write at {calls}"),
-        Quantity::Memory => "memory for a key".to_owned(),
-        Quantity::Restart => format!("restart with {keys} keys"),
-    }
-}
-
-fn shown(quantity: Quantity, figure: f64) -> String {
-    match quantity {
-        Quantity::Writes | Quantity::Reads => count(Some(figure)),
-        Quantity::Median | Quantity::P99 | Quantity::Restart => show_us(figure.round() as u64),
-        Quantity::Disk | Quantity::Memory => format!("{} B", show_count(figure.round() as u64)),
+        .filter(|[ours, _]| ours.leader().is_some_and(|its| its.checkpointed == Some(true)))
+        .count();
+    match case.preparation {
+        Some(Preparation::Restart) => format!("one server with {load}"),
+        _ if case.load.reads >= 1.0 => format!("reads at {load}, for {time}"),
+        _ if case.checkpoint_mib.is_none() && checkpoints == 0 => format!("writes at {load}, for {time}"),
+        _ => format!(
+            "writes at {load}, for {time}, with a checkpoint in {checkpoints} of {}",
+            counted(runs.len() as u64, "run")
+        ),
     }
 }
 
 /// What an acknowledged write means in each store.
-fn guarantees(line: &Line<'_>) -> Vec<String> {
-    let quorate = line.case.quorums().ok().map(|quorums| {
+fn guarantees(section: &Section<'_>) -> Vec<String> {
+    let quorate = section.case.quorums().ok().map(|quorums| {
         format!(
             "Quorate, with {} of {} servers holding each write: An acknowledged write survives {}. Every failover \
              keeps it.",
             quorums.quorum(),
             quorums.replicas(),
-            survives(quorums, line.case.durability)
+            survives(quorums, section.case.durability)
         )
     });
-    let [_, redis] = line.runs[0];
+    let [_, redis] = section.runs[0];
     let redis = redis.peer.as_ref().map(|peer| {
         let servers = format!("{} of {} servers", redis.case.quorum, peer.servers);
         format!("{} {}, waiting for {servers}: {}", peer.name, peer.version, peer.acknowledgement)
@@ -146,25 +176,27 @@ fn guarantees(line: &Line<'_>) -> Vec<String> {
 }
 
 /// Compares the median of one client with the least that a write can take.
-fn floor(line: &Line<'_>) -> Option<String> {
-    let is_alone = line.quantity == Quantity::Median && line.case.load.clients == 1;
-    let floor_us =
-        line.runs[0][0].floor.as_ref().filter(|floor| is_alone && floor.latency_us > 0)?.latency_us;
+fn floor(Section { case, runs, lines }: &Section<'_>) -> Option<String> {
+    let line = lines.iter().find(|line| line.figure == WRITE_P50 && case.load.clients == 1)?;
+    let floor_us = runs[0][0].floor.as_ref().filter(|floor| floor.latency_us > 0)?.latency_us;
     Some(format!(
         "The round trips and the sync of a write take at least {} here. Quorate's median at 1 × 1 is {} this lower bound.",
         show_us(floor_us),
-        times(line.medians[0] / floor_us as f64)
+        times(line.ours.median / floor_us as f64)
     ))
 }
 
 /// Says which rates may be those of the load generator, and not those of a store.
-fn generator_limits(lines: &[Line<'_>]) -> Vec<String> {
+fn generator_limits(sections: &[Section<'_>]) -> Vec<String> {
     let is_busy =
         |run: &Run| run.harness.as_ref().is_some_and(|its| its.cpu_s() > GENERATOR_BUSY * run.duration_s);
     let of_store = |(side, store): (usize, &str)| {
-        let rates = lines.iter().filter(|line| line.quantity.is_rate());
+        let full = sections.iter().filter(|its| {
+            its.case.load.arrivals == Arrivals::Closed && its.case.preparation != Some(Preparation::Restart)
+        });
+        let limited = full.filter(|its| its.runs.iter().any(|runs| is_busy(runs[side])));
         let limited: Vec<_> =
-            rates.filter(|line| line.runs.iter().any(|runs| is_busy(runs[side]))).map(name).collect();
+            limited.map(|its| format!("{} at {}", name(&its.lines[0]), load(its))).collect();
         (!limited.is_empty()).then(|| {
             format!("The load generator needed a whole core, so {store} may do more {}.", listed(&limited))
         })
@@ -179,8 +211,8 @@ mod tests {
     use crate::model::report::sample;
     use crate::views::{markdown, terminal};
 
-    const BEHIND: &str = "Quorate is behind Redis in reads/s at 64 × 1 (0.80 ×), reads/s at 16 × 64 (0.80 ×) and \
-                          memory for a key (1.50 ×).";
+    const BEHIND: &str = "Of 40 results, 0 are unclear. Quorate is ahead in 6, equal in 31, and behind in 3: reads/s at 64 × 1 \
+                          (0.80 ×), reads/s at 16 × 64 (0.80 ×) and memory per key at 2,000,000 keys (1.50 ×).";
 
     /// The table and the headline in Markdown.
     fn texts(report: &Report) -> [String; 2] {
@@ -191,12 +223,12 @@ mod tests {
     fn the_table_has_both_figures_their_ratio_and_who_leads() {
         let [table, headline] = texts(&report());
         for line in [
-            "| writes/s at 16 × 64 | 30,000 | 15,000 | 2.00 × | 3 of 3 | ahead |",
-            "| write p99 at 1 × 1 | 2.00 ms | 2.00 ms | 1.00 × | 0 of 3 | equal |",
-            "| writes/s at 1,000 × 1 | 30,000 | 15,000 | 2.00 × | 3 of 3 | ahead |",
-            "| disk/write at 64 × 1, 4 KiB | 212 B | 212 B | 1.00 × | 0 of 1 | equal |",
-            "| memory for a key | 240 B | 160 B | 1.50 × | 0 of 1 | behind |",
-            "| restart with 2,000,000 keys | 1.30 s | 2.60 s | 0.50 × | 1 of 1 | ahead |",
+            "**writes at 16 × 64, for 20s, with a checkpoint in 0 of 5 runs**",
+            "**writes at 4,000 a second, for 10s**",
+            "**writes at 64 × 1 of 4KiB, for 10s**",
+            "| writes/s | 30,000 ± 0 % | 15,000 ± 0 % | 2.00 ± 0.00 | 2.00–2.00 | ahead |",
+            "| disk/write | 212 B ± 0 % | 212 B ± 0 % | 1.00 ± 0.00 | 1.00–1.00 | equal |",
+            "| memory per key | 240 B ± 0 % | 160 B ± 0 % | 1.50 ± 0.00 | 1.50–1.50 | behind |",
         ] {
             assert!(table.contains(line), "{table}");
         }
@@ -209,7 +241,7 @@ mod tests {
     #[test]
     fn the_table_stays_in_one_piece_on_a_terminal() {
         let text = terminal::render(&table(&report()).unwrap(), terminal::WIDTH);
-        assert_eq!(text.matches("restart with").count(), 1, "{text}");
+        assert_eq!(text.matches("one server with").count(), 1, "{text}");
         assert!(text.lines().all(|line| line.chars().count() <= terminal::WIDTH), "{text}");
     }
 
@@ -223,8 +255,8 @@ mod tests {
             }
         }
         let mut only_writes = report();
-        only_writes.runs.truncate(2);
-        assert!(texts(&only_writes).iter().all(|text| text.contains("behind Redis in none of 4 metrics.")));
+        only_writes.runs.truncate(10);
+        assert!(texts(&only_writes).iter().all(|text| text.contains("equal in 4, and behind in 0.")));
     }
 
     #[test]
@@ -242,10 +274,22 @@ mod tests {
     }
 
     #[test]
+    fn a_build_that_favours_quorate_says_so_first() {
+        let mut report = report();
+        assert!(!texts(&report)[0].contains("opt-level"));
+        report.environment.opt_level = Some("1".to_owned());
+        assert!(
+            texts(&report)
+                .iter()
+                .all(|text| text.starts_with("- This build optimises the load on other stores less"))
+        );
+    }
+
+    #[test]
     fn a_rate_that_the_load_generator_may_have_limited_is_named_with_its_store() {
         let mut report = report();
         assert!(!texts(&report)[0].contains("whole core"));
-        let redis = &mut report.runs[13];
+        let redis = &mut report.runs[75];
         redis.harness = sample::run(2).nodes[0].usage.clone();
         redis.harness.as_mut().unwrap().cpu_user_s = redis.duration_s;
         assert!(texts(&report)[0].contains("a whole core, so Redis may do more reads/s at 16 × 64."));

@@ -53,6 +53,7 @@ fn case(quorum: u8) -> Case {
         capacity: None,
         volume: None,
         receipts: false,
+        checkpoint_mib: None,
     }
 }
 
@@ -154,7 +155,7 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
 
     let (code, table, errors) = outcome(directory.path(), "compare a same");
     assert_eq!((code, errors.as_str()), (0, ""), "{table}");
-    let result = "no difference could be shown in 6 metrics\n";
+    let result = "no difference could be shown in 7 metrics\n";
     assert!(table.starts_with(result) && !table.contains("writes/s"), "{table}");
     let (code, table, _) = outcome(directory.path(), "compare a same --all");
     assert_eq!(code, 0);
@@ -163,12 +164,12 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
     let (code, table, errors) = outcome(directory.path(), "compare a slow");
     assert_eq!(code, 1, "{table}");
     assert!(errors.starts_with("bench-harness: 6 metrics got worse: writes/s at n = 2 fell by "), "{errors}");
-    assert!(table.starts_with("6 of 6 metrics differ: all got worse\n"), "{table}");
+    assert!(table.starts_with("6 of 7 metrics differ: all got worse\n"), "{table}");
     assert!(table.contains("WORSE"), "{table}");
 
     let (code, table, _) = outcome(directory.path(), "compare slow a/report.json");
     assert_eq!(code, 0);
-    assert!(table.starts_with("6 of 6 metrics differ: all got better\n"), "{table}");
+    assert!(table.starts_with("6 of 7 metrics differ: all got better\n"), "{table}");
     let (code, ..) = outcome(directory.path(), "compare a slow --tolerance 50% --metric writes_per_s");
     assert_eq!(code, 0);
     save(directory.path(), "many", &report(&case(2), 10, 50_000.0, 4));
@@ -229,7 +230,7 @@ fn wrong_use_ends_with_one_sentence_and_code_2() {
         ("compare a nowhere", "nowhere"),
         ("compare a none.json", "is not a report"),
         ("compare a other --alpha 2", "such as 0.01"),
-        ("compare a other --metric speed", "choose from writes_per_s"),
+        ("compare a other --metric speed", "The metrics are"),
         ("compare a", "--repeats 10"),
         ("compare", "--help explains"),
         ("report a other", "--connect"),
@@ -268,7 +269,7 @@ fn forty_equal_runs_are_seldom_called_different_among_themselves() {
     }
     let (_, table, _) = outcome(directory.path(), "compare a");
     let result = table.lines().next().unwrap();
-    assert!(result.ends_with(" of 600 metrics of equal runs differ"), "{table}");
+    assert!(result.ends_with(" of 700 metrics of equal runs differ"), "{table}");
     assert!(table.contains("of 28"), "{table}");
 }
 

@@ -39,20 +39,21 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
         assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
     }
     let rows = answer(directory.path())["quorums"].take();
-    assert!(rows[1]["writes_stopped_s"].is_f64() && rows[1]["highest_per_second"].is_f64(), "{rows}");
+    assert!(
+        ["writes_stopped_s", "silent_leader_s", "highest_per_second"].iter().all(|key| rows[1][key].is_f64()),
+        "{rows}"
+    );
     assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
-    assert!(rows[2]["keeps_goal"] == false && rows[2]["waits_for_stage"] == "network", "{rows}");
-    // An election moves the point from which distances count, and the report says so.
-    match three.leaders.as_slice() {
-        [] => assert_eq!(rows[2]["waits_for_node"], 3, "{rows}"),
-        _ => assert!(text(&output.stdout).contains("An election after"), "{output:?}"),
-    }
+    assert!(rows[2]["keeps_goal"] == false, "{rows}");
+    // A busy machine may leave node and stage unclear. An election moves the point from which distances count.
+    let (node, stage) = (&rows[2]["waits_for_node"], &rows[2]["waits_for_stage"]);
+    assert!((node.is_null() || node == 3 || !three.leaders.is_empty()) && stage != "disk", "{rows}");
 }
 
 #[test]
 fn quorums_that_sustain_their_load_are_compared_in_slices() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 2s --warmup 0s --durability os";
+    let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 1s --repeats 3 --warmup 0s --durability os";
     let output = subcommand(directory.path(), arguments);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let runs = saved(directory.path()).runs;
@@ -88,11 +89,11 @@ fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_togethe
 #[test]
 fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
     let directory = tempfile::tempdir().unwrap();
-    let short = "--repeats 3 --replicas 1 --quorum 1 --duration 300ms --warmup 0s --clients 32 --keys 100 --durability os --tolerance 100%";
+    let short = "--repeats 3 --replicas 1 --quorum 1 --duration 300ms --warmup 0s --clients 32 --keys 100 --durability os --tolerance 100% --metric p95,failed";
     let output = subcommand(directory.path(), &format!("compare --against {PROGRAM} {short}"));
     let table = text(&output.stdout);
     assert!(
-        table.contains("\nother build ") && table.contains("\nthis build "),
+        table.contains(" this build ") && table.contains("\nwrite p95 "),
         "{table}{}",
         text(&output.stderr)
     );

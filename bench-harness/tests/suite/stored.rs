@@ -7,12 +7,16 @@ use serde_json::Value;
 
 use crate::support::{PROGRAM, text};
 
+/// Conclusions that release 0.1.4 draws more carefully from the same runs.
+const CORRECTED: [&str; 7] =
+    ["sentence", "costs", "adds_us", "adds_low_us", "adds_high_us", "waits_for_node", "waits_for_stage"];
+
 /// Whether `now` has every field of `then`, with the same value.
 fn keeps(now: &Value, then: &Value) -> bool {
     match (now, then) {
-        (Value::Object(now), Value::Object(then)) => then
-            .iter()
-            .all(|(name, then)| name == "sentence" || now.get(name).is_some_and(|now| keeps(now, then))),
+        (Value::Object(now), Value::Object(then)) => then.iter().all(|(name, then)| {
+            now.get(name).is_some_and(|now| CORRECTED.contains(&&**name) || keeps(now, then))
+        }),
         (Value::Array(now), Value::Array(then)) => {
             now.len() == then.len() && now.iter().zip(then).all(|(now, then)| keeps(now, then))
         }

@@ -50,8 +50,8 @@ pub(super) fn repeats(report: &Report) -> Vec<Repeats<'_>> {
 }
 
 /// Whether the runs of two cases can be compared. Such cases may differ in the length of the run and of the
-/// warm-up, the deadline of calls, the number of probes, the leader's settings and the servers' addresses,
-/// but in nothing else.
+/// warm-up, the deadline of calls, the number of probes, the settings for leaders and checkpoints, and
+/// the servers' addresses, but in nothing else.
 pub(super) fn is_same(one: &Case, other: &Case) -> bool {
     identity(one) == identity(other)
 }
@@ -59,7 +59,7 @@ pub(super) fn is_same(one: &Case, other: &Case) -> bool {
 fn identity(case: &Case) -> Case {
     let mut same = case.clone();
     (same.load.duration, same.load.warmup, same.load.deadline) = Default::default();
-    same.probes_per_second = 0;
+    (same.probes_per_second, same.checkpoint_mib) = (0, None);
     same.leadership = LeaderSettings::default();
     if let System::Connected(servers) = &mut same.system {
         servers.clear();

@@ -12,8 +12,8 @@
 
 use serde::Serialize;
 
+use super::SCHEMA;
 use super::cases::{self, Repeats};
-use super::{SCHEMA, key};
 use crate::model::failure::Failure;
 use crate::model::figures::Figure;
 use crate::model::report::Report;
@@ -70,8 +70,8 @@ pub struct EqualCase {
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct EqualFigure {
     /// The figure.
-    #[serde(rename = "figure", serialize_with = "key")]
-    pub of: &'static Figure,
+    #[serde(rename = "figure")]
+    pub of: Figure,
     /// Median over all runs.
     pub median: f64,
     /// Highest value minus lowest value, as a fraction of the median.
@@ -85,12 +85,7 @@ pub struct EqualFigure {
 impl EqualRuns {
     /// Divides the runs of each case into groups and compares them. Fails if no case has enough runs for two
     /// groups. `name` is the name of the report.
-    pub fn check(
-        name: String,
-        report: &Report,
-        figures: &[&'static Figure],
-        alpha: f64,
-    ) -> Result<Self, Failure> {
+    pub fn check(name: String, report: &Report, figures: &[Figure], alpha: f64) -> Result<Self, Failure> {
         let group_runs = runs_needed(alpha).max(GROUP_MIN);
         let all = cases::repeats(report);
         let (enough, too_few): (Vec<_>, Vec<_>) =
@@ -119,18 +114,18 @@ impl EqualRuns {
 }
 
 impl EqualCase {
-    fn check(repeats: &Repeats<'_>, figures: &[&'static Figure], group_runs: usize, alpha: f64) -> Self {
+    fn check(repeats: &Repeats<'_>, figures: &[Figure], group_runs: usize, alpha: f64) -> Self {
         let runs = repeats.runs.len();
         let groups = runs / group_runs;
-        let (measured, numbers): (Vec<&'static Figure>, Vec<Vec<f64>>) = figures
+        let (measured, numbers): (Vec<Figure>, Vec<Vec<f64>>) = figures
             .iter()
             .map(|figure| (*figure, figure.of_runs(&repeats.runs)))
             .filter(|(_, numbers)| numbers.len() == runs)
             .unzip();
         let at_random = called_at_random(&numbers, runs, group_runs, alpha);
         let by_time = called_by_time(&numbers, runs, group_runs, alpha);
-        let figure = |(index, figure): (usize, &&'static Figure)| EqualFigure {
-            of: figure,
+        let figure = |(index, figure): (usize, &Figure)| EqualFigure {
+            of: *figure,
             median: median(&numbers[index]).expect("a case that is checked has runs"),
             spread: spread(&numbers[index]),
             called: at_random[index],

@@ -87,8 +87,8 @@ pub struct CaseComparison {
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct FigureComparison {
     /// The figure.
-    #[serde(rename = "figure", serialize_with = "key")]
-    pub of: &'static Figure,
+    #[serde(rename = "figure")]
+    pub of: Figure,
     /// Whether a higher or a lower value is better.
     pub better: Better,
     /// Number of runs in report A and in report B that measured the compared value.
@@ -146,7 +146,7 @@ impl Comparison {
     pub fn of(
         names: [String; 2],
         [before, after]: [&Report; 2],
-        figures: &[&'static Figure],
+        figures: &[Figure],
         alpha: f64,
         tolerance: f64,
     ) -> Result<Self, Failure> {
@@ -234,25 +234,19 @@ fn correct_p_values(cases: &mut [CaseComparison], alpha: f64) {
 }
 
 impl CaseComparison {
-    fn of(
-        name: String,
-        before: &Repeats<'_>,
-        after: &Repeats<'_>,
-        figures: &[&'static Figure],
-        alpha: f64,
-    ) -> Self {
+    fn of(name: String, before: &Repeats<'_>, after: &Repeats<'_>, figures: &[Figure], alpha: f64) -> Self {
         let mut remarks = cases::differences(before.case, after.case);
         remarks.extend(before.remarks("A"));
         remarks.extend(after.remarks("B"));
         let mut compared = Vec::new();
         for figure in figures {
             let (before, after) = (figure.of_runs(&before.runs), figure.of_runs(&after.runs));
-            match FigureComparison::of(figure, &before, &after, alpha) {
+            match FigureComparison::of(*figure, &before, &after, alpha) {
                 Some(comparison) => compared.push(comparison),
                 None if before.is_empty() && after.is_empty() => {}
                 None => {
                     let holder = if after.is_empty() { "A" } else { "B" };
-                    remarks.push(Remark::note(format!("{} was measured in {holder} alone", figure.name)));
+                    remarks.push(Remark::note(format!("{} was measured in {holder} alone", figure.name())));
                 }
             }
         }
@@ -270,7 +264,7 @@ impl FigureComparison {
     /// Compares the values of one figure, such as writes per second. The verdict does not yet consider how
     /// many figures are compared. The function `correct_p_values` does that later. Returns None if one of the reports
     /// has no values.
-    fn of(of: &'static Figure, before: &[f64], after: &[f64], alpha: f64) -> Option<Self> {
+    fn of(of: Figure, before: &[f64], after: &[f64], alpha: f64) -> Option<Self> {
         let median = [median(before)?, median(after)?];
         let shift = shift(before, after, alpha);
         let p = can_show(before.len(), after.len(), alpha).then(|| mann_whitney_p(before, after));
@@ -316,7 +310,7 @@ impl FigureComparison {
             Some(part) if part < 0.0 => format!("fell by {} %", percent(-part)),
             Some(part) => format!("rose by {} %", percent(part)),
         };
-        format!("{} at {} {how}", self.of.name, case.name)
+        format!("{} at {} {how}", self.of.name(), case.name)
     }
 
     /// Whether the measured value got worse by more than `tolerance`, a fraction of its earlier median.
@@ -358,10 +352,6 @@ impl fmt::Display for Remark {
         let warning = if self.warning { "WARNING: " } else { "" };
         write!(f, "{warning}{}", self.text)
     }
-}
-
-fn key<S: serde::Serializer>(figure: &&'static Figure, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(figure.key)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 use super::*;
-use crate::model::figures::{self, COMPARED};
+use crate::model::figures::{COMPARED, WRITES_PER_S};
 use crate::model::report::{Run, sample};
 use crate::model::statistics::noisy;
 use crate::views::comparison::of_reports;
@@ -39,7 +39,7 @@ fn slowed(mut report: Report, quorum: u8, by: f64) -> Report {
 fn compared_with(
     before: &Report,
     after: &Report,
-    figures: &[&'static Figure],
+    figures: &[Figure],
     tolerance: f64,
 ) -> Result<Comparison, Failure> {
     Comparison::of(["a".to_owned(), "b".to_owned()], [before, after], figures, 0.01, tolerance)
@@ -56,7 +56,7 @@ fn compared(before: &Report, after: &Report) -> Comparison {
 }
 
 fn figure<'a>(comparison: &'a Comparison, quorum: usize, key: &str) -> &'a FigureComparison {
-    comparison.cases[quorum - 1].figures.iter().find(|figure| figure.of.key == key).unwrap()
+    comparison.cases[quorum - 1].figures.iter().find(|figure| figure.of.key() == key).unwrap()
 }
 
 #[test]
@@ -80,12 +80,12 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     let (before, after) = (repeated(5, 1), slowed(repeated(5, 2), 2, 1.25));
     let text = |before: &Report, after: &Report| compared(before, after).text(false, WIDTH_MAX);
     let equal = text(&before, &repeated(5, 2));
-    let result = "no difference could be shown in 39 metrics\n";
+    let result = "no difference could be shown in 42 metrics\n";
     assert!(equal.starts_with(result) && !equal.contains("write p50"), "{equal}");
     assert!(equal.lines().last().unwrap().starts_with("Method: "), "{equal}");
 
     let several = text(&before, &after);
-    assert!(several.starts_with("2 of 39 metrics differ: all got worse\n"), "{several}");
+    assert!(several.starts_with("2 of 42 metrics differ: all got worse\n"), "{several}");
     assert!(several.contains("write p50") && several.contains("quorum 2 of 3"), "{several}");
     assert!(!several.contains("write p99") && !several.contains("quorum 1 of 3"), "{several}");
 
@@ -93,7 +93,7 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     let nodes = larger.runs.iter_mut().filter(|run| run.case.quorum == 2).flat_map(|run| &mut run.nodes);
     nodes.for_each(|node| node.disk_bytes_per_write = node.disk_bytes_per_write.map(|bytes| bytes * 1.13));
     let one = text(&before, &larger);
-    let result = "1 of 39 metrics differs: disk bytes per write at n = 2 rose by 13 %\n";
+    let result = "1 of 42 metrics differs: disk bytes per write at n = 2 rose by 13 %\n";
     assert!(one.starts_with(result), "{one}");
     let row = one.lines().find(|line| line.starts_with("disk bytes")).unwrap();
     let row: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
@@ -102,7 +102,7 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
 
 #[test]
 fn a_change_has_the_sign_and_the_size_that_follow_from_the_medians() {
-    let time = figures::parse("write_p99_us").unwrap();
+    let time = "write_p99_us".parse::<Figure>().unwrap();
     let comparison = FigureComparison::of(time, &[2.0, 4.0, 9.0], &[1.0, 5.0, 7.0], 0.01).unwrap();
     assert_eq!((comparison.median, comparison.change_of_medians()), ([4.0, 5.0], Some(0.25)));
     assert!(comparison.change.unwrap() < 0.0, "the Hodges-Lehmann estimate has the other sign here");
@@ -119,7 +119,7 @@ fn of_a_hundred_figures_of_equal_runs_at_most_one_differs() {
         for after in &reports[index + 1..] {
             let comparison = compared(before, after);
             let compared: Vec<_> = comparison.cases.iter().flat_map(|case| &case.figures).collect();
-            figures += compared.iter().filter(|figure| NOISY.contains(&figure.of.key)).count();
+            figures += compared.iter().filter(|figure| NOISY.contains(&figure.of.key().as_str())).count();
             differing += compared.iter().filter(|figure| figure.differs()).count();
         }
     }
@@ -159,7 +159,7 @@ fn false_alarms_are_expected_as_seldom_as_alpha_says_however_many_figures_there_
     let comparison = compared(&repeated(5, 1), &repeated(5, 2));
     assert_eq!(comparison.figures_judged, 3 * comparison.cases[0].figures.len());
     assert_eq!(comparison.false_alarms_expected, 0.01);
-    let chosen = [&figures::WRITES_PER_S];
+    let chosen = [WRITES_PER_S];
     assert_eq!(compared_with(&repeated(5, 1), &repeated(5, 2), &chosen, 0.0).unwrap().figures_judged, 3);
 }
 
@@ -187,12 +187,12 @@ fn a_figure_of_one_report_alone_is_a_remark() {
     assert!(
         comparison.cases[0].remarks.iter().any(|remark| remark.text == "memory peak was measured in A alone")
     );
-    assert!(comparison.cases[0].figures.iter().all(|figure| figure.of.key != "memory_peak_bytes"));
+    assert!(comparison.cases[0].figures.iter().all(|figure| figure.of.key() != "memory_peak_bytes"));
 }
 
 #[test]
 fn a_figure_that_was_zero_has_a_verdict_and_no_ratio() {
-    let disk = figures::parse("leader_disk_bytes_per_write").unwrap();
+    let disk = "leader_disk_bytes_per_write".parse::<Figure>().unwrap();
     let comparison = FigureComparison::of(disk, &[0.0; 5], &[10.0; 5], 0.01).unwrap();
     assert_eq!((comparison.verdict, comparison.change), (Verdict::Worse, None));
     assert!(comparison.is_worse_than(0.5));

@@ -8,11 +8,11 @@ use quorate_command_line::help::usual;
 
 use super::load::{CLIENTS, LoadOptions};
 use super::versus::ClusterOptions;
-use super::{Format, OutputOptions, words};
+use super::{Format, OutputOptions};
 use crate::model::failure::Failure;
-use crate::model::figures::{self, COMPARED, Figure};
+use crate::model::figures::{COMPARED, Figure};
 use crate::model::plan::{Plan, Slicing, System, Volume};
-use crate::model::units::listed;
+use crate::model::units::{listed, parse_percent};
 
 /// Lowest allowed significance level. At this level, only reports with 12 or more runs of a case can show a
 /// difference.
@@ -42,12 +42,13 @@ pub struct Compare {
     #[arg(long, value_name = "P", default_value = "0.01", value_parser = parse_alpha)]
     pub alpha: f64,
     /// How much worse a measured value may get before the exit code is 1
-    #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = words::parse_percent)]
+    #[arg(long, value_name = "PERCENT", default_value = "0%", value_parser = parse_percent)]
     pub tolerance: f64,
-    /// Compare only these metrics, such as writes_per_s,write_p99_us [default: all]
+    /// Compare only these metrics, such as writes/s,p95,failed [default: rates, latency, lag, failures and
+    /// resources]
     #[arg(long = "metric", visible_alias = "figure")]
-    #[arg( value_name = "NAME,…", value_delimiter = ',', value_parser = figures::parse)]
-    pub figure: Vec<&'static Figure>,
+    #[arg(value_name = "NAME,…", value_delimiter = ',')]
+    pub figure: Vec<Figure>,
     /// What is printed
     #[arg(long, value_enum, default_value_t = CompareFormat::Table)]
     pub format: CompareFormat,
@@ -63,7 +64,7 @@ This takes about three minutes; more --repeats show smaller changes. Build both 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
 runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more metrics \
 are compared, the larger a change must be to be told from chance. So a check in CI should name only the metrics that \
-count: --metric writes_per_s,write_p99_us --tolerance 5%.
+count: --metric writes/s,p99 --tolerance 5%.
 
 Without B, the runs of A are compared with one another. This needs ten runs of a case. It shows how often equal runs \
 differ by chance, and whether the machine's speed drifts.
@@ -76,16 +77,16 @@ Exit codes:
 
 impl Compare {
     /// The figures to compare, such as writes per second.
-    pub fn figures(&self) -> Vec<&'static Figure> {
+    pub fn figures(&self) -> Vec<Figure> {
         if self.figure.is_empty() { COMPARED.into() } else { self.figure.clone() }
     }
 
     /// Takes note of the options that the user typed. Fails if one is for the other kind of comparison.
     pub(super) fn check_given(&mut self, given: Vec<String>) -> Result<(), String> {
-        const OF_REPORTS: [&str; 3] = ["--all", "--alpha", "--metric"];
+        const OF_REPORTS: [&str; 2] = ["--all", "--alpha"];
         let has_builds = self.builds.against.is_some();
         self.builds.load.given = given;
-        let is_of_both = |given: &str| ["--tolerance", "--format"].contains(&given);
+        let is_of_both = |given: &str| ["--tolerance", "--format", "--metric"].contains(&given);
         match &self.builds.load.given(|given| !is_of_both(given) && OF_REPORTS.contains(&given) == has_builds)
             [..]
         {

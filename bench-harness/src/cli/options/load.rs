@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::words::{List, parse_percent};
+use super::words::List;
 use crate::model::plan::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
-use crate::model::units::{parse_bytes, parse_duration};
+use crate::model::units::{parse_bytes, parse_duration, parse_number, parse_percent};
 
 /// Default number of clients.
 pub(super) const CLIENTS: u32 = 64;
@@ -24,17 +24,18 @@ pub struct LoadOptions {
     pub(super) given: Vec<String>,
 
     /// Clients, each with a connection of its own [default: 64; with versus, 1 and 64]
-    #[arg(long, value_name = "C[,C…]", help_heading = "Load")]
+    #[arg(long, alias = "connections", value_name = "C[,C…]", help_heading = "Load")]
     pub clients: Option<List<u32>>,
 
     /// How many calls each client may have unanswered at once [default: 1, or 64 with --rate or --slo; with
     /// --rate and an emulated bandwidth or slowness, all that are due within --timeout]
-    #[arg(long, value_name = "K", help_heading = "Load")]
+    #[arg(long, alias = "pipeline", value_name = "K", help_heading = "Load")]
     pub in_flight: Option<u32>,
 
-    /// Calls per second of all clients together, sent whether or not earlier ones are answered (open loop);
+    /// Calls per second of all clients together, such as 2k, sent whether or not earlier ones are answered (open loop);
     /// without it, a client sends its next call when one is answered (closed loop)
     #[arg(long, value_name = "R[,R…]", allow_hyphen_values = true, help_heading = "Load")]
+    #[arg(value_parser = |text: &str| List::parse(text, parse_number))]
     pub rate: Option<List<f64>>,
 
     /// How the calls of --rate are spaced in time
@@ -70,7 +71,7 @@ pub struct LoadOptions {
     #[arg( value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub deadline: Duration,
 
-    /// How long the continuous run of each case lasts: 10s, 500ms, 2m
+    /// How long the continuous run of each case lasts: 10s, 500ms, 1m30s
     #[arg(long, value_name = "T", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 

@@ -10,11 +10,11 @@ use super::words::{List, Quorum};
 use super::{Format, plan_file};
 use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
-use crate::model::goal::LatencyGoal;
 use crate::model::plan::{
     Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, Slicing,
     System, Volume, durability_text,
 };
+use crate::model::slo::Slo;
 use crate::model::units::{parse_bytes, parse_duration};
 use crate::systems::access::Access;
 
@@ -143,11 +143,11 @@ pub struct Measure {
     #[arg(long, help_heading = "Plan")]
     pub in_order: bool,
 
-    /// Find the maximum throughput at which the latency meets this goal, such as p99=5ms; at low rates,
+    /// Find the maximum throughput that meets this goal, such as p99=5ms or p95=2ms,failed=1%; at low rates,
     /// runs take longer than --duration, to have enough calls; --fail-if then applies to the rate that was
     /// found
     #[arg(long, value_name = "GOAL", help_heading = "Plan", conflicts_with_all = ["rate", "repeats"])]
-    pub slo: Option<LatencyGoal>,
+    pub slo: Option<Slo>,
 
     /// Run the plan in this file: the output of --dry-run, or the plan.json of a report
     #[arg(long, value_name = "FILE", help_heading = "Plan")]
@@ -192,7 +192,7 @@ pub struct OutputOptions {
     pub live: bool,
 
     /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms', 'stopped>1s',
-    /// 'goodput<190' or 'recovery>5s'; give it once for each condition
+    /// 'failed>1%' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
 }
@@ -219,6 +219,7 @@ impl Measure {
         }
         let plan = self.plan_of_options(connected).map_err(Failure::WrongUse)?;
         plan.check().map_err(Failure::WrongUse)?;
+        self.slo.iter().try_for_each(|goal| goal.check(&plan)).map_err(Failure::WrongUse)?;
         if self.slo.is_some() && plan.cases.len() > 1 {
             let cases = plan.cases.len();
             return Err(Failure::WrongUse(format!(
@@ -502,7 +503,7 @@ mod tests {
             ("--quorum some", "a list like 1,3, or all"),
             ("--clients 0", "--clients 0 is out of range"),
             ("--rate 0", "--rate 0 is out of range"),
-            ("--rate fast", "invalid float"),
+            ("--rate fast", "is not a number"),
             ("--reads 200%", "50%"),
             ("--link 2", "2=5ms"),
             ("--link 4=5ms", "no node 4"),

@@ -11,7 +11,7 @@ use crate::model::plan::{
     Arrivals, Case, Distribution, Fault, Load, NodeLink, Plan, ReadFrom, Replication, ReplicationModel,
     SITES, Slicing, Spacing, System, ValueBytes,
 };
-use crate::model::units::parse_duration;
+use crate::model::units::{parse_duration, parse_number};
 
 /// The length of a time slice. It spans many round trips, as conflicts and stale reads need overlapping calls.
 const SLICE: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ pub struct Models {
     pub keys: u64,
 
     /// Calls per second of all sites together
-    #[arg(long, value_name = "R", default_value_t = 600.0, help_heading = "Load")]
+    #[arg(long, value_name = "R", default_value_t = 600.0, value_parser = parse_number, help_heading = "Load")]
     pub rate: f64,
 
     /// How long each model is measured
@@ -49,6 +49,10 @@ pub struct Models {
     /// How long each model is measured while site 1 is cut off; 0s leaves that out
     #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub cut: Duration,
+
+    /// How often everything is measured, each time on new nodes
+    #[arg(long, value_name = "R", default_value_t = 1, help_heading = "Plan")]
+    pub repeats: u32,
 
     /// Print the plan and do nothing
     #[arg(long, help_heading = "Plan")]
@@ -101,7 +105,11 @@ impl Models {
                 models[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
             );
         }
-        let plan = Plan { slicing: Some(Slicing { length: SLICE, precision: None }), ..Plan::new(1, cases) };
+        let plan = Plan {
+            repeats: self.repeats,
+            slicing: Some(Slicing { length: SLICE, precision: None }),
+            ..Plan::new(1, cases)
+        };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

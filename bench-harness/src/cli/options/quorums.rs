@@ -9,15 +9,15 @@ use quorate_protocol::{Durability, limits};
 
 use super::load::{CLIENTS, PROBES_PER_SECOND};
 use super::measure::parse_server;
-use super::words::parse_percent;
 use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
-use crate::model::goal::LatencyGoal;
+use crate::model::figures::Limit;
 use crate::model::plan::{
-    Arrivals, Case, Distribution, Load, NodeLink, Plan, ReadFrom, Scenario, Slicing, Spacing, System,
-    Topology, ValueBytes, Volume, durability_text,
+    Action, Arrivals, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Plan, ReadFrom, Scenario,
+    Slicing, Spacing, System, Topology, Trigger, ValueBytes, Volume, durability_text,
 };
-use crate::model::units::{parse_bytes, parse_duration};
+use crate::model::slo::Slo;
+use crate::model::units::{parse_bytes, parse_duration, parse_number, parse_percent};
 use crate::run::slo::RunLength;
 use crate::systems::access::Access;
 
@@ -46,6 +46,10 @@ const CONNECTED_IN_FLIGHT_S: f64 = 0.5;
 
 /// Length of a run in which a leader is killed. An election and a restart must both fit into it.
 const KILL_DURATION: Duration = Duration::from_secs(2);
+
+/// Length of a run in which a leader falls silent, and when it does. It stays so, in case no other takes over.
+const PAUSE_DURATION: Duration = Duration::from_secs(3);
+const PAUSE_AT: Duration = Duration::from_millis(500);
 
 const WARMUP: Duration = Duration::from_millis(300);
 
@@ -98,7 +102,7 @@ pub struct QuorumSweep {
     pub durability: Durability,
 
     /// Calls per second at which latency and lag are measured [default: 1000; with --connect 250, and at most 1MB/s]
-    #[arg(long, value_name = "R", help_heading = "Load")]
+    #[arg(long, value_name = "R", value_parser = parse_number, help_heading = "Load")]
     pub rate: Option<f64>,
 
     /// The share of calls that are reads; all keys are then written first
@@ -129,9 +133,9 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
-    /// Say which quorums meet this goal for the latency of writes, such as p99=20ms, and which of them to take
+    /// Say which quorums meet this goal, such as p99=20ms or p95=5ms,writes/s=50k, and which of them to take
     #[arg(long, value_name = "GOAL", help_heading = "Plan")]
-    pub slo: Option<LatencyGoal>,
+    pub slo: Option<Slo>,
 
     /// How often everything is measured, each time on new clusters
     #[arg(long, value_name = "R", default_value_t = 1, help_heading = "Plan")]
@@ -159,7 +163,7 @@ Without it, topologies are emulated on this machine:
 
 In each topology, each quorum gets a continuous run at --rate for latency and lag, and one with 4,096 calls in flight for \
 the maximum throughput. Interleaved slices show what each n adds. In the first topology, a leader is also killed at each \
-quorum. With 3 replicas all this takes under three minutes.";
+quorum, and paused at those that can replace it. With 3 replicas all this takes under three minutes.";
 
 impl QuorumSweep {
     /// Makes the plan. `shards` are those of the running cluster, if it has any.
@@ -173,17 +177,24 @@ impl QuorumSweep {
             true => (self.emulated_cases().map_err(Failure::WrongUse)?, Some(Slicing::USUAL)),
             false => (self.connected_cases(shards), None),
         };
-        let mut plan = Plan { repeats: self.repeats, slicing, slo: self.slo, ..Plan::new(1, cases) };
+        let mut plan = Plan { repeats: self.repeats, slicing, slo: self.slo.clone(), ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
+        self.slo.iter().try_for_each(|goal| goal.check(&plan)).map_err(Failure::WrongUse)?;
         for Case { load, .. } in plan.cases.iter_mut().filter(|case| case.faults.is_empty()) {
-            if let (Some(goal), None, Arrivals::Open { per_second, .. }) =
-                (&self.slo, self.duration, load.arrivals)
-            {
-                let length = RunLength::new(goal, load);
+            if let (None, Arrivals::Open { per_second, .. }) = (self.duration, load.arrivals) {
+                let length = RunLength::new(self.limits(), load);
                 load.duration = length.at(per_second.max(length.lowest_rate()));
             }
         }
         Ok(plan)
+    }
+
+    /// The limits of `--slo` and `--fail-if`.
+    fn limits(&self) -> impl Iterator<Item = &Limit> {
+        self.slo
+            .iter()
+            .flat_map(|goal| &goal.0)
+            .chain(self.output_options.fail_if.iter().map(|its| &its.limit))
     }
 
     /// What the harness needs to reach the running cluster.
@@ -247,12 +258,30 @@ impl QuorumSweep {
 
             Case { probes_per_second: PROBES_PER_SECOND, ..case }
         });
-        let mut killed = Case { probes_per_second: PROBES_PER_SECOND, ..places[0].clone() };
-        killed.load.duration = KILL_DURATION;
-        killed.faults = Scenario::LeaderKill.faults(&killed, 0);
-        let kinds = places.iter().cloned().chain(highest).chain([killed]);
-        let cases = kinds.flat_map(|case| quorums.iter().map(move |&quorum| Case { quorum, ..case.clone() }));
-        Ok(cases.collect())
+        let with_faults = if self.limits().any(Limit::is_of_faults) { &places[..] } else { &places[..1] };
+        let killed = with_faults.iter().cloned().map(|mut case| {
+            case.load.duration = KILL_DURATION;
+            Case {
+                faults: Scenario::LeaderKill.faults(&case, 0),
+                probes_per_second: PROBES_PER_SECOND,
+                ..case
+            }
+        });
+        let paused = with_faults.iter().cloned().map(|mut case| {
+            case.load.duration = PAUSE_DURATION;
+            let pause = Fault { trigger: Trigger::At(PAUSE_AT), action: Action::Pause(FaultTarget::Leader) };
+            Case { faults: vec![pause], ..case }
+        });
+        let at_each_quorum = |case: Case| quorums.iter().map(move |&quorum| Case { quorum, ..case.clone() });
+        let paused = paused.flat_map(at_each_quorum).filter(|case| case.node_losses(case.quorum) > 0);
+        Ok(places
+            .iter()
+            .cloned()
+            .chain(highest)
+            .chain(killed)
+            .flat_map(at_each_quorum)
+            .chain(paused)
+            .collect())
     }
 
     /// For each place, the case that measures latency and lag. It has no probes, which would be much of its load.
@@ -333,7 +362,8 @@ mod tests {
                 "1 x 64 clients: one machine, 0 disks, 0 faults",
             ]
         );
-        assert_eq!(groups[16..], ["1 x 8 clients: one machine, 0 disks, 2 faults"; 3]);
+        assert_eq!(groups[16..19], ["1 x 8 clients: one machine, 0 disks, 2 faults"; 3]);
+        assert_eq!(groups[19..], ["1 x 8 clients: one machine, 0 disks, 1 faults"]);
     }
 
     #[test]
@@ -344,7 +374,7 @@ mod tests {
         );
         let own = groups("quorums --replicas 4 --quorum 2,2 --topology far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
-        assert_eq!(own.len(), 8);
+        assert_eq!(own.len(), 10);
         assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --topology machine"));
         assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }

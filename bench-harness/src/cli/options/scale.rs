@@ -53,6 +53,10 @@ pub struct Scale {
     #[arg(long, value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 
+    /// How often everything is measured, each time on new nodes
+    #[arg(long, value_name = "R", default_value_t = 1, help_heading = "Plan")]
+    pub repeats: u32,
+
     /// Print the plan and do nothing
     #[arg(long, help_heading = "Plan")]
     pub dry_run: bool,
@@ -92,7 +96,7 @@ impl Scale {
         let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
         let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
         let slicing = Some(Slicing::USUAL);
-        let plan = Plan { slicing, ..Plan::new(1, cases.collect()) };
+        let plan = Plan { repeats: self.repeats, slicing, ..Plan::new(1, cases.collect()) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -9,7 +9,7 @@ use super::OutputOptions;
 use super::load::{CLIENTS, LoadOptions};
 use crate::cli::pages::Pages;
 use crate::model::failure::Failure;
-use crate::model::plan::{Case, Load, PeerKind, Plan, Slicing, System, durability_text};
+use crate::model::plan::{Case, Fault, Load, PeerKind, Plan, Slicing, System, durability_text};
 use crate::model::units::listed;
 
 /// How long each system is measured under each load in one repeat, unless --duration is given.
@@ -19,7 +19,8 @@ const DURATION: Duration = Duration::from_secs(4);
 const FIGURES_KEYS: u64 = 2_000_000;
 
 /// The options that --results decides.
-const DECIDED_BY_FIGURES: [&str; 11] = [
+const DECIDED_BY_FIGURES: [&str; 12] = [
+    "--fault",
     "--target",
     "--replicas",
     "--quorum",
@@ -46,7 +47,7 @@ pub struct Versus {
     #[command(flatten)]
     pub cluster: ClusterOptions,
 
-    /// Measure writes, reads, disk, memory and restart beside Redis, in about 15 minutes; changes the default
+    /// Measure writes, reads, disk, memory and restart beside Redis, in about 20 minutes; changes the default
     /// of --keys to 2000000
     #[arg(long = "results", visible_alias = "figures", help_heading = "Plan")]
     pub figures: bool,
@@ -55,6 +56,10 @@ pub struct Versus {
     /// unless you say otherwise
     #[arg(long, value_name = "R", default_value_t = 5, help_heading = "Plan")]
     pub repeats: u32,
+
+    /// A surge of the load for all systems, such as '3s surge 10x' and '6s surge 1x'; it needs a --rate
+    #[arg(long, value_name = "FAULT", help_heading = "Load")]
+    pub fault: Vec<Fault>,
 
     /// Print the plan and do nothing
     #[arg(long, help_heading = "Plan")]
@@ -130,7 +135,13 @@ impl Versus {
             std::iter::once(System::Quorate).chain(peers.into_iter().map(System::Peer)).collect();
         let mut loads = self.load.loads(&[1, CLIENTS], false);
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
-        let cases = self.cluster.cases(&systems, &loads);
+        let mut cases = self.cluster.cases(&systems, &loads);
+        for case in &mut cases {
+            case.faults.clone_from(&self.fault);
+            if self.load.in_flight.is_none() && case.has_slowness() {
+                case.load.make_room();
+            }
+        }
         let slicing = Some(Slicing::USUAL);
         let plan = Plan { repeats: self.repeats, shuffle: true, slicing, ..Plan::new(self.load.seed, cases) };
         plan.check().map_err(Failure::WrongUse)?;
@@ -200,6 +211,7 @@ mod tests {
             [
                 (64, 1, 0.0, 100_000, [3, 3]),
                 (16, 64, 0.0, 100_000, [3, 3]),
+                (64, 64, 0.0, 100_000, [3, 3]),
                 (1, 1, 0.0, 100_000, [3, 3]),
                 (1_000, 1, 0.0, 100_000, [3, 3]),
                 (64, 1, 0.0, 10_000, [3, 3]),

@@ -1,4 +1,4 @@
-//! Parses option values that have a special syntax: lists, quorums and percentages.
+//! Parses option values that have a special syntax: lists and quorums.
 
 use std::fmt;
 use std::str::FromStr;
@@ -68,19 +68,10 @@ impl FromStr for Quorum {
     }
 }
 
-/// Parses a fraction, written as `50%` or `0.5`.
-pub(super) fn parse_percent(text: &str) -> Result<f64, String> {
-    let advice = || format!("{text:?} is not a percentage: write for example 50%");
-    let part = match text.strip_suffix('%') {
-        Some(number) => number.trim().parse::<f64>().map_err(|_| advice())? / 100.0,
-        None => text.parse().map_err(|_| advice())?,
-    };
-    if (0.0..=1.0).contains(&part) { Ok(part) } else { Err(advice()) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::units::parse_percent;
 
     #[test]
     fn a_list_has_each_value_once() {

@@ -1,5 +1,5 @@
-//! The figures of a run, such as writes per second. Tables, charts, `compare` and `--fail-if` all take them
-//! from here.
+//! The figures of a run, such as writes per second. Tables, charts, `compare`, `--fail-if` and `--slo` all take
+//! them from here. The manual calls them metrics.
 //!
 //! A run has several nodes, but only one value of each figure. Processor time and disk use are those of the
 //! leader. Memory is that of the node that used most. Lag is that of the slowest follower. If any follower
@@ -7,28 +7,34 @@
 
 #![allow(missing_docs, reason = "the definition of a figure says what it is")]
 
+mod limit;
+mod names;
+
 use serde::Serialize;
 
+pub use limit::Limit;
+
 use super::report::Percentile::{self, Max, P50, P90, P99, P99_9};
-use super::report::{Calls, Distribution, Run};
+use super::report::{Distribution, Run};
 use super::statistics::median;
-use super::units::{NOT_MEASURED, show_bytes, show_count, show_us};
+use super::units::{NOT_MEASURED, show_bytes, show_count, show_share, show_us};
 
 pub const WRITES_PER_S: Figure =
     Figure::new("writes_per_s", "writes/s", Unit::PerSecond, |run| Some(run.writes.per_second));
-pub const WRITE_P50: Figure = Figure::time("write_p50_us", "write p50", writes, P50);
-pub const WRITE_P90: Figure = Figure::time("write_p90_us", "write p90", writes, P90);
-pub const WRITE_P99: Figure = Figure::time("write_p99_us", "write p99", writes, P99);
-pub const WRITE_P99_9: Figure = Figure::time("write_p99_9_us", "write p99.9", writes, P99_9);
-pub const WRITE_MAX: Figure = Figure::time("write_max_us", "write max", writes, Max);
+pub const WRITE_P50: Figure = Figure::time(Series::Writes, P50);
+pub const WRITE_P90: Figure = Figure::time(Series::Writes, P90);
+pub const WRITE_P99: Figure = Figure::time(Series::Writes, P99);
+pub const WRITE_P99_9: Figure = Figure::time(Series::Writes, P99_9);
+pub const WRITE_MAX: Figure = Figure::time(Series::Writes, Max);
 pub const READS_PER_S: Figure =
     Figure::new("reads_per_s", "reads/s", Unit::PerSecond, |run| Some(run.reads.as_ref()?.per_second));
-pub const READ_P50: Figure = Figure::time("read_p50_us", "read p50", reads, P50);
-pub const READ_P99: Figure = Figure::time("read_p99_us", "read p99", reads, P99);
-pub const READ_MAX: Figure = Figure::time("read_max_us", "read max", reads, Max);
-pub const LAG_P50: Figure = Figure::time("lag_p50_us", "lag p50", lags, P50);
-pub const LAG_P99: Figure = Figure::time("lag_p99_us", "lag p99", lags, P99);
-pub const LAG_MAX: Figure = Figure::time("lag_max_us", "lag max", lags, Max);
+pub const READ_P50: Figure = Figure::time(Series::Reads, P50);
+pub const READ_P99: Figure = Figure::time(Series::Reads, P99);
+pub const READ_P99_9: Figure = Figure::time(Series::Reads, P99_9);
+pub const READ_MAX: Figure = Figure::time(Series::Reads, Max);
+pub const LAG_P50: Figure = Figure::time(Series::Lag, P50);
+pub const LAG_P99: Figure = Figure::time(Series::Lag, P99);
+pub const LAG_MAX: Figure = Figure::time(Series::Lag, Max);
 pub const CATCH_UP: Figure = Figure::new("catch_up_s", "catch-up", Unit::Seconds, |run| {
     greatest(run.catch_ups.iter().map(|catch_up| catch_up.drained_s))
 });
@@ -51,13 +57,11 @@ pub const GOODPUT: Figure =
     });
 pub const RECOVERY: Figure = Figure::new("recovery_s", "recovered in", Unit::Seconds, Run::recovery_max_s);
 pub const REFUSED: Figure =
-    Figure::new("refused", "refused", Unit::FailedCalls, |run| failed(run, |calls| calls.refused));
+    Figure::failures("refused", "refused", |run| run.all_calls().map(|its| its.refused).sum());
 pub const UNKNOWN: Figure =
-    Figure::new("unknown", "outcome unknown", Unit::FailedCalls, |run| failed(run, |calls| calls.unknown));
-pub const UNSENT: Figure =
-    Figure::new("unsent", "not sent", Unit::FailedCalls, |run| Some(run.unsent() as f64));
-pub const FAILED: Figure =
-    Figure::new("failed", "failed", Unit::FailedCalls, |run| Some(run.failed() as f64));
+    Figure::failures("unknown", "outcome unknown", |run| run.all_calls().map(|its| its.unknown).sum());
+pub const UNSENT: Figure = Figure::failures("unsent", "not sent", Run::unsent);
+pub const FAILED: Figure = Figure::failures("failed", "failed", Run::failed);
 pub const DISK_BYTES: Figure =
     Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
         run.leader()?.disk_bytes_per_write
@@ -65,56 +69,74 @@ pub const DISK_BYTES: Figure =
 pub const SYNCS: Figure = Figure::new("leader_syncs_per_write", "syncs per write", Unit::Ratio, |run| {
     run.leader()?.syncs_per_write
 });
-
-/// The figures that `compare` judges, in the order in which they are shown.
-pub const COMPARED: [&Figure; 20] = [
-    &WRITES_PER_S,
-    &WRITE_P50,
-    &WRITE_P90,
-    &WRITE_P99,
-    &WRITE_P99_9,
-    &WRITE_MAX,
-    &READS_PER_S,
-    &READ_P50,
-    &Figure::time("read_p90_us", "read p90", reads, P90),
-    &READ_P99,
-    &Figure::time("read_p99_9_us", "read p99.9", reads, P99_9),
-    &READ_MAX,
-    &LAG_P50,
-    &LAG_P99,
-    &Figure::time("visible_p99_us", "seen on followers p99", visible, P99),
-    &CATCH_UP,
-    &Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
+const CPU_TIME: Figure =
+    Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
         run.leader()?.cpu_us_per_write
-    }),
-    &DISK_BYTES,
-    &SYNCS,
-    &Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
-        greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
-    }),
+    });
+const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
+    greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
+});
+pub const MEMORY_PER_KEY: Figure =
+    Figure::new("memory_per_key_bytes", "memory per key", Unit::Bytes, |run| {
+        let added = run.restart?.rss_filled_bytes.saturating_sub(run.restart?.rss_empty_bytes);
+        Some(added as f64 / run.case.load.keys as f64)
+    });
+pub const RESTART: Figure =
+    Figure::new("restart_us", "restart", Unit::Microseconds, |run| Some(run.restart?.restart_us as f64));
+
+/// The figures that `compare` judges by default, in the order in which they are shown.
+pub const COMPARED: [Figure; 21] = [
+    WRITES_PER_S,
+    WRITE_P50,
+    WRITE_P90,
+    WRITE_P99,
+    WRITE_P99_9,
+    WRITE_MAX,
+    READS_PER_S,
+    READ_P50,
+    Figure::time(Series::Reads, P90),
+    READ_P99,
+    READ_P99_9,
+    READ_MAX,
+    FAILED.as_share(),
+    LAG_P50,
+    LAG_P99,
+    Figure::time(Series::Visible, P99),
+    CATCH_UP,
+    CPU_TIME,
+    DISK_BYTES,
+    SYNCS,
+    MEMORY_PEAK,
 ];
 
 /// A wait that did not end. It exceeds every limit.
 const ENDLESS: f64 = f64::INFINITY;
 
 /// A value that is measured in each run.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Figure {
-    /// Name in JSON and on the command line. It ends with the unit.
-    pub key: &'static str,
-    /// Name in a table.
-    pub name: &'static str,
+    /// The beginnings of [`key`](Self::key) and [`name`](Self::name), without a percentile or the word "share".
+    stems: (&'static str, &'static str),
     pub unit: Unit,
     source: Source,
 }
 
-type Times = fn(&Run) -> Vec<Option<&Distribution>>;
-
 #[derive(Clone, Copy, Debug)]
 enum Source {
     Value(fn(&Run) -> Option<f64>),
-    /// The highest value that any of these distributions has at the percentile.
-    Percentile(Times, Percentile),
+    Failures(fn(&Run) -> u64),
+    /// The highest value that any distribution of the series has at the percentile.
+    Percentile(Series, Percentile),
+}
+
+/// Times of which a run has distributions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Series {
+    Writes,
+    Reads,
+    Lag,
+    /// The time until a follower returns an acknowledged write.
+    Visible,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,6 +147,8 @@ pub enum Unit {
     Bytes,
     Ratio,
     FailedCalls,
+    /// A part of all due calls, from 0 to 1.
+    Share,
 }
 
 /// Whether a higher or a lower value is better.
@@ -139,11 +163,35 @@ pub enum Better {
 
 impl Figure {
     const fn new(key: &'static str, name: &'static str, unit: Unit, of: fn(&Run) -> Option<f64>) -> Self {
-        Self { key, name, unit, source: Source::Value(of) }
+        Self { stems: (key, name), unit, source: Source::Value(of) }
     }
 
-    const fn time(key: &'static str, name: &'static str, times: Times, percentile: Percentile) -> Self {
-        Self { key, name, unit: Unit::Microseconds, source: Source::Percentile(times, percentile) }
+    const fn failures(key: &'static str, name: &'static str, of: fn(&Run) -> u64) -> Self {
+        Self { stems: (key, name), unit: Unit::FailedCalls, source: Source::Failures(of) }
+    }
+
+    /// For a number of failed calls, their share of all due calls.
+    const fn as_share(self) -> Self {
+        Self { unit: Unit::Share, ..self }
+    }
+
+    pub const fn time(series: Series, percentile: Percentile) -> Self {
+        let stems = match series {
+            Series::Writes => ("write", "write"),
+            Series::Reads => ("read", "read"),
+            Series::Lag => ("lag", "lag"),
+            Series::Visible => ("visible", "seen on followers"),
+        };
+        Self { stems, unit: Unit::Microseconds, source: Source::Percentile(series, percentile) }
+    }
+
+    pub fn counts_failures(&self) -> bool {
+        matches!(self.source, Source::Failures(_))
+    }
+
+    /// The percentile, if the figure is the latency of writes.
+    pub fn write_percentile(&self) -> Option<Percentile> {
+        self.percentile().filter(|at| *self == Self::time(Series::Writes, *at))
     }
 
     pub fn better(&self) -> Better {
@@ -160,8 +208,14 @@ impl Figure {
     pub fn of_at_least(&self, values: u64, run: &Run) -> Option<f64> {
         match self.source {
             Source::Value(of) => of(run),
-            Source::Percentile(times, percentile) => greatest(
-                times(run)
+            Source::Failures(of) if self.unit == Unit::Share => {
+                let succeeded: u64 = run.all_calls().map(|calls| calls.acknowledged).sum();
+                Some(of(run) as f64 / (succeeded + run.failed()).max(1) as f64)
+            }
+            Source::Failures(of) => Some(of(run) as f64),
+            Source::Percentile(series, percentile) => greatest(
+                series
+                    .distributions(run)
                     .into_iter()
                     .map(|times| Some(times.filter(|its| its.count >= values)?.at(percentile))),
             ),
@@ -182,6 +236,7 @@ impl Figure {
     pub fn of_repeats(&self, values: &[f64]) -> Option<f64> {
         match self.unit {
             Unit::FailedCalls if !values.is_empty() => Some(values.iter().sum()),
+            Unit::Share if !values.is_empty() => Some(values.iter().sum::<f64>() / values.len() as f64),
             _ if values.contains(&ENDLESS) => Some(ENDLESS),
             _ => median(values),
         }
@@ -195,6 +250,7 @@ impl Figure {
                 "no writes until the run ended".to_owned()
             }
             _ if number == ENDLESS => "never".to_owned(),
+            Unit::Share => show_share(Some(number)),
             Unit::Ratio => format!("{number:.*}", if number < 0.01 { 4 } else { 3 }),
             Unit::PerSecond if number < 100.0 => tenths(number),
             Unit::PerSecond | Unit::FailedCalls => show_count(number.round() as u64),
@@ -213,44 +269,26 @@ fn tenths(number: f64) -> String {
     ((number * 10.0).round() / 10.0).to_string()
 }
 
-/// Finds a figure by its key from the command line, such as `writes_per_s`. The error is a message for the
-/// user.
-pub fn parse(key: &str) -> Result<&'static Figure, String> {
-    COMPARED.into_iter().find(|figure| figure.key == key).ok_or_else(|| {
-        let keys: Vec<_> = COMPARED.iter().map(|figure| figure.key).collect();
-        format!("{key:?} is not measured: choose from {}", keys.join(", "))
-    })
-}
-
 /// Two figures are equal if their keys are.
 impl PartialEq for Figure {
     fn eq(&self, other: &Self) -> bool {
-        self.key == other.key
+        (self.stems, self.unit, self.percentile()) == (other.stems, other.unit, other.percentile())
     }
 }
 
-fn writes(run: &Run) -> Vec<Option<&Distribution>> {
-    vec![Some(&run.writes.latency_us)]
-}
-
-fn reads(run: &Run) -> Vec<Option<&Distribution>> {
-    vec![run.reads.as_ref().map(|reads| &reads.latency_us)]
-}
-
-fn lags(run: &Run) -> Vec<Option<&Distribution>> {
-    run.followers.iter().map(|follower| follower.lag_us.as_ref()).collect()
-}
-
-fn visible(run: &Run) -> Vec<Option<&Distribution>> {
-    // If more than 1 % of the probes have failed, the others say nothing about the 99th percentile.
-    run.followers
-        .iter()
-        .map(|its| its.visible_us.as_ref().filter(|seen| its.probes_failed <= seen.count / 100))
-        .collect()
-}
-
-fn failed(run: &Run, number: fn(&Calls) -> u64) -> Option<f64> {
-    Some(run.all_calls().map(number).sum::<u64>() as f64)
+impl Series {
+    fn distributions(self, run: &Run) -> Vec<Option<&Distribution>> {
+        let followers = run.followers.iter();
+        match self {
+            Self::Writes => vec![Some(&run.writes.latency_us)],
+            Self::Reads => vec![run.reads.as_ref().map(|reads| &reads.latency_us)],
+            Self::Lag => followers.map(|its| its.lag_us.as_ref()).collect(),
+            // If more than 1 % of the probes have failed, the others say nothing about the 99th percentile.
+            Self::Visible => followers
+                .map(|its| its.visible_us.as_ref().filter(|seen| its.probes_failed <= seen.count / 100))
+                .collect(),
+        }
+    }
 }
 
 /// Returns the highest number. Returns None if any number is missing or if there are no numbers.
@@ -266,15 +304,7 @@ mod tests {
     use crate::model::report::sample::run;
 
     fn number(key: &str, run: &Run) -> Option<f64> {
-        parse(key).unwrap().of_at_least(1, run)
-    }
-
-    #[test]
-    fn every_figure_is_found_by_its_key_alone() {
-        for figure in &COMPARED {
-            assert_eq!(parse(figure.key).unwrap().name, figure.name);
-        }
-        assert!(parse("speed").unwrap_err().contains("choose from writes_per_s, write_p50_us"));
+        str::parse::<Figure>(key).unwrap().of_at_least(1, run)
     }
 
     #[test]
@@ -314,7 +344,7 @@ mod tests {
 
     #[test]
     fn numbers_are_shown_in_their_unit() {
-        let shown = |key, number| parse(key).unwrap().show(number);
+        let shown = |key, number| str::parse::<Figure>(key).unwrap().show(number);
         assert_eq!(shown("writes_per_s", 39_000.4), "39,000");
         assert_eq!(shown("leader_cpu_us_per_write", 12.5), "12.5 µs");
         assert_eq!(shown("write_p50_us", 1_234.0), "1.23 ms");

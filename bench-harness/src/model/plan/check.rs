@@ -168,11 +168,17 @@ impl Case {
     }
 
     fn check_peer(&self, peer: PeerKind) -> Result<(), String> {
-        if !self.links.is_empty() || !self.faults.is_empty() {
+        if !self.links.is_empty()
+            || self
+                .faults
+                .iter()
+                .any(|fault| !matches!((fault.trigger, &fault.action), (Trigger::At(_), Action::Surge(_))))
+        {
             return Err(format!(
-                "--link, --fault and --scenario need Quorate nodes: do not combine them with --target {peer}"
+                "--link, --scenario and all faults but a surge need Quorate nodes: do not combine them with --target {peer}"
             ));
         }
+        self.check_faults()?;
         check_range("clients", self.load.clients.into(), 1, peer.clients_max().into())
     }
 

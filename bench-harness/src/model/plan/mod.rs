@@ -40,7 +40,8 @@ pub use slicing::Slicing;
 pub use topology::{SlowDisk, Topology};
 pub use volume::Volume;
 
-use crate::model::goal::LatencyGoal;
+use crate::model::figures::Figure;
+use crate::model::slo::Slo;
 use crate::model::units::{counted, format_duration, optional_duration};
 
 /// Version of the format of plan files.
@@ -72,7 +73,10 @@ pub struct Plan {
     pub slicing: Option<Slicing>,
     /// The goal by which the report judges each quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub slo: Option<LatencyGoal>,
+    pub slo: Option<Slo>,
+    /// The figures in which two builds are compared. Empty for the usual ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub metrics: Vec<Figure>,
     /// The cases to measure.
     pub cases: Vec<Case>,
 }
@@ -136,6 +140,9 @@ pub struct Case {
     /// Whether each write to a running cluster asks for a receipt of each copy. One run then shows every quorum.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub receipts: bool,
+    /// Quorate writes a checkpoint after this many MiB of log. None for the server's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_mib: Option<u32>,
 }
 
 /// What is done to a system before its load begins.
@@ -198,6 +205,7 @@ impl Plan {
             shuffle: false,
             slicing: None,
             slo: None,
+            metrics: Vec::new(),
             cases,
         }
     }
@@ -276,6 +284,7 @@ impl Case {
             capacity: None,
             volume: None,
             receipts: false,
+            checkpoint_mib: None,
         }
     }
 
@@ -285,13 +294,29 @@ impl Case {
         Ok(Quorums::new(self.replicas, self.quorum)?)
     }
 
+    /// How many nodes may fail at this quorum, whichever they are. The others must be enough to hold a write and to
+    /// elect a leader. No node replaces a configured leader.
+    pub fn node_losses(&self, quorum: u8) -> u8 {
+        match (Quorums::new(self.replicas, quorum), self.leadership.leader) {
+            (Ok(quorums), None) => quorums.replicas() - quorum.max(quorums.election_quorum()),
+            _ => 0,
+        }
+    }
+
     /// Returns the command-line options that this case needs for its servers.
     pub fn server_options(&self) -> Vec<String> {
         let busy_poll = self.busy_poll.map(|time| format!("--busy-poll-us={}", time.as_micros()));
         let is_slowed = self.faults.iter().any(|fault| matches!(fault.action, Action::Volume(..)));
         let volume =
             self.volume.or(is_slowed.then_some(Volume::FASTEST)).map(|volume| format!("--volume={volume}"));
-        self.leadership.server_options().into_iter().chain(busy_poll).chain(volume).collect()
+        let checkpoint = self.checkpoint_mib.map(|mib| format!("--checkpoint-mib={mib}"));
+        self.leadership
+            .server_options()
+            .into_iter()
+            .chain(busy_poll)
+            .chain(volume)
+            .chain(checkpoint)
+            .collect()
     }
 
     /// Whether this case only shows how long writes stop after a fault. Other cases measure the latency and throughput

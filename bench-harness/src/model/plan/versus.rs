@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::Durability;
 
-use super::{Case, Load, PeerKind, Plan, Preparation, Slicing, System, ValueBytes};
+use super::{Arrivals, Case, Load, PeerKind, Plan, Preparation, Slicing, Spacing, System, ValueBytes};
 
 /// Highest number of keys for the rates and latencies.
 const LOAD_KEYS_MAX: u64 = 100_000;
@@ -14,6 +14,13 @@ const LARGE_VALUE_BYTES: u64 = 4 << 10;
 
 /// Highest number of keys with large values, so that they need little memory.
 const LARGE_KEYS_MAX: u64 = 10_000;
+
+/// The rate at which both stores get the same writes. At full load, each has the tail of another rate.
+const EQUAL_RATE: f64 = 4_000.0;
+
+/// Redis rewrites its log from this size on. The headline's loads give Quorate the same, a quarter of its default, and
+/// last long enough to reach it.
+const CHECKPOINT_MIB: u32 = 64;
 
 /// How long a restarted store is read. These reads only show that it serves again.
 const AFTER_RESTART: Duration = Duration::from_millis(500);
@@ -32,10 +39,22 @@ impl Plan {
         let mut large = cluster(64, 1, 0.0);
         large.load.value_bytes = ValueBytes::fixed(LARGE_VALUE_BYTES);
         large.load.keys = load.keys.min(LARGE_KEYS_MAX);
-        let writes =
-            [cluster(64, 1, 0.0), cluster(16, 64, 0.0), cluster(1, 1, 0.0), cluster(1_000, 1, 0.0), large];
+        let headline = |mut case: Case, times_as_long: u32| {
+            case.load.duration *= times_as_long;
+            Case { checkpoint_mib: Some(CHECKPOINT_MIB), ..case }
+        };
+        let mut equal = cluster(64, 64, 0.0);
+        equal.load.arrivals = Arrivals::Open { per_second: EQUAL_RATE, spacing: Spacing::Poisson };
+        let writes = [
+            headline(cluster(64, 1, 0.0), 8),
+            headline(cluster(16, 64, 0.0), 2),
+            equal,
+            cluster(1, 1, 0.0),
+            cluster(1_000, 1, 0.0),
+            large,
+        ];
         let with_redis = |case: Case| {
-            let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
+            let redis = Case { system: System::Peer(PeerKind::Redis), checkpoint_mib: None, ..case.clone() };
             // Replicas add nothing to a read of Redis, so it is spared their cost.
             [case, if redis.load.reads > 0.0 { alone(redis) } else { redis }]
         };

@@ -81,7 +81,13 @@ impl Run {
 
     /// Whether the load could have gone on: few calls failed, and no backlog grew in the calls or at a follower.
     pub fn is_sustained(&self) -> bool {
-        self.keeps_up() && self.followers.iter().all(|follower| self.backlog_of(follower).is_none())
+        !self.has_many_failures() && !self.has_backlog()
+    }
+
+    /// Whether a backlog grew in the calls, or at a follower.
+    pub fn has_backlog(&self) -> bool {
+        self.call_backlog().is_some()
+            || self.followers.iter().any(|follower| self.backlog_of(follower).is_some())
     }
 
     /// Whether the last planned action ends a fault. A backlog then comes from the fault, and not from the load.

@@ -9,6 +9,8 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
 use serde::{Deserialize, Serialize};
 
+use super::Percentile;
+
 /// The distribution of measured values. If there are no values, all statistics are 0.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Distribution {
@@ -38,49 +40,6 @@ pub struct Distribution {
     pub hdr_scale: u64,
 }
 
-/// A percentile of a distribution.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Percentile {
-    /// Median.
-    P50,
-    /// 90th percentile.
-    P90,
-    /// 99th percentile.
-    P99,
-    /// 99.9th percentile.
-    P99_9,
-    /// The highest value.
-    Max,
-}
-
-impl Percentile {
-    /// Lowest number of values that must lie beyond a percentile. With fewer, it depends on chance.
-    pub const BEYOND_MIN: u64 = 10;
-
-    /// The position of this percentile among `count` values in ascending order, from 1.
-    fn rank(self, count: u64) -> u64 {
-        let thousandths = match self {
-            Self::P50 => 500,
-            Self::P90 => 900,
-            Self::P99 => 990,
-            Self::P99_9 => 999,
-            Self::Max => 1_000,
-        };
-        count.saturating_mul(thousandths).div_ceil(1_000)
-    }
-
-    /// How many values a distribution needs for this percentile.
-    pub fn values_needed(self) -> u64 {
-        match self {
-            Self::P50 => 2 * Self::BEYOND_MIN,
-            Self::P90 => 10 * Self::BEYOND_MIN,
-            Self::P99 => 100 * Self::BEYOND_MIN,
-            Self::P99_9 => 1_000 * Self::BEYOND_MIN,
-            Self::Max => 1,
-        }
-    }
-}
-
 impl Distribution {
     /// The value at a percentile. 0 if there are no values.
     pub fn at(&self, percentile: Percentile) -> f64 {
@@ -90,6 +49,7 @@ impl Distribution {
             Percentile::P99 => self.p99,
             Percentile::P99_9 => self.p99_9,
             Percentile::Max => self.max,
+            Percentile::Other(_) => self.at_rank(percentile.rank(self.count)).unwrap_or(self.max),
         }
     }
 
@@ -104,12 +64,13 @@ impl Distribution {
         if rank > succeeded {
             return f64::INFINITY;
         }
-        match (due > succeeded).then(|| self.histogram()) {
-            Some(Ok(all)) => {
-                tenths(all.value_at_quantile(rank as f64 / self.count as f64) as f64 / self.hdr_scale as f64)
-            }
-            _ => self.at(percentile),
-        }
+        (due > succeeded).then(|| self.at_rank(rank)).flatten().unwrap_or_else(|| self.at(percentile))
+    }
+
+    /// The value at this position in ascending order. None if the histogram is damaged.
+    fn at_rank(&self, rank: u64) -> Option<f64> {
+        let value = self.histogram().ok()?.value_at_quantile(rank as f64 / self.count as f64);
+        Some(tenths(value as f64 / self.hdr_scale as f64))
     }
 
     /// Converts a histogram of nanoseconds to a distribution in microseconds.
@@ -213,6 +174,7 @@ mod tests {
             (shown.min, 1.0),
             (shown.p50, 500.0),
             (shown.p90, 900.0),
+            (shown.at("p95".parse().unwrap()), 950.0),
             (shown.p99, 990.0),
             (shown.p99_9, 999.0),
             (shown.max, 1000.0),

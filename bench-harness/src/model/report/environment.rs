@@ -17,8 +17,12 @@ pub struct Environment {
     pub dirty: Option<bool>,
     /// The compiler, as `rustc --version` names it.
     pub rustc: String,
-    /// "release" or "debug". A debug build is slow, so its results mean little.
+    /// Cargo's profile, such as "dist" or "release". It is "debug" with debug assertions, whose results mean little.
+    /// Before release 0.1.4, every other profile was called "release".
     pub profile: String,
+    /// The `opt-level` of the harness's own code, which has the clients of other stores. None before release 0.1.4.
+    #[serde(default)]
+    pub opt_level: Option<String>,
     /// When the harness started, in UTC.
     pub time: String,
     /// The operating system.

@@ -8,6 +8,7 @@ mod backlog;
 mod distribution;
 mod effect;
 mod environment;
+mod percentile;
 mod replication_model;
 #[cfg(test)]
 pub(crate) mod sample;
@@ -22,9 +23,10 @@ use quorate_command_line::text::{self, TextError};
 use serde::{Deserialize, Serialize};
 
 pub use backlog::Growth;
-pub use distribution::{Distribution, Percentile, tenths};
+pub use distribution::{Distribution, tenths};
 pub use effect::{FaultEffect, Stop};
 pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+pub use percentile::Percentile;
 pub use replication_model::{ModelMetrics, SiteCalls};
 pub use shards::{Rebalance, Shard};
 pub use usage::{MachineUsage, Pressure, Usage};
@@ -344,6 +346,9 @@ pub struct Node {
     /// Syncs of the log for each of its entries, whichever client wrote them.
     #[serde(default)]
     pub syncs_per_write: Option<f64>,
+    /// Whether the node completed a checkpoint during the run. None for other stores, and before release 0.1.4.
+    #[serde(default)]
+    pub checkpointed: Option<bool>,
     /// How the node wrote its log. None for systems other than Quorate.
     pub log: Option<LogUsage>,
 }

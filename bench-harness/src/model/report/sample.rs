@@ -82,6 +82,7 @@ fn new_run(quorum: u8) -> Run {
         cpu_us_per_write: Some(12.5),
         disk_bytes_per_write: Some(212.0),
         syncs_per_write: Some(0.05),
+        checkpointed: Some(false),
         log: Some(LogUsage {
             syncs: 20_000,
             entries: 400_000,
@@ -320,7 +321,8 @@ pub(crate) fn environment() -> Environment {
         commit: "0123456789abcdef0123456789abcdef01234567".to_owned(),
         dirty: Some(false),
         rustc: "rustc 1.95.0".to_owned(),
-        profile: "release".to_owned(),
+        profile: "dist".to_owned(),
+        opt_level: Some("3".to_owned()),
         time: "2026-11-22T17:02:57Z".to_owned(),
         os: "Linux".to_owned(),
         kernel: "6.1.0".to_owned(),

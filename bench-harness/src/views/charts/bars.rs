@@ -179,7 +179,7 @@ impl BarChart {
 fn lines(mut text: &str, letters_max: usize) -> Vec<&str> {
     let mut lines = Vec::new();
     while let Some((limit, _)) = text.char_indices().nth(letters_max) {
-        let gap = [", ", ": ", " "].iter().find_map(|gap| text[..limit].rfind(gap));
+        let gap = ["; ", ", ", ": ", " (", " "].iter().find_map(|gap| text[..limit].rfind(gap));
         let (line, rest) = text.split_at(gap.map_or(limit, |gap| gap + 1));
         lines.push(line.trim_end());
         text = rest.trim_start();

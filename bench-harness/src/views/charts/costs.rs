@@ -8,7 +8,8 @@ use super::chart::WIDTH;
 use super::{described, short_us};
 use crate::analysis::answer::{AnswerRow, Group, Line};
 use crate::model::figures::{LAG_P50, READ_P50, WRITE_P50};
-use crate::views::summary::{added, signed};
+use crate::views::html::Escaped;
+use crate::views::summary::{added, signed, title};
 
 /// Highest number of charts, and of cases in each.
 const CHARTS_MAX: usize = 8;
@@ -16,31 +17,48 @@ const LINES_MAX: usize = 16;
 
 /// The parts of the bars, each with its CSS class.
 const PARTS: [(&str, &str); 3] =
-    [("median latency", "b2"), ("added by this n", "b0"), ("median lag of the slowest follower", "b3")];
+    [("median latency", "b2"), ("of which added", "b0"), ("median lag of the slowest follower", "b3")];
 
 /// Space between two charts, and room for the legend, in units of the drawing.
 const GAP: f64 = 24.0;
 
-/// Charts that are read together, with the parts that their bars have.
-pub(in crate::views) struct Picture(Vec<BarChart>, &'static [(&'static str, &'static str)]);
+/// Charts that are read together.
+pub(in crate::views) struct Picture(Vec<BarChart>);
+
+impl Picture {
+    /// The parts that its bars have.
+    fn parts(&self) -> Vec<(&'static str, &'static str)> {
+        let drawn = || {
+            self.0
+                .iter()
+                .flat_map(|chart| &chart.groups)
+                .flat_map(|group| &group.bars)
+                .flat_map(|bar| &bar.parts)
+        };
+        PARTS
+            .into_iter()
+            .filter(|(_, class)| drawn().any(|(length, its)| its == class && *length > 0.0))
+            .collect()
+    }
+}
 
 /// Each chart as SVG.
-pub(in crate::views) fn svgs(Picture(charts, _): &Picture) -> Vec<String> {
+pub(in crate::views) fn svgs(Picture(charts): &Picture) -> Vec<String> {
     charts.iter().enumerate().map(|(number, chart)| chart.svg(&format!("cost-{number}"))).collect()
 }
 
-pub(in crate::views) fn legend(Picture(_, parts): &Picture) -> String {
-    bars::legend(parts)
+pub(in crate::views) fn legend(picture: &Picture) -> String {
+    bars::legend(&picture.parts())
 }
 
-/// All charts and their legend in one drawing, two in each row.
-pub(in crate::views) fn side_by_side(picture @ Picture(charts, parts): &Picture) -> String {
-    let height = charts.iter().map(BarChart::height).fold(0.0, f64::max);
+/// All charts, their legend and a caption in one drawing, two in each row.
+pub(in crate::views) fn side_by_side(picture @ Picture(charts): &Picture, caption: &str) -> String {
+    let height = charts.iter().map(BarChart::height).fold(0.0, f64::max) + GAP / 2.0;
     let charts = svgs(picture);
     let (width, bottom) = (2.0 * WIDTH + GAP, charts.len().div_ceil(2) as f64 * height);
     let mut svg = format!(
         "<svg viewBox=\"0 0 {width} {}\" role=\"img\"><title>Write latency and lag for each n</title>\n",
-        bottom + GAP
+        bottom + 2.0 * GAP
     );
     for (number, chart) in charts.iter().enumerate() {
         let (x, y) = ((number % 2) as f64 * (WIDTH + GAP), (number / 2) as f64 * height);
@@ -49,19 +67,19 @@ pub(in crate::views) fn side_by_side(picture @ Picture(charts, parts): &Picture)
         );
         svg += &(chart.replacen("<svg", &place, 1) + "\n");
     }
-    for ((name, class), x) in parts.iter().zip([4, 140, 260]) {
+    for ((name, class), x) in picture.parts().iter().zip([4, 140, 260]) {
         svg +=
             &format!("<rect class=\"{class}\" x=\"{x}\" y=\"{}\" width=\"18\" height=\"8\"/>", bottom + 7.0);
         svg += &format!("<text x=\"{}\" y=\"{}\">{name}</text>\n", x + 24, bottom + 15.0);
     }
-    svg + "</svg>"
+    format!("{svg}<text x=\"4\" y=\"{}\">{}</text></svg>", bottom + 1.5 * GAP, Escaped(caption))
 }
 
 /// A chart for each group.
 pub(in crate::views) fn of_groups(groups: &[Group<'_>]) -> Picture {
     let of_group =
-        |group: &Group<'_>| chart(heading(group), group.lines.iter().filter_map(|line| bars(line, group)));
-    Picture(groups.iter().filter_map(of_group).take(CHARTS_MAX).collect(), &PARTS)
+        |group: &Group<'_>| chart(title(group), group.lines.iter().filter_map(|line| bars(line, group)));
+    Picture(groups.iter().filter_map(of_group).take(CHARTS_MAX).collect())
 }
 
 /// A chart for a running cluster, or for each of its shards.
@@ -76,7 +94,7 @@ pub(in crate::views) fn of_answers(rows: &[AnswerRow]) -> Picture {
     };
     let sections = rows.chunk_by(|one, next| one.section == next.section);
     let charts = sections.filter_map(|rows| chart(rows[0].section.clone(), rows.iter().filter_map(bars)));
-    Picture(charts.take(CHARTS_MAX).collect(), &PARTS[..2])
+    Picture(charts.take(CHARTS_MAX).collect())
 }
 
 fn chart(title: String, groups: impl Iterator<Item = Bars>) -> Option<BarChart> {
@@ -95,19 +113,10 @@ fn chart(title: String, groups: impl Iterator<Item = Bars>) -> Option<BarChart> 
     })
 }
 
-/// The title of a chart. It says if the topology is emulated, as the chart is also shown without the table.
-fn heading(group: &Group<'_>) -> String {
-    let case = group.lines[0].row.case;
-    match case.place.is_empty() || (case.links.is_empty() && case.slow_disks.is_empty()) {
-        true => group.title.clone(),
-        false => format!("{} (emulated)", group.title),
-    }
-}
-
 /// The bars of a case. None if it has too few calls for a median.
 fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
     let [(_, base), (_, more), (_, lag)] = PARTS;
-    let median = row.write_median_us().or(row.figure(&READ_P50))?;
+    let median = row.figure(&WRITE_P50).or(row.figure(&READ_P50))?;
     let mut text = format!("{name}: {}", WRITE_P50.show(median));
     let mut latency = Bar { parts: vec![(median, base)], ..Bar::default() };
     if let Some(cost) = row.cost {
@@ -124,6 +133,7 @@ fn bars(Line { name, row, .. }: &Line<'_>, group: &Group<'_>) -> Option<Bars> {
             text += &format!(" to {}", baseline.map_or("its baseline", |line| &line.name));
         }
     }
+    text.extend(row.figure(&LAG_P50).map(|us| format!(", lag {}", LAG_P50.show(us))));
     let lag = row.figure(&LAG_P50).map(|length| Bar { parts: vec![(length, lag)], ..Bar::default() });
     Some(Bars { text, bars: [latency].into_iter().chain(lag).collect() })
 }

@@ -1,0 +1,60 @@
+//! One figure of two systems, from pairs of runs.
+//!
+//! A pair is the two runs of one repeat, which follow each other. Most of the machine's drift cancels in the ratio of
+//! a pair. So the median of these ratios need not be the ratio of the two medians.
+
+use crate::model::figures::{Better, Figure};
+use crate::model::report::Run;
+use crate::model::statistics::Spread;
+
+/// From this many pairs on, it counts if a system wins all of them. By chance, it does so once in 32 times.
+const UNANIMOUS_PAIRS_MIN: usize = 5;
+
+/// A change from or to nothing counts as this factor.
+pub(super) const RATIO_MAX: f64 = 1_000.0;
+
+/// One figure of our system, and of another.
+#[derive(Debug)]
+pub(crate) struct Pairs {
+    pub(crate) figure: Figure,
+    pub(crate) ours: Spread,
+    pub(crate) other: Spread,
+    /// Our value divided by the other, in each pair.
+    pub(crate) ratios: Vec<f64>,
+    pub(crate) ratio: Spread,
+}
+
+impl Pairs {
+    /// None if no pair has measured the figure. A percentile needs `values_min` values in a run.
+    pub(crate) fn of(figure: Figure, runs: &[[&Run; 2]], values_min: u64) -> Option<Self> {
+        let value = |run| figure.of_at_least(values_min, run);
+        let (ours, other): (Vec<_>, Vec<_>) =
+            runs.iter().filter_map(|[ours, other]| value(ours).zip(value(other))).unzip();
+        let ratio = |(ours, other): (&f64, &f64)| {
+            if ours == other { 1.0 } else { (ours / other).clamp(RATIO_MAX.recip(), RATIO_MAX) }
+        };
+        let ratios: Vec<_> = ours.iter().zip(&other).map(ratio).collect();
+        Some(Self {
+            figure,
+            ours: Spread::of(&ours)?,
+            other: Spread::of(&other)?,
+            ratio: Spread::of(&ratios)?,
+            ratios,
+        })
+    }
+
+    /// By which factor our system is better, if its figure is `ratio` times the other.
+    pub(crate) fn lead(&self, ratio: f64) -> f64 {
+        if self.figure.better() == Better::Higher { ratio } else { ratio.recip() }
+    }
+
+    /// Whether there are enough pairs, and the [`lead`](Self::lead) of each passes the test.
+    pub(crate) fn always(&self, test: impl Fn(f64) -> bool) -> bool {
+        self.ratios.len() >= UNANIMOUS_PAIRS_MIN && self.ratios.iter().all(|ratio| test(self.lead(*ratio)))
+    }
+}
+
+/// Joins the runs of the same repeats.
+pub(crate) fn by_repeat<'a>(ours: &[&'a Run], others: &[&'a Run]) -> Vec<[&'a Run; 2]> {
+    ours.iter().filter_map(|run| Some([*run, *others.iter().find(|its| its.repeat == run.repeat)?])).collect()
+}

@@ -1,0 +1,74 @@
+//! The summary of `compare --against`: a verdict, and a line for each figure that it covers.
+
+use super::document::Document;
+use super::{advice, headline, spread, summary};
+use crate::analysis::answer::{self, Group};
+use crate::analysis::builds::{Change, changes};
+use crate::analysis::compare::Verdict;
+use crate::model::report::Report;
+use crate::model::statistics::PAIRS_MIN;
+use crate::model::units::{NOT_MEASURED, counted, listed, three_digits};
+
+pub(super) fn write(document: &mut Document, report: &Report) {
+    let (groups, changes) = (answer::groups(report), changes(report));
+    let cells = |change: &Change| {
+        let verdict = match change.verdict {
+            Verdict::Better => "better",
+            Verdict::Worse => "worse",
+            Verdict::NoDifferenceShown | Verdict::NoVerdict => NOT_MEASURED,
+        };
+        vec![
+            change.figure.name(),
+            spread::beside(&change.figure, change.pairs.other),
+            spread::beside(&change.figure, change.pairs.ours),
+            three_digits(change.amount()),
+            change.ratio.map_or(NOT_MEASURED.to_owned(), |ratio| spread::range([ratio.low, ratio.high])),
+            verdict.to_owned(),
+        ]
+    };
+    let sections =
+        groups.iter().map(|group| (group.title.clone(), of_group(&changes, group).map(cells).collect()));
+    let header = ["", "other build", "this build", "ratio", "interval", "verdict"];
+    document.sections(&summary::caption(report, &groups), &header, sections.collect());
+    document.note(
+        "Figures are medians with their standard deviation. The ratio is this ÷ other build in pairs of runs. With 99 % \
+         confidence, all intervals contain their true ratios. Fewer --metric or more --repeats narrow them.",
+    );
+    advice::verified(report).into_iter().for_each(|note| document.note(note));
+}
+
+/// Names each figure that has changed.
+pub(super) fn sentence(report: &Report, groups: &[Group<'_>]) -> String {
+    let changes = changes(report);
+    let sentence = |group| {
+        let named = |is_so: fn(&Change) -> bool| {
+            let names: Vec<_> =
+                of_group(&changes, group).filter(|its| is_so(its)).map(Change::in_words).collect();
+            (!names.is_empty()).then(|| listed(&names))
+        };
+        let load = headline::title_suffix(group);
+        let judged = of_group(&changes, group).filter(|its| its.verdict != Verdict::NoVerdict).count();
+        let verdict =
+            match (named(|its| its.verdict == Verdict::Worse), named(|its| its.verdict == Verdict::Better)) {
+                _ if judged == 0 => {
+                    format!("There is no verdict{load}: it needs --repeats {PAIRS_MIN} or more.")
+                }
+                (Some(worse), Some(better)) => {
+                    format!("This build is worse{load} in {worse}. It is better in {better}.")
+                }
+                (Some(worse), None) => format!("This build is worse{load} in {worse}."),
+                (None, Some(better)) => format!("This build is better{load} in {better}."),
+                (None, None) => {
+                    format!("No difference is shown{load} in {}.", counted(judged as u64, "metric"))
+                }
+            };
+        let suspects =
+            named(Change::is_suspect).map(|names| format!(" Use more --repeats to check {names}."));
+        verdict + &suspects.unwrap_or_default()
+    };
+    groups.iter().map(sentence).collect::<Vec<_>>().join(" ")
+}
+
+fn of_group<'c>(changes: &'c [Change], group: &'c Group<'_>) -> impl Iterator<Item = &'c Change> {
+    changes.iter().filter(|its| group.lines.iter().any(|line| line.row.case_number == its.case_number))
+}
