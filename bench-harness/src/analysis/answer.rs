@@ -93,7 +93,7 @@ pub(crate) struct AnswerRow {
     pub(crate) nodes_down: u8,
     /// Seconds without an acknowledged write after the leader fell silent. None if it never did.
     pub(crate) silent_leader_s: Option<f64>,
-    /// What the median write takes at most once the fastest follower is gone. None if writes then stop, or if the next
+    /// What the median write takes at most once the fastest follower is gone. None if writes then stop or pile up, or if the next
     /// quorum was not measured.
     pub(crate) degraded_p50_us: Option<f64>,
     /// Whether the goal is still met then.
@@ -248,8 +248,10 @@ pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
             // Without its fastest follower, a write waits for the copy that the next quorum waits for now.
             let like = if section[at].quorum == 1 { 1 } else { section[at].quorum + 1 };
             let like = section.iter().find(|row| row.quorum == like && row.replicas > 1);
-            (section[at].degraded_p50_us, section[at].degraded_keeps_goal) =
-                like.map_or((None, None), |row| (row.p50_us, row.keeps_goal_without_faults));
+            (section[at].degraded_p50_us, section[at].degraded_keeps_goal) = like
+                .map_or((None, None), |row| {
+                    (row.p50_us.filter(|_| row.sustained != Some(false)), row.keeps_goal_without_faults)
+                });
         }
     }
     rows
@@ -363,7 +365,9 @@ impl<'a> Quorum<'a> {
     /// The worst value among the cases that a limit judges. A quorum that cannot replace its leader has no bound on what
     /// a fault does.
     fn worst(&self, limit: &Limit, plan: &Plan) -> Option<f64> {
-        let rows = self.rows.iter().filter(|row| limit.applies_to(row.case, plan));
+        let rows = self.rows.iter().filter(|row| {
+            limit.applies_to(row.case, plan) && (limit.is_of_faults() || row.case.faults.is_empty())
+        });
         let worse = if limit.figure.better() == Better::Lower { f64::max } else { f64::min };
         let is_bounded = !limit.is_of_faults() || self.settings.node_losses(self.settings.quorum) > 0;
         rows.filter_map(|row| row.judged(limit)).reduce(worse).filter(|_| is_bounded)
@@ -376,7 +380,9 @@ impl<'a> Quorum<'a> {
             for effect in
                 run.effects.iter().filter(|its| its.hit_leader && its.what.starts_with("pause") == is_pause)
             {
-                seconds.push(effect.without_writes_s.unwrap_or(run.duration_s - effect.t_s));
+                // Before release 0.1.4, an effect had the time of the probes, which notice a silent leader sooner.
+                let of_load = run.stop_max_s().filter(|_| is_pause && run.stops.is_none());
+                seconds.push(of_load.or(effect.without_writes_s).unwrap_or(run.duration_s - effect.t_s));
                 has_ended &= effect.without_writes_s.is_some();
             }
         }

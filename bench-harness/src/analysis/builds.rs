@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::compare::Verdict;
-use super::pairs::{Pairs, RATIO_MAX, by_repeat};
+use super::pairs::{Pairs, RATIO_MAX, by_repeat, is_known, ratio};
 use super::rows::rows;
 use crate::model::failure::Failure;
 use crate::model::figures::{COMPARED, Figure};
@@ -21,7 +21,8 @@ pub(crate) struct Change {
     /// The position of this build's case in the plan.
     pub(crate) case_number: usize,
     pub(crate) figure: Figure,
-    /// This build's figure divided by the other's, with its confidence interval. None with too few pairs.
+    /// This build's figure divided by the other's, with its confidence interval. None with too few pairs, or if
+    /// only one build has failed calls.
     pub(crate) ratio: Option<Estimate>,
     pub(crate) verdict: Verdict,
     #[serde(skip)]
@@ -36,7 +37,8 @@ pub(crate) fn changes(report: &Report) -> Vec<Change> {
     for other in rows.iter().filter(|row| matches!(row.case.system, System::Build(_))) {
         for ours in rows.iter().filter(|row| plan.baseline(row.case_number) == Some(other.case_number)) {
             let runs = by_repeat(&ours.runs, &other.runs);
-            all.extend(figures.iter().filter_map(|figure| Some((ours, Pairs::of(*figure, &runs, 1)?))));
+            let figures = figures.iter().filter(|its| plan.metrics.contains(its) || is_known(its, &runs));
+            all.extend(figures.filter_map(|figure| Some((ours, Pairs::of(*figure, &runs)?))));
         }
     }
     // All figures share the chance of a false alarm (Bonferroni's correction).
@@ -63,6 +65,13 @@ pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
 
 impl Change {
     fn of(case_number: usize, pairs: Pairs, alpha: f64) -> Self {
+        // A trimmed mean would hide failures in a few runs.
+        let [fails, failed] =
+            [pairs.ours, pairs.other].map(|its| pairs.figure.counts_failures() && its.median > 0.0);
+        if fails != failed {
+            let verdict = if fails { Verdict::Worse } else { Verdict::Better };
+            return Self { case_number, figure: pairs.figure, ratio: None, verdict, pairs };
+        }
         let logarithm = Estimate::of(pairs.ratios.iter().map(|ratio| ratio.ln()).collect(), alpha);
         let is_large =
             pairs.always(|lead| lead >= LARGE_FACTOR) || pairs.always(|lead| lead <= LARGE_FACTOR.recip());
@@ -78,7 +87,7 @@ impl Change {
 
     /// This build's figure divided by the other's.
     pub(crate) fn amount(&self) -> f64 {
-        self.ratio.map_or(self.pairs.ratio.median, |ratio| ratio.amount)
+        self.ratio.map_or(ratio(self.pairs.ours.median, self.pairs.other.median), |ratio| ratio.amount)
     }
 
     /// Whether the figure looks much worse, although the pairs do not prove it.
@@ -158,8 +167,16 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn failed_calls_are_worse_than_none() {
-        let failure = check(&report(1, 5, |run| run.writes.refused = 10_000), 1.0).unwrap_err();
-        assert_eq!(failure.to_string(), "this build is worse in failed (share) (from none to 2.5 %)");
+    fn failed_calls_in_a_single_run_are_worse_than_none() {
+        let failure =
+            check(&report(1, 5, |run| run.writes.refused = if run.repeat == 1 { 10_000 } else { 0 }), 1.0)
+                .unwrap_err();
+        assert_eq!(failure.to_string(), "this build is worse in failed (share) (from none to 0.5 %)");
+    }
+
+    #[test]
+    fn a_follower_that_acknowledges_nothing_is_worse_than_any_lag() {
+        let failure = check(&report(1, 5, |run| run.followers[0].lag_us = None), 1.0).unwrap_err();
+        assert!(failure.to_string().contains("lag p99"), "{failure}");
     }
 }

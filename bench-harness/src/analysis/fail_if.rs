@@ -12,7 +12,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::model::failure::Failure;
-use crate::model::figures::Limit;
+use crate::model::figures::{Limit, WRITE_P99_9};
 use crate::model::plan::{Arrivals, Case, Plan};
 use crate::model::report::Report;
 
@@ -37,15 +37,9 @@ enum Bound {
 pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> {
     for (condition, case) in conditions.iter().flat_map(|its| plan.cases.iter().map(move |case| (its, case)))
     {
-        let (limit, load) = (&condition.limit, &case.load);
-        let calls = match load.arrivals {
-            Arrivals::Open { per_second, .. } if case.faults.is_empty() => {
-                per_second * load.duration.as_secs_f64()
-            }
-            _ => f64::INFINITY,
-        };
-        if limit.applies_to(case, plan)
-            && !(limit.is_measured_in(case) && calls >= limit.calls_needed(load).round())
+        let limit = &condition.limit;
+        if condition.applies_to(case, plan)
+            && !(limit.is_measured_in(case) && condition.has_enough_calls(case))
         {
             return Err(Failure::WrongUse(format!(
                 "--fail-if {condition}: {} cannot be measured, as {}",
@@ -66,7 +60,7 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
     let mut failures = Vec::new();
     for (number, case) in cases(report)? {
         let name = name(case, &report.plan.cases);
-        for condition in conditions.iter().filter(|its| its.limit.applies_to(case, &report.plan)) {
+        for condition in conditions.iter().filter(|its| its.applies_to(case, &report.plan)) {
             let limit = &condition.limit;
             let known =
                 |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
@@ -116,6 +110,21 @@ fn name(case: &Case, cases: &[Case]) -> String {
 }
 
 impl Condition {
+    fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
+        // Scripts for release 0.1.3 limit the p99.9 of a topology whose `--rate` has too few writes for it.
+        let is_too_short = |its: &Case| !its.place.is_empty() && !its.receipts && !self.has_enough_calls(its);
+        if self.limit.figure == WRITE_P99_9 && plan.cases.iter().any(is_too_short) {
+            return case.load.arrivals == Arrivals::Closed;
+        }
+        self.limit.applies_to(case, plan)
+    }
+
+    /// False if the case's rate and duration give too few calls for the percentile.
+    fn has_enough_calls(&self, Case { load, faults, .. }: &Case) -> bool {
+        let (Arrivals::Open { per_second, .. }, []) = (load.arrivals, &faults[..]) else { return true };
+        per_second * load.duration.as_secs_f64() >= self.limit.calls_needed(load).round()
+    }
+
     fn is_true(&self, value: f64) -> bool {
         match self.bound {
             Bound::Above => value > self.limit.value,

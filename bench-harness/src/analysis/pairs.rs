@@ -8,7 +8,7 @@ use crate::model::report::Run;
 use crate::model::statistics::Spread;
 
 /// From this many pairs on, it counts if a system wins all of them. By chance, it does so once in 32 times.
-const UNANIMOUS_PAIRS_MIN: usize = 5;
+pub(crate) const UNANIMOUS_PAIRS_MIN: usize = 5;
 
 /// A change from or to nothing counts as this factor.
 pub(super) const RATIO_MAX: f64 = 1_000.0;
@@ -25,19 +25,18 @@ pub(crate) struct Pairs {
 }
 
 impl Pairs {
-    /// None if no pair has measured the figure. A percentile needs `values_min` values in a run.
-    pub(crate) fn of(figure: Figure, runs: &[[&Run; 2]], values_min: u64) -> Option<Self> {
-        let value = |run| figure.of_at_least(values_min, run);
+    /// None if no pair has measured the figure. A time that only our system lacks counts as endless, because it is the
+    /// worst runs that lack one.
+    pub(crate) fn of(figure: Figure, runs: &[[&Run; 2]]) -> Option<Self> {
+        let (value, lacking) = (|run| figure.of_at_least(1, run), figure.percentile().map(|_| f64::INFINITY));
         let (ours, other): (Vec<_>, Vec<_>) =
-            runs.iter().filter_map(|[ours, other]| value(ours).zip(value(other))).unzip();
-        let ratio = |(ours, other): (&f64, &f64)| {
-            if ours == other { 1.0 } else { (ours / other).clamp(RATIO_MAX.recip(), RATIO_MAX) }
-        };
-        let ratios: Vec<_> = ours.iter().zip(&other).map(ratio).collect();
+            runs.iter().filter_map(|[ours, other]| value(ours).or(lacking).zip(value(other))).unzip();
+        let spread = |values| Some(Spread { median: figure.of_repeats(values)?, ..Spread::of(values)? });
+        let ratios: Vec<_> = ours.iter().zip(&other).map(|(ours, other)| ratio(*ours, *other)).collect();
         Some(Self {
             figure,
-            ours: Spread::of(&ours)?,
-            other: Spread::of(&other)?,
+            ours: spread(&ours)?,
+            other: spread(&other)?,
             ratio: Spread::of(&ratios)?,
             ratios,
         })
@@ -52,6 +51,16 @@ impl Pairs {
     pub(crate) fn always(&self, test: impl Fn(f64) -> bool) -> bool {
         self.ratios.len() >= UNANIMOUS_PAIRS_MIN && self.ratios.iter().all(|ratio| test(self.lead(*ratio)))
     }
+}
+
+/// Divides two values, which may be 0 or infinite.
+pub(super) fn ratio(ours: f64, other: f64) -> f64 {
+    if ours == other { 1.0 } else { (ours / other).clamp(RATIO_MAX.recip(), RATIO_MAX) }
+}
+
+/// Whether any of the runs has enough values for the figure. If so, all count, so that the slow ones are not left out.
+pub(crate) fn is_known(figure: &Figure, runs: &[[&Run; 2]]) -> bool {
+    runs.iter().flatten().any(|run| figure.known(run).is_some())
 }
 
 /// Joins the runs of the same repeats.

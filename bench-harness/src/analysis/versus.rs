@@ -1,6 +1,6 @@
 //! Quorate beside Redis: the figures of `versus --results`, and which store leads in each.
 
-use super::pairs::{Pairs, by_repeat};
+use super::pairs::{Pairs, by_repeat, is_known};
 use crate::model::figures::{
     DISK_BYTES, Figure, MEMORY_PER_KEY, READ_MAX, READ_P50, READ_P99, READ_P99_9, READS_PER_S, RESTART, Unit,
     WRITE_MAX, WRITE_P50, WRITE_P99, WRITE_P99_9, WRITES_PER_S,
@@ -20,6 +20,7 @@ pub(crate) enum Standing {
     Ahead,
     /// The stores are close in every pair.
     Equal,
+    /// It is worse in three of four pairs, and clearly so in the median. So one lucky run hides no loss.
     Behind,
     /// The pairs disagree, or are too few.
     Unclear,
@@ -45,9 +46,7 @@ pub(crate) fn sections(report: &Report) -> Vec<Section<'_>> {
         let (redis, _) = cases().find(|(_, its)| its.system == REDIS && its.is_compared_with(case))?;
         let [ours, redis] = [ours, redis].map(|number| Vec::from_iter(report.repeats_of(number)));
         let runs = by_repeat(&ours, &redis);
-        let line = |figure: &Figure| {
-            Pairs::of(*figure, &runs, figure.percentile().map_or(1, Percentile::values_needed))
-        };
+        let line = |figure: &Figure| Pairs::of(*figure, &runs).filter(|_| is_known(figure, &runs));
         // A file system in memory has no disk bytes.
         let lines: Vec<_> =
             figures(case).iter().filter_map(line).filter(|its| its.other.median > 0.0).collect();
@@ -71,9 +70,10 @@ impl Section<'_> {
             Arrivals::Closed => line.figure.percentile() != Some(Percentile::P50),
             Arrivals::Open { .. } => line.figure.unit != Unit::PerSecond,
         };
+        let lost = line.ratios.iter().filter(|ratio| line.lead(**ratio) < 1.0).count();
         counts.then(|| match line.lead(line.ratio.median) {
             lead if lead >= DIFFERENT_MIN && line.always(|lead| lead > 1.0) => Standing::Ahead,
-            lead if lead.recip() >= DIFFERENT_MIN && line.always(|lead| lead < 1.0) => Standing::Behind,
+            lead if lead.recip() >= DIFFERENT_MIN && 4 * lost >= 3 * line.ratios.len() => Standing::Behind,
             _ if line.always(|lead| lead.max(lead.recip()) < DIFFERENT_MIN) => Standing::Equal,
             _ => Standing::Unclear,
         })
@@ -150,7 +150,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_store_leads_only_if_it_wins_each_of_five_pairs() {
+    fn quorate_leads_only_if_it_wins_each_of_five_pairs() {
+        assert_eq!([&[0.5, 0.5, 0.5, 0.5, 2.0][..], &[0.5]].map(standing), [Behind; 2]);
         assert_eq!(
             [1.06, 1.04, 0.96, 0.94].map(|ratio| standing(&[ratio; 5])),
             [Ahead, Equal, Equal, Behind]

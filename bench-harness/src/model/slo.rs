@@ -41,7 +41,16 @@ impl Slo {
     /// Fails if the plan cannot show whether the goal is met.
     pub fn check(&self, plan: &Plan) -> Result<(), String> {
         let Self(limits) = self.clone().for_load(&plan.cases[0].load);
-        match limits.iter().find(|limit| !plan.cases.iter().any(|case| limit.is_measured_in(case))) {
+        // A search chooses its rates, and a running cluster gets a given one.
+        let has_full_load = plan.cases.iter().any(|case| !case.place.is_empty() && !case.receipts);
+        if !has_full_load && limits.iter().any(|limit| limit.figure.better() == Better::Higher) {
+            return Err(format!(
+                "--slo {self}: only emulated quorums takes a rate as a goal: use --fail-if for it"
+            ));
+        }
+        match limits.iter().find(|limit| {
+            !plan.cases.iter().any(|case| limit.applies_to(case, plan) && limit.is_measured_in(case))
+        }) {
             Some(limit) => Err(format!(
                 "--slo {self}: {} cannot be measured, as {}",
                 limit.words[0],

@@ -7,6 +7,7 @@ use quorate_client::load::{self, FailedWrites};
 use crate::model::plan::Load;
 use crate::systems::RunningSystem;
 use crate::systems::generator::{Generator, Notes};
+use crate::systems::quorate::keys::Keys;
 
 pub(super) struct Surge {
     pub(super) generator: Generator,
@@ -24,7 +25,8 @@ impl Surge {
         notes: &Notes,
     ) -> anyhow::Result<Self> {
         let mut generator = system.generator(load)?;
-        generator.note(notes.beside(system.nodes().map(|nodes| nodes.keys.of_probe("")).unwrap_or_default()));
+        generator
+            .note(notes.beside(system.nodes().map_or(&Keys::default(), |nodes| &nodes.keys).of_probe("")));
         let left = load.duration.saturating_sub(began).max(Duration::from_millis(1));
         generator.begin(load, left, seed, None);
         Ok(Self { generator, began })

@@ -118,6 +118,14 @@ pub(super) fn bad_day(document: &mut Document, report: &Report) {
     let line = |section: &[AnswerRow]| {
         let cell = |quorum: &u8| match section.iter().find(|row| row.quorum == *quorum) {
             Some(row) if row.quorum + row.nodes_down >= row.replicas => "no writes".to_owned(),
+            Some(row)
+                if row.quorum > 1
+                    && section
+                        .iter()
+                        .any(|next| next.quorum == row.quorum + 1 && next.sustained == Some(false)) =>
+            {
+                "a backlog".to_owned()
+            }
             row => us(row.and_then(|row| row.degraded_p50_us)),
         };
         [section[0].section.clone()].into_iter().chain(quorums.iter().map(cell)).collect()
@@ -242,6 +250,10 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         "The confidence intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too."
     );
     let conditional = [
+        (
+            lines(groups).any(|line| lacks_cost(line) && !line.row.typical().slices.is_empty()),
+            "Where short slices and continuous runs disagree, no difference is shown.",
+        ),
         (lines(groups).any(lacks_cost), too_few.as_str()),
         (lines(groups).any(is_of_few_clusters), few_clusters.as_str()),
         (

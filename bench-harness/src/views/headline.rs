@@ -68,7 +68,7 @@ pub(super) fn with_costs(report: &Report) -> String {
 fn slowness(group: &Group<'_>) -> Option<String> {
     let of_line = |Line { row, name, .. }: &Line<'_>| {
         let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
-        let name = if group.lines.len() > 1 { format!(" at {name}") } else { String::new() };
+        let name = if group.lines.len() > 1 { format!(" ({name})") } else { String::new() };
         let offered = if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
         let recovery = match row.figure(&RECOVERY) {
             None => String::new(),

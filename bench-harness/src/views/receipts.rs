@@ -36,7 +36,8 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>) {
         let added = median.zip(before).map(|(its, before)| its - before).filter(|added| added.is_finite());
         let missed: u64 = row.runs.iter().map(|run| missed(run, quorum)).sum();
         let wait = Wait::at(quorum, run);
-        let time = |at| spread::of_values(&of_runs_us(row, quorum, at), |us| WRITE_P50.show(us));
+        let (maxima, show) = (of_runs_us(row, quorum, Max), |us| WRITE_P50.show(us));
+        let time = |at| spread::of_values(&of_runs_us(row, quorum, at), show);
         [
             format!("n = {quorum}"),
             time(P50),
@@ -44,7 +45,7 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>) {
             of_goal.map_or(NOT_MEASURED.to_owned(), time),
             time(P99),
             time(P99_9),
-            time(Max),
+            spread::below(show(maxima.iter().copied().reduce(f64::max)), &maxima, show),
             if missed > 0 && shows(row, quorum) { show_count(missed) } else { NOT_MEASURED.to_owned() },
             wait.as_ref().map_or(NOT_MEASURED.to_owned(), waited),
             lag(wait.and_then(|wait| wait.follower), P50),

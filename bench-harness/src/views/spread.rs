@@ -20,7 +20,7 @@ pub(super) fn of_values(values: &[f64], show: impl Fn(Option<f64>) -> String) ->
 }
 
 /// Adds a line with the standard deviation to a figure, and one with the range, unless all values look the same.
-fn below(figure: String, values: &[f64], show: impl Fn(Option<f64>) -> String) -> String {
+pub(super) fn below(figure: String, values: &[f64], show: impl Fn(Option<f64>) -> String) -> String {
     let Some(spread) = Spread::of(values).filter(|_| values.iter().any(|its| show(Some(*its)) != figure))
     else {
         return figure;
@@ -56,7 +56,8 @@ pub(super) fn range(range: [f64; 2]) -> String {
 pub(super) fn legend(report: &Report) -> String {
     match report.runs.iter().map(|run| run.repeat).max() {
         Some(runs @ 2..) => format!(
-            "Figures are medians of {runs} runs, and max is the highest. Below each are the standard deviation and the range."
+            "Figures are medians of {runs} runs, with their standard deviation and range below. But max is the highest, \
+             and failed calls are added up."
         ),
         _ => "Each figure is of one run. For its spread, use --repeats 5.".to_owned(),
     }

@@ -79,7 +79,7 @@ fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
         "Use n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed, after 800 ms if the leader falls silent), and a lost disk loses no data.",
-        "With three regions, n = 2 waits for a replica (disk), n = 3 for a replica (disk).",
+        "With three regions, n = 2 waits for the disk, n = 3 for the disk.",
         "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
         "would have lost up to 512 acknowledged writes",
     ] {

@@ -62,6 +62,7 @@ pub(super) fn of_run(run: &Run) -> impl Iterator<Item = String> {
 pub(super) fn waited(wait: &Wait<'_>) -> String {
     let replica = if wait.is_clear { format!("node {}", wait.node) } else { "a replica".to_owned() };
     match (wait.stage, wait.times) {
+        (Some(stage), _) if !wait.is_clear => format!("the {}", stage.name()),
         (Some(stage), _) => format!("{replica} ({})", stage.name()),
         (None, Some(_)) => replica,
         (None, None) if wait.follower.is_some_and(|its| its.down) => format!("{replica} (down)"),

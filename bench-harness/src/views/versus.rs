@@ -47,8 +47,8 @@ pub fn table(report: &Report) -> Option<Document> {
          ratio is Quorate ÷ Redis in pairs of runs.",
     );
     document.note(
-        "A store leads if it wins each of at least five pairs, by 5 % in the median. Equal means within 5 % in each pair. \
-         A median at full load only repeats the rate, and does not count.",
+        "Ahead means by 5 % in the median, and in each of at least five pairs. For behind, three of four pairs are \
+         enough. Equal means within 5 % in each pair. A median at full load only repeats the rate, and does not count.",
     );
     sections.iter().filter_map(floor).chain(generator_limits(&sections)).for_each(|note| document.note(note));
     document.note(conditions(report));

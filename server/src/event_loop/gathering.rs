@@ -167,8 +167,8 @@ impl Gathering {
         Some(self.held.drain(..))
     }
 
-    /// If this iteration has passed on entries that were held back, returns since when they were.
-    pub(super) fn end_iteration(&mut self, now: Time) -> Option<Time> {
+    /// Notes when a wait begins, and returns that time once the wait has ended.
+    pub(super) fn take_ended_wait(&mut self, now: Time) -> Option<Time> {
         if self.is_holding() {
             self.held_since.get_or_insert(now);
             return None;

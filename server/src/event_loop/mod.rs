@@ -173,12 +173,11 @@ impl EventLoop {
         let mut effects = self.effects.borrow_mut();
         effects.now = now;
         let backlog = self.node.borrow().backlog(effects.gathering.released());
+        self.note_held_back(&mut effects); // An urgent message may have ended the wait.
         effects.gathering.begin_iteration(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
-        if let Some(since) = effects.gathering.end_iteration(now) {
-            self.node.borrow_mut().note_held_back(since, now);
-        }
+        self.note_held_back(&mut effects);
         if let Some(at) = effects.gathering.take_alarm() {
             self.reactor.wake_after(at.saturating_sub(self.now()), self.inbox.clone().into());
         }
@@ -191,6 +190,12 @@ impl EventLoop {
         finished?;
         let is_due = self.node.borrow().has_more_to_do() || self.wants_block();
         Ok(if is_due { AfterIteration::Iteration } else { AfterIteration::Event })
+    }
+
+    fn note_held_back(&self, effects: &mut IoEffects) {
+        if let Some(since) = effects.gathering.take_ended_wait(effects.now) {
+            self.node.borrow_mut().note_held_back(since, effects.now);
+        }
     }
 
     /// Whether the thread that writes a checkpoint is ready for another block of it. Each iteration asks the

@@ -32,7 +32,10 @@ const FACTS: [Fact; 14] = [
     ("version", Weight::Note, |here| here.version.clone()),
     ("commit", Weight::Note, commit),
     ("compiler", Weight::Note, |here| here.rustc.clone()),
-    ("profile", Weight::Warning, |here| here.profile.clone()),
+    ("profile", Weight::Warning, |here| match (&*here.profile, &here.opt_level) {
+        ("release", None) => "release or dist".to_owned(),
+        _ => here.profile.clone(),
+    }),
     ("machine", Weight::Machine, |here| here.machine.clone()),
     ("CPUs", Weight::Machine, |here| format!("{} × {}", here.cores, here.cpu)),
     ("memory", Weight::Machine, |here| show_bytes(here.memory_bytes)),

@@ -133,7 +133,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
-    /// Say which quorums meet this goal, such as p99=20ms or p95=5ms,writes/s=50k, and which of them to take
+    /// Say which quorums meet this goal, such as p99=20ms or p95=5ms,lag=50ms, and which of them to take
     #[arg(long, value_name = "GOAL", help_heading = "Plan")]
     pub slo: Option<Slo>,
 
@@ -388,6 +388,8 @@ mod tests {
             ("--topology @far=1ms", "is no name for a topology"),
             ("--topology far=1ms/2ms/3ms", "more delays than followers"),
             ("--topology slow-disk --durability os", "needs --durability fsync"),
+            ("--slo visible-p99=1s", "no probes"),
+            ("--connect 127.0.0.1:1 --slo writes/s=5k", "only emulated quorums"),
             ("--link 4=1ms", "there is no node 4"),
             ("--quorum 1,4", "change --quorum or --replicas"),
         ] {

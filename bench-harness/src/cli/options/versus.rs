@@ -57,7 +57,7 @@ pub struct Versus {
     #[arg(long, value_name = "R", default_value_t = 5, help_heading = "Plan")]
     pub repeats: u32,
 
-    /// A surge of the load for all systems, such as '3s surge 10x' and '6s surge 1x'; it needs a --rate
+    /// A surge of the load for all systems, such as '1s surge 10x' and '2s surge 1x'; it needs a --rate
     #[arg(long, value_name = "FAULT", help_heading = "Load")]
     pub fault: Vec<Fault>,
 

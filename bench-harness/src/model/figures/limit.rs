@@ -2,11 +2,13 @@
 //!
 //! Percentiles are those of all calls that were due. One that failed, or was never sent, is infinitely slow.
 
+use quorate_protocol::Durability;
+
 use super::{
-    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, READS_PER_S, RECOVERY, STOPPED, Series, Source, Unit,
-    greatest,
+    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, READS_PER_S, RECOVERY, STOPPED, SYNCS, Series, Source,
+    Unit, greatest,
 };
-use crate::model::plan::{Arrivals, Case, Load, Plan};
+use crate::model::plan::{Arrivals, Case, Fault, Load, Plan};
 use crate::model::report::{Calls, Follower, Percentile, Run};
 use crate::model::units::{format_duration, parse_bytes, parse_duration, parse_number, parse_percent};
 
@@ -52,7 +54,7 @@ impl Limit {
     /// times, one at full load for rates, and others for faults.
     pub fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
         if self.is_of_faults() {
-            return !case.faults.is_empty() || plan.cases.iter().all(|case| case.faults.is_empty());
+            return self.has_its_fault(case) || !plan.cases.iter().any(|case| self.has_its_fault(case));
         }
         let is_emulated = !case.place.is_empty() && !case.receipts;
         let suits_load = (self.figure.unit == Unit::PerSecond) == (case.load.arrivals == Arrivals::Closed);
@@ -71,16 +73,33 @@ impl Limit {
 
     /// Whether a run of this case may measure the figure, if it is long enough.
     pub fn is_measured_in(&self, case: &Case) -> bool {
-        let needs_fault = self.is_of_faults() && self.figure != STOPPED;
-        self.calls_needed(&case.load).is_finite() && !(needs_fault && case.faults.is_empty())
+        let has_followers = case.replicas != 1 && case.shards.is_none();
+        match self.figure.source {
+            Source::Percentile(Series::Lag, _) => has_followers,
+            Source::Percentile(Series::Visible, _) => has_followers && case.probes_per_second > 0,
+            _ if self.figure == SYNCS => case.durability == Durability::Fsync,
+            _ if self.is_of_faults() => self.figure == STOPPED || self.has_its_fault(case),
+            _ => self.calls_needed(&case.load).is_finite(),
+        }
+    }
+
+    fn has_its_fault(&self, case: &Case) -> bool {
+        case.faults.iter().any(|Fault { action, .. }| match self.figure {
+            figure if [RECOVERY, CATCH_UP].contains(&figure) => action.is_end(),
+            figure if figure == FAILOVER => !action.is_end() && !action.is_slowness(),
+            _ => true,
+        })
     }
 
     /// Why a run has no value for the figure, and what to do.
     pub fn why_unmeasured(&self) -> &'static str {
         const FEW_READS: &str = "there are too few reads: choose --reads, or a longer --duration";
         match self.figure.source {
-            Source::Percentile(Series::Writes, _) => "there are too few writes: choose a longer --duration",
+            Source::Percentile(Series::Writes, _) => {
+                "there are too few writes: choose a longer --duration, or for reads a metric such as read-p99"
+            }
             Source::Percentile(Series::Reads, _) => FEW_READS,
+            Source::Percentile(Series::Visible, _) => "no probes reach a follower",
             Source::Percentile(..) => "nothing was written, or no follower was measured",
             _ if self.figure == READS_PER_S => FEW_READS,
             _ if [STOPPED, FAILOVER].contains(&self.figure) => {
@@ -91,6 +110,7 @@ impl Limit {
                 "no fault ends: choose --scenario overload, or a --fault such as heal"
             }
             _ if self.figure == CATCH_UP => "no follower catches up: choose --scenario catch-up",
+            _ if self.figure == SYNCS => "the nodes do not sync",
             _ => "no complete run has measured it",
         }
     }

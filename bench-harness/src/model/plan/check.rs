@@ -34,7 +34,7 @@ const RATE_MIN: f64 = 0.01;
 const RATE_MAX: f64 = 10_000_000.0;
 
 /// Longest measured time and longest warm-up of a case.
-const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(super) const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Highest number of runs in one plan: cases times repeats.
 const RUNS_MAX: u64 = 10_000;

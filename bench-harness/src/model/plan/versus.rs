@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_protocol::Durability;
 
+use super::check::TIME_MAX;
 use super::{Arrivals, Case, Load, PeerKind, Plan, Preparation, Slicing, Spacing, System, ValueBytes};
 
 /// Highest number of keys for the rates and latencies.
@@ -40,7 +41,7 @@ impl Plan {
         large.load.value_bytes = ValueBytes::fixed(LARGE_VALUE_BYTES);
         large.load.keys = load.keys.min(LARGE_KEYS_MAX);
         let headline = |mut case: Case, times_as_long: u32| {
-            case.load.duration *= times_as_long;
+            case.load.duration = (load.duration * times_as_long).min(TIME_MAX);
             Case { checkpoint_mib: Some(CHECKPOINT_MIB), ..case }
         };
         let mut equal = cluster(64, 64, 0.0);
