@@ -208,6 +208,8 @@ impl Step<'_> {
 pub(super) struct WriteTry<'a> {
     pub(super) options: WriteOptions,
     pub(super) steps: &'a Steps<'a>,
+    /// Whether to use a form that older releases know. It is the same write, so it keeps its number in the session.
+    pub(super) is_for_older: bool,
 }
 
 impl Outgoing for WriteTry<'_> {
@@ -216,7 +218,7 @@ impl Outgoing for WriteTry<'_> {
         let options = self.options;
         // Steps are sent only if needed, because the first ones in a log rule out a downgrade.
         let operation = match (self.steps, self.steps.as_mutations()) {
-            (Steps::OfShard(_), write) => extension::Operation::WriteSlots {
+            (Steps::OfShard(_), write) if !self.is_for_older => extension::Operation::WriteSlots {
                 options,
                 write: write.map_or_else(|| self.steps.as_steps(), Into::into),
             },

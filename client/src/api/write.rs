@@ -292,7 +292,9 @@ impl WriteParameters<'_> {
                 Call::new(shared, deadline, policy)
             }
         };
-        let reply = call.write(&|session| self.operation(false, session)).await;
+        let reply = call
+            .write(&|session, is_for_older| WriteTry { is_for_older, ..self.operation(false, session) })
+            .await;
         trace::call_ended(shared, Target::Leader, reply.as_ref().err());
         reply.map_err(explained)
     }
@@ -307,7 +309,11 @@ impl WriteParameters<'_> {
     }
 
     fn operation(&self, progress: bool, session: Option<SessionSequence>) -> WriteTry<'_> {
-        WriteTry { options: WriteOptions { acks: self.acks, progress, session }, steps: &self.steps }
+        WriteTry {
+            options: WriteOptions { acks: self.acks, progress, session },
+            steps: &self.steps,
+            is_for_older: false,
+        }
     }
 }
 

@@ -95,6 +95,24 @@ fn start_import(server: &Fake) -> (Child, Peer, u64) {
 }
 
 #[test]
+fn a_batch_whose_connection_is_lost_is_sent_again_in_the_form_that_an_older_release_knows() {
+    let server = Fake::start();
+    let (mut import, peer, _) = start_import(&server);
+    drop(import.stdin.take());
+    peer.close();
+    let mut peer = server.peer();
+    peer.refuse_extension();
+    let (id, sequence) = peer.request(|operation| match operation {
+        Operation::Write { options, .. } => options.session.unwrap().sequence,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(sequence, 1);
+    peer.answer(id, written(2));
+    peer.answer_next(written(3));
+    assert_eq!(end(import).1, "1 line written, 0 skipped\n");
+}
+
+#[test]
 fn an_import_that_is_told_to_stop_says_what_is_written_and_where_to_go_on() {
     // If the tests were started with `nohup`, they ignore SIGHUP, and so do the programs that they start.
     // Then leave out this signal.

@@ -154,13 +154,14 @@ impl<'a> Call<'a> {
 
     /// Runs a call that sends the same operation in each try.
     pub(crate) fn run<O: Outgoing>(&mut self, operation: &O) -> impl Future<Output = Result<Reply, Error>> {
-        self.run_tries::<O, _>(move |_| operation)
+        self.run_tries::<O, _>(move |_, _| operation)
     }
 
-    /// Runs a write. `operation` makes it for each try, with its number in a session.
+    /// Runs a write. `operation` makes it for each try, with its number in a session. It is also told whether a
+    /// server has refused an earlier try because of its older release.
     pub(crate) async fn write<O: Outgoing>(
         &mut self,
-        operation: &impl Fn(Option<SessionSequence>) -> O,
+        operation: &impl Fn(Option<SessionSequence>, bool) -> O,
     ) -> Result<Reply, Error> {
         let reply = self.run_tries::<O, O>(operation).await?;
         let Some((receipt, is_committed)) = reply.receipt() else {
@@ -177,7 +178,7 @@ impl<'a> Call<'a> {
     /// Makes one try after the other, until one has a result or [`after`](Self::after) ends the call.
     async fn run_tries<O: Outgoing, B: Borrow<O>>(
         &mut self,
-        operation: impl Fn(Option<SessionSequence>) -> B,
+        operation: impl Fn(Option<SessionSequence>, bool) -> B,
     ) -> Result<Reply, Error> {
         match self.first.take().map(|first| *first) {
             Some((_, Answer::Reply(reply))) => return Ok(reply),
@@ -185,9 +186,10 @@ impl<'a> Call<'a> {
             Some((pending, answer)) => Box::pin(self.after(&pending.link, answer)).await?,
             None => {}
         }
+        let mut is_for_older = false;
         loop {
             let mut link = self.choose_link();
-            let operation = operation(self.policy.stamp());
+            let operation = operation(self.policy.stamp(), is_for_older);
             let began = (self.target == Target::Any).then(Instant::now);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
@@ -207,7 +209,14 @@ impl<'a> Call<'a> {
                     return Ok(reply);
                 }
                 Answer::Silent => {}
-                answer => Box::pin(self.after(&link, answer)).await?,
+                answer => {
+                    if let Answer::Refused(refusal) = &answer {
+                        // A shard takes a batch across slots only in the newer form.
+                        is_for_older =
+                            (is_for_older || refusal.is_unknown_operation()) && !refusal.is_across_slots();
+                    }
+                    Box::pin(self.after(&link, answer)).await?;
+                }
             }
         }
     }
