@@ -7,9 +7,7 @@
 //! The directory of backups by schedule has the same lock, with the text `pid <number>, backup --every`.
 //! So has the directory of `quorate-server local`.
 //!
-//! A `flock` lasts as long as any process has the file open, so a child process that inherits the file would
-//! keep the lock. The file is closed on `exec`. On a network file system, the lock may exclude only
-//! processes of the same machine.
+//! On a network file system, the lock may exclude only processes of the same machine.
 //!
 //! The lock file also shows a running node whether its directory was deleted or replaced. In that case the
 //! node must stop, because nothing that it writes to its open files can be found again.

@@ -76,13 +76,13 @@ impl Disk for RealDisk {
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = private_file().create(true).truncate(false).open(path)?;
         retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockExclusive))?;
-        Ok(Arc::new(file))
+        Ok(Arc::new(Locked(file)))
     }
 
     fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let file = File::open(path)?;
         retry_on_intr(|| flock(&file, FlockOperation::NonBlockingLockShared))?;
-        Ok(Arc::new(file))
+        Ok(Arc::new(Locked(file)))
     }
 
     fn file_id(&self, path: &Path) -> io::Result<Option<FileId>> {
@@ -177,6 +177,47 @@ fn open_directory(path: &Path) -> io::Result<File> {
     }
 }
 
+/// A file with a lock. Closing it is not enough: a child that another thread has just forked would keep the lock
+/// until its `exec` (flock(2)).
+struct Locked(File);
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // After an error, the lock still ends with the last descriptor.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
+impl DiskFile for Locked {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
+        DiskFile::read_at(&self.0, buffer, offset)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
+        DiskFile::write_at(&self.0, bytes, offset)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        DiskFile::sync_data(&self.0)
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        DiskFile::length(&self.0)
+    }
+
+    fn set_length(&self, length: u64) -> io::Result<()> {
+        DiskFile::set_length(&self.0, length)
+    }
+
+    fn allocate(&self, length: u64) -> io::Result<()> {
+        DiskFile::allocate(&self.0, length)
+    }
+
+    fn links(&self) -> io::Result<u64> {
+        DiskFile::links(&self.0)
+    }
+}
+
 impl DiskFile for File {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         Ok(retry_on_intr(|| pread(self, &mut *buffer, offset))?)
@@ -250,5 +291,15 @@ mod tests {
         assert_eq!(change(&[Err(Interrupted), Err(NotFound)]), Ok(()), "the first try was successful");
         assert_eq!(change(&[Err(NotFound)]), Err(NotFound));
         assert_eq!(change(&[Err(Interrupted), Err(PermissionDenied)]), Err(PermissionDenied));
+    }
+
+    #[test]
+    fn a_lock_ends_although_a_copy_of_its_descriptor_is_still_open() {
+        let (file, path) = tempfile::NamedTempFile::new().unwrap().into_parts();
+        flock(&file, FlockOperation::LockExclusive).unwrap();
+        let locked = Locked(file.try_clone().unwrap());
+        assert!(RealDisk.lock(&path).is_err());
+        drop(locked);
+        assert!(RealDisk.lock(&path).is_ok());
     }
 }
