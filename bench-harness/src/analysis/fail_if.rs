@@ -330,7 +330,8 @@ mod tests {
     fn goodput_is_that_of_the_worst_fault_and_recovery_counts_from_the_last_end() {
         let failure = |condition: &str, recovery_s| {
             let mut report = sample::whole();
-            report.plan.cases[1].faults = vec!["1s surge 5x".parse().unwrap()];
+            report.plan.cases[1].faults =
+                ["1s surge 5x", "2s surge 1x"].map(|its| its.parse().unwrap()).into();
             report.runs[1].effects = [
                 ("surge 5x", 200.0, None),
                 ("link 1 1MB/s", 150.0, None),

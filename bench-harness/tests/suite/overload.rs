@@ -25,13 +25,15 @@ fn the_lag_of_a_stuck_follower_grows() {
 #[test]
 fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
     let (code, said, runs) = measure(
-        "--scenario overload --rate 20 --arrivals constant --duration 8s --timeout 60s --fail-if goodput<1000",
+        "--scenario overload --rate 20 --arrivals constant --duration 8s --timeout 10s --fail-if goodput<1000",
     );
     let run = &runs[0];
     assert!(code == 3 && !run.has_lost() && run.generator.scheduled > 8 * 20, "{said}");
     assert_eq!(run.writes.acknowledged + run.failed(), run.generator.scheduled);
     assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
-    assert_eq!(run.seconds.iter().map(|second| second.writes).max(), Some(100), "{said}");
+    // Of the surge's 80 calls a second, only those count that its thread has sent before the end.
+    let first = (run.generator.scheduled - 8 * 20).min(80);
+    assert_eq!(run.seconds.iter().map(|second| second.writes).max(), Some(20 + first), "{said}");
     assert!(RECOVERY.known(run).is_some_and(f64::is_finite), "{said}");
     let places =
         ["Goodput during the fault", "load at 5 times its rate", "writes/s"].map(|words| said.rfind(words));
