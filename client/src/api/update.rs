@@ -150,11 +150,14 @@ impl Client {
         let keys = || self.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
         // Without an end, writers of ascending keys could keep the call busy for ever.
         let last = match keys().reverse().items_per_page(1).next().await {
-            None => return Ok(0),
-            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => None,
-            Some(last) => Some(last?.key),
+            // Releases before 0.1.2 scan only forwards.
+            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => {
+                futures_lite::StreamExt::try_fold(&mut keys(), None, |_, item| Ok(Some(item))).await?
+            }
+            last => last.transpose()?,
         };
-        let is_within = |key: &[u8]| last.as_deref().is_none_or(|last| key <= last);
+        let Some(last) = last else { return Ok(0) };
+        let is_within = |key: &[u8]| *key <= *last.key;
         let (mut scan, mut removed, mut goes_on) = (keys().items_per_page(DELETES_MAX), 0, true);
         while goes_on && let Some(page) = scan.next_page().await.transpose()? {
             goes_on = page.items.iter().all(|item| is_within(&item.key));

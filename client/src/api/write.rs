@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime};
 
 use futures_lite::{Stream, StreamExt, future, stream};
+use quorate_protocol::Term;
 use quorate_protocol::extension::{Expiry, ValueKind};
 use quorate_protocol::request::{Acks, SessionSequence, Token, WriteOptions};
 use quorate_protocol::response::{Receipt, WriteResult};
@@ -229,7 +230,6 @@ impl WriteParameters<'_> {
             match self.run_at(&self.core.shared, open_call.deadline, begun).await {
                 Err(error) if error.is_moved() => refused = true,
                 reply => {
-                    let term = |reply: &Reply| reply.receipt().map_or(0, |(receipt, _)| receipt.term);
                     self.core.routing.after_plain_call(reply.as_ref().map(term));
                     return result(reply?).ok_or_else(|| Error::bad_answer_to_write(None));
                 }
@@ -259,11 +259,8 @@ impl WriteParameters<'_> {
         }
         let reply = self.run_at(&routing.at(shard), open_call.deadline, None).await;
         // Slots may have left the shard and come back meanwhile.
-        routing.router.after_plain_call();
-        reply
-            .inspect_err(|error| routing.note(error))?
-            .into_written()
-            .ok_or_else(|| Error::bad_answer_to_write(None))
+        routing.after_plain_call(reply.as_ref().map(term));
+        reply?.into_written().ok_or_else(|| Error::bad_answer_to_write(None))
     }
 
     /// Carries out the write in one cluster.
@@ -315,6 +312,11 @@ impl WriteParameters<'_> {
             is_for_older: false,
         }
     }
+}
+
+#[inline]
+fn term(reply: &Reply) -> Term {
+    reply.receipt().map_or(0, |(receipt, _)| receipt.term)
 }
 
 /// Older nodes refuse steps with words that do not say what to do. A newer leader's own words do, so they stay.

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::fake::calls::{SteppedDriver, TIMEOUT, client, in_time};
-use crate::fake::{Fake, always, nobody, store, value, written};
+use crate::fake::{Fake, always, nobody, store, token, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::{
     Acks, Appended, Client, Error, ErrorKind, Expected, Mutation, Refusal, Role, SessionError, Unknown, Why,
@@ -12,7 +12,7 @@ use quorate_client::{
 };
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
-use quorate_protocol::response::Outcome;
+use quorate_protocol::response::{Item, Outcome, Versioned};
 
 #[test]
 fn every_operation_has_its_result() {
@@ -283,5 +283,31 @@ fn garbage_from_the_server_ends_the_connection() {
         peer.answer_next(value(1, b"v"));
     });
     block_on(client.get("a")).unwrap();
+    script.join().unwrap();
+}
+
+#[test]
+fn at_an_older_release_a_range_is_deleted_only_up_to_the_key_that_was_last() {
+    let server = Fake::start();
+    let client = client([&server.address]);
+    let script = server.script(|mut peer| {
+        let page = |key, more| Outcome::Page {
+            token: token(1),
+            items: vec![Item { key, versioned: Versioned { revision: 1, value: b"" } }],
+            more,
+        };
+        let mut pages = [page(b"a", false), page(b"b", true)].into_iter();
+        while let Some(body) = peer.frame() {
+            match parse::<Request<'_>>(&body) {
+                Ok(Request { id, operation: Operation::Scan { .. }, .. }) => {
+                    peer.answer(id, pages.next().unwrap())
+                }
+                Ok(other) => panic!("the new key must stay: {other:?}"),
+                Err(_) => peer.answer(crate::fake::extension_id(&body), crate::fake::unsupported()),
+            }
+        }
+    });
+    assert_eq!(in_time(client.delete_range(..)), Ok(0));
+    drop(client);
     script.join().unwrap();
 }

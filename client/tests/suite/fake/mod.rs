@@ -454,7 +454,7 @@ fn carry_out<'a>(operation: &Operation<'_>, last: &mut u64, data: &'a mut Data) 
 }
 
 /// The fake is like a server of an older release, which does not know some requests.
-fn extension_id(body: &[u8]) -> u64 {
+pub(crate) fn extension_id(body: &[u8]) -> u64 {
     parse::<extension::Request<'_>>(body).unwrap().id
 }
 
@@ -463,7 +463,7 @@ fn asks_for_map(body: &[u8]) -> bool {
     matches!(operation, Ok(extension::Operation::Shard(shard::Request::Report)))
 }
 
-fn unsupported() -> Outcome<'static> {
+pub(crate) fn unsupported() -> Outcome<'static> {
     let why = "it does not know this operation, or a value in the request is out of range";
     Outcome::Refused(Refusal::Unsupported(why.into()))
 }
