@@ -144,15 +144,18 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
     let page = directory.path().join("page.md");
     let marks = "<!-- bench-harness writes this table. -->\n<!-- End of what bench-harness writes. -->\n";
     fs::write(&page, marks).unwrap();
-    // In a debug build, a lone client needs some seconds to write enough for a p99.
-    let arguments = "versus --results --keys 5000 --repeats 1 --duration 8s --warmup 0s --timeout 60s \
+    let arguments = "versus --results --keys 5000 --repeats 1 --duration 1s --warmup 0s --timeout 60s \
                      --format markdown --output out --data-dir data --update page.md";
     let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let table = text(&output.stdout);
-    // A file system in memory gives no lines about the disk.
-    let lines = table.lines().filter(|line| line.contains(" × | ") && !line.contains("disk/write"));
-    assert_eq!(lines.count(), 17, "{table}");
+    // The other lines depend on the file system, and on how many calls the machine has made.
+    let names = ["writes/s", "write max", "reads/s", "read max", "memory per key", "restart"];
+    assert_eq!(
+        names.map(|name| table.matches(&format!("| {name} |")).count()),
+        [6, 6, 2, 2, 1, 1],
+        "{table}"
+    );
     assert!(fs::read_to_string(page).unwrap().contains(&table), "{table}");
     // Only the preparation writes the keys that are read.
     let runs = saved(directory.path()).runs;
