@@ -7,6 +7,10 @@
 //! busy, due calls wait. They take no memory, because the schedule computes a call only when a task takes the
 //! previous one.
 //!
+//! Each client has a slot for each call that it may have in flight. An idle task takes the slot that has been free longest,
+//! so a stalled client gets calls until its slots are full. Tasks are added only when none is idle: to start one for each
+//! slot in advance could delay the first calls by seconds.
+//!
 //! No call is left out, and a call that is late keeps its intended start. Calls are sent in the order of
 //! their intended starts.
 
@@ -68,7 +72,7 @@ impl Iterator for Schedule {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Arrival {
     pub(super) intended: Instant,
-    /// Whether all tasks were busy when the call was due.
+    /// Whether all slots were in use when the call was due.
     pub(super) waited: bool,
 }
 
@@ -95,22 +99,37 @@ struct ArrivalState {
     wakers: Vec<Option<Waker>>,
     /// The waker of the timer task, while it waits until tasks have taken all due calls.
     source: Option<Waker>,
+    /// The waker of [`Pacer::add_tasks`], while it waits until no task is idle.
+    spawner: Option<Waker>,
+    /// The client of each free slot, in the order in which they are used.
+    free_slots: VecDeque<u32>,
+    /// For each task that is not idle, the client whose slot it has.
+    client_of: Vec<u32>,
 }
 
 impl Pacer {
-    /// Creates a pacer for this number of tasks, which are all idle.
-    pub(super) fn new(start: Instant, mut schedule: Schedule, tasks: usize) -> Self {
+    /// Creates a pacer without tasks. At most one task may be added for each slot.
+    pub(super) fn new(start: Instant, mut schedule: Schedule, clients: u32, in_flight: u32) -> Self {
         let next = schedule.next().map(|intended| start + intended);
         let state = ArrivalState {
             schedule,
             next,
             closed: false,
             seen: start,
-            idle: (0..tasks).collect(),
-            wakers: vec![None; tasks],
+            idle: VecDeque::new(),
+            wakers: Vec::new(),
             source: None,
+            spawner: None,
+            free_slots: (0..in_flight).flat_map(|_| 0..clients).collect(),
+            client_of: Vec::new(),
         };
         Self { start, state: RefCell::new(state) }
+    }
+
+    /// Waits until no task is idle, and adds `count` tasks with the next numbers, which the caller must start. Returns
+    /// false instead if there are no more calls.
+    pub(super) async fn add_tasks(&self, count: usize) -> bool {
+        poll_fn(|cx| self.state.borrow_mut().poll_add_tasks(count, cx.waker())).await
     }
 
     /// The timer task: wakes idle tasks when calls are due. Ends when the last call was taken.
@@ -136,6 +155,11 @@ impl Pacer {
             return Some(due);
         }
         poll_fn(|cx| self.state.borrow_mut().poll_idle(task, cx.waker(), self.start)).await
+    }
+
+    /// The client with which a task must make the call that it has just got.
+    pub(super) fn client_of(&self, task: usize) -> usize {
+        self.state.borrow().client_of[task] as usize
     }
 
     /// Hands out no further calls. Each task ends after its current call.
@@ -198,11 +222,12 @@ impl ArrivalState {
     fn take_or_idle(&mut self, task: usize, now: Instant, start: Instant) -> Option<Arrival> {
         if self.is_due(now) {
             // This task takes the call even if another task is idle and has not been woken yet. The call
-            // counts as having waited for a free task only if no task is idle.
-            let waited = self.idle.is_empty();
+            // counts as having waited for a slot only if no other is free.
+            let waited = self.free_slots.is_empty();
             return Some(self.take(waited, start));
         }
         self.idle.push_back(task);
+        self.free_slots.push_back(self.client_of[task]);
         None
     }
 
@@ -213,12 +238,29 @@ impl ArrivalState {
         }
         if self.is_due(self.seen) && self.idle.front() == Some(&task) {
             self.idle.pop_front();
+            self.client_of[task] = self.free_slots.pop_front().expect("there is a slot for each task");
+            self.spawner.take_if(|_| self.idle.is_empty()).into_iter().for_each(Waker::wake);
             let arrival = self.take(false, start);
             self.wake_first();
             return Poll::Ready(Some(arrival));
         }
         self.wakers[task] = Some(waker.clone());
         Poll::Pending
+    }
+
+    fn poll_add_tasks(&mut self, count: usize, waker: &Waker) -> Poll<bool> {
+        if self.upcoming().is_none() {
+            return Poll::Ready(false);
+        }
+        if !self.idle.is_empty() {
+            self.spawner = Some(waker.clone());
+            return Poll::Pending;
+        }
+        let first = self.wakers.len();
+        self.idle.extend(first..first + count);
+        self.wakers.resize(first + count, None);
+        self.client_of.resize(first + count, 0);
+        Poll::Ready(true)
     }
 
     /// Ready when tasks have taken all calls that were due when the timer task last read the clock.
@@ -232,7 +274,7 @@ impl ArrivalState {
 
     fn wake_all(&mut self) {
         let wakers = self.wakers.iter_mut().filter_map(Option::take);
-        wakers.chain(self.source.take()).for_each(Waker::wake);
+        wakers.chain(self.source.take()).chain(self.spawner.take()).for_each(Waker::wake);
     }
 }
 
@@ -285,7 +327,15 @@ mod tests {
 
     /// Returns a pacer with ten arrivals, one per second.
     fn pacer(tasks: usize) -> Pacer {
-        Pacer::new(Instant::now(), schedule(1.0, Spacing::Constant, 10 * SECOND), tasks)
+        with_slots(tasks as u32, 1)
+    }
+
+    /// The same with several slots for each client, but only one task.
+    fn with_slots(clients: u32, in_flight: u32) -> Pacer {
+        let pacer =
+            Pacer::new(Instant::now(), schedule(1.0, Spacing::Constant, 10 * SECOND), clients, in_flight);
+        assert!(smol::block_on(pacer.add_tasks(clients as usize)));
+        pacer
     }
 
     /// Runs an idle task, and returns the arrival that it takes.
@@ -361,6 +411,41 @@ mod tests {
         }
         assert_eq!(free(&pacer, 0, 3), None, "the next is not due");
         assert_eq!(pacer.state.borrow().idle, [0]);
+    }
+
+    #[test]
+    fn tasks_are_added_only_when_none_is_idle_and_calls_are_left() {
+        let pacer = with_slots(2, 3);
+        let add = || pacer.state.borrow_mut().poll_add_tasks(2, Waker::noop());
+        let is_woken = || pacer.state.borrow().spawner.is_none();
+        see(&pacer, 3);
+        for task in 0..2 {
+            assert_eq!(add(), Poll::Pending);
+            assert_eq!(run(&pacer, task), arrival(&pacer, task as u32, false));
+            assert_eq!(is_woken(), task == 1);
+        }
+        assert_eq!(free(&pacer, 0, 3), arrival(&pacer, 2, false), "slots were free");
+        assert_eq!([add(), add()], [Poll::Ready(true), Poll::Pending]);
+        assert_eq!(run(&pacer, 2), arrival(&pacer, 3, false));
+        pacer.close();
+        assert!(is_woken() && add() == Poll::Ready(false));
+    }
+
+    #[test]
+    fn a_stalled_client_gets_its_share_of_the_calls_until_its_slots_are_full() {
+        let pacer = with_slots(2, 3);
+        let clients = (0..8).map(|second| {
+            let _ = pacer.state.borrow_mut().poll_add_tasks(2, Waker::noop());
+            see(&pacer, second);
+            let task = pacer.state.borrow().idle[0];
+            assert_eq!(run(&pacer, task), arrival(&pacer, second, false));
+            let client = pacer.client_of(task);
+            if client == 1 {
+                assert_eq!(free(&pacer, task, second), None);
+            }
+            client
+        });
+        assert_eq!(clients.collect::<Vec<_>>(), [0, 1, 0, 1, 0, 1, 1, 1]);
     }
 
     #[test]

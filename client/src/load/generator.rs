@@ -1,5 +1,5 @@
 //! Runs a load test of any [`Target`] on the calling thread. Each task makes one call at a time, so there are
-//! as many tasks as calls that may be in flight.
+//! up to as many tasks as calls that may be in flight.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -135,7 +135,7 @@ impl<'a, T: Target> Clients<'a, T> {
         self.origin = Some(rules.origin);
         let executor = self.executor.clone();
         smol::block_on(executor.run(self.connect(workload.clients)))?;
-        let callers = self.callers[..workload.clients as usize].to_vec();
+        let callers: Callers<_> = self.callers[..workload.clients as usize].into();
         callers.iter().for_each(|caller| caller.sequence.set(rules.first));
         Ok(T::Connection::make_calls(LoadTest { workload, control, record, rules, executor, callers }))
     }
@@ -165,7 +165,7 @@ pub struct LoadTest<'a, C> {
     record: Record,
     rules: ContentRules,
     executor: Rc<LocalExecutor<'static>>,
-    callers: Vec<Rc<Caller<C>>>,
+    callers: Callers<C>,
 }
 
 impl<C> fmt::Debug for LoadTest<'_, C> {
@@ -179,7 +179,8 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
         let Self { workload, control, record, rules, executor, callers } = self;
         let run = Rc::new(Run::new(workload, rules, control.clone(), record));
         let pacer = run.pacer(workload).map(Rc::new);
-        let tasks = spawn_callers(workload, &executor, &callers, &run, pacer.as_ref());
+        let tasks =
+            spawn_callers(workload.in_flight, executor.clone(), callers.clone(), run.clone(), pacer.clone());
         let mut beside = vec![spawn(&executor, Box::pin(keep_time(run.clone(), pacer.clone())))];
         beside.extend(
             pacer.clone().map(|pacer| spawn(&executor, Box::pin(async move { pacer.issue().await }))),
@@ -188,11 +189,11 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
         // Wait for the end of the load test in a task of its own. As the executor's main future, this code
         // would be polled each time that any task wakes.
         let over = async move {
-            for task in tasks {
+            for task in tasks.await {
                 task.await;
             }
             whole.over().await;
-            for caller in finished {
+            for caller in finished.iter() {
                 caller.connection.finish().await;
             }
             for task in beside {
@@ -207,19 +208,27 @@ impl<C: Connection + 'static> LoadTest<'_, C> {
     }
 }
 
-/// Starts the tasks that make calls. Consecutive tasks belong to different clients, so that scheduled calls
-/// are spread over all clients.
-fn spawn_callers<C: Connection + 'static>(
-    workload: &Workload,
-    executor: &LocalExecutor<'static>,
-    callers: &[Rc<Caller<C>>],
-    run: &Rc<Run>,
-    pacer: Option<&Rc<Pacer>>,
+/// Starts the tasks that make calls: all at once in a closed loop, and as they are needed in an open one.
+async fn spawn_callers<C: Connection + 'static>(
+    in_flight: u32,
+    executor: Rc<LocalExecutor<'static>>,
+    callers: Callers<C>,
+    run: Rc<Run>,
+    pacer: Option<Rc<Pacer>>,
 ) -> Vec<smol::Task<()>> {
-    let callers = (0..workload.in_flight).flat_map(|_| callers).cloned();
-    let task =
-        |(number, caller)| spawn(executor, Box::pin(call(caller, run.clone(), pacer.cloned(), number)));
-    callers.enumerate().map(task).collect()
+    let mut tasks = Vec::new();
+    for _ in 0..in_flight {
+        if let Some(pacer) = &pacer
+            && !pacer.add_tasks(callers.len()).await
+        {
+            break;
+        }
+        for _ in 0..callers.len() {
+            let calls = call(callers.clone(), run.clone(), pacer.clone(), tasks.len());
+            tasks.push(spawn(&executor, Box::pin(calls)));
+        }
+    }
+    tasks
 }
 
 /// Starts a task. Its future is boxed, so that the executor's code is compiled once, and not for each type of
@@ -227,6 +236,9 @@ fn spawn_callers<C: Connection + 'static>(
 fn spawn(executor: &LocalExecutor<'static>, task: future::BoxedLocal<()>) -> smol::Task<()> {
     executor.spawn(task)
 }
+
+/// The clients of a load test, by their numbers.
+type Callers<C> = Rc<[Rc<Caller<C>>]>;
 
 /// A client with its connection.
 struct Caller<C> {
@@ -273,7 +285,7 @@ impl Run {
     fn pacer(&self, workload: &Workload) -> Option<Pacer> {
         let Arrivals::Open { per_second, spacing } = workload.arrivals else { return None };
         let schedule = Schedule::new(per_second, spacing, workload.seed, self.window.end - self.start);
-        Some(Pacer::new(self.start, schedule, (workload.clients * workload.in_flight) as usize))
+        Some(Pacer::new(self.start, schedule, workload.clients, workload.in_flight))
     }
 
     /// Waits until the measurement is over or the load test is stopped.
@@ -321,7 +333,7 @@ impl Run {
 ///
 /// This function is not split into several async functions, because the future of a call is large, and each
 /// function around it would store and move another copy of it.
-async fn call<C: Connection>(caller: Rc<Caller<C>>, run: Rc<Run>, pacer: Option<Rc<Pacer>>, task: usize) {
+async fn call<C: Connection>(callers: Callers<C>, run: Rc<Run>, pacer: Option<Rc<Pacer>>, task: usize) {
     let mut value = vec![0; run.rules.value_bytes_max()];
     let mut free_since = None;
     while !run.control.is_stopped() {
@@ -332,7 +344,8 @@ async fn call<C: Connection>(caller: Rc<Caller<C>>, run: Rc<Run>, pacer: Option<
                 due => due,
             },
         };
-        let (id, content) = run.next_call(&caller, &mut value);
+        let caller = &callers[pacer.as_ref().map_or(task % callers.len(), |pacer| pacer.client_of(task))];
+        let (id, content) = run.next_call(caller, &mut value);
         let sent = Instant::now();
         let intended = arrival.map_or(sent, |arrival| arrival.intended);
         if intended >= run.window.end {
