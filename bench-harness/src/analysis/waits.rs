@@ -35,9 +35,9 @@ pub(crate) enum Stage {
 }
 
 impl<'a> Wait<'a> {
-    /// Finds the replica whose copy completes `quorum`. None if the run has not measured lag.
+    /// Finds the replica whose copy completes `quorum`. None if the load has no writes, or the run has not measured lag.
     pub(crate) fn at(quorum: u8, run: &'a Run) -> Option<Self> {
-        let leader = run.leader().filter(|_| run.case.shards.is_none())?;
+        let leader = run.leader().filter(|_| run.case.shards.is_none() && run.case.load.reads < 1.0)?;
         let own = Self {
             node: leader.node,
             follower: None,

@@ -51,7 +51,7 @@ pub(super) fn sentence(report: &Report, groups: &[Group<'_>]) -> String {
         let verdict =
             match (named(|its| its.verdict == Verdict::Worse), named(|its| its.verdict == Verdict::Better)) {
                 _ if judged == 0 => {
-                    format!("There is no verdict{load}: it needs --repeats {PAIRS_MIN} or more.")
+                    format!("There is no verdict{load}: it needs at least {PAIRS_MIN} finished --repeats.")
                 }
                 (Some(worse), Some(better)) => {
                     format!("This build is worse{load} in {worse}. It is better in {better}.")

@@ -132,8 +132,11 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
             });
             let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
             let ratio = Spread::of(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?;
-            let range =
-                if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
+            let range = if ratio.count > 1 {
+                format!(" ({} in {} pairs of runs)", spread::range(ratio.range), ratio.count)
+            } else {
+                String::new()
+            };
             Some(format!("{:.2} × that of {name}{range}", ratio.median))
         };
         let ratios: Vec<_> =

@@ -84,9 +84,14 @@ fn cases(document: &mut Document, report: &Report, question: Question) {
         let charts = charts::costs::of_groups(&groups);
         document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
     }
-    let cells = |line| COLUMNS.iter().map(|(_, cell)| cell(line)).collect();
+    let of_goal = percentiles_of_goal(report);
+    let cells = |line: &Line<'_>| {
+        let more = of_goal.iter().map(|(_, figure)| spread::of_figure(&line.row, figure));
+        COLUMNS.iter().map(|(_, cell)| cell(line)).chain(more).collect()
+    };
     let sections = groups.iter().map(|group| (title(group), group.lines.iter().map(cells).collect()));
-    let mut titles = COLUMNS.map(|(title, _)| title);
+    let mut titles = COLUMNS.map(|(title, _)| title).to_vec();
+    titles.extend(of_goal.iter().map(|(title, _)| title.as_str()));
     let is_of_quorums = |line: &Line<'_>| {
         line.row.cost.is_none_or(|cost| report.plan.cases[cost.baseline].quorum != line.row.case.quorum)
     };
@@ -102,6 +107,18 @@ fn cases(document: &mut Document, report: &Report, question: Question) {
     let at_risk = advice::on_one_disk(advice::lines(&groups).map(|line| &line.row));
     waits.chain(advice::survivals(report)).chain(at_risk).for_each(|sentence| document.text(sentence));
     advice::notes(report, &groups).into_iter().for_each(|note| document.note(note));
+}
+
+/// The percentiles that the goal judges and the usual columns lack, with their titles.
+fn percentiles_of_goal(report: &Report) -> Vec<(String, Figure)> {
+    let Some((goal, run)) = report.plan.slo.clone().zip(report.runs.first()) else { return Vec::new() };
+    let judged = goal.for_load(&run.case.load).0.into_iter().map(|limit| limit.figure);
+    let has_column = |figure: &Figure| {
+        let name = figure.name();
+        [figures::WRITE_P50, figures::READ_P50, figures::LAG_P50].contains(figure)
+            || COLUMNS.iter().any(|(title, _)| *title == name.trim_start_matches("write "))
+    };
+    judged.filter(|its| its.percentile().is_some() && !has_column(its)).map(|its| (its.name(), its)).collect()
 }
 
 /// What all lines of the table have in common.

@@ -75,6 +75,15 @@ fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_scre
 }
 
 #[test]
+fn a_load_without_writes_waits_for_no_replica() {
+    let mut run = run(2);
+    run.followers.iter_mut().for_each(|follower| follower.stages = None);
+    assert!(words(&of_runs(vec![run.clone()])).contains("(silent)"));
+    run.case.load.reads = 1.0;
+    assert!(!words(&of_runs(vec![run])).contains("waits for"));
+}
+
+#[test]
 fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
     let text = words(&places());
     for sentence in [
@@ -120,6 +129,14 @@ fn a_node_or_a_stage_is_named_only_if_it_clearly_leads() {
     assert_eq!([said(true, far), said(false, far)], [(Some(3), Some("network")), (Some(3), None)]);
     assert_eq!(said(true, |_| ()), (None, Some("disk")));
     assert_eq!(said(true, |its| its.stages.as_mut().unwrap().queue_us.p50 = 900.0), (None, None));
+}
+
+#[test]
+fn each_percentile_of_a_goal_has_one_column() {
+    let mut report = whole();
+    report.plan.slo = Some("p50=2ms,p95=5ms,p99=9ms,lag=1s".parse().unwrap());
+    let text = markdown::render(&brief(&report, false));
+    assert!(text.contains("/ write | write p95 |\n"), "{text}");
 }
 
 #[test]

@@ -250,6 +250,18 @@ impl CaseComparison {
                 }
             }
         }
+        let is_rough = |its: &Figure| {
+            let mut runs = before.runs.iter().chain(&after.runs);
+            runs.any(|run| its.known(run).is_none() && its.of_at_least(1, run).is_some())
+        };
+        let rough: Vec<_> =
+            compared.iter().map(|its| its.of).filter(is_rough).map(|its| its.name()).collect();
+        if !rough.is_empty() {
+            remarks.push(Remark::note(format!(
+                "some runs have too few calls for a reliable {}",
+                rough.join(" or ")
+            )));
+        }
         Self {
             case: cases::describe(before.case),
             name,

@@ -234,3 +234,11 @@ fn json_has_a_schema_and_names_every_figure() {
     let same = &json["cases"][0]["figures"][0];
     assert_eq!(same["verdict"], "no_difference_shown");
 }
+
+#[test]
+fn a_percentile_of_too_few_calls_is_called_unreliable() {
+    let (before, mut after) = (repeated(5, 1), repeated(5, 2));
+    after.runs[0].writes.latency_us.count = 2_000;
+    let text = compared_with(&before, &after, &COMPARED, 0.0).unwrap().text(true, WIDTH_MAX);
+    assert!(text.contains("too few calls for a reliable write p99.9"), "{text}");
+}
