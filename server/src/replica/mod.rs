@@ -441,7 +441,11 @@ impl Replica {
 
     fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, committed: Index) {
         if self.obstacle == Some(Obstacle::DiskStalled) && term_of(message) > self.hard_state.term {
-            return; // The disk does not answer, so it could not store the new term (R5).
+            // The disk could not store the new term (R5). Stepping down needs no disk, and sends the clients on.
+            if self.is_leader() && self.is_elected() {
+                self.fall_silent(now, "another node has a later term");
+            }
+            return;
         }
         let ballot = Ballot { member: from, committed };
         match message {

@@ -79,6 +79,20 @@ fn a_leader_whose_disk_is_full_or_hangs_stays_where_too_few_could_replace_it() {
 }
 
 #[test]
+fn a_leader_whose_disk_hangs_steps_down_as_soon_as_it_sees_a_later_term() {
+    let mut cluster = without(3, 2, &[]);
+    let hard_state = cluster.replica(1).hard_state();
+    cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
+    cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
+    cluster.settle();
+    assert!(cluster.replica(2).is_leader() && !cluster.replica(1).is_leader());
+    assert_eq!(cluster.replica(1).hard_state(), hard_state, "the disk can store nothing");
+    cluster.set_obstacle(1, None);
+    pass(&mut cluster, 2);
+    assert_eq!(cluster.replica(1).leader(), Some(node(2)));
+}
+
+#[test]
 fn a_leader_whose_disk_hangs_together_with_others_stays_where_too_few_could_replace_it() {
     let mut cluster = Cluster::elected(5, 2, |_| {});
     pass(&mut cluster, 2);
