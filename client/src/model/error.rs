@@ -70,7 +70,7 @@ pub enum Error {
     /// A limit was reached: on [requests in flight](crate::Builder::in_flight_max), on the open writes of a session, or on what the connection
     /// carries in time. If the call was allowed to wait, it has waited as long as it could. Nothing was sent.
     #[error(
-        "this client has too many unanswered requests for the network, the cluster or its own limit: send fewer at once"
+        "this client has too many unanswered requests for its link to the cluster, or for its own limit: send fewer at once"
     )]
     InFlight,
     /// Every replica that may serve the watch already has [`limits::WATCHES_MAX`] watches of this client, or

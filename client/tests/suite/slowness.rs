@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::{self, block_on, poll_once};
 use quorate_client::internal::join_all;
-use quorate_client::{Acks, Client, Consistency, ErrorKind, starting_with};
+use quorate_client::{Acks, Client, Consistency, Error, ErrorKind, starting_with};
 
 use crate::fake::calls::in_time;
 use crate::proxy::{Network, Proxy};
@@ -83,6 +83,23 @@ fn a_write_that_ends_behind_a_full_connection_is_refused_and_never_sent() {
     in_time(large).unwrap();
     in_time(client.set("last", "v")).unwrap();
     assert_eq!(["large", "late", "dropped"].map(|key| proxy.requests_with(key)), [1, 0, 0]);
+}
+
+#[test]
+fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
+    let cluster = builder(1).start().unwrap();
+    let proxy = Proxy::to(&cluster);
+    let client = Client::connect(proxy.addresses()).unwrap().with_deadline(2 * TIMEOUT);
+    in_time(client.set("first", "v")).unwrap();
+    proxy.set(Network::Paused);
+    let mut sent = pin!(client.set("sent", [0; 1000]).into_future());
+    assert!(block_on(poll_once(&mut sent)).is_none());
+    let brief = client.with_deadline(Duration::from_secs(1));
+    in_time(brief.ping()).unwrap_err();
+    let error = in_time(brief.set("held", vec![0; 1 << 20])).unwrap_err();
+    assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&proxy.addresses()[0])), "{error}");
+    proxy.set(Network::Whole);
+    in_time(sent).unwrap();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::*;
 
 const TIMEOUT_MS: u64 = 2000;
+const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS);
 
 #[derive(Clone, Copy, Debug)]
 struct Path {
@@ -18,92 +19,194 @@ const LINK: Path = Path { bytes_per_ms: 1000.0, latency_ms: 2.0, is_disk: false 
 const DISK: Path = Path { is_disk: true, ..LINK };
 
 #[derive(Clone, Copy, PartialEq, Debug)]
+enum Senders {
+    Leader,
+    Clients(usize),
+}
+
+use Senders::{Clients, Leader};
+
+#[derive(Clone, Copy, PartialEq, Debug)]
 enum End {
     Done,
     Late,
     Refused,
 }
 
-/// When each call began, and how it ended.
-struct Ends(Vec<(u64, End)>);
+#[derive(Default)]
+struct Calls {
+    /// When each call began, and how it ended.
+    ends: Vec<(u64, End)>,
+    longest_wait_ms: u64,
+}
 
-impl Ends {
-    fn count(&self, began: Range<u64>, end: End) -> f64 {
-        self.0.iter().filter(|its| began.contains(&its.0) && its.1 == end).count() as f64
+impl Calls {
+    fn count(&self, began: Range<u64>, wanted: End) -> f64 {
+        self.ends.iter().filter(|(at, end)| began.contains(at) && *end == wanted).count() as f64
     }
 
     fn last_failure(&self) -> Option<u64> {
-        self.0.iter().filter(|(_, end)| *end != End::Done).map(|(began, _)| *began).max()
+        self.ends.iter().filter(|(_, end)| *end != End::Done).map(|(began, _)| *began).max()
+    }
+}
+
+/// A client uses only the inner window.
+struct Sender {
+    log: LogWindow,
+    is_leader: bool,
+    /// When the waiting calls began.
+    waiting: VecDeque<u64>,
+    sent: u64,
+    answered: u64,
+}
+
+impl Sender {
+    fn new(is_leader: bool, round_trip: Duration) -> Self {
+        let mut log = LogWindow::default();
+        let allowance =
+            if is_leader { log.window.allowance } else { Allowance { floor: 512, burst: 256 << 10 } };
+        log.window = Window::new(allowance, round_trip);
+        if is_leader {
+            log.window.round_trip = 0.0;
+        }
+        Self { log, is_leader, waiting: VecDeque::new(), sent: 0, answered: 0 }
+    }
+
+    fn try_send(&mut self, now: Duration, size: usize, has_waited: bool) -> bool {
+        let load = self.log.window.load();
+        if self.is_leader && (load == 0 || load + size <= self.log.limit(now, has_waited)) {
+            self.log.enter(now, self.sent + 1, size, true, has_waited);
+        } else if !self.is_leader && self.log.window.has_room(now, size, TIMEOUT) {
+            self.log.window.enter(now, self.sent + 1, Work { size, timeout: TIMEOUT, is_single: true });
+        } else {
+            return false;
+        }
+        self.sent += 1;
+        true
+    }
+
+    fn take_answers(&mut self, now: Duration, sync: Duration) {
+        if self.is_leader {
+            self.log.finish(now, self.answered);
+            self.log.note_timeout(TIMEOUT);
+            self.log.tick(now, sync);
+        }
+        while self.log.window.flights().next().is_some_and(|(id, ..)| id <= self.answered) {
+            self.log.window.finish(now, 1);
+        }
     }
 }
 
 /// Offers calls for 20 s. `at` gives the path and the offered bytes of each millisecond.
-fn run(senders: usize, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Ends {
-    let (ms, timeout) = (Duration::from_millis, Duration::from_millis(TIMEOUT_MS));
-    let is_shared = senders > 1;
-    let new = |_| {
-        (
-            Window::new(
-                Allowance { floor: 1 << 10, burst: 1 << 20, is_shared },
-                ms(at(0).0.latency_ms as u64),
-            ),
-            VecDeque::new(),
-        )
-    };
-    let mut senders: Vec<_> = (0..senders).map(new).collect();
-    let (mut arrived, mut begun) = (VecDeque::new(), VecDeque::<(f64, (usize, u64))>::new());
-    let (mut ends, mut offered, mut next, mut free_at) = (Vec::new(), 0.0, 0, 0.0_f64);
+fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
+    let ms = Duration::from_millis;
+    let count = if let Clients(count) = kind { count } else { 1 };
+    let mut senders: Vec<_> =
+        (0..count).map(|_| Sender::new(kind == Leader, ms(at(0).0.latency_ms as u64))).collect();
+    let mut arrived = VecDeque::new();
+    let mut begun = VecDeque::<(f64, (usize, u64))>::new();
+    let mut calls = Calls::default();
+    let (mut offered, mut next) = (0.0, 0);
+    let (mut free_at, mut sync) = (0.0_f64, Duration::ZERO);
     for now in 0..30_000 {
         let (path, bytes) = at(now);
         offered += if now < 20_000 { bytes } else { 0.0 };
         while offered >= size as f64 {
-            (offered, next) = (offered - size as f64, (next + 1) % senders.len());
-            senders[next].1.push_back(now);
+            (offered, next) = (offered - size as f64, (next + 1) % count);
+            senders[next].waiting.push_back(now);
         }
         while !arrived.is_empty() && free_at < (now + 1) as f64 {
-            let count = if path.is_disk { arrived.len() } else { 1 };
-            let sent = free_at.max(now as f64) + (count * size) as f64 / path.bytes_per_ms;
-            begun.extend(arrived.drain(..count).map(|call| (sent + path.latency_ms, call)));
+            let batch = if path.is_disk { arrived.len() } else { 1 };
+            let sent = free_at.max(now as f64) + (batch * size) as f64 / path.bytes_per_ms;
+            begun.extend(arrived.drain(..batch).map(|call| (sent + path.latency_ms, call)));
             free_at = if path.is_disk { sent + path.latency_ms } else { sent };
+            sync = ms(if path.is_disk { free_at as u64 - now } else { 0 });
         }
         while begun.front().is_some_and(|(done, _)| *done <= now as f64) {
             let (_, (sender, began)) = begun.pop_front().unwrap();
-            senders[sender].0.finish(ms(now));
-            ends.push((began, if now - began <= TIMEOUT_MS { End::Done } else { End::Late }));
+            senders[sender].answered += 1;
+            calls.ends.push((began, if now - began <= TIMEOUT_MS { End::Done } else { End::Late }));
         }
-        for (sender, (window, waiting)) in senders.iter_mut().enumerate() {
-            while let Some(&began) = waiting.front() {
-                let (left, has_waited) = (timeout.saturating_sub(ms(now - began)), began < now);
-                if has_waited && window.refuses(ms(now), left, timeout) {
-                    ends.push((began, End::Refused));
-                } else if window.has_room(ms(now), size, timeout) {
-                    window.enter(ms(now), 0, Work { size, timeout, is_single: true, has_waited });
-                    arrived.push_back((sender, began));
+        for (number, sender) in senders.iter_mut().enumerate() {
+            sender.take_answers(ms(now), sync);
+            while let Some(&began) = sender.waiting.front() {
+                calls.longest_wait_ms = calls.longest_wait_ms.max(now - began);
+                let left = TIMEOUT.saturating_sub(ms(now - began));
+                if began < now && sender.log.window.refuses(ms(now), left, TIMEOUT) {
+                    calls.ends.push((began, End::Refused));
+                } else if sender.try_send(ms(now), size, began < now) {
+                    arrived.push_back((number, began));
                 } else {
-                    window.note_waiting(ms(now));
                     break;
                 }
-                waiting.pop_front();
+                sender.waiting.pop_front();
             }
         }
     }
-    Ends(ends)
+    calls
 }
 
-/// Paths, with the number of their senders and the size of a call.
-fn cases() -> impl Iterator<Item = (Path, usize, usize)> {
+/// Paths, with their senders and the size of a call.
+fn cases() -> impl Iterator<Item = (Path, Senders, usize)> {
     let (far, slow) = (Path { latency_ms: 100.0, ..LINK }, Path { latency_ms: 50.0, ..DISK });
-    let paths = [(LINK, 1), (LINK, 8), (far, 1), (far, 8), (DISK, 1), (slow, 1)];
-    paths.into_iter().flat_map(|(path, senders)| [1000, 100_000].map(|size| (path, senders, size)))
+    let links = [LINK, far]
+        .into_iter()
+        .flat_map(|path| [Leader, Clients(1), Clients(8)].map(|senders| (path, senders)));
+    let paths = links.chain([(DISK, Leader), (slow, Leader)]);
+    paths.flat_map(|(path, senders)| [1000, 100_000].map(|size| (path, senders, size)))
+}
+
+/// The latency in milliseconds at a time, up to a quarter of the timeout: steps, ramps and jitter.
+const LATENCIES: [fn(u64) -> u64; 7] = [
+    |now| if now < 2000 { 2 } else { 490 },
+    |now| if now < 2000 { 20 } else { 190 },
+    |now| if now % 3000 < 1500 { 20 } else { 450 },
+    |now| (2 + now / 4).min(490),
+    |now| (2 + now / 30).min(490),
+    |now| if now < 1000 { 20 } else { 200 + now / 250 * 7919 % 200 },
+    |now| 10 + now / 300 * 7919 % 480,
+];
+
+#[test]
+fn a_load_that_fits_never_fails_and_no_client_holds_it_back_however_the_latency_varies() {
+    for (number, latency) in LATENCIES.into_iter().enumerate() {
+        for case @ (path, senders) in [(LINK, Clients(1)), (LINK, Leader), (DISK, Leader)] {
+            for (size, load) in [(100, 30.0), (1000, 1000.0), (50_000, 5000.0)] {
+                // A disk also spends time on its latency.
+                let bytes_per_ms = load * if path.is_disk { 10.0 } else { 2.0 };
+                // A call at a busy disk waits for the rest of one sync, and then for its own.
+                let syncs = if path.is_disk { 1.5 } else { 1.0 };
+                let path = |now| Path { bytes_per_ms, latency_ms: latency(now) as f64 / syncs, ..path };
+                let calls = run(senders, size, |now| (path(now), load));
+                assert_eq!(calls.last_failure(), None, "{number} {case:?} {size}");
+                assert!(
+                    senders == Leader || calls.longest_wait_ms == 0,
+                    "{number} {size}: {}",
+                    calls.longest_wait_ms
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_stall_within_the_timeout_fails_no_call() {
+    for case @ (path, senders) in [(LINK, Clients(1)), (LINK, Leader), (DISK, Leader)] {
+        for (size, load) in [(100, 30.0), (1000, 1000.0)] {
+            let latency_ms = |now| if (2000..3600).contains(&now) { 3602 - now } else { 2 } as f64;
+            let path = |now| Path { bytes_per_ms: 10.0 * load, latency_ms: latency_ms(now), ..path };
+            assert_eq!(run(senders, size, |now| (path(now), load)).last_failure(), None, "{case:?} {size}");
+        }
+    }
 }
 
 #[test]
 fn an_overloaded_path_does_most_of_what_it_can() {
     for (case @ (path, senders, size), load) in cases().flat_map(|case| [(case, 2.0), (case, 10.0)]) {
-        let ends = run(senders, size, |now| (path, path.bytes_per_ms * if now < 2000 { 0.3 } else { load }));
-        let goodput = ends.count(8000..18_000, End::Done) * size as f64 / 10_000.0 / path.bytes_per_ms;
+        let calls = run(senders, size, |now| (path, path.bytes_per_ms * if now < 2000 { 0.3 } else { load }));
+        let goodput = calls.count(8000..18_000, End::Done) * size as f64 / 10_000.0 / path.bytes_per_ms;
         assert!(goodput > 0.8, "{case:?} at {load}: {goodput}");
-        assert!(senders > 1 || ends.count(4000..20_000, End::Late) == 0.0, "{case:?} at {load}");
+        assert!(senders == Clients(8) || calls.count(4000..20_000, End::Late) == 0.0, "{case:?} at {load}");
     }
 }
 
@@ -111,19 +214,19 @@ fn an_overloaded_path_does_most_of_what_it_can() {
 fn calls_succeed_again_soon_after_a_path_was_slow() {
     for case @ (path, senders, size) in cases() {
         let slow = Path { bytes_per_ms: path.bytes_per_ms / 10.0, ..path };
-        let ends = run(senders, size, |now| (if (2000..8000).contains(&now) { slow } else { path }, 700.0));
-        let last = ends.last_failure().unwrap();
+        let calls = run(senders, size, |now| (if (2000..8000).contains(&now) { slow } else { path }, 700.0));
+        let last = calls.last_failure().unwrap();
         assert!(last < 13_000, "{case:?}: {last}");
     }
 }
 
 #[test]
 fn a_burst_that_fits_into_its_timeout_is_not_refused() {
-    for (path, size) in [(LINK, 1000), (LINK, 100_000), (DISK, 1000), (DISK, 100_000)] {
-        for share in [0.3, 0.6, 0.9] {
+    for case @ (path, senders) in [(LINK, Clients(1)), (LINK, Leader), (DISK, Leader)] {
+        for (size, share) in [0.3, 0.6, 0.9].into_iter().flat_map(|share| [(1000, share), (100_000, share)]) {
             let burst = share * TIMEOUT_MS as f64 * path.bytes_per_ms;
-            let ends = run(1, size, |now| (path, if now == 1000 { burst } else { 0.0 }));
-            assert_eq!(ends.last_failure(), None, "{path:?} {size} {share}");
+            let calls = run(senders, size, |now| (path, if now == 1000 { burst } else { 0.0 }));
+            assert_eq!(calls.last_failure(), None, "{case:?} {size} {share}");
         }
     }
 }
@@ -131,19 +234,20 @@ fn a_burst_that_fits_into_its_timeout_is_not_refused() {
 #[test]
 fn distance_is_no_overload() {
     for latency_ms in [600.0, 1200.0, 1800.0] {
-        let ends = run(2, 1000, |_| (Path { latency_ms, ..LINK }, 100.0));
-        assert_eq!(ends.last_failure(), None, "{latency_ms}");
+        let calls = run(Clients(2), 1000, |_| (Path { latency_ms, ..LINK }, 100.0));
+        assert_eq!(calls.last_failure(), None, "{latency_ms}");
         let wide = Path { latency_ms, bytes_per_ms: 1e6, ..LINK };
-        let burst = run(1, 100_000, |now| (wide, if now == 0 { 20e6 } else { 0.0 }));
+        let burst = run(Clients(1), 100_000, |now| (wide, if now == 0 { 20e6 } else { 0.0 }));
         assert_eq!(burst.last_failure(), None, "{latency_ms}");
     }
 }
 
 #[test]
 fn a_window_opens_again_after_the_latency_has_risen() {
-    for (path, senders, size) in [(LINK, 2, 1000), (LINK, 2, 100_000), (DISK, 1, 1000)] {
+    for (path, senders, size) in [(LINK, Clients(2), 1000), (LINK, Clients(2), 100_000), (DISK, Leader, 1000)]
+    {
         let path = |now| Path { bytes_per_ms: 1e6, latency_ms: if now < 2000 { 2.0 } else { 600.0 }, ..path };
         let last = run(senders, size, |now| (path(now), size as f64 / 10.0)).last_failure();
-        assert!(last < Some(7000), "{last:?}");
+        assert!(last < Some(7000), "{path:?} {last:?}", path = path(0));
     }
 }

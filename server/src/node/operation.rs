@@ -51,6 +51,21 @@ pub(crate) enum Operation<'a> {
 }
 
 impl Operation<'_> {
+    /// Whether the operation brings keys into the log, and so takes its turn there. All other entries are small.
+    #[inline(always)]
+    pub(super) fn carries_keys(&self) -> bool {
+        use region::Step::{Deliver, Merge, Put};
+        match self {
+            Self::Write { .. } => true,
+            Self::Shard(request) => matches!(**request, shard::Request::Step(shard::Step::Load(_))),
+            Self::Region(request) => matches!(
+                **request,
+                region::Request::Deliver { .. } | region::Request::Step(Deliver(_) | Merge(_) | Put(_))
+            ),
+            _ => false,
+        }
+    }
+
     /// Whether the operation is about keys that are not reserved.
     pub(super) fn has_slots(&self) -> bool {
         let has_slot = |key: &[u8]| !user::is_reserved(key);

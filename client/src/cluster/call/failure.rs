@@ -29,6 +29,7 @@ impl Call<'_> {
             (Policy::Brief, Answer::Unsent(why)) if why_unreachable(why) == Reason::TooManyConnections => {
                 return Err(Error::Unreachable(why.clone()));
             }
+            (_, Answer::Refused(refusal @ Refusal::Overloaded(_))) => link.note_overload(refusal),
             _ => {}
         }
         let is_overloaded = matches!(answer, Answer::Refused(Refusal::Overloaded(_)) | Answer::Hopeless);
@@ -36,7 +37,7 @@ impl Call<'_> {
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
             Answer::Unsent(how) => TryFailure::Unsent(how),
-            Answer::Full | Answer::Hopeless => TryFailure::Full,
+            Answer::Full | Answer::Hopeless => link.why_no_room(),
             Answer::Lost(how) => TryFailure::Lost(how),
             Answer::Silent => TryFailure::Late,
             Answer::LateSent { silent } => {

@@ -26,7 +26,7 @@ use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
 use super::handshake::{ConnectError, Connected, ServerName, check_serves, connect};
-use super::liveness::ServerState;
+use super::liveness::{NO_ANSWER, ServerState};
 use super::tls::Channel;
 use super::{ConnectionState, DEADLINE_GRAIN, Link};
 use crate::cluster::backoff::Backoff;
@@ -218,9 +218,7 @@ impl<'a> Connection<'a> {
                 Ok(()) => return Poll::Pending,
                 Err(error) => (EndReason::Broken, error.to_string()),
             },
-            DeadlineCheck::Silence => {
-                (EndReason::Broken, "the server does not answer, not even a ping".into())
-            }
+            DeadlineCheck::Silence => (EndReason::Broken, NO_ANSWER.into()),
             DeadlineCheck::GivenUp => (EndReason::GivenUp, "the client connects again".into()),
             DeadlineCheck::Finished => (EndReason::Finished, "the client no longer uses this server".into()),
         };

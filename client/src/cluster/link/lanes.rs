@@ -11,22 +11,31 @@ use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use quorate_protocol::response::Refusal;
 use quorate_protocol::window::{Allowance, Window, Work};
 use quorate_protocol::{frame, limits};
 
+use super::liveness::NO_ANSWER;
 use super::outgoing::Traffic;
-use super::{ConnectionState, OUTPUT_BYTES_MAX, Outgoing};
+use super::{ConnectionState, Link, OUTPUT_BYTES_MAX, Outgoing};
 use crate::cluster::deadline::Deadline;
-use crate::model::error::Error;
+use crate::cluster::retry::TryFailure;
+use crate::model::error::{Error, failure_at};
+use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
 
 const WRITE_LANE: usize = 0;
 const READ_LANE: usize = 1;
 
-const ALLOWANCE: Allowance = Allowance { floor: 512, burst: 256 << 10, is_shared: true };
+const WRITE_ALLOWANCE: Allowance = Allowance { floor: 512, burst: 256 << 10 };
+const READ_ALLOWANCE: Allowance = Allowance { floor: READ_BYTES_MIN, burst: 1 << 20 };
 
-/// A read takes at least this much of its congestion window. Its answer's size is estimated from recent answers.
-const READ_BYTES_MIN: usize = 8 << 10;
+/// A read counts with the size of recent answers. Its own answer may be larger, above all if it is one of the first.
+const READ_BYTES_MIN: usize = 1 << 10;
+const FIRST_READ_BYTES: usize = 8 << 10;
+
+/// After a server's refusal for overload, that counts for this long as the reason why requests are held.
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(5);
 
 /// If requests take this much longer than a round trip and hold up later ones, a ping finds out whether they wait in
 /// the network or at the server.
@@ -51,6 +60,8 @@ pub(super) struct Lanes {
     read_bytes: usize,
     /// Whether a held call was refused for lack of time since the last ping.
     pub(super) has_refused: bool,
+    /// The server's last refusal for overload, and when it came.
+    overload: Option<(Refusal, Instant)>,
     /// The instant from which the congestion windows count time.
     began: Instant,
 }
@@ -63,9 +74,9 @@ impl Lanes {
             held_bytes: 0,
         };
         Self {
-            lanes: [ALLOWANCE, Allowance { floor: READ_BYTES_MIN, burst: 128 * READ_BYTES_MIN, ..ALLOWANCE }]
-                .map(lane),
-            read_bytes: READ_BYTES_MIN,
+            lanes: [WRITE_ALLOWANCE, READ_ALLOWANCE].map(lane),
+            read_bytes: FIRST_READ_BYTES,
+            overload: None,
             has_refused: false,
             began: Instant::now(),
         }
@@ -79,9 +90,12 @@ impl Lanes {
     /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
     #[inline(always)]
     pub(super) fn answered(&mut self, id: u64, bytes: usize, time: Duration) {
-        let next = self.lanes.iter().position(|lane| lane.window.ids().next() == Some(id));
-        let Some(at) = next.or_else(|| self.forget_overtaken(id)) else { return };
-        self.lanes[at].window.finish(time);
+        let next = self
+            .lanes
+            .iter()
+            .position(|lane| lane.window.flights().next().is_some_and(|(oldest, ..)| oldest == id));
+        let Some(at) = next.or_else(|| self.forget_overtaken(id, time)) else { return };
+        self.lanes[at].window.finish(time, 1);
         if at == READ_LANE {
             self.read_bytes = self.read_bytes.midpoint(bytes).max(READ_BYTES_MIN);
         }
@@ -89,10 +103,10 @@ impl Lanes {
 
     /// Removes the requests that request `id` has overtaken from their congestion window. Returns the lane of `id`.
     #[cold]
-    fn forget_overtaken(&mut self, id: u64) -> Option<usize> {
+    fn forget_overtaken(&mut self, id: u64, time: Duration) -> Option<usize> {
         self.lanes.iter_mut().position(|Lane { window, .. }| {
-            let overtaken = window.ids().position(|its| its == id);
-            overtaken.map(|count| window.pass(count)).is_some()
+            let overtaken = window.flights().position(|(sent, ..)| sent == id);
+            overtaken.map(|count| window.pass(time, count)).is_some()
         })
     }
 
@@ -103,8 +117,10 @@ impl Lanes {
 
     /// Notes that the connection had no queue at the time `at`. Requests sent by then leave the congestion windows.
     pub(super) fn note_uncongested_at(&mut self, at: Instant) {
-        let time = self.time(at);
-        self.lanes.iter_mut().for_each(|lane| lane.window.pass(lane.window.count_until(time)));
+        let (at, now) = (self.time(at), self.time(Instant::now()));
+        for Lane { window, .. } in &mut self.lanes {
+            window.pass(now, window.flights().take_while(|(.., entered)| *entered <= at).count());
+        }
     }
 }
 
@@ -116,7 +132,30 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
     }
 }
 
+impl Link {
+    /// Why a request has found no room on this link in time.
+    pub(crate) fn why_no_room(&self) -> TryFailure {
+        let (state, now) = (lock(&self.state), Instant::now());
+        match &state.lanes.overload {
+            _ if state.is_server_silent(now) => TryFailure::Unsent(failure_at(&self.address, NO_ANSWER)),
+            Some((refusal, at)) if now < *at + OVERLOAD_MEMORY => TryFailure::Refused(refusal.clone()),
+            _ => TryFailure::Full,
+        }
+    }
+
+    /// Notes that the server has refused a request for overload.
+    pub(crate) fn note_overload(&self, refusal: &Refusal) {
+        lock(&self.state).lanes.overload = Some((refusal.clone(), Instant::now()));
+    }
+}
+
 impl ConnectionState {
+    /// Whether the server answers nothing, although the oldest write has had time to arrive.
+    fn is_server_silent(&self, now: Instant) -> bool {
+        let arriving = self.lanes.lanes[WRITE_LANE].window.flights().next().map_or(0, |(_, size, _)| size);
+        self.liveness.is_suspected(now, self.heard, arriving)
+    }
+
     /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
     /// `has_waited` for its slot is always held first, as it may be too late already.
     pub(super) fn queue_or_hold(
@@ -151,7 +190,7 @@ impl ConnectionState {
                 self.slots.hold(id);
                 return Ok(());
             }
-            lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: false });
+            lane.window.enter(time, id, Work { size, timeout, is_single: true });
         }
         self.note_queued_frame(id, before);
         Ok(())
@@ -172,11 +211,13 @@ impl ConnectionState {
         let Some((request, frame)) = self.lanes.lanes[at].held.front() else { return false };
         let (Request { id, deadline, waits_for_copies }, time) = (*request, self.lanes.time(now));
         let size = self.lanes.size(at, frame.len());
+        // A silent server may be back at any moment, and then the request needs hardly any time.
+        let may_refuse = !self.is_server_silent(now);
         let (lane, timeout) = (&mut self.lanes.lanes[at], deadline.timeout);
-        lane.window.note_waiting(time);
         let is_wanted = self.slots.is_held(id);
-        let is_hopeless =
-            is_wanted && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout);
+        let is_hopeless = is_wanted
+            && may_refuse
+            && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout);
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
             if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);
@@ -189,7 +230,7 @@ impl ConnectionState {
             self.lanes.has_refused = true;
             self.slots.end(id, Answer::Hopeless, wakers);
         } else if is_wanted {
-            lane.window.enter(time, id, Work { size, timeout, is_single: true, has_waited: true });
+            lane.window.enter(time, id, Work { size, timeout, is_single: true });
             let before = self.output.len();
             frame::copy_request(
                 &frame,

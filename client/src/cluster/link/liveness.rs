@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::{frame, limits};
 
+pub(super) const NO_ANSWER: &str = "the server does not answer, not even a ping";
+
 /// The time between two checks while only watches are open.
 pub(super) const WATCH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -93,6 +95,13 @@ impl Liveness {
     /// Notes that the server answers on another connection.
     pub(super) fn answers_elsewhere(&mut self) {
         self.silence.iter_mut().for_each(|silence| silence.is_broken = true);
+    }
+
+    /// Whether the server is still [suspected](ServerState::Suspected), and a request of `arriving_bytes` does not
+    /// explain its silence. It has sent data `heard` times.
+    pub(super) fn is_suspected(&self, now: Instant, heard: u64, arriving_bytes: usize) -> bool {
+        let silence = self.silence.as_ref().filter(|silence| silence.is_suspected && heard == self.heard);
+        silence.is_some_and(|silence| now >= silence.since + BYTE_TIME * arriving_bytes as u32)
     }
 
     /// Checks a server that owes an answer. It has sent data `heard` times, and received the bytes up to `arrived`.

@@ -1,12 +1,13 @@
 use futures_lite::future::{block_on, poll_once};
 use quorate_protocol::handshake::{Limits, Welcome};
 use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
-use quorate_protocol::response::{Outcome, Response};
+use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{VERSION, frame};
 
 use super::liveness::{Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::*;
 use crate::cluster::deadline::TIMEOUT_MAX;
+use crate::cluster::retry::TryFailure;
 
 /// Returns a link that accepts calls, but has no driver.
 fn open_link() -> Arc<Link> {
@@ -158,4 +159,12 @@ fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
     drop(call);
     link.connect_again();
     assert!(lock(&link.state).is_given_up);
+}
+
+#[test]
+fn a_lack_of_room_is_blamed_on_the_client_unless_the_server_is_overloaded() {
+    let link = open_link();
+    assert!(matches!(link.why_no_room(), TryFailure::Full));
+    link.note_overload(&Refusal::Overloaded("write less".into()));
+    assert!(matches!(link.why_no_room(), TryFailure::Refused(Refusal::Overloaded(_))));
 }

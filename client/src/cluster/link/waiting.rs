@@ -39,7 +39,10 @@ impl Link {
                 BeginError::NoFreeSlot => {}
             }
             drop(waited.take());
-            waited = Some(self.wait_for_slot(deadline.at).await?);
+            waited = self.wait_for_slot(deadline.at).await;
+            if waited.is_none() {
+                return Ok(Err(Answer::Full));
+            }
             // Some time has passed, and the server must be told the shorter timeout.
             deadline.refresh();
             let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
@@ -50,28 +53,28 @@ impl Link {
         }
     }
 
-    /// Waits until a slot may be free. This takes a timer for each waiting call, which is expensive, but
-    /// calls rarely have to wait.
-    async fn wait_for_slot(&self, deadline: Instant) -> Result<SlotWaiter<'_>, Error> {
+    /// Waits until a slot may be free, or returns none at the deadline. This takes a timer for each waiting call, which
+    /// is expensive, but calls rarely have to wait.
+    async fn wait_for_slot(&self, deadline: Instant) -> Option<SlotWaiter<'_>> {
         let mut freed = self.freed.listen();
         lock(&self.state).slot_waiters += 1;
         let mut waiting = SlotWaiter { link: self, was_told: false };
         if lock(&self.state).has_free_slot() {
-            return Ok(waiting);
+            return Some(waiting);
         }
         loop {
             let look_at = deadline.min(Instant::now() + WATCH_CHECK_INTERVAL);
             if within(Timer::at(look_at), &mut freed).await.is_some() {
                 waiting.was_told = true;
-                return Ok(waiting);
+                return Some(waiting);
             }
             if look_at == deadline {
-                return Err(Error::InFlight);
+                return None;
             }
             // Check for a free slot from time to time. A free slot wakes only one waiting call. If the
             // application no longer polls that call, nothing else would wake this one.
             if lock(&self.state).has_free_slot() {
-                return Ok(waiting);
+                return Some(waiting);
             }
         }
     }

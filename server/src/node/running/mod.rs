@@ -347,6 +347,7 @@ impl Running {
         if is_sweep && !base.is_failing() {
             let delays = self.writes.queue.take_delays(now);
             self.vitals.measure(&mut Context { now, replica: &mut self.replica, base }, delays, effects);
+            self.writes.queue.tick(now, self.vitals.commit_sync(&mut self.replica));
             // Writes pile up during a change of leader. In one burst, they would clog a slow link for seconds.
             if self.vitals.has_seen_lateness(now)
                 && (!self.replica.leads_quorum(now) || self.replica.is_handing_over())

@@ -61,8 +61,7 @@ impl Running {
         verdict: Verdict,
         effects: &mut impl Effects,
     ) {
-        let operation = Operation::Write { options: held.options, write: held.write() };
-        self.serve_or_refuse(base, now, held.requester, &operation, Some(verdict), effects);
+        self.serve_or_refuse(base, now, held.requester, &held.operation(), Some(verdict), effects);
     }
 
     /// Serves a request, or arranges its refusal. Only a write that has waited has a `verdict`.
@@ -128,16 +127,12 @@ impl Running {
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
         let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {
-            Operation::Write { options, write }
-                if verdict.is_none() && self.writes.must_wait(context, &requester, options, write) =>
-            {
-                self.writes.queue.keep(context, HeldWrite::new(requester, *options, write))?
+            _ if verdict.is_none() && self.writes.must_wait(context, &requester, operation) => {
+                self.writes.queue.keep(context, HeldWrite::of_operation(requester, operation))?
             }
             // Another try of the write may have got into the log meanwhile.
-            Operation::Write { options, write }
-                if verdict == Some(Verdict::TooLate) && self.writes.needs_room(context, options, write) =>
-            {
-                return Err(self.writes.queue.refuse(&requester));
+            _ if verdict == Some(Verdict::TooLate) && self.writes.needs_room(context, operation) => {
+                return Err(self.writes.queue.refuse(context, &requester));
             }
             Operation::Write { options, write } if context.base.storage.store.holds_back(write) => {
                 self.moves.hold.keep(requester, *options, write)?

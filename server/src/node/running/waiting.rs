@@ -4,7 +4,7 @@
 //! | kind | waits for |
 //! |---|---|
 //! | write, opening or end of a session | its entry to be applied, or to have the copies that its client named |
-//! | write in an overload; retry | room in the log; the entry of the earlier try to be applied |
+//! | write, parcel or page in an overload; retry | room in the log; the entry of the earlier try to be applied |
 //! | admission | its entry to be applied, first here and then by the admitted replica |
 //! | change of the members or n | the member's answer at a new address; the change to settle |
 //! | read | the confirmation of the leader, an entry, the removal of due keys, or room in the client's buffer |

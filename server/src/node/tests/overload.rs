@@ -1,7 +1,9 @@
 //! Tests of a leader whose log is too slow for its writes.
 
 use quorate_protocol::extension::{Action, Condition, Expiry, Step};
+use quorate_protocol::region::{self, Page, Parcel, Stamp, Version};
 
+use super::regions::join;
 use super::sessions::{open_session, write_in};
 use super::steps::steps;
 use super::*;
@@ -78,6 +80,37 @@ fn waiting_writes_keep_their_order_and_connections_take_turns() {
 }
 
 #[test]
+fn small_writes_pass_large_ones_until_they_have_had_as_many_bytes() {
+    for flooders in [1, 10] {
+        let mut world = World::formed(3, 2);
+        world.congest(1, set("a", &large()));
+        (0..20).for_each(|id| world.request(1, 100 + id % flooders, id, set("a", &large())));
+        (0..20).for_each(|id| world.request(1, 8, id, set("b", &"v".repeat(1000))));
+        let clients: Vec<_> = world.drain(1)[1..].iter().map(|answer| answer.client).collect();
+        assert_eq!((clients.len(), clients.iter().position(|client| *client != 8)), (40, Some(7)));
+    }
+}
+
+#[test]
+fn parcels_of_regions_take_their_turn_and_keep_their_order() {
+    let (mut world, [to, from, _]) = join(World::formed(3, 2), true);
+    let last = world.congest(1, set("a", &large()));
+    for after in [0, 500] {
+        let delete = |key| Version { key: format!("s/{key}").into(), stamp: Stamp::default(), content: None };
+        let through = after + 500;
+        let versions = (after..through).map(delete).collect();
+        let parcel = Parcel::new(Page { roster: None, from, to, after, through, versions, end: None }, 0);
+        let request = region::Request::Step(region::Step::Deliver(parcel.into()));
+        world.request_extension(1, 9, extension::Operation::Region(request.into()));
+    }
+    (0..3).for_each(|id| world.request(1, 8, id, set("local", "1")));
+    assert_eq!(world.last_entry(1), last);
+    let clients: Vec<_> = world.drain(1).iter().map(|answer| answer.client).collect();
+    assert_eq!(clients, [FLOODER, 8, 8, 8, 9, 9]);
+    assert_eq!(world.machine(1).node.store().region().unwrap().state().peer(from).unwrap().merged, 1000);
+}
+
+#[test]
 fn the_waiting_writes_of_a_client_that_has_gone_are_dropped() {
     let mut world = World::formed(3, 2);
     let last = world.congest(1, set("a", &large()));
@@ -112,8 +145,9 @@ fn a_flood_leaves_memory_for_the_writes_of_other_connections() {
     world.congest(1, set("a", &large()));
     (0..90).for_each(|id| world.request(1, FLOODER, id, set("a", &large().repeat(2))));
     assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
-    world.request(1, 8, 1, set("b", "1"));
-    world.drain(1).iter().find(|its| its.client == 8).unwrap().receipt();
+    (0..50).for_each(|id| world.request(1, 8, id, set("b", "1")));
+    let answers = world.drain(1).into_iter().filter(|answer| answer.client == 8);
+    assert_eq!(answers.map(|answer| answer.receipt()).collect::<Vec<_>>().len(), 50);
 }
 
 #[test]

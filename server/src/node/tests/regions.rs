@@ -13,7 +13,7 @@ fn step(world: &mut World, step: Step) -> Answer {
 }
 
 /// Gives the cluster the first of three seats.
-fn join(mut world: World, is_first: bool) -> (World, [Occupant; 3]) {
+pub(super) fn join(mut world: World, is_first: bool) -> (World, [Occupant; 3]) {
     let mut roster = Roster::new(1, b"s/".into(), 0);
     let seats = [1, 2, 3].map(|id| roster.add(ClusterId([id; 16]), "name", &["host:1".into()]).unwrap());
     step(&mut world, Step::Join { roster, own: 0, is_first }).result();

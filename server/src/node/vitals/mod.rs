@@ -265,6 +265,14 @@ impl Monitor {
         }
     }
 
+    /// How long a sync takes on the disks for which a commit waits.
+    pub(super) fn commit_sync(&self, replica: &mut Replica) -> Time {
+        let followers = usize::from(replica.quorums().quorum()) - 1;
+        let mut syncs = Vec::from_iter(replica.survey().reports.values().map(|vitals| vitals.sync));
+        syncs.sort_unstable();
+        syncs.into_iter().take(followers).fold(self.sync, Time::max)
+    }
+
     pub(super) fn has_seen_lateness(&self, now: Time) -> bool {
         now < self.late_until
     }

@@ -3,24 +3,55 @@
 use quorate_protocol::extension::Write;
 use quorate_protocol::parse;
 use quorate_protocol::request::WriteOptions;
+use serde::Serialize;
 
+use crate::node::operation::Operation;
 use crate::node::requester::Requester;
 
+const ENCODED_HERE: &str = "this node has encoded it";
+
+/// A client's write, or a step that [carries keys](Operation::carries_keys).
 #[derive(Debug)]
 pub(crate) struct HeldWrite {
     pub(crate) requester: Requester,
-    pub(crate) options: WriteOptions,
-    /// The encoded [`Write`].
+    kind: Kind,
     pub(super) bytes: Box<[u8]>,
+}
+
+/// The variant of [`Operation`] whose content is encoded.
+#[derive(Debug)]
+enum Kind {
+    Write(WriteOptions),
+    Shard,
+    Region,
 }
 
 impl HeldWrite {
     pub(crate) fn new(requester: Requester, options: WriteOptions, write: &Write<'_>) -> Self {
-        Self { requester, options, bytes: postcard::to_stdvec(write).expect("writes serialise").into() }
+        Self::encode(requester, Kind::Write(options), write)
     }
 
-    pub(crate) fn write(&self) -> Write<'_> {
-        parse(&self.bytes).expect("this node has encoded it")
+    pub(crate) fn of_operation(requester: Requester, operation: &Operation<'_>) -> Self {
+        match operation {
+            Operation::Write { options, write } => Self::new(requester, *options, write),
+            Operation::Shard(request) => Self::encode(requester, Kind::Shard, request),
+            Operation::Region(request) => Self::encode(requester, Kind::Region, request),
+            _ => unreachable!("no other operation carries keys"),
+        }
+    }
+
+    fn encode(requester: Requester, kind: Kind, content: &impl Serialize) -> Self {
+        Self { requester, kind, bytes: postcard::to_stdvec(content).expect("requests serialise").into() }
+    }
+
+    pub(crate) fn operation(&self) -> Operation<'_> {
+        match self.kind {
+            Kind::Write(options) => {
+                Operation::Write { options, write: parse(&self.bytes).expect(ENCODED_HERE) }
+            }
+            Kind::Shard => Operation::Shard(parse(&self.bytes).expect(ENCODED_HERE)),
+            Kind::Region => Operation::Region(parse(&self.bytes).expect(ENCODED_HERE)),
+        }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

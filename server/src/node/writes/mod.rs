@@ -8,6 +8,7 @@ mod held;
 mod placement;
 mod queue;
 mod sessions;
+mod turns;
 mod unapplied;
 
 use quorate_protocol::entry::{self, Entry};
@@ -19,6 +20,7 @@ use quorate_protocol::{Index, Term, reason};
 use super::access::changes_users;
 use super::base::Context;
 use super::effects::Effects;
+use super::operation::Operation;
 use super::requester::Requester;
 
 use crate::directory::Identity;
@@ -58,7 +60,7 @@ impl Writes {
             acknowledgements: Acknowledgements::new(identity.node, identity.durability),
             extension: ExtensionInLog::default(),
             placement: Placement::default(),
-            queue: WriteQueue::new(),
+            queue: WriteQueue::default(),
             unapplied: Unapplied::default(),
             searched_in: 0,
             ending: EndingSessions::default(),
@@ -92,27 +94,24 @@ impl Writes {
         }
     }
 
-    /// Whether a new write has to wait in the [`queue`].
+    /// Whether a new request has to wait in the [`queue`].
     #[inline(always)]
     pub(super) fn must_wait(
         &mut self,
         context: &Context<'_>,
         requester: &Requester,
-        options: &WriteOptions,
-        write: &Write<'_>,
+        operation: &Operation<'_>,
     ) -> bool {
-        !self.queue.has_room(context, requester) && self.needs_room(context, options, write)
+        operation.carries_keys()
+            && !self.queue.has_room(context, requester)
+            && self.needs_room(context, operation)
     }
 
-    /// Whether a write would become a new entry, and has no priority. Renewals of locks and changes of users have
-    /// priority: they are small, and much depends on them.
+    /// Whether an operation that carries keys would become a new entry, and has no priority. Renewals of locks and
+    /// changes of users have priority: they are small, and much depends on them.
     #[cold]
-    pub(super) fn needs_room(
-        &mut self,
-        context: &Context<'_>,
-        options: &WriteOptions,
-        write: &Write<'_>,
-    ) -> bool {
+    pub(super) fn needs_room(&mut self, context: &Context<'_>, operation: &Operation<'_>) -> bool {
+        let Operation::Write { options, write } = operation else { return queue::takes_writes(context) };
         let has_priority = matches!(write, Write::Steps(steps) if steps.len() == 1 && steps[0].renews_lock())
             || changes_users(write);
         let is_retry = self.entry_of_earlier_try(context.replica, options).is_some()
@@ -132,7 +131,10 @@ impl Writes {
     pub(super) fn answer_retries(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         while let Some((index, retries)) = self.queue.next_retries(context.replica.applied()) {
             for held in retries {
-                match self.write(context, held.requester, &held.options, &held.write(), effects) {
+                let Operation::Write { options, write } = held.operation() else {
+                    unreachable!("only writes have sessions")
+                };
+                match self.write(context, held.requester, &options, &write, effects) {
                     Ok(()) => {}
                     // Only a session can say that the write has not happened.
                     Err(refusal) if matches!(refusal, Refusal::Session(_)) || refusal.is_moved() => {

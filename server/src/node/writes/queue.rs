@@ -1,31 +1,29 @@
 //! Writes that wait to be appended, because the log is too slow to take them.
 //!
-//! An entry cannot be taken back, so the log takes only as much as its [`Window`] allows. Further writes wait here, and
-//! are refused once they can no longer commit in time. Connections take turns, so a flood from one delays the others
-//! little. The writes of one connection keep their order.
+//! An entry cannot be taken back, so the log takes only as much as its [`LogWindow`] allows. Further writes wait here
+//! for their [`Turns`], and are refused once they can no longer commit in time.
 //!
 //! A retry whose entry is in the log waits here, too. Once that entry is applied, its session has the answer.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use quorate_protocol::Index;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::window::{Allowance, Window, Work};
+use quorate_protocol::window::{LogWindow, Window};
 
 use super::HeldWrite;
+use super::turns::Turns;
 use crate::node::base::Context;
 use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
-use crate::replica::{Replica, Time};
-
-const WINDOW_ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 256 << 10, is_shared: false };
+use crate::replica::{Replica, Time, time_limit};
 
 /// Writes that have waited fill the window in this many batches. One batch would leave the links idle while its
 /// acknowledgement travels.
 const BATCHES_PER_WINDOW: usize = 4;
 
-/// A connection with this many waiting writes cannot take the last of the memory.
-const FLOOD_WRITES_MIN: usize = 8;
+/// A lone write may take this many times as long as the last one.
+const LONE_MARGIN: f64 = 4.0 / 3.0;
 
 /// The deadline of a write that its client has given up. Its refusal is no sign of overload.
 const CANCELLED_DEADLINE: Time = Time::ZERO;
@@ -48,20 +46,16 @@ pub(crate) struct Delays {
     pub(crate) has_refused: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct WriteQueue {
-    window: Window,
-    /// A connection without waiting writes has no queue.
-    waiting: BTreeMap<ClientId, VecDeque<HeldWrite>>,
-    /// The first connection whose turn it may be.
-    next: ClientId,
+    log: LogWindow,
+    waiting: Turns,
     /// The retries, by the entry that they wait for.
     retries: BTreeMap<Index, Vec<HeldWrite>>,
-    /// The number of writes in `waiting` and `retries`, and their encoded size.
-    count: usize,
-    bytes: usize,
-    /// The timeout of the first write of this iteration, and the window's limit for it.
-    limit: Option<(Time, usize)>,
+    /// The memory of the writes in `waiting` and `retries`.
+    memory_bytes: usize,
+    /// The window's limit for the new writes of this iteration.
+    limit: Option<usize>,
     /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this iteration.
     admitted: Index,
     /// Whether this iteration has taken a write from the queue.
@@ -72,40 +66,23 @@ pub(crate) struct WriteQueue {
 }
 
 impl WriteQueue {
-    pub(super) fn new() -> Self {
-        let (waiting, next, retries, count, bytes, limit, admitted, has_waited, has_more_to_do, delays) =
-            Default::default();
-        let window = Window::new(WINDOW_ALLOWANCE, Time::ZERO);
-        Self {
-            window,
-            waiting,
-            next,
-            retries,
-            count,
-            bytes,
-            limit,
-            admitted,
-            has_waited,
-            has_more_to_do,
-            delays,
-        }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.memory_bytes == 0
     }
 
     /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
     pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
-        self.waiting.is_empty() && self.try_admit(context, requester, 1)
+        let limit = *self.limit.get_or_insert_with(|| {
+            self.log.note_timeout(requester.timeout());
+            self.log.limit(context.now, false)
+        });
+        self.waiting.is_empty() && self.try_admit(context, 1, limit)
     }
 
     #[inline]
-    fn try_admit(&mut self, context: &Context<'_>, requester: &Requester, bytes: usize) -> bool {
-        let measure = || (requester.timeout(), self.window.limit(context.now, requester.timeout()));
-        let (_, limit) = *self.limit.get_or_insert_with(measure);
-        let load = self.window.load() + context.replica.batch_bytes();
+    fn try_admit(&mut self, context: &Context<'_>, bytes: usize, limit: usize) -> bool {
+        let load = self.log.window.load() + context.replica.batch_bytes();
         // Entries with priority may never leave the log idle. A large write must get in all the same.
         let fits = load + bytes <= limit || self.admitted <= context.replica.applied();
         if fits {
@@ -117,10 +94,10 @@ impl WriteQueue {
     /// Lets a new write wait for room in the log.
     pub(crate) fn keep(&mut self, context: &Context<'_>, write: HeldWrite) -> Result<(), Refusal> {
         if !self.reserve_memory(context, &write) {
-            return Err(self.refuse(&write.requester));
+            return Err(self.refuse(context, &write.requester));
         }
-        self.window.note_waiting(context.now);
-        self.waiting.entry(write.requester.client).or_default().push_back(write);
+        self.log.note_timeout(write.requester.timeout());
+        self.waiting.push(write);
         Ok(())
     }
 
@@ -139,46 +116,43 @@ impl WriteQueue {
     }
 
     /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries. Its last
-    /// eighth is for connections with few of them, so that one flood does not shut out the others.
+    /// eighth is for connections with less than half of an equal share, so that floods do not shut them out.
     fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
-        let memory = self.count * size_of::<HeldWrite>() + self.bytes + context.replica.pending_bytes();
-        let is_flood =
-            self.waiting.get(&write.requester.client).is_some_and(|writes| writes.len() >= FLOOD_WRITES_MIN);
         let bytes_max = context.base.settings.uncommitted_bytes_max;
-        let has_memory = memory < bytes_max - if is_flood { bytes_max / 8 } else { 0 };
+        let share = bytes_max / (self.waiting.connections() + 1);
+        let is_flood =
+            self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes() > share / 2;
+        let reserve = if is_flood { bytes_max / 8 } else { 0 };
+        let has_memory = self.memory_bytes + context.replica.pending_bytes() + reserve < bytes_max;
         if has_memory {
-            (self.count, self.bytes) = (self.count + 1, self.bytes + write.bytes.len());
+            self.memory_bytes += write.memory_bytes();
         }
         has_memory
     }
 
     fn release_memory(&mut self, write: &HeldWrite) {
-        (self.count, self.bytes) = (self.count - 1, self.bytes - write.bytes.len());
+        self.memory_bytes -= write.memory_bytes();
     }
 
     /// Takes the next write that need not wait any longer. It must be served before this is called again.
     pub(crate) fn next(&mut self, context: &Context<'_>) -> Option<(HeldWrite, Verdict)> {
-        let (&client, writes) = self.waiting.range(self.next..).chain(&self.waiting).next()?;
-        let (requester, bytes) = (writes[0].requester, writes[0].bytes.len());
-        let (now, timeout, batch) = (context.now, requester.timeout(), context.replica.batch_bytes());
-        self.window.note_waiting(now);
-        let is_batch_full = batch > 0
-            && (self.window.wants_probe() || batch >= self.window.limit(now, timeout) / BATCHES_PER_WINDOW);
+        let first = self.waiting.firsts().next()?;
+        let requester = first.requester;
+        let limit = self.log.limit(context.now, true);
+        // A large write needs only half of the window, as small ones that pass it may never leave more.
+        let bytes = first.bytes.len().min(limit / 2);
+        let is_batch_full = context.replica.batch_bytes() > limit / BATCHES_PER_WINDOW;
         let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
-        } else if would_miss_deadline(&mut self.window, now, &requester) {
+        } else if would_miss_deadline(&mut self.log.window, context.now, &requester) {
             Verdict::TooLate
-        } else if !is_batch_full && self.try_admit(context, &requester, bytes) {
-            (self.next, self.has_waited) = (client + 1, true);
+        } else if !is_batch_full && self.try_admit(context, bytes, limit) {
+            self.has_waited = true;
             Verdict::Proceed
         } else {
             return None;
         };
-        let writes = self.waiting.get_mut(&client)?;
-        let write = writes.pop_front()?;
-        if writes.is_empty() {
-            self.waiting.remove(&client);
-        }
+        let write = self.waiting.pop(verdict == Verdict::Proceed)?;
         self.release_memory(&write);
         Some((write, verdict))
     }
@@ -190,16 +164,8 @@ impl WriteQueue {
 
     /// Takes the writes that can no longer commit in time, wherever they are in the queue.
     pub(crate) fn take_too_late_writes(&mut self, now: Time) -> Vec<HeldWrite> {
-        let mut hopeless = Vec::new();
-        self.waiting.retain(|_, writes| {
-            for write in std::mem::take(writes) {
-                match would_miss_deadline(&mut self.window, now, &write.requester) {
-                    true => hopeless.push(write),
-                    false => writes.push_back(write),
-                }
-            }
-            !writes.is_empty()
-        });
+        let hopeless =
+            self.waiting.take_all(|write| would_miss_deadline(&mut self.log.window, now, &write.requester));
         hopeless.iter().for_each(|write| self.release_memory(write));
         hopeless
     }
@@ -243,26 +209,22 @@ impl WriteQueue {
         request: u64,
         effects: &mut impl Effects,
     ) {
-        let is_its = |its: &Requester| (its.client, its.request) == (client, request);
-        if let Some(write) =
-            self.waiting.get_mut(&client).into_iter().flatten().find(|write| is_its(&write.requester))
-        {
+        if let Some(write) = self.waiting.find(client, request) {
             write.requester.deadline = Some(CANCELLED_DEADLINE);
         }
-        self.end_retries(replica, is_its, effects);
+        self.end_retries(replica, |retry| (retry.client, retry.request) == (client, request), effects);
     }
 
     /// Drops the writes of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.waiting.remove(&client).iter().flatten().for_each(|write| self.release_memory(write));
+        self.waiting.remove(client).iter().for_each(|write| self.release_memory(write));
         self.take_retries(|requester| requester.client == client);
     }
 
     /// Tells the window which entries are applied.
     pub(crate) fn note_applied(&mut self, now: Time, replica: &Replica) {
-        while self.window.ids().next().is_some_and(|last| last <= replica.applied()) {
-            self.delays.longest = self.delays.longest.max(self.window.age(now));
-            self.window.finish(now);
+        if let Some(delay) = self.log.finish(now, replica.applied()) {
+            self.delays.longest = self.delays.longest.max(delay);
             self.has_more_to_do |= !self.waiting.is_empty();
         }
         self.has_more_to_do |=
@@ -271,20 +233,22 @@ impl WriteQueue {
 
     /// Tells the window of the entries of this iteration, before the replica passes them on.
     pub(crate) fn note_batch(&mut self, now: Time, replica: &Replica) {
-        let (size, timeout) =
-            (replica.batch_bytes(), self.limit.take().map_or(Time::MAX, |(timeout, _)| timeout));
+        self.limit = None;
+        let size = replica.batch_bytes();
         let has_waited = std::mem::take(&mut self.has_waited);
         self.has_more_to_do = has_waited && !self.waiting.is_empty();
         self.admitted = self.admitted.min(replica.last());
         if size > 0 && replica.is_leader() {
-            let work = Work { size, timeout, is_single: replica.batch_entries() == 1, has_waited };
-            self.window.enter(now, replica.last(), work);
+            self.log.enter(now, replica.last(), size, replica.batch_entries() == 1, has_waited);
         }
     }
 
     /// The refusal of a write for which there is no room in time.
-    pub(crate) fn refuse(&mut self, requester: &Requester) -> Refusal {
-        self.delays.has_refused |= requester.deadline != Some(CANCELLED_DEADLINE);
+    pub(crate) fn refuse(&mut self, context: &Context<'_>, requester: &Requester) -> Refusal {
+        // Under any load, a write may wait for the commit before its own.
+        let usual = (2 * self.log.window.latency()).min(time_limit(context.base.settings.election_timeout));
+        self.delays.has_refused |=
+            requester.deadline != Some(CANCELLED_DEADLINE) && requester.timeout() > usual;
         let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
         Refusal::Overloaded(why.into())
     }
@@ -292,21 +256,27 @@ impl WriteQueue {
     /// The delays since the last call, with those of the writes that are under way.
     pub(crate) fn take_delays(&mut self, now: Time) -> Delays {
         let Delays { longest, has_refused, .. } = std::mem::take(&mut self.delays);
-        let waits = self.waiting.values().map(|writes| writes[0].requester.age(now));
+        let waits = self.waiting.firsts().map(|write| write.requester.age(now));
         Delays {
-            longest: longest.max(self.window.age(now)) + waits.max().unwrap_or_default(),
-            lone: self.window.delay_without_queue(),
+            longest: longest.max(self.log.window.age(now)) + waits.max().unwrap_or_default(),
+            lone: self.log.window.latency().mul_f64(LONE_MARGIN),
             has_refused,
         }
     }
 
+    /// Tells the window how long a sync takes now.
+    pub(crate) fn tick(&mut self, now: Time, sync: Time) {
+        self.log.tick(now, sync);
+    }
+
     pub(crate) fn expect_congestion(&mut self, now: Time) {
-        self.window.expect_congestion(now);
+        self.log.window.note_full(now);
     }
 
     /// Resets the congestion window and its measurements when this node stops leading.
     pub(crate) fn reset_window(&mut self) {
-        (self.window, self.admitted) = (Window::new(WINDOW_ALLOWANCE, Time::ZERO), 0);
+        self.log = LogWindow::default();
+        self.admitted = 0;
     }
 }
 
