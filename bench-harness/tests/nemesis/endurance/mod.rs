@@ -21,7 +21,7 @@
 //! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that. Only as root, and
 //! not in the sample, are disks small or paused.
 
-mod applications;
+pub(crate) mod applications;
 mod checks;
 mod deployment;
 mod events;

@@ -28,7 +28,7 @@ pub(super) fn programs() -> Programs {
 }
 
 pub(super) struct Commands {
-    servers: String,
+    pub(super) servers: String,
     logs: PathBuf,
 }
 
@@ -41,6 +41,15 @@ impl Commands {
         let mut command = programs().command("quorate");
         command.args(["--servers", &self.servers]).args(arguments);
         command
+    }
+
+    /// Starts a command, whose log is named after its first word.
+    pub(super) fn start(&self, arguments: &[&str], input: Stdio) -> Process {
+        Process::start(
+            self.quorate(arguments).stdin(input),
+            self.logs.join(arguments[0]).with_extension("log"),
+        )
+        .unwrap()
     }
 
     /// Waits for a leader that `status` names.

@@ -7,7 +7,10 @@
 //! [`slow_node`] makes one node slow for good, also on [`hosts`] whose network the kernel limits. [`steady_leader`]
 //! judges whether a leader stays if no other would do better. Both run an operator's [`commands`] meanwhile.
 //!
-//! These four judge times, so they run only on request:
+//! The control of overload must not harm a load that fits. [`ordinary`] searches for a [`day`] on which it does, and
+//! [`import`] also judges the speed of bulk work.
+//!
+//! These six judge times, so they run only on request:
 //!
 //! ```sh
 //! QUORATE_OVERLOAD_SEEDS=50 cargo test --test nemesis overload::recovery -- --nocapture
@@ -20,9 +23,12 @@
 //! of its traffic, which is more than most real links do.
 
 mod commands;
+mod day;
 mod goodput;
 mod hosts;
+mod import;
 mod load;
+mod ordinary;
 mod recovery;
 mod scene;
 mod slow_node;
@@ -50,6 +56,13 @@ fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T
     let count = runs.len();
     let failed = failing(runs.into_iter(), setting("QUORATE_OVERLOAD_AT_ONCE").unwrap_or(5), passes);
     assert!(failed.is_empty(), "{} of {count} runs have failed", failed.len());
+}
+
+/// Makes a run for each of the seeds that the variables ask for.
+fn search_seeds<T: Display + Send>(draw: fn(u64) -> T, passes: fn(&T) -> bool) {
+    let [seed, seeds] = ["SEED", "SEEDS"].map(|name| setting(&format!("QUORATE_OVERLOAD_{name}")));
+    let (first, count) = (seed.unwrap_or(1), seeds.unwrap_or(if seed.is_some() { 1 } else { 50 }));
+    search((first..first + count).map(draw).collect(), seed.or(seeds).is_some(), passes);
 }
 
 #[test]

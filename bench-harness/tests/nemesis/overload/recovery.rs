@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 
 use super::scene::{Limit, Scene, Setup};
-use crate::support::{setting, wait_for};
+use crate::support::wait_for;
 
 /// The usual load, as a share of the capacity.
 const LOAD: f64 = 0.7;
@@ -88,9 +88,7 @@ impl Display for Run {
 
 #[test]
 fn all_calls_succeed_soon_after_a_slowness_has_passed() {
-    let [seed, seeds] = ["SEED", "SEEDS"].map(|name| setting(&format!("QUORATE_OVERLOAD_{name}")));
-    let (first, count) = (seed.unwrap_or(1), seeds.unwrap_or(if seed.is_some() { 1 } else { 50 }));
-    super::search((first..first + count).map(Run::draw).collect(), seed.or(seeds).is_some(), passes);
+    super::search_seeds(Run::draw, passes);
 }
 
 fn passes(run: &Run) -> bool {

@@ -41,6 +41,18 @@ pub(super) enum Limit {
     Reads,
 }
 
+impl Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Nothing => "nothing",
+            Self::Links => "links",
+            Self::Disks => "disks",
+            Self::ClientLink => "client-link",
+            Self::Reads => "client-link-reads",
+        })
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct Setup {
     pub(super) limit: Limit,
@@ -78,13 +90,6 @@ impl Setup {
 impl Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { limit, replicas, quorum, value_bytes, clients, timeout } = self;
-        let limit = match limit {
-            Limit::Nothing => "nothing",
-            Limit::Links => "links",
-            Limit::Disks => "disks",
-            Limit::ClientLink => "client-link",
-            Limit::Reads => "client-link-reads",
-        };
         write!(
             f,
             "limit={limit} m={replicas} n={quorum} value={value_bytes}B clients={clients} timeout={timeout:?}"
@@ -100,9 +105,14 @@ pub(super) struct Scene {
 
 impl Scene {
     pub(super) fn start(setup: Setup) -> Self {
+        Self::start_with(setup, &[])
+    }
+
+    /// Gives each node these further options.
+    pub(super) fn start_with(setup: Setup, options: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::start(Settings {
-            program: setup.program(),
+            program: setup.program().with_options(options),
             quorums: Quorums::new(setup.replicas, setup.quorum).unwrap(),
             durability: Durability::Fsync,
             leader: None,
@@ -151,16 +161,29 @@ impl Scene {
     /// Checks the writes, prints the line of the run, and returns whether the run has passed.
     pub(super) fn finish(mut self, calls: &[Call], line: &str, is_fast_enough: bool) -> bool {
         let checked = self.cluster.check_running().and_then(|()| writes::check(&self, calls, DRAIN_TIME_MAX));
-        for node in self.setup.nodes() {
-            self.cluster.kill(node).unwrap();
-            // The data of a whole search would take gigabytes.
-            if checked.is_ok() {
-                std::fs::remove_dir_all(self.cluster.data_directory(node)).unwrap();
-            }
+        if checked.is_ok() {
+            self.remove_data();
         }
         let passes = is_fast_enough && checked.is_ok();
         let checked = checked.unwrap_or_else(|error| format!("{error:#}"));
-        report(&format!("{line}; {checked}"), passes, self.directory)
+        self.report(&format!("{line}; {checked}"), passes)
+    }
+
+    /// The data of a whole search would take gigabytes.
+    pub(super) fn remove_data(&mut self) {
+        self.kill();
+        for node in self.setup.nodes() {
+            std::fs::remove_dir_all(self.cluster.data_directory(node)).unwrap();
+        }
+    }
+
+    pub(super) fn report(mut self, line: &str, passes: bool) -> bool {
+        self.kill();
+        report(line, passes, self.directory)
+    }
+
+    fn kill(&mut self) {
+        self.setup.nodes().into_iter().for_each(|node| self.cluster.kill(node).unwrap());
     }
 }
 

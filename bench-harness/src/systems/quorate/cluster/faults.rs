@@ -21,6 +21,11 @@ impl Cluster {
         self.proxy.as_ref()
     }
 
+    /// The proxy between the clients and the nodes. None without [`Program::with_front`](super::Program::with_front).
+    pub fn front(&self) -> Option<&Proxy> {
+        self.front.as_ref()
+    }
+
     /// Applies `settings` to all links of a node, in both directions. Each message to or from the node is
     /// delayed, so a round trip takes longer by twice the delay.
     pub fn set_link(&self, node: u8, settings: LinkSettings) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ mod jobs;
 mod locks;
 mod model;
 mod population;
-mod redis;
+pub(crate) mod redis;
 mod sessions;
 
 use std::sync::atomic::Ordering::Relaxed;

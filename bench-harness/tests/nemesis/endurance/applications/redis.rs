@@ -8,14 +8,14 @@ use quorate_client::redis::resp::{self, Answers, Reply};
 
 use crate::support::WAIT_MAX;
 
-pub(super) struct Redis {
+pub(crate) struct Redis {
     stream: BufReader<TcpStream>,
     pipeline: Vec<u8>,
     commands: usize,
 }
 
 impl Redis {
-    pub(super) fn connect(address: &str) -> Result<Self> {
+    pub(crate) fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         // The proxy's own timeout comes first.
@@ -25,13 +25,13 @@ impl Redis {
     }
 
     /// Adds a command to the pipeline.
-    pub(super) fn push(&mut self, name: &str, key: &str, arguments: &[&[u8]]) {
+    pub(crate) fn push(&mut self, name: &str, key: &str, arguments: &[&[u8]]) {
         resp::command(&[&[name.as_bytes(), key.as_bytes()], arguments].concat(), &mut self.pipeline);
         self.commands += 1;
     }
 
     /// Sends the pipeline, and reads all replies. Fails if one of them is an error.
-    pub(super) fn send(&mut self) -> Result<Vec<Reply>> {
+    pub(crate) fn send(&mut self) -> Result<Vec<Reply>> {
         let commands = std::mem::take(&mut self.commands);
         self.stream.get_mut().write_all(&std::mem::take(&mut self.pipeline))?;
         let (mut answers, mut input, mut replies) = (Answers::default(), Vec::new(), Vec::new());
