@@ -1,4 +1,6 @@
 //! A large import with default flags must use most of a narrow link, and fail no call of an application on that link.
+//!
+//! The fastest link needs optimised programs, as a debug build reads only about 5 MB of lines a second.
 
 use std::time::Duration;
 

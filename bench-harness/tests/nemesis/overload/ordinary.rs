@@ -45,10 +45,12 @@ fn draw_event(seed: u64, random: &mut Rng) -> Event {
     // A leader keeps its role during the shorter stall, and transfers it during the longer.
     let stall = Duration::from_millis(random.choice([350, 3000, 3000]).unwrap());
     let writer = Event::Writer(random.u64(6..=12));
+    let uploads = Event::Uploads(random.u64(2..=6));
+    let follower_stall = Event::FollowerStall(Duration::from_secs(random.u64(1..=3)));
     let events = [
         Event::Nothing,
         writer,
-        Event::Uploads(random.u64(2..=6)),
+        uploads,
         Event::Import,
         Event::LeaderStall(stall),
         Event::RegionCatchUp,
@@ -56,7 +58,7 @@ fn draw_event(seed: u64, random: &mut Rng) -> Event {
         writer,
         Event::Pipeline,
         Event::Move,
-        random.choice([Event::FollowerCatchUp, Event::FollowerStall(stall)]).unwrap(),
+        if seed.is_multiple_of(2) { Event::FollowerCatchUp } else { follower_stall },
     ];
     events[seed as usize % events.len()]
 }

@@ -69,6 +69,7 @@ impl Application {
         let call = &|number, due: Instant| {
             record.send(self.call_proxy(address, &pool, number).map(|()| due.elapsed())).unwrap();
         };
+        let mut lateness = Duration::ZERO;
         let offer = |ended: Receiver<()>| {
             let began = Instant::now();
             thread::scope(|scope| {
@@ -77,6 +78,7 @@ impl Application {
                     if ended.recv_timeout(due - Instant::now()) != Err(RecvTimeoutError::Timeout) {
                         break;
                     }
+                    lateness = lateness.max(due.elapsed());
                     scope.spawn(move || call(number, due));
                 }
             });
@@ -85,7 +87,7 @@ impl Application {
             thread::sleep(HEAD_START);
             work()
         });
-        (Calls::of_results(&Vec::from_iter(records.try_iter())), result)
+        (Calls::of_results(&Vec::from_iter(records.try_iter()), lateness), result)
     }
 
     fn call_proxy(&self, address: &str, pool: &Mutex<Vec<Redis>>, number: u64) -> Result<()> {
@@ -138,6 +140,8 @@ pub(super) struct Calls {
     error: Option<String>,
     /// Refused calls do not count. The harness has one for reads and one for writes, and this is the higher.
     p99: Duration,
+    /// The longest delay before a call began. It shows whether the machine was too busy.
+    lateness: Duration,
 }
 
 impl Calls {
@@ -149,10 +153,11 @@ impl Calls {
             failed: run.all_calls().map(|calls| calls.refused + calls.unknown).sum(),
             error: reasons.max_by_key(|(_, count)| **count).map(|(reason, _)| reason.clone()),
             p99: Duration::from_micros(p99_us.unwrap_or(0)),
+            lateness: Duration::from_micros(run.generator.schedule_lag_us.max as u64),
         }
     }
 
-    fn of_results(results: &[Result<Duration>]) -> Self {
+    fn of_results(results: &[Result<Duration>], lateness: Duration) -> Self {
         let mut times: Vec<_> = results.iter().flatten().copied().collect();
         times.sort();
         Self {
@@ -160,6 +165,7 @@ impl Calls {
             failed: (results.len() - times.len()) as u64,
             error: results.iter().find_map(|result| Some(result.as_ref().err()?.to_string())),
             p99: times.get(times.len() * 99 / 100).copied().unwrap_or_default(),
+            lateness,
         }
     }
 
@@ -170,8 +176,9 @@ impl Calls {
 
 impl Display for Calls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { succeeded, failed, error, p99 } = self;
+        let Self { succeeded, failed, error, p99, lateness } = self;
         write!(f, "p99 {} ms, {failed} of {} calls failed", p99.as_millis(), succeeded + failed)?;
-        error.iter().try_for_each(|error| write!(f, " ({error})"))
+        error.iter().try_for_each(|error| write!(f, " ({error})"))?;
+        write!(f, ", begun up to {} ms late", lateness.as_millis())
     }
 }
