@@ -26,9 +26,13 @@ fn keeps(now: &Value, then: &Value) -> bool {
 
 #[test]
 fn reports_and_plans_of_each_release_open_whole() {
-    for (release, shown) in
-        [("0.1.0", "caught up"), ("0.1.1", "caught up"), ("0.1.2", "n = 3"), ("0.1.3", "n = 3")]
-    {
+    for (release, shown) in [
+        ("0.1.0", "caught up"),
+        ("0.1.1", "caught up"),
+        ("0.1.2", "n = 3"),
+        ("0.1.3", "n = 3"),
+        ("0.1.4", "n = 3"),
+    ] {
         let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(release);
         let output = tempfile::tempdir().unwrap();
         for (file, before, after) in [
@@ -47,7 +51,7 @@ fn reports_and_plans_of_each_release_open_whole() {
     }
 }
 
-/// The flags of each command up to release 0.1.3.
+/// The flags of each command up to release 0.1.4.
 const FLAGS: [(&str, &str); 11] = [
     (
         "",
@@ -63,9 +67,15 @@ const FLAGS: [(&str, &str); 11] = [
          live output place quorum rate read-from reads repeats replicas slo tls token-file topology \
          value-size verbose volume",
     ),
-    ("scale", "capacity data-dir dry-run duration fail-if format keys live output replicas shards verbose"),
+    (
+        "scale",
+        "capacity data-dir dry-run duration fail-if format keys live output repeats replicas shards verbose",
+    ),
     ("styles", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
-    ("models", "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate verbose"),
+    (
+        "models",
+        "clock-skew cut data-dir dry-run duration fail-if format keys link live output rate repeats verbose",
+    ),
     ("predict", "data-dir format from leader link quorum replicas sync"),
     (
         "compare",
@@ -75,7 +85,7 @@ const FLAGS: [(&str, &str); 11] = [
     ),
     (
         "versus",
-        "arrivals clients connect data-dir deadline dry-run durability duration fail-if figures format \
+        "arrivals clients connect data-dir deadline dry-run durability duration fail-if fault figures format \
          in-flight key-distribution key-size keys live output probes quorum rate read-from reads repeats \
          replicas results seed target timeout update value-size verbose warmup",
     ),

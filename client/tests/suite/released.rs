@@ -384,8 +384,8 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.3, beside those that every command takes.
-const FLAGS: [(&str, &str); 24] = [
+/// The flags of each command up to release 0.1.4, beside those that every command takes.
+const FLAGS: [(&str, &str); 25] = [
     ("", "read version"),
     ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),
     ("get", "position raw read token"),
@@ -396,9 +396,10 @@ const FLAGS: [(&str, &str); 24] = [
     ("scan", "keys-only limit position read reverse token"),
     ("watch", "after count key with-current"),
     ("lock", "no-wait ttl wait"),
-    ("export", "database position read token"),
-    ("import", "database from-redis redis-cluster-node redis-password-file redis-user skip-bad"),
+    ("export", "position read token"),
+    ("import", "dry-run from-redis if-absent redis-cluster-node redis-password-file redis-user skip-bad"),
     ("status", "verbose"),
+    ("wait", "may-stop up within"),
     ("admit", ""),
     ("hand-over", "to"),
     ("transfer-leader", "to"),
@@ -419,7 +420,7 @@ fn the_command_line_takes_every_flag_of_the_release() {
         let help = quorate("127.0.0.1:1", &arguments).printed();
         let words: BTreeSet<&str> = help.split([' ', '\n', ',', '=', '[', ']']).collect();
         let everywhere =
-            "servers timeout format tls token-file shard leaderless rounds credentials escaped help"
+            "servers timeout format tls token-file shard leaderless rounds credentials escaped database help"
                 .split(' ');
         let gone: Vec<&str> = flags
             .split_whitespace()

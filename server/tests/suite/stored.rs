@@ -16,7 +16,8 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 4] = [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464)];
+const RELEASES: [(&str, u64); 5] =
+    [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464), ("0.1.4", 464)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -176,6 +177,29 @@ fn a_backup_is_restored_whole() {
 }
 
 #[test]
+fn a_backup_in_an_archive_is_restored_whole() {
+    for (release, _) in &RELEASES[4..] {
+        let stored = unpack(release);
+        run(command(PROGRAM).args(["restore", "backup.tar", "--data", "new"]).current_dir(stored.path()));
+        assert_goes_on(stored.path(), "new", kept());
+    }
+}
+
+#[test]
+fn a_node_that_was_recovered_in_place_goes_on_alone_with_its_old_settings() {
+    for (release, _) in &RELEASES[4..] {
+        let nodes = Nodes::new(release, "three", 3, &["--cluster", "kept"]);
+        fs::remove_dir_all(nodes.data(3)).unwrap();
+        fs::rename(nodes.stored.path().join("recovered"), nodes.data(3)).unwrap();
+        let mut server = nodes.start_node(3);
+        let client = client(server.announced_address());
+        assert!(contents(&client) == kept(), "{release}: other keys");
+        client.set("alone", "1").wait().unwrap();
+        stop(&mut server);
+    }
+}
+
+#[test]
 fn a_configured_leader_and_its_follower_go_on_with_durability_os() {
     for (release, _) in RELEASES {
         let mut nodes = Nodes::new(release, "configured", 2, &["--leader", "1", "--durability", "os"]);
@@ -322,21 +346,22 @@ fn a_release_can_have_its_files_back_until_the_last_member_is_upgraded() {
 
 /// The flags that each command had in a release. The first item has the flags that run a node; `restore` takes
 /// them, too.
-const FLAGS: [(&str, &str); 7] = [
+const FLAGS: [(&str, &str); 8] = [
     (
         "",
         "admit-replaced advertise busy-poll-us checkpoint-mib checkpoint-mib-per-second cluster config \
          connections data disk-stall-ms disk-timeout-ms durability election-timeout-ms heartbeat-ms http id \
          id-from-hostname join leader lease-ms listen listen-peers log-retention-mib memory-mib quorum \
          replica segment-mib session-timeout-ms slow-ms tls tls-optional transfer-mib-per-second \
-         watch-history-mib shard unfinished-mib",
+         watch-history-mib shard unfinished-mib stand-in started-file",
     ),
     ("local", "data port quorum regions replicas shards"),
     ("check", "format"),
     ("dump", "batches checkpoint from full to"),
-    ("backup", "every keep"),
-    ("restore", "without-users"),
-    ("recover", "as-single confirm despite-damage output"),
+    ("export", "before database escaped slots"),
+    ("backup", "every history keep once"),
+    ("restore", "in-place without-users"),
+    ("recover", "as-single confirm despite-damage in-place output"),
 ];
 
 #[test]
