@@ -294,7 +294,9 @@ impl Shared {
     async fn ask_for_nodes(self: &Arc<Self>) {
         let informants = lock(&self.servers).route.servers_to_ask_for_nodes();
         for server in &informants {
-            if let Ok(welcome) = link::ask_for_welcome(server, &self.settings).await
+            // No call waits for this, so the servers share the time of a pause.
+            let timeout = self.settings.nodes_pause / informants.len() as u32;
+            if let Ok(welcome) = link::ask_for_welcome(server, &self.settings, timeout).await
                 && self.route(|route| route.note_reported_nodes(&welcome)) == Ok(true)
             {
                 return;
@@ -463,7 +465,13 @@ impl link::Listener for Listener {
             None if route.is_bound() => Err(ConnectError::Unformed),
             _ => route.welcomed(at, welcome).map_err(ConnectError::Refused),
         };
-        self.shared.note(&self.link, accept).unwrap_or(Ok(()))
+        let searched = self.shared.leader_link();
+        self.shared.note(&self.link, accept).unwrap_or(Ok(()))?;
+        // Calls may have left a distant leader before its handshake has ended.
+        if !Arc::ptr_eq(&searched, &self.link) && Arc::ptr_eq(&self.shared.leader_link(), &self.link) {
+            searched.release_unconnected_calls();
+        }
+        Ok(())
     }
 
     fn suspected(&self, link: &Arc<Link>, heard: u64) {

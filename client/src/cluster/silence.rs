@@ -11,7 +11,7 @@ use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{self, Link, PING_WAIT};
+use crate::cluster::link::{Connector, Link, PING_WAIT};
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::reply::Answer;
@@ -54,6 +54,7 @@ async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other
 
 /// Finds out whether only the connection is dead, as after a firewall has forgotten it.
 async fn try_new_connection(silent: Arc<Link>, heard: u64) {
+    let mut connector = Connector::new(silent.address.clone(), &silent.settings, &|| {});
     let mut has_answered = false;
     loop {
         // A server that has just woken up gets this time to answer on the old connection, too.
@@ -63,6 +64,6 @@ async fn try_new_connection(silent: Arc<Link>, heard: u64) {
         } else if has_answered {
             return silent.answers_elsewhere();
         }
-        has_answered = link::ask_for_welcome(&silent.address, &silent.settings).await.is_ok();
+        has_answered = connector.welcome().await.is_ok();
     }
 }

@@ -128,6 +128,13 @@ fn a_server_that_accepts_and_says_nothing_is_left_also_before_its_connection_has
 }
 
 #[test]
+fn a_handshake_that_outlasts_its_attempt_serves_a_call_with_a_longer_timeout() {
+    let (server, brief) = (Fake::distant(), Duration::from_millis(20));
+    let builder = Client::builder().servers([&server.address]).connect_timeout(brief).deadline(brief);
+    server.connected(&builder.connect().unwrap().with_deadline(10 * TIMEOUT));
+}
+
+#[test]
 fn a_write_without_a_session_does_not_spend_all_its_time_on_a_server_that_accepts_and_says_nothing() {
     let hung = TcpListener::bind("127.0.0.1:0").unwrap();
     let servers = [hung.local_addr().unwrap().to_string(), store()];

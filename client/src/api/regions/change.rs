@@ -139,7 +139,8 @@ impl Regions {
     async fn sign_of_life(&self, region: &Region, node: &[String]) -> Option<Error> {
         let client = self.client(&region.name, node).ok()?;
         let runs = |but: &dyn Display| Error::bad_request(format!("its node at {} runs, but {but}", node[0]));
-        match ask_for_welcome(&node[0].as_str().into(), &client.handle.shared.settings).await {
+        match ask_for_welcome(&node[0].as_str().into(), &client.handle.shared.settings, client.deadline).await
+        {
             Ok(welcome) => (welcome.cluster_id?.0 == region.cluster).then(|| runs(&"no leader has answered")),
             Err(
                 error @ (ConnectError::Tls(_) | ConnectError::Refused(WrongRole(_) | TooManyConnections)),

@@ -24,7 +24,7 @@ use crate::model::settings::WhenFull;
 
 /// How long the task tries to open a session, whatever the timeouts of the writes. So a session opens even if that
 /// takes longer than each write may, and a write with hours makes no other wait that long. Writes that still wait
-/// afterwards start a new task.
+/// afterwards start a new task, which gets as much longer as they have waited.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 
 /// A write that waits for a sequence number checks for a free one this often, even if nothing wakes it.
@@ -82,6 +82,7 @@ async fn wait_for_slot<'a>(
     let sessions = &shared.sessions;
     // The reason why there is no session yet.
     let mut why = None;
+    let began = deadline.looked_at();
     loop {
         // Listen for changes before looking for a session, so that no change in between is missed.
         let (changed, freed) = (sessions.changed.listen(), sessions.freed(ack_level).listen());
@@ -105,7 +106,7 @@ async fn wait_for_slot<'a>(
         }
         let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
         if is_new {
-            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline);
+            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, began.elapsed());
         }
         let is_in_time = wait_for(changed, deadline).await;
         if let Some(error) = opening.failure() {
@@ -132,17 +133,26 @@ struct OpeningTask {
     opening: Arc<Opening>,
     /// The timeout of the first write. It decides how soon the task leaves a server that hangs.
     timeout: Duration,
+    /// How long that write had waited when the task began.
+    waited: Duration,
     result: Result<SessionId, Error>,
 }
 
 impl OpeningTask {
     /// Starts the task for a write that needs a session and has this deadline.
-    fn spawn(shared: &Arc<Shared>, ack_level: AckLevel, opening: Arc<Opening>, deadline: Deadline) {
+    fn spawn(
+        shared: &Arc<Shared>,
+        ack_level: AckLevel,
+        opening: Arc<Opening>,
+        deadline: Deadline,
+        waited: Duration,
+    ) {
         let timeout = deadline.timeout.min(OPENING_MAX);
         // If the client's background tasks no longer run, the new task is dropped. The writes that wait for the
         // session then end with an error.
         shared.spawn(
-            Self { shared: shared.clone(), ack_level, opening, timeout, result: Err(Error::Closed) }.run(),
+            Self { shared: shared.clone(), ack_level, opening, timeout, waited, result: Err(Error::Closed) }
+                .run(),
         );
     }
 
@@ -151,7 +161,7 @@ impl OpeningTask {
     }
 
     async fn open(&self) -> Result<SessionId, Error> {
-        let mut deadline = Deadline::after(OPENING_MAX);
+        let mut deadline = Deadline::after(OPENING_MAX + self.waited);
         deadline.timeout = self.timeout;
         // A repeated try may open a second session. This does no harm: the first one is not used, and
         // expires.

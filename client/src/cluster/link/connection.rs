@@ -16,6 +16,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
@@ -25,7 +26,7 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
-use super::handshake::{ConnectError, Connected, ServerName, check_serves, connect};
+use super::handshake::{ConnectError, Connected, Connector, check_serves};
 use super::liveness::{NO_ANSWER, ServerState};
 use super::tls::Channel;
 use super::{ConnectionState, DEADLINE_GRAIN, Link};
@@ -70,20 +71,28 @@ pub(crate) trait Listener {
 pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
     let mut deadlines = Deadlines::new(link.clone());
     let mut backoff = Backoff::new(link.settings.pause_max);
-    let mut name = ServerName::new(link.address.clone());
     // What the server has answered to the last attempt says more than that it has not answered this one yet.
-    let mut has_answered = false;
-    for attempt in 0.. {
-        if !deadlines.wait_for_call().await {
+    let has_answered = AtomicBool::new(false);
+    let accepted = || {
+        if !has_answered.load(Ordering::Relaxed) {
+            link.accepted()
+        }
+    };
+    let mut connector = Connector::new(link.address.clone(), &link.settings, &accepted);
+    loop {
+        let mut late_result = None;
+        let ends_late = async {
+            late_result = Some(connector.next_result().await);
+            true
+        };
+        if !future::or(deadlines.wait_for_call(), ends_late).await {
             return;
         }
-        let accepted = || {
-            if !has_answered {
-                link.accepted()
-            }
-        };
         let connected = async {
-            let mut connected = connect(&mut name, &link.settings, attempt, accepted).await?;
+            let mut connected = match late_result {
+                Some(result) => result?,
+                None => connector.connect().await?,
+            };
             if listener.has_choice(&connected.welcome) {
                 check_serves(&mut connected, &link.settings).await?;
             }
@@ -95,7 +104,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
             Some(Ok(connected)) => {
                 trace::connected(&link.address, connected.welcome.node);
                 backoff.reset();
-                has_answered = false;
+                has_answered.store(false, Ordering::Relaxed);
                 let mut connection = Connection::new(&link, connected);
                 let (ended, reason) = poll_fn(|cx| {
                     let iterated = connection.iterate(cx, &mut deadlines);
@@ -121,10 +130,23 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                     listener.turned_away();
                 }
                 listener.lost(permanent_error(&link, &error));
-                has_answered = !matches!(error, ConnectError::Io(_));
+                has_answered.store(!matches!(error, ConnectError::Io(_)), Ordering::Relaxed);
                 link.failed(&error, backoff.next_pause());
             }
         }
+    }
+}
+
+impl Link {
+    /// Lets the calls that wait for this connection choose their server again.
+    pub(crate) fn release_unconnected_calls(&self) {
+        let mut wakers = Vec::new();
+        let mut state = lock(&self.state);
+        if !state.is_open {
+            state.release_waiting(Awaited::Connection, &mut wakers);
+        }
+        self.tell_of_free_slots(state);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 

@@ -1,10 +1,15 @@
 //! Connects to a server.
+//!
+//! A distant server looks like a silent one at first. So an attempt to connect ends after `connect_timeout`, which lets
+//! calls try other servers, but its handshakes go on. The first handshake that succeeds becomes the connection.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
@@ -60,6 +65,13 @@ pub(crate) enum ConnectError {
     Tls(#[from] TlsError),
 }
 
+/// A handshake is given up after this time. It has three round trips, and a node waits only 5 s for one of them.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The most handshakes with one address at once. The oldest stays, as the server may be distant. The others give way to
+/// new ones, which succeed sooner after an outage.
+const HANDSHAKES_PER_ADDRESS_MAX: usize = 3;
+
 /// The result of a DNS lookup is not used if it is older than this. The calls that needed the server may have
 /// ended before the lookup did. The next call may come hours later, when the name may have other addresses.
 const FOUND_AGE_MAX: Duration = Duration::from_secs(5);
@@ -72,17 +84,13 @@ type Search = Pin<Box<dyn Future<Output = SearchResult> + Send>>;
 /// A server's name, and the DNS lookup for its addresses. A lookup can take longer than an attempt to
 /// connect, for example if a name server does not answer. So an unfinished lookup keeps running, and the next
 /// attempt uses its result.
-pub(super) struct ServerName {
+struct ServerName {
     /// `HOST:PORT`.
     server: Arc<str>,
     search: Option<Search>,
 }
 
 impl ServerName {
-    pub(super) fn new(server: Arc<str>) -> Self {
-        Self { server, search: None }
-    }
-
     /// Resolves the server's name. Returns at least one address.
     async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = self.server.parse() {
@@ -110,41 +118,121 @@ fn search(server: Arc<str>) -> Search {
     }))
 }
 
-/// Connects to a server. The DNS lookup may take up to the timeout, and connecting may then take as long
-/// again. `accepted` is called when the address accepts a connection, even if no answer follows.
-///
-/// A name may have several addresses, with a different replica at each. Each address but the last gets half
-/// of the time that is left, so that even a distant server has time to answer. The next attempt to connect
-/// begins with another address.
-pub(super) async fn connect(
-    server: &mut ServerName,
-    settings: &Settings,
-    attempt: usize,
-    accepted: impl Fn() + Sync,
-) -> Result<Connected, ConnectError> {
-    let is_accepted = AtomicBool::new(false);
-    let accepted = || {
-        is_accepted.store(true, Ordering::Relaxed);
-        accepted();
-    };
-    let found = async { Ok(server.addresses().await?) };
-    let mut addresses = within(settings.connect_timeout, found).await?;
-    let count = addresses.len();
-    addresses.rotate_left(attempt % count);
-    match handshake_with_any(&addresses, settings, &accepted).await {
-        Err(ConnectError::Io(error))
-            if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
-        {
-            Err(ConnectError::Silent)
+struct Handshake<'a> {
+    address: SocketAddr,
+    /// Whether its attempt has stopped waiting for it.
+    is_overdue: bool,
+    result: Pin<Box<dyn Future<Output = Result<Connected, ConnectError>> + Send + 'a>>,
+}
+
+/// The attempts to connect to one server.
+pub(crate) struct Connector<'a> {
+    name: ServerName,
+    settings: &'a Settings,
+    /// Called when an address accepts a connection, even if no answer follows.
+    accepted: &'a (dyn Fn() + Sync),
+    attempts: usize,
+    /// The unfinished handshakes, oldest first.
+    handshakes: Vec<Handshake<'a>>,
+}
+
+impl<'a> Connector<'a> {
+    pub(crate) fn new(server: Arc<str>, settings: &'a Settings, accepted: &'a (dyn Fn() + Sync)) -> Self {
+        let name = ServerName { server, search: None };
+        Self { name, settings, accepted, attempts: 0, handshakes: Vec::new() }
+    }
+
+    /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
+    /// A name may have several addresses, with a different replica at each. Each attempt begins with another one.
+    pub(super) async fn connect(&mut self) -> Result<Connected, ConnectError> {
+        let found = async { Ok(self.name.addresses().await?) };
+        let mut addresses = within(self.settings.connect_timeout, found).await?;
+        let first = self.attempts % addresses.len();
+        addresses.rotate_left(first);
+        self.attempts += 1;
+        self.connect_to_any(&addresses).await
+    }
+
+    /// Makes one attempt only to get the server's answer to the handshake, and closes the connection.
+    pub(crate) async fn welcome(&mut self) -> Result<Welcome, ConnectError> {
+        Ok(self.connect().await?.welcome)
+    }
+
+    /// Waits for the result of a handshake that has begun. If there is none, this never ends.
+    pub(super) async fn next_result(&mut self) -> Result<Connected, ConnectError> {
+        poll_fn(|cx| self.poll_handshakes(cx)).await
+    }
+
+    /// Begins a handshake with one address after the other. The next begins after half of the time that is left.
+    async fn connect_to_any(&mut self, addresses: &[SocketAddr]) -> Result<Connected, ConnectError> {
+        let is_accepted = Arc::new(AtomicBool::new(false));
+        let mut left = self.settings.connect_timeout;
+        let mut connected = Err(ConnectError::NotQuorate);
+        for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
+            let share = if others == 0 { left } else { left / 2 };
+            left -= share;
+            self.begin_handshake(*address, is_accepted.clone());
+            connected = within(share, self.next_result()).await;
+            if connected.is_ok() {
+                break;
+            }
+            self.handshakes.iter_mut().for_each(|handshake| handshake.is_overdue = true);
         }
-        connected => connected,
+        match connected {
+            Err(ConnectError::Io(error))
+                if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
+            {
+                Err(ConnectError::Silent)
+            }
+            connected => connected,
+        }
+    }
+
+    fn begin_handshake(&mut self, address: SocketAddr, is_accepted: Arc<AtomicBool>) {
+        let earlier: Vec<_> =
+            (0..self.handshakes.len()).filter(|at| self.handshakes[*at].address == address).collect();
+        if earlier.len() >= HANDSHAKES_PER_ADDRESS_MAX {
+            self.handshakes.remove(earlier[1]);
+        }
+        let Self { settings, accepted, .. } = *self;
+        let accepted = move || {
+            is_accepted.store(true, Ordering::Relaxed);
+            accepted();
+        };
+        let time_max = HANDSHAKE_TIME_MAX.max(settings.connect_timeout);
+        let result = Box::pin(within(time_max, handshake_with(address, settings, accepted)));
+        self.handshakes.push(Handshake { address, is_overdue: false, result });
+    }
+
+    fn poll_handshakes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Connected, ConnectError>> {
+        for at in (0..self.handshakes.len()).rev() {
+            let Poll::Ready(result) = self.handshakes[at].result.as_mut().poll(cx) else { continue };
+            let ended = self.handshakes.remove(at);
+            match &result {
+                // Its attempt has already counted as failed, and the server may be back by now.
+                Err(ConnectError::Io(_)) if ended.is_overdue => continue,
+                Err(_) => {}
+                Ok(_) => self.handshakes.clear(),
+            }
+            return Poll::Ready(result);
+        }
+        Poll::Pending
     }
 }
 
-/// Connects to a server only to get its answer to the handshake, and closes the connection.
-pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> Result<Welcome, ConnectError> {
-    let connected = connect(&mut ServerName::new(server.clone()), settings, 0, || {}).await?;
-    Ok(connected.welcome)
+/// Like [`Connector::welcome`], but waits for a distant server until `timeout` has passed.
+pub(crate) async fn ask_for_welcome(
+    server: &Arc<str>,
+    settings: &Settings,
+    timeout: Duration,
+) -> Result<Welcome, ConnectError> {
+    let timer = Timer::after(timeout);
+    let mut connector = Connector::new(server.clone(), settings, &|| {});
+    let mut connected = connector.connect().await;
+    if !connector.handshakes.is_empty() {
+        connected = deadline::within(timer, connector.next_result()).await.unwrap_or(connected);
+    }
+    Ok(connected?.welcome)
 }
 
 /// Fails if the node's shard waits to be added or repaired, or if the node does not know the client's user. A removed
@@ -152,6 +240,7 @@ pub(crate) async fn ask_for_welcome(server: &Arc<str>, settings: &Settings) -> R
 pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings) -> Result<(), ConnectError> {
     // Without a leader, a node does not know whether its shard still waits.
     connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
+    let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
     let (Connected { stream, channel, .. }, mut question) = (connected, Vec::new());
     encode_extension(extension::Operation::Health, 1, 0, &mut question);
     let asked = async {
@@ -161,7 +250,7 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
         }
         answer(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
     };
-    let answer = within(settings.connect_timeout, asked).await?;
+    let answer = within(timeout, asked).await?;
     let serves = match (parse(&answer), parse(&answer)) {
         (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
             refusal.reason() == Reason::Unsupported
@@ -172,24 +261,6 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
         _ => true,
     };
     if serves { Ok(()) } else { Err(ConnectError::ServesNoKey) }
-}
-
-async fn handshake_with_any(
-    addresses: &[SocketAddr],
-    settings: &Settings,
-    accepted: &(impl Fn() + Sync),
-) -> Result<Connected, ConnectError> {
-    let mut left = settings.connect_timeout;
-    let mut connected = Err(ConnectError::NotQuorate);
-    for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
-        let share = if others == 0 { left } else { left / 2 };
-        left -= share;
-        connected = within(share, handshake_with(*address, settings, accepted)).await;
-        if connected.is_ok() {
-            break;
-        }
-    }
-    connected
 }
 
 async fn within<T>(
@@ -203,7 +274,7 @@ async fn within<T>(
 async fn handshake_with(
     server: SocketAddr,
     settings: &Settings,
-    accepted: &(impl Fn() + Sync),
+    accepted: impl FnOnce(),
 ) -> Result<Connected, ConnectError> {
     let authentication = authentication(settings, server)?;
     let mut stream = TcpStream::connect(server).await?;
@@ -289,6 +360,12 @@ mod tests {
         Settings { connect_timeout, ..Settings::default() }
     }
 
+    fn connector(settings: &Settings, search: Option<Search>) -> Connector<'_> {
+        let mut connector = Connector::new("a:1".into(), settings, &|| {});
+        connector.name.search = search;
+        connector
+    }
+
     /// Starts a server that accepts one client after a delay.
     fn welcoming(takes: Duration) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -309,15 +386,28 @@ mod tests {
         let hung = TcpListener::bind("127.0.0.1:0").unwrap();
         let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let addresses = [hung.local_addr().unwrap(), nobody, welcoming(Duration::ZERO)];
-        let connected = async_io::block_on(handshake_with_any(&addresses, &Settings::default(), &|| {}));
+        let settings = Settings::default();
+        let connected = async_io::block_on(connector(&settings, None).connect_to_any(&addresses));
         assert_eq!(connected.unwrap().welcome.node.get(), 3);
     }
 
     #[test]
     fn of_a_name_with_several_addresses_one_that_is_far_away_is_reached() {
         let timeout = Duration::from_secs(3);
-        let addresses = [(); 3].map(|()| welcoming(timeout * 2 / 5));
-        async_io::block_on(handshake_with_any(&addresses, &settings(timeout), &|| {})).unwrap();
+        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addresses = [welcoming(timeout * 3 / 5), hung.local_addr().unwrap()];
+        async_io::block_on(connector(&settings(timeout), None).connect_to_any(&addresses)).unwrap();
+    }
+
+    #[test]
+    fn attempts_at_a_silent_address_end_and_leave_few_handshakes_open() {
+        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        let settings = settings(Duration::from_millis(1));
+        let mut connector = connector(&settings, None);
+        for _ in 0..2 * HANDSHAKES_PER_ADDRESS_MAX {
+            assert!(async_io::block_on(connector.connect_to_any(&[hung.local_addr().unwrap()])).is_err());
+        }
+        assert_eq!(connector.handshakes.len(), HANDSHAKES_PER_ADDRESS_MAX);
     }
 
     #[test]
@@ -354,11 +444,12 @@ mod tests {
     fn a_server_whose_address_is_found_too_late_for_one_attempt_is_reached_by_the_next() {
         let (found, search) = smol::channel::bounded(1);
         let search = async move { (Ok(vec![search.recv().await.expect("it is found")]), Instant::now()) };
-        let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
-        let mut connect_in = |timeout| async_io::block_on(connect(&mut name, &settings(timeout), 0, || {}));
-        assert!(connect_in(Duration::from_millis(10)).is_err());
+        let [brief, patient] = [Duration::from_millis(10), Duration::from_secs(20)].map(settings);
+        let mut connector = connector(&brief, Some(Box::pin(search)));
+        assert!(async_io::block_on(connector.connect()).is_err());
         found.try_send(welcoming(Duration::ZERO)).unwrap();
-        connect_in(Duration::from_secs(20)).unwrap();
+        connector.settings = &patient;
+        async_io::block_on(connector.connect()).unwrap();
     }
 
     #[test]
@@ -379,7 +470,6 @@ mod tests {
             Timer::after(takes).await;
             (Ok(vec![welcoming(takes)]), Instant::now())
         };
-        let mut name = ServerName { server: "a:1".into(), search: Some(Box::pin(search)) };
-        async_io::block_on(connect(&mut name, &settings(timeout), 0, || {})).unwrap();
+        async_io::block_on(connector(&settings(timeout), Some(Box::pin(search))).connect()).unwrap();
     }
 }

@@ -36,7 +36,7 @@ use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use handshake::{ConnectError, ask_for_welcome};
+pub(crate) use handshake::{ConnectError, Connector, ask_for_welcome};
 use lanes::Lanes;
 pub(crate) use liveness::PING_WAIT;
 use liveness::{CALL_CHECK_INTERVAL, Liveness};

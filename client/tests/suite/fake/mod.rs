@@ -280,6 +280,17 @@ impl Fake {
         })
     }
 
+    /// Starts a server that answers only the first handshake, and only once the client has begun five more.
+    pub(crate) fn distant() -> Self {
+        let streams = Mutex::new(Vec::new());
+        Self::serving(move |stream| {
+            let mut streams = streams.lock().unwrap();
+            streams.push(stream);
+            let first = (streams.len() == 6).then(|| streams[0].try_clone().unwrap())?;
+            Peer::accept(first, None, 1024).map(Peer::attended)
+        })
+    }
+
     fn serving(accept: impl Fn(TcpStream) -> Option<Peer> + Send + 'static) -> Self {
         let (sender, peers) = channel();
         let address = listen(move |stream| {

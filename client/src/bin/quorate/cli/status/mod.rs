@@ -211,7 +211,7 @@ fn no_answer(asked: &[QueriedServer]) -> &'static str {
 /// Asks a server for its status. Also returns the reason if the server, or the client itself, has refused the
 /// request for good. This happens if the client belongs to no user, or lacks `--tls`.
 async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedServer, Option<Failure>) {
-    let builder = builder.servers([&server]).discover(false).deadline(timeout).connect_timeout(timeout);
+    let builder = builder.servers([&server]).discover(false).deadline(timeout);
     let mut refusal = None;
     let answer = async {
         answer(builder).await.map_err(|error| {
