@@ -131,6 +131,14 @@ impl Row<'_> {
         self.health?.problem(kind)
     }
 
+    /// Whether the leader does not count on this node until it has received what it lacks.
+    pub(super) fn catches_up(&self) -> bool {
+        self.seen.is_some_and(|seen| {
+            let is_admitted = seen.voting || self.is_learner;
+            seen.checkpoint.is_some() || seen.entries_behind > 0 && !(seen.reachable && is_admitted)
+        })
+    }
+
     /// Whether either end says that the link between two nodes is slow.
     pub(super) fn has_slow_link_with(&self, other: &Row<'_>) -> bool {
         self.reports_slow_link_to(other) || other.reports_slow_link_to(self)

@@ -35,8 +35,15 @@ impl Slow {
             let others = members().filter(|other| row.has_slow_link_with(other));
             (NodeSet::from_iter(others.filter_map(|other| other.id)).len(), row.own.is_none())
         };
+        // A follower that catches up fills the link from its leader. If nothing else is slow, its state says more.
+        let is_filled = |ends: [&Row<'_>; 2]| {
+            !are_writes_late
+                && ends.iter().any(|end| end.catches_up())
+                && ends.iter().all(|end| suspicion(end) == (1, false))
+        };
         let is_cause = |row: &Row<'_>| {
-            members().any(|other| row.has_slow_link_with(other) && suspicion(row) >= suspicion(other))
+            let mut others = members().filter(|other| row.has_slow_link_with(other));
+            others.any(|other| suspicion(row) >= suspicion(other) && !is_filled([row, other]))
         };
         Self {
             disks: members().filter(|row| has_slow_disk(row)).filter_map(|row| row.id).collect(),

@@ -28,6 +28,16 @@ fn one_slow_link_names_both_ends() {
 }
 
 #[test]
+fn a_catch_up_explains_one_slow_link_but_not_two() {
+    for (slow_links, state) in [([1].as_slice(), "catches up"), (&[1, 2], "slow link")] {
+        let behind = FollowerStatus { reachable: false, entries_behind: 900, ..follower(3) };
+        let leader = answered(Status { followers: vec![follower(2), behind], ..status(1) });
+        let (_, states, _) = judged(&[leader, answered(status(2)), with_slow_links(3, slow_links)]);
+        assert_eq!(states, ["up", "up", state]);
+    }
+}
+
+#[test]
 fn followers_are_not_blamed_for_the_link_of_their_leader() {
     let with = |leader| judged(&[leader, with_slow_links(2, &[1]), with_slow_links(3, &[1])]);
     let followers = [2, 3].map(|node| FollowerStatus { lag_now_us: 20_000_000, ..follower(node) }).into();
