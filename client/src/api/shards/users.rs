@@ -48,7 +48,7 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
         return Ok(());
     }
     let first = all.iter().copied().find(|its| its.state().is_some()).unwrap_or(newest);
-    if write(&look.at(first), &first.users.clone()?, &wanted).await? == Stored::Overtaken {
+    if write_across_failover(&look.at(first), &first.users.clone()?, &wanted).await? == Stored::Overtaken {
         return Err(overtaken());
     }
     spread(look, first, all).await?.pop().map_or(Ok(()), |(shard, error)| Err(error.of_shard(shard)))
@@ -87,7 +87,9 @@ async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId
 /// Does nothing if another command has just changed it.
 async fn change_version(client: &Client, new: impl FnOnce(u64) -> u64) -> Result<(), Error> {
     let present = read(client).await?;
-    write(client, &present, &Users { version: new(present.version), ..present.clone() }).await.map(drop)
+    write_across_failover(client, &present, &Users { version: new(present.version), ..present.clone() })
+        .await
+        .map(drop)
 }
 
 /// Copies until the users are equal. A version above both the source's and `highest` is never overwritten. Returns
@@ -115,6 +117,18 @@ pub(super) async fn copy(from: &Client, to: &Client, highest: u64) -> Result<Opt
 
 fn is_same(one: &Users, other: &Users) -> bool {
     (one.version, &one.records) == (other.version, &other.records)
+}
+
+/// Writes once more after an unknown outcome. These clients have no session, but the conditions make that safe.
+async fn write_across_failover(to: &Client, present: &Users, wanted: &Users) -> Result<Stored, Error> {
+    match write(to, present, wanted).await {
+        Err(unknown @ Error::OutcomeUnknown(_)) => match read(to).await {
+            Ok(found) if is_same(&found, wanted) => Ok(Stored::All),
+            Ok(_) => write(to, present, wanted).await.or(Err(unknown)),
+            Err(_) => Err(unknown),
+        },
+        stored => stored,
+    }
 }
 
 /// The version comes last, so it never promises too much.
