@@ -53,6 +53,15 @@ pub fn records<'a>(client: &'a Client, keys: &'a [Data<'a>], values: bool) -> Ca
     Box::pin(client.records(keys, values))
 }
 
+/// Opens the session that `write` needs, and does not send the write.
+pub async fn open_session(write: WriteCall<'_>) -> Result<(), Error> {
+    write.into_parameters().open_session().await
+}
+
+pub fn without_session(write: WriteCall<'_>) -> WriteCall<'_> {
+    write.without_session()
+}
+
 pub fn if_all<'a>(write: WriteCall<'a>, condition: Condition<'a>) -> Conditional<'a> {
     write.if_all(condition)
 }

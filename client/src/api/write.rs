@@ -71,7 +71,13 @@ impl Client {
     #[inline]
     pub(super) fn write<'a>(&'a self, steps: Steps<'a>) -> WriteCall<'a> {
         let (core, deadline) = (&*self.handle, self.deadline);
-        WriteCall(UsualCall::new(WriteParameters { core, steps, acks: Acks::Quorum, deadline }))
+        WriteCall(UsualCall::new(WriteParameters {
+            core,
+            steps,
+            acks: Acks::Quorum,
+            deadline,
+            skips_session: false,
+        }))
     }
 }
 
@@ -102,12 +108,19 @@ pub(super) struct WriteParameters<'a> {
     pub(super) steps: Steps<'a>,
     pub(super) acks: Acks,
     pub(super) deadline: Duration,
+    skips_session: bool,
 }
 
 impl<'a> WriteCall<'a> {
     /// Takes the write apart, to make another call of it. Panics if it was polled before.
     pub(super) fn into_parameters(self) -> WriteParameters<'a> {
         self.0.into_setup()
+    }
+
+    /// Sends the write as a client without [`exactly_once`](crate::Builder::exactly_once) does.
+    pub(super) fn without_session(mut self) -> Self {
+        self.0.change(|parameters| parameters.skips_session = true);
+        self
     }
 
     /// Makes each key that the write sets expire after this time, by the clock of the leader. It has no effect on
@@ -189,7 +202,7 @@ impl<'a> Parameters<'a, Written> for WriteParameters<'a> {
     #[inline]
     fn first_try(&self, deadline: Deadline, waker: &Waker) -> Result<FirstTry<'a>, Begun<'a>> {
         let shared = &self.core.shared;
-        let policy = Policy::of_write_now(shared, &deadline, self.ack_level()).ok_or(None)?;
+        let policy = self.policy_now(shared, &deadline).ok_or(None)?;
         FirstTry::begin(shared, deadline, policy, |session| self.operation(false, session), waker)
             .map_err(Some)
     }
@@ -274,7 +287,7 @@ impl WriteParameters<'_> {
         let mut call = match begun {
             Some(call) => *call,
             None => {
-                let policy = match Policy::of_write_now(shared, &deadline, self.ack_level()) {
+                let policy = match self.policy_now(shared, &deadline) {
                     Some(policy) => policy,
                     // It must not wait behind other writes for a number, and does no harm if it happens twice.
                     None if self.operation(false, None).traffic() == Traffic::Renewal
@@ -294,6 +307,23 @@ impl WriteParameters<'_> {
             .await;
         trace::call_ended(shared, Target::Leader, reply.as_ref().err());
         reply.map_err(explained)
+    }
+
+    /// Only opens the session that the write needs, at the shard that probably has its key.
+    pub(super) async fn open_session(&self) -> Result<(), Error> {
+        let open_call = self.open()?;
+        let routing = &self.core.routing;
+        let shared = routing.at(routing.router.owner(self.slot()));
+        let mut deadline = open_call.deadline;
+        Policy::of_write(&shared, &mut deadline, self.ack_level()).await.map(drop)
+    }
+
+    #[inline]
+    fn policy_now<'s>(&self, shared: &'s Arc<Shared>, deadline: &Deadline) -> Option<Policy<'s>> {
+        match self.skips_session {
+            true => Some(Policy::AtMostOnce),
+            false => Policy::of_write_now(shared, deadline, self.ack_level()),
+        }
     }
 
     fn ack_level(&self) -> AckLevel {
@@ -413,7 +443,10 @@ impl WriteParameters<'_> {
         mut deadline: Deadline,
         report: &Sender<Receipt>,
     ) -> ReceiptAndResult {
-        let policy = Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?;
+        let policy = match self.skips_session {
+            true => Policy::AtMostOnce,
+            false => Policy::of_write(shared, &mut deadline, AckLevel::Copies).await?,
+        };
         let (mut call, mut told) = (ProgressCall::new(Call::new(shared, deadline, policy)), 0);
         loop {
             let receipt = match call.next(&|session| self.operation(true, session)).await? {

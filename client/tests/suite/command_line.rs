@@ -5,9 +5,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 
 use crate::commands::{end, ends_with, error, quorate, start};
-use crate::fake::{Fake, Peer, always, nobody, node, receipt, store, value};
-use quorate_protocol::request::{Acks, Operation};
-use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, WriteResult};
+use crate::fake::{Fake, Peer, always, nobody, node, receipt, store, written};
+use quorate_protocol::parse;
+use quorate_protocol::request::{Acks, Operation, Request};
+use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, SessionError, WriteResult};
 use rustix::process::{Pid, Signal, kill_process};
 
 #[test]
@@ -22,15 +23,24 @@ fn a_reader_that_has_seen_enough_is_no_error() {
     assert_eq!((output.status.code(), output.stderr.as_slice()), (Some(0), &b""[..]));
 }
 
-/// Takes the next request, which must be a write, and returns its id. Checks the number of copies it waits
-/// for, and whether it asks for progress.
+/// Opens the command's session, and returns the id of its write. Checks the number of copies that the write waits for,
+/// and whether it asks for progress.
 fn take_write(peer: &mut Peer, wanted: Acks, wants_progress: bool) -> u64 {
-    let (id, options) = peer.request(|operation| match operation {
-        Operation::Write { options, .. } => *options,
-        other => panic!("{other:?} is no write"),
-    });
-    assert_eq!((options.acks, options.progress, options.session), (wanted, wants_progress, None));
-    id
+    loop {
+        let body = peer.frame().expect("a request");
+        let Request { id, operation, .. } = parse(&body).unwrap();
+        match operation {
+            Operation::OpenSession => peer.answer(id, written(5)),
+            // Without this answer, the command waits for its session however busy the machine is.
+            Operation::Status { .. } => {}
+            Operation::Write { options, .. } => {
+                assert_eq!((options.acks, options.progress), (wanted, wants_progress));
+                assert!(options.session.is_some());
+                return id;
+            }
+            other => panic!("{other:?} is no write"),
+        }
+    }
 }
 
 #[test]
@@ -92,8 +102,6 @@ fn progress_prints_every_copy_as_it_is_known_and_then_the_result() {
         let server = Fake::start();
         let mut set = start(&server.address, &["set", "a", "1", "--progress", "--format", format]);
         let mut peer = server.peer();
-        let id = peer.id();
-        peer.answer(id, value(1, b"0"));
         let id = take_write(&mut peer, Acks::Quorum, true);
         peer.answer(id, Outcome::Progress { receipt: receipt_on(1) });
         let mut out = BufReader::new(set.stdout.take().unwrap());
@@ -123,11 +131,10 @@ fn the_result_of_a_write_counts_although_nobody_reads_it() {
     let mut set = start(&server.address, &["set", "a", "1", "--progress"]);
     drop(set.stdout.take());
     let mut peer = server.peer();
-    let id = peer.id();
-    peer.answer(id, value(1, b"0"));
     let id = take_write(&mut peer, Acks::Quorum, true);
     peer.answer(id, Outcome::Progress { receipt: receipt_on(1) });
     peer.answer(id, Outcome::Unknown { index: 7, copies: 1 });
+    peer.answer_write(Outcome::Refused(SessionError::Expired.into()));
     let (code, _, stderr) = end(set);
     assert_eq!(code, Some(5), "{stderr}");
 }
@@ -171,7 +178,14 @@ fn exit_codes_tell_errors_apart() {
     let (full, _refused) = always(Refusal::Blocked(Obstacle::DiskFull));
     ends_with(1, &full, &["set", "a", "1"]);
     let silent = Fake::start();
-    assert!(error(&ends_with(5, &silent.address, &["set", "a", "1"])).contains("outcome is unknown"));
+    ends_with(4, &silent.address, &["set", "a", "1"]);
+    let falls_silent = Fake::start();
+    let address = falls_silent.address.clone();
+    let _connection = falls_silent.script(|mut peer| {
+        peer.open_session(5);
+        peer
+    });
+    assert!(error(&ends_with(5, &address, &["set", "a", "1"])).contains("outcome is unknown"));
     ends_with(2, &gone, &["get"]);
     ends_with(2, &gone, &["get", ""]);
     let no_token = ends_with(2, &gone, &["get", "a", "--read", "session"]);
@@ -188,10 +202,7 @@ fn a_write_that_is_interrupted_says_that_its_outcome_is_unknown_and_ends_by_the_
         let server = Fake::start();
         let write = start(&server.address, arguments);
         let mut peer = server.peer();
-        if arguments.contains(&"--progress") {
-            let id = peer.id();
-            peer.answer(id, value(1, b"0"));
-        }
+        peer.open_session(5);
         let _unanswered = peer.write();
         kill_process(Pid::from_child(&write), Signal::INT).unwrap();
         let ended = write.wait_with_output().unwrap();

@@ -72,7 +72,8 @@ pub(super) struct Arguments {
 
     /// Time limit of the command, for example 500ms, 2s or 1m. For `scan` and `export` it applies to each
     /// page, for `import` and `delete --prefix` to each batch, for `watch` to each connection to a node, for
-    /// `lock` and `wait` to each request, and for a change of the members to each step
+    /// `lock` and `wait` to each request, and for a change of the members to each step. A write of one key has it
+    /// once to connect and open a session, and once for the write
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 

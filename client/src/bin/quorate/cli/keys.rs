@@ -19,14 +19,14 @@ pub(super) async fn ttl(
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let call = match new {
-        Some(TimeToLive(Some(ttl))) => client.expire(key, ttl),
-        Some(TimeToLive(None)) => client.persist(key),
-        None => {
-            let ttl = client.ttl(key).await.map_err(read_failure)?;
-            output::ttl(out, format, key, ttl, internal::token_of(client, key))?;
-            return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
-        }
+    let Some(TimeToLive(new)) = new else {
+        let ttl = client.ttl(key).await.map_err(read_failure)?;
+        output::ttl(out, format, key, ttl, internal::token_of(client, key))?;
+        return if ttl == Ttl::Absent { Err(absent()) } else { Ok(()) };
+    };
+    let call = || match new {
+        Some(ttl) => client.expire(key, ttl),
+        None => client.persist(key),
     };
     write::run(client, Kind::Retime, call, None, Acknowledged { acks: Acks::Quorum }, format, out)
         .await
@@ -45,6 +45,8 @@ pub(super) async fn increment(
     if let Some(ttl) = ttl {
         call = call.ttl(ttl);
     }
+    // Any write of this key has the same session. Opening it must not use up the time of the increment.
+    internal::open_session(client.delete(key)).await?;
     let sum = unless_interrupted(async { Ok(call.await?) }, write::LOOK).await?;
     printed(output::sum(out, format, key, sum, internal::token_of(client, key)), out)
 }

@@ -19,6 +19,7 @@ mod output;
 mod redis;
 mod regions;
 mod safety;
+mod session;
 mod shards;
 mod signals;
 mod status;
@@ -75,7 +76,7 @@ pub(crate) fn main() -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
     let done =
         smol::block_on(run(&mut arguments, &mut out)).and_then(|code| Ok(out.flush().map(|()| code)?));
-    match done {
+    let code = match done {
         Ok(code) => code,
         Err(Failure { exit: Exit::ReaderGone, .. }) => ExitCode::SUCCESS,
         Err(mut failure) => {
@@ -86,7 +87,9 @@ pub(crate) fn main() -> ExitCode {
             let _ = out.flush();
             report(failure)
         }
-    }
+    };
+    signals::end_if_missed();
+    code
 }
 
 fn report(failure: Failure) -> ExitCode {
@@ -118,18 +121,7 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     if let Command::Status { verbose } = arguments.command {
         return status::run(arguments, token.as_deref(), verbose, out).await.map(|()| ExitCode::SUCCESS);
     }
-    // A session makes it safe to send a write again, but to open and close it takes two more writes. So a
-    // command that sets or removes one key has none, and reports an unknown outcome instead.
-    let exactly_once = matches!(
-        arguments.command,
-        Command::Import { .. }
-            | Command::Users(_)
-            | Command::Increment { .. }
-            | Command::Lock(_)
-            | Command::Delete { prefix: Some(_), .. }
-    );
-    let builder = builder(arguments, token.as_deref()).servers(&arguments.servers);
-    let client = builder.exactly_once(exactly_once).connect()?;
+    let client = builder(arguments, token.as_deref()).servers(&arguments.servers).connect()?;
     let (command, format) = (&arguments.command, arguments.format);
     let chosen = choice::choose(&client, arguments.shard, command).await?;
     let run = async || {
@@ -150,9 +142,12 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
         Ok(ExitCode::SUCCESS)
     };
     let done = choice::at_owner(&client, command, run).await;
-    // An import ends its session itself, so that a signal can cut that short.
-    if exactly_once && !matches!(arguments.command, Command::Import { .. }) {
-        client.close().await;
+    match command {
+        // An import ends its session itself, so that a signal can cut that short.
+        Command::Import { .. } => {}
+        // The release of the lock may still be under way.
+        Command::Lock(_) => client.close().await,
+        _ => session::close(&client).await,
     }
     done
 }
@@ -161,11 +156,11 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
     let (format, database) = (arguments.format, arguments.database.unwrap_or_default());
     match &arguments.command {
         Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
-            let call = client.set(key.as_bytes(), value.as_bytes());
-            let call = match ttl {
-                Some(ttl) => call.ttl(*ttl),
-                None if *keep_ttl => call.keep_ttl(),
-                None => call,
+            let set = || client.set(key.as_bytes(), value.as_bytes());
+            let call = || match ttl {
+                Some(ttl) => set().ttl(*ttl),
+                None if *keep_ttl => set().keep_ttl(),
+                None => set(),
             };
             match progress {
                 true => write::run_with_progress(client, call, format, out).await,
@@ -179,14 +174,14 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             Ok(())
         }
         Command::Delete { key, prefix: None, conditions, acknowledged } => {
-            let call = client.delete(key.as_deref().unwrap_or_default().as_bytes());
+            let call = || client.delete(key.as_deref().unwrap_or_default().as_bytes());
             let written =
                 write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await?;
             arguments.hint_if_none(written.existed().map_or(1, u64::from));
             Ok(())
         }
         Command::Cas { key, value, revision, acknowledged } => {
-            let call = client.set(key.as_bytes(), value.as_bytes());
+            let call = || client.set(key.as_bytes(), value.as_bytes());
             write::run(client, Kind::Set, call, Some((*revision).into()), *acknowledged, format, out)
                 .await
                 .map(drop)

@@ -1,8 +1,8 @@
 //! Handles Ctrl-C, SIGTERM and SIGHUP for commands that must print something before they end.
 
 use std::future::{Future, pending};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -16,6 +16,10 @@ use super::exit::{Failure, say};
 
 /// How long a signal may go unnoticed before it ends the process as if it had not been caught.
 const NOTICE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The first signal that was caught, and whether the command has noticed any.
+static FIRST_SIGNAL: OnceLock<i32> = OnceLock::new();
+static IS_ANY_NOTICED: AtomicBool = AtomicBool::new(false);
 
 pub(super) struct StopSignals {
     signals: Signals,
@@ -39,6 +43,7 @@ impl StopSignals {
 
     async fn signal(&mut self) -> i32 {
         let signal = next(&mut self.signals).await;
+        IS_ANY_NOTICED.store(true, Ordering::Relaxed);
         self.noticed.fetch_add(1, Ordering::Relaxed);
         signal
     }
@@ -69,11 +74,22 @@ async fn next(signals: &mut Signals) -> i32 {
 fn end_if_unnoticed(mut signals: Signals, noticed: &AtomicUsize) {
     for received in 1.. {
         let signal = smol::block_on(next(&mut signals));
+        FIRST_SIGNAL.get_or_init(|| signal);
         thread::sleep(NOTICE_TIME_MAX);
         if noticed.load(Ordering::Relaxed) < received {
             // This fails only for signals that the library does not know.
             let _ = emulate_default_handler(signal);
         }
+    }
+}
+
+/// Ends the process by a signal that has come after the command's result, as while it closed its session. Otherwise a
+/// shell loop would go on after Ctrl-C.
+pub(super) fn end_if_missed() {
+    if let Some(signal) = FIRST_SIGNAL.get()
+        && !IS_ANY_NOTICED.load(Ordering::Relaxed)
+    {
+        let _ = emulate_default_handler(*signal);
     }
 }
 

@@ -12,6 +12,7 @@ use quorate_client::{
 use super::arguments::{Acknowledged, Format};
 use super::exit::{Exit, Failure, absent, printed};
 use super::output::{self, Kind};
+use super::session;
 use super::signals::unless_interrupted;
 
 /// Advice for the user if the outcome of a write is unknown.
@@ -30,23 +31,24 @@ pub(super) fn input() -> Result<Vec<u8>, Failure> {
 }
 
 /// Makes the write if the condition holds for its key, and prints its result.
-pub(super) async fn run(
+pub(super) async fn run<'a>(
     client: &Client,
     kind: Kind,
-    call: WriteCall<'_>,
+    call: impl Fn() -> WriteCall<'a>,
     condition: Option<Condition<'_>>,
     acknowledged: Acknowledged,
     format: Format,
     out: &mut impl Write,
 ) -> Result<Written, Failure> {
-    let call = call.acks(acknowledged.acks);
-    let call = async {
+    let send = async |call: WriteCall<'a>| {
+        let call = call.acks(acknowledged.acks);
         Ok(match condition.clone() {
             Some(condition) => internal::if_all(call, condition).await?.unwrap_or_else(|unmet| unmet.written),
             None => call.await?,
         })
     };
-    let written = unless_interrupted(call, LOOK).await?;
+    let sent = async { Ok(session::write(client, acknowledged.acks, call, send).await?) };
+    let written = unless_interrupted(sent, LOOK).await?;
     let printed = printed(output::written(out, format, kind, &written), out);
     if let (Some(WriteResult::ConditionFailed { revision, .. }), Some(condition)) =
         (written.result, condition)
@@ -97,20 +99,20 @@ fn condition_failure(kind: Kind, condition: &Condition<'_>, revision: Option<u64
 }
 
 /// Makes the write. Prints a line each time another node has stored it, and the result at the end.
-pub(super) async fn run_with_progress(
+pub(super) async fn run_with_progress<'a>(
     client: &Client,
-    call: WriteCall<'_>,
+    call: impl Fn() -> WriteCall<'a>,
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    // Connect to the leader before the write, so that the printed times do not include connecting. The user
-    // may lack the permission to read the key that it writes.
-    if !client.is_sharded() {
-        client.get(quorate_protocol::user::RESERVED).await?;
-    }
-    let mut progress = call.progress();
-    let (last, shown) = unless_interrupted(show_copies(&mut progress, format, out), LOOK).await?;
-    match (last, progress.result()) {
+    let send = async |call: WriteCall<'a>| {
+        let mut progress = call.progress();
+        let (last, shown) = show_copies(&mut progress, format, out).await?;
+        Ok((last, progress.result(), shown))
+    };
+    let sent = async { Ok(session::write(client, Acks::All, call, send).await?) };
+    let (last, result, shown) = unless_interrupted(sent, LOOK).await?;
+    match (last, result) {
         (Some(receipt), Some(result)) => {
             let written = Written { receipt, result: Some(result) };
             shown.and_then(|()| printed(output::written(out, format, Kind::Set, &written), out))
@@ -125,7 +127,7 @@ async fn show_copies(
     progress: &mut Progress<'_>,
     format: Format,
     out: &mut impl Write,
-) -> Result<(Option<Receipt>, Result<(), Failure>), Failure> {
+) -> Result<(Option<Receipt>, Result<(), Failure>), Error> {
     let began = Instant::now();
     let (mut last, mut shown): (Option<Receipt>, _) = (None, Ok(()));
     while let Some(receipt) = progress.next().await {
