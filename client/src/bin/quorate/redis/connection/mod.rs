@@ -1,7 +1,6 @@
 //! One connection: it takes the commands that have come, has them answered in order, and then takes the next.
 
 mod about;
-mod backlog;
 mod key_space;
 mod login;
 mod outages;
@@ -135,11 +134,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn run_round_and_reply(&mut self) {
         // Without a user, all units have their answers already.
         if let Some(user) = &self.session.user {
-            if self.wire.is_late {
-                self.pipeline.refuse_waiting(self.session.proxy);
-            }
-            let round = self.pipeline.run_round(self.session.proxy, user, &mut self.session.copies);
-            future::or(round, self.wire.read_ahead(user.client.deadline())).await;
+            self.pipeline.run_round(self.session.proxy, user, &mut self.session.copies).await;
         }
         while let Some((name, reply)) = self.pipeline.pop() {
             self.session.proxy.counts.refusals.note(name, &reply);

@@ -8,7 +8,6 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 
-use quorate_client::Error;
 use quorate_client::internal::join_all;
 
 use super::outages::Outages;
@@ -94,13 +93,6 @@ impl Pipeline {
             self.waiting.shrink_to(KEPT_UNITS);
         }
         Some(reply)
-    }
-
-    /// Refuses the units that have not run, as they have waited too long.
-    pub(super) fn refuse_waiting(&mut self, proxy: &Proxy) {
-        while let Some((position, _)) = self.waiting.pop_front() {
-            self.answer(position.own, proxy.counts.failed(&Error::InFlight));
-        }
     }
 
     pub(super) async fn run_round(&mut self, proxy: &Proxy, user: &Rc<User>, copies: &mut Copies) {

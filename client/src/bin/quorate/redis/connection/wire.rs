@@ -11,7 +11,6 @@ use event_listener::EventListener;
 use futures_lite::{AsyncRead, AsyncWrite, AsyncWriteExt, FutureExt, future};
 use quorate_client::internal::within;
 
-use super::backlog::Backlog;
 use crate::redis::counts::Held;
 use crate::redis::proxy::Proxy;
 use crate::redis::resp::{Parser, ProtocolError, Reply, Request, Version};
@@ -21,9 +20,6 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// How long it may take to end a connection, after the last reply.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// After a read of this size, the socket may have more. Smaller ones are not worth another system call.
-const BEHIND_BYTES: usize = 4 << 10;
 
 /// An empty buffer keeps this much memory.
 const KEPT_BYTES: usize = 8 << 10;
@@ -55,11 +51,6 @@ pub(super) struct Wire<'a, S> {
     parser: Parser,
     input: Buffer,
     output: Buffer,
-    backlog: Backlog,
-    /// Whether more input may be waiting in the socket or the backlog.
-    is_behind: bool,
-    /// Whether the backlog has said that the input taken last is to be refused.
-    pub(super) is_late: bool,
     /// Whether the stream must be flushed, as TLS may buffer written bytes.
     needs_flush: bool,
     /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
@@ -83,9 +74,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             input,
             output,
             needs_flush,
-            backlog: Backlog::default(),
-            is_behind: false,
-            is_late: false,
             is_mute: false,
             stopping,
             bytes_beside,
@@ -124,24 +112,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         {}
     }
 
-    /// Fills the backlog while the connection is behind. It never ends: a later read meets the end of the input again.
-    pub(super) async fn read_ahead(&mut self, timeout: Duration) {
-        self.backlog.timeout = timeout;
-        let proxy = self.proxy;
-        poll_fn(|cx| {
-            let mut scratch = proxy.scratch.borrow_mut();
-            while self.is_behind
-                && self.backlog.takes_more(proxy.counts.room())
-                && let Ok(received @ 1..) = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))
-            {
-                self.backlog.push(Instant::now(), &scratch[..received], scratch.len());
-                self.count_held();
-            }
-            Poll::Pending
-        })
-        .await
-    }
-
     /// Waits until the client has gone. What it sends meanwhile is kept, up to a size.
     pub(super) async fn gone(&mut self, bytes_max: usize) {
         while self.input.rest().len() < bytes_max {
@@ -176,7 +146,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
             if let Poll::Ready(Err(_)) = self.poll_send(cx) {
                 (self.is_mute, self.needs_flush, self.output) = (true, false, Buffer::default());
             }
-            self.count_held();
+            self.held.set(
+                self.bytes_beside
+                    + self.parser.bytes_held()
+                    + self.input.bytes.len()
+                    + self.output.bytes.len(),
+            );
             if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
@@ -196,11 +171,6 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         .await
     }
 
-    fn count_held(&mut self) {
-        let input = self.parser.bytes_held() + self.input.bytes.len() + self.backlog.bytes;
-        self.held.set(self.bytes_beside + input + self.output.bytes.len());
-    }
-
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.rest().is_empty() {
             self.needs_flush = true;
@@ -217,14 +187,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     }
 
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        if let Some((chunk, is_late)) = self.backlog.pop() {
-            self.input.bytes.extend_from_slice(&chunk);
-            (self.is_behind, self.is_late) = (self.backlog.bytes > 0, is_late);
-            return Poll::Ready(Ok(true));
-        }
         let mut scratch = self.proxy.scratch.borrow_mut();
         let received = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))?;
-        (self.is_behind, self.is_late) = (received >= BEHIND_BYTES, false);
         self.input.bytes.extend_from_slice(&scratch[..received]);
         Poll::Ready(Ok(received > 0))
     }
