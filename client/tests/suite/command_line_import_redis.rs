@@ -389,3 +389,18 @@ fn a_dry_run_needs_no_cluster_and_says_what_keeps_applications_from_switching() 
         "{said}"
     );
 }
+
+#[test]
+fn a_dry_run_ignores_the_greetings_of_sentinel_but_no_other_channel() {
+    let statistics =
+        "cmdstat_publish:calls=9\r\ncmdstat_subscribe:calls=1\r\ncmdstat_pubsub|channels:calls=1\r\n";
+    let fits = |channels: &[&'static str]| {
+        let channels = channels.iter().copied().map(Reply::bulk).collect();
+        let script = vec![("INFO commandstats", Reply::bulk(statistics)), ("PUBSUB CHANNELS", channels)];
+        let (from, _) = source(&[b"a"], answers(script));
+        import(&from, &from, "", &["--dry-run"]).1.starts_with("you can switch")
+    };
+    assert!(fits(&["__sentinel__:hello"]));
+    assert!(!fits(&["__sentinel__:hello", "news"]));
+    assert!(!fits(&[]));
+}

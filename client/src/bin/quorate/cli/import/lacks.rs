@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_client::redis::resp::Reply;
 use quorate_command_line::escapes::escaped;
 
 use super::source::Source;
@@ -10,13 +11,19 @@ use crate::cli::safety::count;
 
 /// The Redis commands that only operators, replicas and this import send. Applications do not need them.
 const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave debug failover hpttl lastsave latency lolwut memory module monitor object \
-                        psync replconf replicaof role save shutdown slaveof slowlog sync";
+                        psync pubsub replconf replicaof role save shutdown slaveof slowlog sync";
+
+/// The channel on which Sentinels greet each other, and their commands for that.
+const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
+const SENTINEL_COMMANDS: [&str; 2] = ["PUBLISH", "SUBSCRIBE"];
 
 pub(super) struct Lacks {
     /// The commands that the proxy lacks, each with its number of calls; none if Redis does not report them.
     pub(super) commands: Option<BTreeMap<String, u64>>,
     /// The `maxmemory-policy` of Redis, if that policy evicts keys.
     pub(super) eviction: Option<String>,
+    /// Whether [`SENTINEL_COMMANDS`] were left out of `commands`.
+    pub(super) has_sentinel: bool,
 }
 
 impl Lacks {
@@ -39,8 +46,20 @@ impl Lacks {
         let memory = source.info(&[b"memory"]).await?;
         let limited = memory.filter(|fields| fields.get("maxmemory").is_none_or(|bytes| bytes != "0"));
         let policy = limited.and_then(|mut fields| fields.remove("maxmemory_policy"));
+        let mut commands: Option<BTreeMap<_, _>> =
+            statistics.map(|fields| fields.into_iter().filter_map(lacking).collect());
+        let mut has_sentinel = false;
+        if let Some(commands) = &mut commands
+            && SENTINEL_COMMANDS.iter().any(|name| commands.contains_key(*name))
+            && source.call(&[b"PUBSUB", b"CHANNELS"]).await?
+                == Reply::Array(vec![Reply::bulk(SENTINEL_CHANNEL)])
+        {
+            commands.retain(|name, _| !SENTINEL_COMMANDS.contains(&name.as_str()));
+            has_sentinel = true;
+        }
         Ok(Self {
-            commands: statistics.map(|fields| fields.into_iter().filter_map(lacking).collect()),
+            commands,
+            has_sentinel,
             eviction: policy.filter(|its| its != "noeviction").map(|its| escaped(its.as_bytes())),
         })
     }

@@ -22,7 +22,7 @@ use super::lacks::Lacks;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
-use crate::cli::exit::{Exit, Failure, exit_of, printed, say_for_now, say_progress};
+use crate::cli::exit::{Exit, Failure, exit_of, printed, say, say_for_now, say_progress};
 use crate::cli::lines::{Attributes, Pair};
 use crate::cli::safety::{count, size};
 use crate::cli::{output, without_proxy};
@@ -117,6 +117,9 @@ impl Copier {
         };
         self.all(tally).await?;
         say_for_now("");
+        if lacks.has_sentinel {
+            say("PUBLISH and SUBSCRIBE are ignored: only Sentinel's channel is in use");
+        }
         self.skipped.remove(GONE);
         let (obstacles, skipped) = (lacks.text(), self.skipped());
         let fits = obstacles.is_empty() && skipped == 0;

@@ -142,7 +142,7 @@ impl Source {
         resp::command(words, &mut self.unsent);
     }
 
-    async fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
+    pub(super) async fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
         self.ask(words);
         self.answer(TEXT_BYTES_MAX).await
     }
