@@ -159,7 +159,8 @@ impl Side<'_> {
         (batches > 0 && self.seen.state()?.owned == Slots::all()).then(|| {
             format!(
                 "applications have sent batches across slots ({batches} since the nodes have started), and these fail \
-                 while several shards have slots: give their keys a common {{tag}}"
+                 while several shards have slots: give their keys a common {{tag}}, or start Redis proxies with \
+                 --split-across-slots. The count includes applications that you have changed since"
             )
         })
     }
