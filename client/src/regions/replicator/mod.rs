@@ -43,9 +43,13 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 /// The most pages without an answer. At the [`PAGE_PAUSE`], they fill a round trip of 320 ms.
 const PAGES_MAX: usize = 64;
 
-/// The most bytes without an answer. A stream begins with one page, and each answer allows some more bytes.
+/// The most bytes without an answer. A stream begins with one page, and each prompt answer allows some more bytes.
 const WINDOW_BYTES_MAX: usize = 4 << 20;
 const WINDOW_STEP_BYTES: usize = 128 << 10;
+
+/// A later answer shrinks the window, well before the receiver would refuse a page for having waited too long. Such
+/// a refusal also wastes the pages after it.
+const PROMPT_ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// About the size of a version besides its key and value.
 const VERSION_BYTES: usize = 48;
@@ -103,7 +107,8 @@ enum Event {
     /// A parcel, and when the sender has read it.
     Read(Result<(Box<Parcel>, Instant), Error>),
     Timed(Result<Option<Clock>, Error>),
-    Answered(Result<Outcome, Error>, Sent),
+    /// The answer to a page, and how long it has taken.
+    Answered(Result<Outcome, Error>, Sent, Duration),
     /// The receiver now has a leader that does not take the time of a parcel.
     OlderLeader,
 }
@@ -222,9 +227,12 @@ impl<'a> Link<'a> {
                 }
                 Event::OlderLeader => return Ok(Some(stored)),
                 Event::Timed(answer) => clock = answer.unwrap_or(clock),
-                Event::Answered(answer, page) => {
+                Event::Answered(answer, page, took) => {
                     bytes_under_way -= page.bytes;
-                    window = WINDOW_BYTES_MAX.min(window + WINDOW_STEP_BYTES);
+                    window = match took <= PROMPT_ANSWER_MAX {
+                        true => WINDOW_BYTES_MAX.min(window + WINDOW_STEP_BYTES),
+                        false => window.saturating_sub(page.bytes),
+                    };
                     match answer? {
                         Outcome::Merged(position) => {
                             merged(position);
@@ -293,9 +301,10 @@ impl<'a> Link<'a> {
             None => Request::Step(Step::Merge(parcel.page)),
         };
         Box::pin(async move {
+            let began = self.network.now();
             match self.network.ask(self.to, request, PATIENCE).await {
                 Err(Error::Refused(Refusal::Unsupported(_))) if read_at.is_some() => Event::OlderLeader,
-                answer => Event::Answered(answer.and_then(outcome), page),
+                answer => Event::Answered(answer.and_then(outcome), page, self.network.now() - began),
             }
         })
     }

@@ -15,6 +15,9 @@ use super::*;
 const PAGES: Position = 100;
 const REGION: Occupant = Occupant { seat: 0, turn: 1 };
 
+/// How long a last parcel waits behind the traffic of others.
+const FOREIGN_QUEUE: Duration = Duration::from_secs(21);
+
 /// Carries 1 Mbit/s. The sender has one value on each page.
 struct Slow {
     value_bytes: usize,
@@ -59,7 +62,7 @@ impl Slow {
         let begins = self.now().max(*self.busy_until.lock().unwrap());
         let arrives = begins + Duration::from_micros(8) * Sent::of(&page).bytes as u32;
         *self.busy_until.lock().unwrap() = arrives;
-        assert!(arrives < self.now() + Duration::from_secs(60), "too much is on its way");
+        assert!(arrives < self.now() + PATIENCE, "too much is on its way");
         self.pause(arrives - self.now()).await;
         Answer::Stepped { outcome: Outcome::Merged(page.through), view: None }
     }
@@ -81,6 +84,7 @@ impl Network for Slow {
                 Request::Time => Ok(Answer::Time(self.time())),
                 Request::Deliver { parcel, read_at } => {
                     assert_eq!(read_at, parcel.now);
+                    self.pause(FOREIGN_QUEUE).await;
                     let answer = self.merge(parcel.page).await;
                     let mut lag_ms = self.lag_ms.lock().unwrap();
                     *lag_ms = lag_ms.max(self.time() - read_at);
