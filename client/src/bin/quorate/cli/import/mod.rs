@@ -15,19 +15,19 @@
 //!   All lines before that line were written or skipped.
 //! - A line whose expiry has passed is skipped. It changes nothing, like a key that an export has left out.
 //! - If the cluster refuses a batch because of one line, that line is the one that is named.
-//! - At most [`FLIGHTS_MAX`] batches are in flight. While they contain [`FLIGHT_BYTES`] or more, no further
-//!   batch is sent.
+//! - At most [`FLIGHTS_MAX`] batches are in flight, and [`Pace`] limits their bytes.
 //! - A signal drops the future that the import is waiting for. No function here may lose track of a batch if
 //!   that happens at one of its `await` points.
 
 mod lacks;
+mod pace;
 pub(super) mod redis;
 mod source;
 
 use std::collections::{HashSet, VecDeque};
 use std::future::pending;
 use std::io::{self, Read, Write};
-use std::time::SystemTime;
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::future;
 use quorate_client::{Client, Error, Refusal, WriteCall, internal};
@@ -35,6 +35,7 @@ use quorate_command_line::database::Database;
 use quorate_protocol::request;
 use smol::Task;
 
+use self::pace::{Load, Pace};
 use super::arguments::Format;
 use super::doubts::{Cells, Doubts};
 use super::exit::{Exit, Failure, advises_to_read, exit_of, printed, say};
@@ -45,18 +46,12 @@ use super::signals::StopSignals;
 
 const BATCH_LINES_MAX: usize = 256;
 
-/// The most bytes of keys and values in a batch. Only a batch with a single line may have more.
-const BATCH_BYTES_MAX: usize = 128 << 10;
+/// The most batches in flight at the same time. With short lines, a long link needs this many.
+const FLIGHTS_MAX: usize = 256;
 
-/// The most batches in flight at the same time.
-const FLIGHTS_MAX: usize = 64;
-
-/// The most writes in flight, as all must end within the time limit. Each line is a write while the client does not
+/// The most writes in flight, as each costs far more than its bytes. Each line is a write while the client does not
 /// know its shard, or if that runs an older release.
 const WRITES_MAX: usize = 8 * BATCH_LINES_MAX;
-
-/// While the batches in flight contain this many bytes of keys and values, no further batch is sent.
-const FLIGHT_BYTES: usize = 8 << 20;
 
 /// Writes the lines of the input to the cluster. Stops early if a line cannot be read, a batch cannot be
 /// written, or a signal arrives.
@@ -187,12 +182,12 @@ struct Batch {
 }
 
 /// A batch that was sent, but has no result yet. Its task also returns the batch's lines, so that their keys
-/// can be removed from [`Import::keys`].
+/// can be removed from [`Import::keys`], and the time that it has taken.
 struct Flight {
-    task: Task<(Vec<Pair>, Sent)>,
+    task: Task<(Vec<Pair>, Sent, Duration)>,
     /// The line number of each pair in the input.
     numbers: Vec<u64>,
-    bytes: usize,
+    load: Load,
 }
 
 /// The result of writing a batch.
@@ -211,7 +206,7 @@ struct Import<'a> {
     if_absent: bool,
     batch: Batch,
     flights: VecDeque<Flight>,
-    flight_bytes: usize,
+    pace: Pace,
     /// The number of writes that the last batch has taken.
     writes_per_batch: usize,
     /// The keys of all batches in flight. Two batches in flight never have a key in common.
@@ -240,7 +235,7 @@ impl<'a> Import<'a> {
             existed: 0,
             batch: Batch::default(),
             flights: VecDeque::new(),
-            flight_bytes: 0,
+            pace: Pace::new(),
             writes_per_batch: BATCH_LINES_MAX,
             keys: HashSet::new(),
             taken: 0,
@@ -338,7 +333,8 @@ impl<'a> Import<'a> {
 
     async fn add(&mut self, number: u64, pair: Pair) {
         let bytes = pair.key.len() + pair.value.len();
-        if self.batch.bytes + bytes > BATCH_BYTES_MAX || self.batch.pairs.len() == BATCH_LINES_MAX {
+        if self.batch.bytes + bytes > self.pace.batch_bytes_max() || self.batch.pairs.len() == BATCH_LINES_MAX
+        {
             self.send_batch().await;
         }
         self.batch.numbers.push(number);
@@ -357,14 +353,15 @@ impl<'a> Import<'a> {
         }
         let Batch { numbers, pairs, bytes } = std::mem::take(&mut self.batch);
         self.keys.extend(pairs.iter().map(|pair| pair.key.clone()));
-        self.flight_bytes += bytes;
+        let load = self.pace.begin(bytes);
+        let began = Instant::now();
         let (client, if_absent) = (self.client.clone(), self.if_absent);
         let task = smol::spawn(async move {
             let sent =
                 if if_absent { write_absent(&client, &pairs).await } else { write(&client, &pairs).await };
-            (pairs, sent)
+            (pairs, sent, began.elapsed())
         });
-        self.flights.push_back(Flight { task, numbers, bytes });
+        self.flights.push_back(Flight { task, numbers, load });
     }
 
     fn is_oldest_batch_done(&self) -> bool {
@@ -374,7 +371,7 @@ impl<'a> Import<'a> {
     fn has_room(&self) -> bool {
         self.flights.len() < FLIGHTS_MAX
             && self.flights.len() * self.writes_per_batch < WRITES_MAX
-            && self.flight_bytes < FLIGHT_BYTES
+            && self.pace.has_room(self.batch.bytes)
             && !self.batch.pairs.iter().any(|pair| self.keys.contains(&pair.key))
     }
 
@@ -382,10 +379,10 @@ impl<'a> Import<'a> {
     /// waits forever.
     async fn finish_oldest_batch(&mut self) {
         let Some(oldest) = self.flights.front_mut() else { return pending().await };
-        let (pairs, Sent { done, existed, writes, error }) = (&mut oldest.task).await;
-        let (numbers, bytes) = (std::mem::take(&mut oldest.numbers), oldest.bytes);
+        let (pairs, Sent { done, existed, writes, error }, took) = (&mut oldest.task).await;
+        let numbers = std::mem::take(&mut oldest.numbers);
+        self.pace.finish(oldest.load, took);
         self.flights.pop_front();
-        self.flight_bytes -= bytes;
         for pair in &pairs {
             self.keys.remove(&pair.key);
         }
