@@ -72,6 +72,11 @@ pub async fn own_report(client: &Client) -> Result<Report, Error> {
     router(client).report(HOME, Request::Report, client.deadline).await
 }
 
+/// From now on, the timeouts of this client and its clones count from the last progress of any of their calls.
+pub fn begin_bulk_work(client: &Client) {
+    client.handle.shared.calls.begin_bulk_work();
+}
+
 pub fn router(client: &Client) -> &Router {
     &client.handle.routing.router
 }

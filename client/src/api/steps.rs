@@ -242,6 +242,10 @@ impl Outgoing for WriteTry<'_> {
         }
     }
 
+    fn data_bytes(&self) -> usize {
+        self.steps.as_steps().data_bytes()
+    }
+
     fn waits_for_copies(&self) -> bool {
         self.options.acks != Acks::Quorum || self.options.progress
     }

@@ -40,6 +40,8 @@ pub struct Deadline {
     pub(crate) timeout: Duration,
     /// Whether the server should refuse after half of the time, so that another one can be asked.
     pub(crate) is_brief: bool,
+    /// Whether the call is bulk work, whose timeout counts from the last progress.
+    pub(crate) is_bulk: bool,
 }
 
 impl Deadline {
@@ -47,7 +49,7 @@ impl Deadline {
     pub fn after(left: Duration) -> Self {
         let left = left.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
         let looked_at = Instant::now();
-        Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false }
+        Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false, is_bulk: false }
     }
 
     /// Reads the clock again, and returns how much time is left.
@@ -61,6 +63,11 @@ impl Deadline {
     pub(crate) fn refreshed(mut self) -> Self {
         self.refresh();
         self
+    }
+
+    /// The same deadline, moved to another time.
+    pub(crate) fn until(self, at: Instant) -> Self {
+        Self { at, ..self }.refreshed()
     }
 
     /// Whether no time was left when the clock was last read.
@@ -88,7 +95,7 @@ impl Deadline {
     /// `commit_time`: what a commit has taken before. Its larger margin must not cut the commit short.
     pub(crate) fn server_deadline_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
         let us = |time: Duration| time.as_micros() as u64;
-        let left = us(self.left);
+        let left = us(if self.is_bulk { self.left.min(self.timeout) } else { self.left });
         let usual = left - (left / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left / 4);
         let told = match commit_time {
             Some(commit) => (left - (left / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual),

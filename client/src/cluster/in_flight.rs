@@ -32,6 +32,8 @@ struct CallsState {
     is_closed: bool,
     /// Whether the client has given up waiting for its open calls to end, so that closing it can finish.
     is_over: bool,
+    /// Whether all calls are bulk work.
+    is_bulk: bool,
 }
 
 /// An open call. It no longer counts as open once this value is dropped.
@@ -69,13 +71,19 @@ impl Drop for Restore {
 
 impl InFlight {
     pub(crate) fn new() -> Self {
-        let state = CallsState { open: 0, latest_deadline: Instant::now(), is_closed: false, is_over: false };
+        let state = CallsState {
+            open: 0,
+            latest_deadline: Instant::now(),
+            is_closed: false,
+            is_over: false,
+            is_bulk: false,
+        };
         Self { state: Mutex::new(state), ended: Changes::default() }
     }
 
     /// Counts a call and starts its deadline. Fails if the client is closed, unless an operation makes the call.
     pub(crate) fn enter(&self, deadline: Duration) -> Result<OpenCall<'_>, Error> {
-        let deadline = Deadline::after(deadline);
+        let mut deadline = Deadline::after(deadline);
         let mut state = lock(&self.state);
         if state.is_closed && (state.is_over || !ptr::eq(OPERATING.get(), self)) {
             return Err(Error::Closed);
@@ -84,6 +92,7 @@ impl InFlight {
             state.latest_deadline = deadline.at;
         }
         state.open += 1;
+        deadline.is_bulk = state.is_bulk;
         Ok(OpenCall { calls: self, deadline })
     }
 
@@ -103,6 +112,10 @@ impl InFlight {
             operation.as_mut().poll(cx)
         })
         .await
+    }
+
+    pub(crate) fn begin_bulk_work(&self) {
+        lock(&self.state).is_bulk = true;
     }
 
     pub(crate) fn is_closed(&self) -> bool {

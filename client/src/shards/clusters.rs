@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use quorate_protocol::extension::Operation;
-use quorate_protocol::shard::{Answer, Location, Request, ShardId};
+use quorate_protocol::shard::{Answer, Location, Request, ShardId, Step};
 
 use super::{Boxed, Network};
 use crate::cluster::call::{Call, Policy, Target};
@@ -86,7 +86,9 @@ impl Network for Clusters {
     ) -> Boxed<'a, Result<Answer, Error>> {
         Box::pin(async move {
             let shared = self.at(to);
-            let mut call = Call::new(&shared, Deadline::after(within), Policy::Harmless(Target::Leader));
+            let mut deadline = Deadline::after(within);
+            deadline.is_bulk = matches!(request, Request::Read { .. } | Request::Step(Step::Load(_)));
+            let mut call = Call::new(&shared, deadline, Policy::Harmless(Target::Leader));
             match call.run(&Operation::Shard(request)).await? {
                 Reply::Shard(answer) => Ok(*answer),
                 _ => Err(Error::BadAnswer),

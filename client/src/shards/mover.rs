@@ -79,7 +79,7 @@ pub struct MoveProgress {
 pub struct Mover<'a> {
     /// The router, which must have a map.
     pub router: &'a Router,
-    /// How long a shard may take for one answer, also during a failover.
+    /// How long a shard may take for one answer, also during a failover. A page may take longer while it progresses.
     pub patience: Duration,
     /// Makes a secret that no client can guess.
     pub secret: &'a (dyn Fn() -> Secret + Sync),

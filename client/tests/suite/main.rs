@@ -4,6 +4,7 @@
 
 #[path = "../../../server/tests/suite/alone.rs"]
 mod alone;
+mod bulk;
 mod calls;
 mod closing;
 mod command_line;

@@ -1,9 +1,10 @@
-//! A network between one client and a cluster, which a test can pause and cut.
+//! A network between one client and a cluster, which a test can slow down, pause and cut.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use quorate_protocol::handshake::{NodeAddress, Reply};
 use quorate_protocol::response::{Outcome, Refusal, Response};
@@ -18,6 +19,8 @@ pub(crate) enum Network {
     Paused,
     /// Requests arrive, but answers wait.
     AnswersPaused,
+    /// Each connection carries this many bytes a second in each direction.
+    Thin(u32),
     /// A connection ends as soon as it carries something.
     Cut,
 }
@@ -106,8 +109,12 @@ impl Shared {
                 (_, true) => bytes = self.readdressed(&bytes[frame::HEADER_BYTES..]).unwrap_or(bytes),
                 (_, false) => state.requests.push(bytes.clone()),
             }
+            let network = state.network;
             drop(state);
-            to.write_all(&bytes)?;
+            match network {
+                Network::Thin(bytes_per_second) => trickle(&bytes, bytes_per_second, to)?,
+                _ => to.write_all(&bytes)?,
+            }
         }
     }
 
@@ -128,4 +135,11 @@ impl Shared {
         }
         Some(bytes)
     }
+}
+
+fn trickle(bytes: &[u8], bytes_per_second: u32, mut to: &TcpStream) -> io::Result<()> {
+    bytes.chunks(8 << 10).try_for_each(|piece| {
+        thread::sleep(Duration::from_secs(piece.len() as u64) / bytes_per_second);
+        to.write_all(piece)
+    })
 }

@@ -34,6 +34,9 @@ impl<'a> FirstTry<'a> {
         waker: &Waker,
     ) -> Result<Self, Box<Call<'a>>> {
         debug_assert_eq!(policy.target(), Target::Leader);
+        if deadline.is_bulk {
+            return Err(Box::new(Call::new(shared, deadline, policy)));
+        }
         let (link, operation, mut trace) =
             (shared.leader_link(), operation(policy.stamp()), CallTrace::default());
         trace.trying(&operation, &link.address);

@@ -7,6 +7,7 @@
 //! [`retry`](crate::cluster::retry) decides whether to try again, and [`route`](crate::cluster::route) chooses the server.
 //! Neither has a clock or a connection: this module has both.
 
+mod bulk;
 mod failure;
 mod first;
 mod opening;
@@ -24,7 +25,7 @@ use futures_lite::future;
 use quorate_protocol::request::{SessionSequence, Token};
 
 use crate::cluster::backoff::Pauses;
-use crate::cluster::deadline::Deadline;
+use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::{Link, Outgoing, PendingAnswer};
 use crate::cluster::retry::{Attempts, RetryPolicy, TryFailure};
 use crate::cluster::session::{Opening, SessionSlot};
@@ -33,6 +34,7 @@ use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 
+use bulk::Bulk;
 pub(crate) use first::FirstTry;
 pub(crate) use progress::ProgressCall;
 pub(crate) use watch::Detail;
@@ -126,6 +128,8 @@ pub(crate) struct Call<'a> {
     opening: Option<&'a Opening>,
     /// How a [`FirstTry`] has ended, until the call has handled that.
     first: Option<Box<(Pending, Answer)>>,
+    /// Only for a call of bulk work, from its first try on.
+    bulk: Option<Box<Bulk>>,
     trace: CallTrace,
 }
 
@@ -148,6 +152,7 @@ impl<'a> Call<'a> {
             not_ready: None,
             opening: None,
             first: None,
+            bulk: None,
             trace: CallTrace::default(),
         }
     }
@@ -199,6 +204,11 @@ impl<'a> Call<'a> {
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,
             };
+            if let (Some(bulk), Ok(answer)) = (&mut self.bulk, &answer) {
+                bulk.note_answer(&link, answer);
+                // The timeout only bounds the wait for the next try. `bulk` decides whether there is one.
+                self.deadline = self.deadline.until(Instant::now() + self.deadline.timeout);
+            }
             match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {
                     match (began, &reply) {
@@ -234,19 +244,34 @@ impl<'a> Call<'a> {
                     self.attempts.failed(TryFailure::Late);
                     self.trace.failed(&TryFailure::Late);
                 }
+                let Some(deadline) = self.deadline_of_try(operation) else { return Ok(Answer::LateUnsent) };
                 self.trace.trying(operation, &link.address);
-                match Link::send(link.clone(), operation, self.deadline).await? {
+                match Link::send(link.clone(), operation, deadline).await? {
                     Ok(pending) => pending,
                     Err(answer) => return Ok(answer),
                 }
             }
         };
         link.clone_from(&pending.link);
-        let answer = future::or(poll_fn(|cx| self.poll_owed(link, cx)), &mut pending).await;
+        let stalled = self.bulk.as_ref().map(|bulk| Box::pin(bulk.stalled(self.shared)));
+        let answer = future::or(poll_fn(|cx| self.poll_owed(link, cx)), &mut pending);
+        let answer = match stalled {
+            None => answer.await,
+            Some(stalled) => within(stalled, answer).await.unwrap_or_else(|| bulk::expire(&pending)),
+        };
         if matches!(answer, Answer::Silent) {
             self.look_elsewhere(pending);
         }
         Ok(answer)
+    }
+
+    /// Returns the deadline of a try that begins now, or none if bulk work has to give up.
+    fn deadline_of_try(&mut self, operation: &impl Outgoing) -> Option<Deadline> {
+        if !self.deadline.is_bulk {
+            return Some(self.deadline);
+        }
+        let bulk = self.bulk.get_or_insert_with(|| Bulk::new(self.deadline.timeout, operation.data_bytes()));
+        bulk.begin_try(self.shared, self.deadline)
     }
 
     /// Waits for a result from a server that was silent. Its other answers no longer matter.

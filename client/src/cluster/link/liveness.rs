@@ -32,7 +32,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const PING_QUEUEING_MIN: Duration = Duration::from_millis(50);
 
 /// The time for a byte on the slowest supported connection: 1 Mbit/s, packet headers included.
-const BYTE_TIME: Duration = Duration::from_nanos(8700);
+pub(crate) const BYTE_TIME: Duration = Duration::from_nanos(8700);
 
 /// A silent server gets more time for the bytes that are on their way to it, but only for those of the largest request.
 /// It can answer each request when that has arrived.

@@ -38,7 +38,7 @@ use crate::model::settings::Settings;
 pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::{ConnectError, Connector, ask_for_welcome};
 use lanes::Lanes;
-pub(crate) use liveness::PING_WAIT;
+pub(crate) use liveness::{BYTE_TIME, PING_WAIT};
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
 pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;

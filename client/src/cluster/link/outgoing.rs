@@ -1,7 +1,7 @@
 //! [`Outgoing`]: makes a request of an operation, once the link has given it an id and a deadline.
 
 use quorate_protocol::request::Operation;
-use quorate_protocol::{extension, frame, region};
+use quorate_protocol::{extension, frame, region, shard};
 
 /// The class of a request, which decides what the request waits for when the link is congested.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,12 @@ pub(crate) trait Outgoing {
     fn name(&self) -> &'static str;
 
     fn traffic(&self) -> Traffic;
+
+    /// The size of the keys and values for whose upload bulk work allows time. A region reports the upload of a parcel
+    /// as progress, so that needs none.
+    fn data_bytes(&self) -> usize {
+        0
+    }
 
     /// Whether this is a write that the server answers only when a given number of replicas hold it.
     fn waits_for_copies(&self) -> bool {
@@ -62,6 +68,13 @@ impl Outgoing for Operation<'_> {
 impl Outgoing for extension::Operation<'_> {
     fn encode(&self, id: u64, deadline_ms: u32, out: &mut Vec<u8>) {
         encode_extension(self.clone(), id, deadline_ms, out);
+    }
+
+    fn data_bytes(&self) -> usize {
+        match self {
+            Self::Shard(shard::Request::Step(shard::Step::Load(page))) => page.bytes.len(),
+            _ => 0,
+        }
     }
 
     fn traffic(&self) -> Traffic {

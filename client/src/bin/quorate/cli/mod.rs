@@ -154,6 +154,13 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
 
 async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) -> Result<(), Failure> {
     let (format, database) = (arguments.format, arguments.database.unwrap_or_default());
+    if let Command::Import { .. }
+    | Command::Export { .. }
+    | Command::Scan { .. }
+    | Command::Delete { prefix: Some(_), .. } = arguments.command
+    {
+        internal::begin_bulk_work(client);
+    }
     match &arguments.command {
         Command::Set { key, value, ttl, keep_ttl, conditions, acknowledged, progress } => {
             let set = || client.set(key.as_bytes(), value.as_bytes());

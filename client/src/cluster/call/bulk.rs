@@ -1,0 +1,78 @@
+//! [`Bulk`]: when a call of bulk work gives up, such as a batch of an import, or a page of a move.
+//!
+//! Such a call may wait behind others, or need long on a thin link. So its timeout counts from the last *progress*: a
+//! result of any bulk call at this cluster, or a part of a long message that arrives. It stays one call all the time,
+//! so a write keeps its number in the session.
+
+use std::time::{Duration, Instant};
+
+use async_io::Timer;
+use quorate_protocol::response::Refusal;
+
+use super::Pending;
+use crate::cluster::deadline::Deadline;
+use crate::cluster::link::{BYTE_TIME, Link};
+use crate::cluster::shared::Shared;
+use crate::model::reply::Answer;
+
+/// The longest time of a call while others progress. It is enough for all pages of a replicator at 16 kbit/s.
+const CALL_TIME_MAX: Duration = Duration::from_secs(3600);
+
+/// A leader that answers with back pressure gets this many timeouts. By default, that outlasts a surge of 20 s.
+const BACK_PRESSURE_TIMEOUTS: u32 = 10;
+
+#[derive(Clone, Copy)]
+pub(super) struct Bulk {
+    began: Instant,
+    /// When the leader has last answered with back pressure, or else when the call began.
+    pushed_back: Instant,
+    /// When the latest try began.
+    tried: Instant,
+    /// The caller's timeout, plus the request's time on the slowest link. A client cannot see a request arrive.
+    patience: Duration,
+}
+
+impl Bulk {
+    #[cold]
+    pub(super) fn new(timeout: Duration, request_bytes: usize) -> Box<Self> {
+        let now = Instant::now();
+        let patience = timeout + BYTE_TIME * request_bytes as u32;
+        Box::new(Self { began: now, pushed_back: now, tried: now, patience })
+    }
+
+    /// Returns the deadline of another try, or none if the call has to give up.
+    pub(super) fn begin_try(&mut self, shared: &Shared, deadline: Deadline) -> Option<Deadline> {
+        self.tried = Instant::now();
+        let goes_on = time_without_progress(shared, self.pushed_back) < self.patience
+            && time_without_progress(shared, self.began) < self.patience * BACK_PRESSURE_TIMEOUTS;
+        let mut deadline = deadline.until(self.began + CALL_TIME_MAX.max(self.patience));
+        deadline.timeout = self.patience;
+        goes_on.then_some(deadline)
+    }
+
+    /// Ends once the latest try has waited for too long without progress. A live server answers before that.
+    pub(super) async fn stalled(self, shared: &Shared) {
+        while let Some(left) = self.patience.checked_sub(time_without_progress(shared, self.tried)) {
+            Timer::after(left).await;
+        }
+    }
+
+    pub(super) fn note_answer(&mut self, link: &Link, answer: &Answer) {
+        match answer {
+            Answer::Reply(_) => link.note_progress(),
+            Answer::Refused(Refusal::Overloaded(_)) | Answer::Uncommitted(_) => {
+                self.pushed_back = Instant::now();
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Ends a try that has stalled, as if its deadline had passed.
+pub(super) fn expire(pending: &Pending) -> Answer {
+    if pending.withdraw() { Answer::LateUnsent } else { Answer::LateSent { silent: true } }
+}
+
+fn time_without_progress(shared: &Shared, since: Instant) -> Duration {
+    shared.links().iter().map(|link| link.progressed()).fold(since, Instant::max).elapsed()
+}
