@@ -7,7 +7,7 @@
 //! 2. The path takes what it finishes within the target at its recent rate. By Little's law, a steady load then never
 //!    waits while its delay is below the target. A path without a queue also takes a burst.
 //! 3. Nothing enters behind late work, which bounds the harm of a sudden slowdown.
-//! 4. Waiting work is refused once it would miss its timeout. Further work then waits less long, as in CoDel.
+//! 4. Waiting work is refused once it would miss its timeout. The rest of a flood then waits less long, as in CoDel.
 
 mod log;
 
@@ -179,13 +179,15 @@ impl Window {
         self.allowance.floor.max(limit as usize)
     }
 
-    /// Decides whether to refuse waiting work that has only this time `left`.
-    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration) -> bool {
+    /// Decides whether to refuse waiting work that has only this time `left`. Only a flood is refused early.
+    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration, is_flood: bool) -> bool {
         let delay_max = LATE_TARGETS * self.target(timeout);
         let (until, refused_timeout) = self.refusing;
         let needed = match self.flights.front() {
             // The refusal of impatient work says nothing about work with twice its timeout.
-            _ if now < until && timeout / 2 < refused_timeout => delay_max.midpoint(timeout.as_secs_f64()),
+            _ if is_flood && now < until && timeout / 2 < refused_timeout => {
+                delay_max.midpoint(timeout.as_secs_f64())
+            }
             // Other work may be old because of a stall, which need not recur.
             Some(oldest) if oldest.was_path_full => {
                 let share = self.load.min(oldest.load) as f64 / oldest.load as f64;
@@ -238,12 +240,14 @@ impl Window {
         let targets = (age - self.round_trip) / (self.target(oldest.work.timeout) - self.round_trip);
         let size = self.remove(count);
 
-        // No queue explains the time in which the path has finished only one piece, or hardly anything.
-        let is_small = size <= self.allowance.floor.max(load / SMALL_PARTS);
-        let is_piece = is_small || count == 1 && oldest.work.is_single;
+        // No queue explains the time for a lone piece, or for a small part that had little before it.
+        let is_small = size <= self.allowance.floor.max(load / SMALL_PARTS)
+            && newest.load <= self.allowance.floor.max(load / 2);
+        let is_piece = is_small || newest.load == newest.work.size && newest.work.is_single;
         let pause = if is_piece { since(self.progressed) } else { 0.0 };
         self.latency = self.latency.max(pause).min(since(newest.entered));
         self.distance = self.distance.max(if is_small { pause } else { 0.0 }).min(self.latency);
+        self.round_trip = self.round_trip.min(self.latency);
         let target = self.target(oldest.work.timeout);
         if age > LATE_TARGETS * target {
             self.probe_due = 0.0;

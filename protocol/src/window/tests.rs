@@ -132,7 +132,7 @@ fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
             while let Some(&began) = sender.waiting.front() {
                 calls.longest_wait_ms = calls.longest_wait_ms.max(now - began);
                 let left = TIMEOUT.saturating_sub(ms(now - began));
-                if began < now && sender.log.window.refuses(ms(now), left, TIMEOUT) {
+                if began < now && sender.log.window.refuses(ms(now), left, TIMEOUT, true) {
                     calls.ends.push((began, End::Refused));
                 } else if sender.try_send(ms(now), size, began < now) {
                     arrived.push_back((number, began));

@@ -217,7 +217,7 @@ impl ConnectionState {
         let is_wanted = self.slots.is_held(id);
         let is_hopeless = is_wanted
             && may_refuse
-            && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout);
+            && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout, true);
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
             if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);

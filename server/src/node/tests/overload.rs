@@ -80,15 +80,29 @@ fn waiting_writes_keep_their_order_and_connections_take_turns() {
 }
 
 #[test]
-fn small_writes_pass_large_ones_until_they_have_had_as_many_bytes() {
+fn small_writes_pass_large_ones_of_any_number_of_connections() {
     for flooders in [1, 10] {
         let mut world = World::formed(3, 2);
         world.congest(1, set("a", &large()));
         (0..20).for_each(|id| world.request(1, 100 + id % flooders, id, set("a", &large())));
-        (0..20).for_each(|id| world.request(1, 8, id, set("b", &"v".repeat(1000))));
+        (0..20).for_each(|id| world.request(1, 8, id, set("b", "1")));
         let clients: Vec<_> = world.drain(1)[1..].iter().map(|answer| answer.client).collect();
-        assert_eq!((clients.len(), clients.iter().position(|client| *client != 8)), (40, Some(7)));
+        assert_eq!((clients.len(), clients.iter().position(|client| *client != 8)), (40, Some(20)));
     }
+}
+
+#[test]
+fn the_refusal_of_a_flood_shortens_only_its_own_waits() {
+    let mut world = World::formed(3, 2);
+    world.congest(1, set("a", &large()));
+    let timeout_ms = 20 * HEARTBEAT.as_millis() as u32;
+    world.request_within(1, FLOODER, timeout_ms, set("a", "1"));
+    world.stall(6);
+    [FLOODER, 8].into_iter().for_each(|client| world.request_within(1, client, timeout_ms, set("b", "1")));
+    world.stall(16);
+    let refused: Vec<_> = world.answers(1).iter().map(|answer| answer.client).collect();
+    assert_eq!(refused, [FLOODER; 2]);
+    world.drain(1).iter().find(|answer| answer.client == 8).unwrap().receipt();
 }
 
 #[test]

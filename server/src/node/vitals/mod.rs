@@ -268,7 +268,9 @@ impl Monitor {
     /// How long a sync takes on the disks for which a commit waits.
     pub(super) fn commit_sync(&self, replica: &mut Replica) -> Time {
         let followers = usize::from(replica.quorums().quorum()) - 1;
-        let mut syncs = Vec::from_iter(replica.survey().reports.values().map(|vitals| vitals.sync));
+        let voters = replica.voting_nodes().without(replica.survey().silent);
+        let reports = replica.survey().reports.iter().filter(|(node, _)| voters.contains(**node));
+        let mut syncs = Vec::from_iter(reports.map(|(_, vitals)| vitals.sync));
         syncs.sort_unstable();
         syncs.into_iter().take(followers).fold(self.sync, Time::max)
     }

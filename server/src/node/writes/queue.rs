@@ -120,9 +120,9 @@ impl WriteQueue {
     fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
         let bytes_max = context.base.settings.uncommitted_bytes_max;
         let share = bytes_max / (self.waiting.connections() + 1);
-        let is_flood =
+        let has_much =
             self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes() > share / 2;
-        let reserve = if is_flood { bytes_max / 8 } else { 0 };
+        let reserve = if has_much { bytes_max / 8 } else { 0 };
         let has_memory = self.memory_bytes + context.replica.pending_bytes() + reserve < bytes_max;
         if has_memory {
             self.memory_bytes += write.memory_bytes();
@@ -142,9 +142,10 @@ impl WriteQueue {
         // A large write needs only half of the window, as small ones that pass it may never leave more.
         let bytes = first.bytes.len().min(limit / 2);
         let is_batch_full = context.replica.batch_bytes() > limit / BATCHES_PER_WINDOW;
+        let is_flood = self.waiting.is_flood(context.now, requester.client);
         let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
-        } else if would_miss_deadline(&mut self.log.window, context.now, &requester) {
+        } else if would_miss_deadline(&mut self.log.window, context.now, &requester, is_flood) {
             Verdict::TooLate
         } else if !is_batch_full && self.try_admit(context, bytes, limit) {
             self.has_waited = true;
@@ -164,8 +165,9 @@ impl WriteQueue {
 
     /// Takes the writes that can no longer commit in time, wherever they are in the queue.
     pub(crate) fn take_too_late_writes(&mut self, now: Time) -> Vec<HeldWrite> {
-        let hopeless =
-            self.waiting.take_all(|write| would_miss_deadline(&mut self.log.window, now, &write.requester));
+        let hopeless = self.waiting.take_all(now, |write, is_flood| {
+            would_miss_deadline(&mut self.log.window, now, &write.requester, is_flood)
+        });
         hopeless.iter().for_each(|write| self.release_memory(write));
         hopeless
     }
@@ -247,8 +249,10 @@ impl WriteQueue {
     pub(crate) fn refuse(&mut self, context: &Context<'_>, requester: &Requester) -> Refusal {
         // Under any load, a write may wait for the commit before its own.
         let usual = (2 * self.log.window.latency()).min(time_limit(context.base.settings.election_timeout));
-        self.delays.has_refused |=
-            requester.deadline != Some(CANCELLED_DEADLINE) && requester.timeout() > usual;
+        if requester.deadline != Some(CANCELLED_DEADLINE) {
+            self.delays.has_refused |= requester.timeout() > usual;
+            self.waiting.note_refusal(context.now, requester.client);
+        }
         let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
         Refusal::Overloaded(why.into())
     }
@@ -280,9 +284,9 @@ impl WriteQueue {
     }
 }
 
-fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester) -> bool {
+fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester, is_flood: bool) -> bool {
     requester.deadline.is_some_and(|at| {
-        at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout())
+        at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout(), is_flood)
     })
 }
 

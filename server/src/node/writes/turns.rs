@@ -2,27 +2,44 @@
 //!
 //! Each connection has an account of the bytes that it has been served. The write that leaves its account lowest goes
 //! first, so a connection that uses less than an equal share passes the others. An idle connection saves up nothing:
-//! its account is raised to the lowest one that waits. The writes of one connection keep their order.
+//! its account is raised to the *virtual time*, which follows the lowest account that waits.
+//!
+//! The writes of one connection keep their order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::HeldWrite;
 use crate::node::effects::ClientId;
+use crate::replica::Time;
 
 /// About what an entry takes in the log beside its write.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
+/// The turn of an idle connection comes after one of so many parts of its write's cost. Otherwise a rare large write
+/// would wait until each flood has had as many bytes. Its connection still pays for all of it.
+const IDLE_PARTS: u64 = 4;
+
+/// A connection counts as a flood for this long after one of its writes has waited in vain.
+const FLOOD_MEMORY: Time = Time::from_secs(5);
+
 #[derive(Debug, Default)]
 struct Account {
     served: u64,
+    was_idle: bool,
+    floods_until: Time,
     writes: VecDeque<HeldWrite>,
     memory_bytes: usize,
 }
 
 impl Account {
-    fn served_with_next(&self) -> Option<u64> {
-        Some(self.served + self.writes.front()?.bytes.len() as u64 + ENTRY_OVERHEAD_BYTES)
+    /// The virtual time at which the first write is due.
+    fn turn(&self) -> Option<u64> {
+        Some(self.served + cost(self.writes.front()?) / if self.was_idle { IDLE_PARTS } else { 1 })
     }
+}
+
+fn cost(write: &HeldWrite) -> u64 {
+    write.bytes.len() as u64 + ENTRY_OVERHEAD_BYTES
 }
 
 /// The waiting writes of all connections.
@@ -30,20 +47,21 @@ impl Account {
 pub(super) struct Turns {
     /// The connections that have waited since no write was waiting.
     accounts: BTreeMap<ClientId, Account>,
-    /// The connections with waiting writes, by their accounts before and after their next write.
-    before: BTreeSet<(u64, ClientId)>,
-    after: BTreeSet<(u64, ClientId)>,
+    /// The connections with waiting writes, by their accounts and by their turns.
+    by_served: BTreeSet<(u64, ClientId)>,
+    by_turn: BTreeSet<(u64, ClientId)>,
+    virtual_time: u64,
 }
 
 impl Turns {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
-        self.after.is_empty()
+        self.by_turn.is_empty()
     }
 
     /// How many connections have waiting writes.
     pub(super) fn connections(&self) -> usize {
-        self.after.len()
+        self.by_turn.len()
     }
 
     pub(super) fn memory_bytes_of(&self, client: ClientId) -> usize {
@@ -52,17 +70,30 @@ impl Turns {
 
     /// The first write of each connection, in the order of their turns.
     pub(super) fn firsts(&self) -> impl Iterator<Item = &HeldWrite> {
-        self.after.iter().map(|(_, client)| &self.accounts[client].writes[0])
+        self.by_turn.iter().map(|(_, client)| &self.accounts[client].writes[0])
     }
 
     pub(super) fn find(&mut self, client: ClientId, request: u64) -> Option<&mut HeldWrite> {
         self.accounts.get_mut(&client)?.writes.iter_mut().find(|write| write.requester.request == request)
     }
 
+    pub(super) fn is_flood(&self, now: Time, client: ClientId) -> bool {
+        self.accounts.get(&client).is_some_and(|account| now < account.floods_until)
+    }
+
+    pub(super) fn note_refusal(&mut self, now: Time, client: ClientId) {
+        self.accounts.entry(client).and_modify(|account| account.floods_until = now + FLOOD_MEMORY);
+    }
+
     pub(super) fn push(&mut self, write: HeldWrite) {
-        let lowest = self.before.first().map_or(0, |(served, _)| *served);
+        let lowest = self.by_served.first().map_or(0, |(served, _)| *served);
+        let virtual_time = self.virtual_time.max(lowest);
+        self.virtual_time = virtual_time;
         self.change(write.requester.client, |account| {
-            account.served = account.served.max(lowest);
+            if account.writes.is_empty() && account.served <= virtual_time {
+                account.served = virtual_time;
+                account.was_idle = true;
+            }
             account.memory_bytes += write.memory_bytes();
             account.writes.push_back(write);
         });
@@ -70,22 +101,30 @@ impl Turns {
 
     /// Takes the write whose turn it is. Its connection pays only if it `is_served`.
     pub(super) fn pop(&mut self, is_served: bool) -> Option<HeldWrite> {
-        let &(served, client) = self.after.first()?;
+        let &(_, client) = self.by_turn.first()?;
         self.change(client, |account| {
+            let write = account.writes.pop_front()?;
+            account.memory_bytes -= write.memory_bytes();
             if is_served {
-                account.served = served;
+                account.served += cost(&write);
+                account.was_idle = false;
             }
-            account.writes.pop_front().inspect(|write| account.memory_bytes -= write.memory_bytes())
+            Some(write)
         })
     }
 
-    /// Takes the wanted writes, wherever they wait.
-    pub(super) fn take_all(&mut self, mut is_wanted: impl FnMut(&HeldWrite) -> bool) -> Vec<HeldWrite> {
+    /// Takes the wanted writes, wherever they wait. `is_wanted` is also told whether a write belongs to a flood.
+    pub(super) fn take_all(
+        &mut self,
+        now: Time,
+        mut is_wanted: impl FnMut(&HeldWrite, bool) -> bool,
+    ) -> Vec<HeldWrite> {
         let mut taken = Vec::new();
-        for (_, client) in self.after.clone() {
+        for (_, client) in self.by_turn.clone() {
+            let is_flood = self.is_flood(now, client);
             self.change(client, |account| {
                 for write in std::mem::take(&mut account.writes) {
-                    if is_wanted(&write) {
+                    if is_wanted(&write, is_flood) {
                         account.memory_bytes -= write.memory_bytes();
                         taken.push(write);
                     } else {
@@ -100,26 +139,76 @@ impl Turns {
     /// Closes the account of a connection, and returns its writes.
     pub(super) fn remove(&mut self, client: ClientId) -> VecDeque<HeldWrite> {
         let writes = self.change(client, |account| std::mem::take(&mut account.writes));
-        self.accounts.remove(&client);
+        // Its lead is shared out, or ever new connections could stop the virtual time and pass all lasting ones.
+        if let Some(account) = self.accounts.remove(&client) {
+            self.virtual_time += account.served.saturating_sub(self.virtual_time) / self.connections() as u64;
+        }
         writes
     }
 
     /// Changes an account, and keeps both orders up to date.
     fn change<T>(&mut self, client: ClientId, change: impl FnOnce(&mut Account) -> T) -> T {
         let account = self.accounts.entry(client).or_default();
-        if let Some(after) = account.served_with_next() {
-            self.before.remove(&(account.served, client));
-            self.after.remove(&(after, client));
+        if let Some(turn) = account.turn() {
+            self.by_served.remove(&(account.served, client));
+            self.by_turn.remove(&(turn, client));
         }
         let result = change(account);
-        if let Some(after) = account.served_with_next() {
-            self.before.insert((account.served, client));
-            self.after.insert((after, client));
-        } else if self.after.is_empty() {
+        if let Some(turn) = account.turn() {
+            self.by_served.insert((account.served, client));
+            self.by_turn.insert((turn, client));
+        } else if self.by_turn.is_empty() {
             self.accounts.clear();
         } else {
             account.writes.shrink_to_fit();
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::{Mutation, Operation, Request, Write, WriteOptions};
+
+    use super::*;
+    use crate::node::requester::Requester;
+
+    const APPLICATION: ClientId = 1_000_000;
+
+    fn write(client: ClientId, bytes: usize) -> HeldWrite {
+        let value = &vec![0; bytes];
+        let write = Write::One(Mutation::Set { key: b"k", value });
+        let operation = Operation::Write { options: WriteOptions::default(), write };
+        let request = Request { id: 1, deadline_ms: 0, operation }.into();
+        HeldWrite::of_operation(Requester::new(Time::ZERO, client, &request), &request.operation)
+    }
+
+    fn serve(turns: &mut Turns) -> ClientId {
+        turns.pop(true).unwrap().requester.client
+    }
+
+    #[test]
+    fn a_rare_large_write_gets_its_turn_early_and_the_next_one_pays_for_that() {
+        let mut turns = Turns::default();
+        (0..300).for_each(|_| turns.push(write(1, 1000)));
+        (0..2).for_each(|_| turns.push(write(APPLICATION, 100_000)));
+        let places: Vec<_> = (0..302).filter(|_| serve(&mut turns) == APPLICATION).collect();
+        assert!(matches!(places[..], [20..30, 190..200]), "{places:?}");
+    }
+
+    #[test]
+    fn ever_new_connections_do_not_pass_a_lasting_one_that_uses_little() {
+        let mut turns = Turns::default();
+        (0..2).for_each(|client| turns.push(write(client, 10_000)));
+        for new in 2..1000 {
+            turns.push(write(new, 10_000));
+            turns.push(write(APPLICATION, 100));
+            for client in [serve(&mut turns), serve(&mut turns)] {
+                if client != APPLICATION {
+                    turns.remove(client);
+                }
+            }
+        }
+        assert!(turns.accounts[&APPLICATION].writes.len() <= 3);
     }
 }
