@@ -24,7 +24,7 @@ const TIMEOUT_DISTANCES_MIN: u32 = 8;
 pub struct LogWindow {
     /// The batches that are not applied, each by its last entry.
     pub window: Window,
-    /// The shortest timeouts of this period and of the last one.
+    /// The shortest timeouts of this period and of the last one. A period lasts until it has one.
     timeouts: [Duration; 2],
     period_ends: Duration,
     /// The batch that measures the latency, and when it has entered.
@@ -58,7 +58,7 @@ impl LogWindow {
             queue = queue.min((QUEUE_DISTANCES_MAX * window.distance()).max(window.latency()));
         }
         window.queue_delay_max = queue.max(QUEUE_DELAY).as_secs_f64().min(super::QUEUE_DELAY_MAX);
-        if now >= self.period_ends {
+        if now >= self.period_ends && self.timeouts[0] < Duration::MAX {
             self.timeouts = [Duration::MAX, self.timeouts[0]];
             self.period_ends = now + MEMORY;
         }

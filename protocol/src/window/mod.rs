@@ -181,17 +181,17 @@ impl Window {
 
     /// Decides whether to refuse waiting work that has only this time `left`. Only a flood is refused early.
     pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration, is_flood: bool) -> bool {
-        let delay_max = LATE_TARGETS * self.target(timeout);
+        let target = self.target(timeout);
         let (until, refused_timeout) = self.refusing;
         let needed = match self.flights.front() {
             // The refusal of impatient work says nothing about work with twice its timeout.
             _ if is_flood && now < until && timeout / 2 < refused_timeout => {
-                delay_max.midpoint(timeout.as_secs_f64())
+                target.midpoint(timeout.as_secs_f64())
             }
             // Other work may be old because of a stall, which need not recur.
             Some(oldest) if oldest.was_path_full => {
                 let share = self.load.min(oldest.load) as f64 / oldest.load as f64;
-                share * self.age(now).as_secs_f64().min(delay_max)
+                share * self.age(now).as_secs_f64().min(LATE_TARGETS * target)
             }
             _ => 0.0,
         };
@@ -240,9 +240,8 @@ impl Window {
         let targets = (age - self.round_trip) / (self.target(oldest.work.timeout) - self.round_trip);
         let size = self.remove(count);
 
-        // No queue explains the time for a lone piece, or for a small part that had little before it.
-        let is_small = size <= self.allowance.floor.max(load / SMALL_PARTS)
-            && newest.load <= self.allowance.floor.max(load / 2);
+        // No queue explains the time for a lone piece, or for work that had hardly any before it.
+        let is_small = newest.load <= self.allowance.floor.max(load / SMALL_PARTS);
         let is_piece = is_small || newest.load == newest.work.size && newest.work.is_single;
         let pause = if is_piece { since(self.progressed) } else { 0.0 };
         self.latency = self.latency.max(pause).min(since(newest.entered));
@@ -255,8 +254,9 @@ impl Window {
             self.postpone_probe(now, oldest.work.timeout);
         }
 
+        // The rate is an average over about one target. Work that has missed its target corrects it at once.
         let bytes = (std::mem::take(&mut self.uncounted_bytes) + size) as f64;
-        let recent = match targets > LATE_TARGETS {
+        let recent = match targets > 1.0 {
             true => self.rate.min(load as f64 / age),
             false => (self.rate * target + bytes) / (target + since(self.counted)),
         };

@@ -22,9 +22,11 @@ const DISK: Path = Path { is_disk: true, ..LINK };
 enum Senders {
     Leader,
     Clients(usize),
+    /// Two clients, of which the first makes one of so many calls. Only its calls are recorded.
+    Unequal(usize),
 }
 
-use Senders::{Clients, Leader};
+use Senders::{Clients, Leader, Unequal};
 
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum End {
@@ -72,12 +74,14 @@ impl Sender {
         Self { log, is_leader, waiting: VecDeque::new(), sent: 0, answered: 0 }
     }
 
-    fn try_send(&mut self, now: Duration, size: usize, has_waited: bool) -> bool {
+    fn try_send(&mut self, now: Duration, size: usize, left: Duration) -> bool {
+        let has_waited = left < TIMEOUT;
+        let timeout = left.max(TIMEOUT / 2);
         let load = self.log.window.load();
         if self.is_leader && (load == 0 || load + size <= self.log.limit(now, has_waited)) {
             self.log.enter(now, self.sent + 1, size, true, has_waited);
-        } else if !self.is_leader && self.log.window.has_room(now, size, TIMEOUT) {
-            self.log.window.enter(now, self.sent + 1, Work { size, timeout: TIMEOUT, is_single: true });
+        } else if !self.is_leader && self.log.window.has_room(now, size, timeout) {
+            self.log.window.enter(now, self.sent + 1, Work { size, timeout, is_single: true });
         } else {
             return false;
         }
@@ -100,12 +104,16 @@ impl Sender {
 /// Offers calls for 20 s. `at` gives the path and the offered bytes of each millisecond.
 fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
     let ms = Duration::from_millis;
-    let count = if let Clients(count) = kind { count } else { 1 };
+    let count = match kind {
+        Leader => 1,
+        Clients(count) | Unequal(count) => count,
+    };
+    let is_unequal = matches!(kind, Unequal(_));
     let mut senders: Vec<_> =
         (0..count).map(|_| Sender::new(kind == Leader, ms(at(0).0.latency_ms as u64))).collect();
     let mut arrived = VecDeque::new();
     let mut begun = VecDeque::<(f64, (usize, u64))>::new();
-    let mut calls = Calls::default();
+    let mut calls = [Calls::default(), Calls::default()];
     let (mut offered, mut next) = (0.0, 0);
     let (mut free_at, mut sync) = (0.0_f64, Duration::ZERO);
     for now in 0..30_000 {
@@ -113,7 +121,7 @@ fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
         offered += if now < 20_000 { bytes } else { 0.0 };
         while offered >= size as f64 {
             (offered, next) = (offered - size as f64, (next + 1) % count);
-            senders[next].waiting.push_back(now);
+            senders[if is_unequal { next.min(1) } else { next }].waiting.push_back(now);
         }
         while !arrived.is_empty() && free_at < (now + 1) as f64 {
             let batch = if path.is_disk { arrived.len() } else { 1 };
@@ -125,16 +133,19 @@ fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
         while begun.front().is_some_and(|(done, _)| *done <= now as f64) {
             let (_, (sender, began)) = begun.pop_front().unwrap();
             senders[sender].answered += 1;
-            calls.ends.push((began, if now - began <= TIMEOUT_MS { End::Done } else { End::Late }));
+            calls[usize::from(is_unequal && sender > 0)]
+                .ends
+                .push((began, if now - began <= TIMEOUT_MS { End::Done } else { End::Late }));
         }
         for (number, sender) in senders.iter_mut().enumerate() {
+            let calls = &mut calls[usize::from(is_unequal && number > 0)];
             sender.take_answers(ms(now), sync);
             while let Some(&began) = sender.waiting.front() {
                 calls.longest_wait_ms = calls.longest_wait_ms.max(now - began);
                 let left = TIMEOUT.saturating_sub(ms(now - began));
                 if began < now && sender.log.window.refuses(ms(now), left, TIMEOUT, true) {
                     calls.ends.push((began, End::Refused));
-                } else if sender.try_send(ms(now), size, began < now) {
+                } else if sender.try_send(ms(now), size, left) {
                     arrived.push_back((number, began));
                 } else {
                     break;
@@ -143,7 +154,7 @@ fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
             }
         }
     }
-    calls
+    std::mem::take(&mut calls[0])
 }
 
 /// Paths, with their senders and the size of a call.
@@ -185,6 +196,18 @@ fn a_load_that_fits_never_fails_and_no_client_holds_it_back_however_the_latency_
                     calls.longest_wait_ms
                 );
             }
+        }
+    }
+}
+
+/// At first, both clients see the same delay, and neither can know which of them causes it.
+#[test]
+fn a_flood_soon_gives_way_to_a_light_client_on_its_link() {
+    for latency_ms in [2.0, 100.0] {
+        for (size, one_of) in [(1000, 8), (1000, 50), (20_000, 8)] {
+            let calls =
+                run(Unequal(one_of), size, |_| (Path { latency_ms, ..LINK }, 2.0 * LINK.bytes_per_ms));
+            assert!(calls.last_failure() < Some(3 * TIMEOUT_MS), "{latency_ms} {size} {one_of}");
         }
     }
 }

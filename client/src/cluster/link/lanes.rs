@@ -215,9 +215,10 @@ impl ConnectionState {
         let may_refuse = !self.is_server_silent(now);
         let (lane, timeout) = (&mut self.lanes.lanes[at], deadline.timeout);
         let is_wanted = self.slots.is_held(id);
-        let is_hopeless = is_wanted
-            && may_refuse
-            && lane.window.refuses(time, deadline.at.saturating_duration_since(now), timeout, true);
+        let left = deadline.at.saturating_duration_since(now);
+        let is_hopeless = is_wanted && may_refuse && lane.window.refuses(time, left, timeout, true);
+        // A request that has waited can afford less of a queue. So a flood gives way to other clients on its link.
+        let timeout = left.clamp(timeout / 2, timeout);
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
             if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);

@@ -18,9 +18,9 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time, time_limit};
 
-/// Writes that have waited fill the window in this many batches. One batch would leave the links idle while its
-/// acknowledgement travels.
-const BATCHES_PER_WINDOW: usize = 4;
+/// The first batch of waiting writes takes one of so many parts of the window, as a single batch would leave the links
+/// idle while its acknowledgement travels. The next takes the rest, as iterations may be slow in an overload.
+const FIRST_BATCH_PARTS: usize = 4;
 
 /// A lone write may take this many times as long as the last one.
 const LONE_MARGIN: f64 = 4.0 / 3.0;
@@ -58,8 +58,9 @@ pub(crate) struct WriteQueue {
     limit: Option<usize>,
     /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this iteration.
     admitted: Index,
-    /// Whether this iteration has taken a write from the queue.
+    /// Whether this iteration has taken a write from the queue, and whether the last one has.
     has_waited: bool,
+    had_waited: bool,
     /// Whether the last iteration has left work for the next.
     has_more_to_do: bool,
     delays: Delays,
@@ -73,11 +74,14 @@ impl WriteQueue {
     /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
     pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
+        if !self.waiting.is_empty() {
+            return false;
+        }
         let limit = *self.limit.get_or_insert_with(|| {
             self.log.note_timeout(requester.timeout());
             self.log.limit(context.now, false)
         });
-        self.waiting.is_empty() && self.try_admit(context, 1, limit)
+        self.try_admit(context, 1, limit)
     }
 
     #[inline]
@@ -96,7 +100,10 @@ impl WriteQueue {
         if !self.reserve_memory(context, &write) {
             return Err(self.refuse(context, &write.requester));
         }
-        self.log.note_timeout(write.requester.timeout());
+        // The retries of a flood have little time left, and would shrink the batches just when large ones are needed.
+        if !self.waiting.is_flood(context.now, write.requester.client) {
+            self.log.note_timeout(write.requester.timeout());
+        }
         self.waiting.push(write);
         Ok(())
     }
@@ -141,7 +148,7 @@ impl WriteQueue {
         let limit = self.log.limit(context.now, true);
         // A large write needs only half of the window, as small ones that pass it may never leave more.
         let bytes = first.bytes.len().min(limit / 2);
-        let is_batch_full = context.replica.batch_bytes() > limit / BATCHES_PER_WINDOW;
+        let is_batch_full = !self.had_waited && context.replica.batch_bytes() > limit / FIRST_BATCH_PARTS;
         let is_flood = self.waiting.is_flood(context.now, requester.client);
         let verdict = if !takes_writes(context) {
             Verdict::Proceed // It gets the refusal that names the cause.
@@ -238,6 +245,7 @@ impl WriteQueue {
         self.limit = None;
         let size = replica.batch_bytes();
         let has_waited = std::mem::take(&mut self.has_waited);
+        self.had_waited = has_waited;
         self.has_more_to_do = has_waited && !self.waiting.is_empty();
         self.admitted = self.admitted.min(replica.last());
         if size > 0 && replica.is_leader() {
