@@ -53,6 +53,23 @@ pub fn records<'a>(client: &'a Client, keys: &'a [Data<'a>], values: bool) -> Ca
     Box::pin(client.records(keys, values))
 }
 
+/// Returns the shard that probably has the key of `write`, and does not send the write.
+pub async fn find_owner(write: WriteCall<'_>) -> Result<ShardId, Error> {
+    write.into_parameters().find_owner().await
+}
+
+pub async fn quorum_of(client: &Client, shard: ShardId) -> Result<u8, Error> {
+    let status = client.handle.routing.status(shard, client.deadline).await?;
+    Ok(status.view().quorums.quorum())
+}
+
+/// Waits until no session is being opened in any shard.
+pub async fn wait_for_openings(client: &Client) {
+    for shard in client.handle.routing.clusters.all() {
+        shard.sessions.wait_for_openings().await;
+    }
+}
+
 /// Opens the session that `write` needs, and does not send the write.
 pub async fn open_session(write: WriteCall<'_>) -> Result<(), Error> {
     write.into_parameters().open_session().await

@@ -27,7 +27,7 @@ use crate::cluster::trace;
 use crate::model::error::Appended;
 use crate::model::reply::{Answer, Reply};
 use crate::shards::HOME;
-use crate::{Client, Error, Written};
+use crate::{Client, Error, ErrorKind, Written};
 
 impl Client {
     /// Sets the value of a key. The key then does not expire, unless you give it a [`ttl`](WriteCall::ttl).
@@ -256,12 +256,13 @@ impl WriteParameters<'_> {
     /// Carries out the write at the owner of its slot. The client's own cluster may have `refused` it already.
     async fn route(&self, deadline: Deadline, refused: bool) -> Result<Reply, Error> {
         let routing = &self.core.routing;
+        let deadline = deadline.for_next_step();
         if refused {
             routing.router.find_owners(HOME, &self.slot().into_iter().collect(), 0, deadline.at).await?;
         }
         let attempt =
-            |shard| async move { self.run_at(&routing.at(shard), deadline.refreshed(), None).await };
-        routing.router.write(self.slot(), deadline.at, attempt).await.inspect_err(|error| routing.note(error))
+            |shard| async move { self.run_at(&routing.at(shard), deadline.for_next_step(), None).await };
+        routing.router.write(self.slot(), deadline, attempt).await.inspect_err(|error| routing.note(error))
     }
 
     /// Carries out a batch at a shard that probably has all its slots. It is not sent on.
@@ -307,6 +308,17 @@ impl WriteParameters<'_> {
             .await;
         trace::call_ended(shared, Target::Leader, reply.as_ref().err());
         reply.map_err(explained)
+    }
+
+    /// Asks for the shard map, and returns the shard that probably has the write's key.
+    pub(super) async fn find_owner(&self) -> Result<ShardId, Error> {
+        let _open_call = self.open()?;
+        let router = &self.core.routing.router;
+        match router.learn_from_home(self.deadline).await {
+            Err(error) if error.kind() != ErrorKind::Refused => Err(error),
+            // A node that refuses is too old for shards, or will refuse the write, too.
+            _ => Ok(router.owner(self.slot())),
+        }
     }
 
     /// Only opens the session that the write needs, at the shard that probably has its key.

@@ -70,6 +70,11 @@ impl Deadline {
         Self { at, ..self }.refreshed()
     }
 
+    /// The deadline for the next step of a call, such as another shard. Bulk work gets its whole timeout again.
+    pub(crate) fn for_next_step(self) -> Self {
+        if self.is_bulk { self.until(Instant::now() + self.timeout) } else { self.refreshed() }
+    }
+
     /// Whether no time was left when the clock was last read.
     pub(crate) fn is_over(&self) -> bool {
         self.left.is_zero()

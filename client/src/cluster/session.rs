@@ -125,6 +125,17 @@ impl Sessions {
         Some((session.opening.get_or_insert_default().clone(), is_new))
     }
 
+    /// Waits until no session is being opened.
+    pub(crate) async fn wait_for_openings(&self) {
+        loop {
+            let changed = self.changed.listen();
+            if lock(&self.state).by_ack_level.iter().all(|session| session.opening.is_none()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     /// Notes that the opening of a session has ended; `opened` is none if it failed.
     pub(crate) fn end_opening(&self, ack_level: AckLevel, opened: Option<SessionId>) {
         let mut state = lock(&self.state);

@@ -24,7 +24,7 @@ use crate::model::error::Error;
 pub use legs::{InvalidPosition, Legs, WatchPosition};
 pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
 pub use mover::{Copies, MoveProgress, MoveStage, Mover};
-pub use router::{HOME, Router};
+pub use router::{HOME, Router, SearchLimit};
 pub(crate) use {legs::ResumePoint, router::no_owner, router::unknown};
 
 /// A future that any thread can run.

@@ -25,6 +25,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::{Answer, Departure, Map, Move, Owner, Report, Request, ShardId, Slot, Slots};
 
 use super::{Network, join_all};
+use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::settings::Consistency;
@@ -38,6 +39,38 @@ const MAP_REFRESH_WAIT: Duration = Duration::from_millis(250);
 
 /// The longest pause of a call that finds no owner.
 const PAUSE_MAX: Duration = Duration::from_millis(128);
+
+/// Until when a call looks for the owner of its slots.
+#[derive(Debug)]
+pub struct SearchLimit {
+    until: Instant,
+    /// Bulk work may need longer than its timeout to reach a shard, so only the time between its attempts counts.
+    is_bulk: bool,
+}
+
+impl From<Instant> for SearchLimit {
+    fn from(until: Instant) -> Self {
+        Self { until, is_bulk: false }
+    }
+}
+
+impl From<Deadline> for SearchLimit {
+    fn from(deadline: Deadline) -> Self {
+        Self { until: deadline.at, is_bulk: deadline.is_bulk }
+    }
+}
+
+impl SearchLimit {
+    /// Runs an attempt, and postpones the limit of bulk work by the time that it takes.
+    async fn run<F: Future>(&mut self, router: &Router, attempt: impl FnOnce() -> F) -> F::Output {
+        let began = self.is_bulk.then(|| router.now());
+        let result = attempt().await;
+        if let Some(began) = began {
+            self.until += router.now() - began;
+        }
+        result
+    }
+}
 
 /// What a client knows about the shards.
 pub struct Router {
@@ -119,14 +152,15 @@ impl Router {
     pub async fn write<T, F: Future<Output = Result<T, Error>>>(
         &self,
         slot: Option<Slot>,
-        until: Instant,
+        limit: impl Into<SearchLimit>,
         attempt: impl Fn(ShardId) -> F,
     ) -> Result<T, Error> {
+        let mut limit = limit.into();
         for refusals in 0.. {
             let shard = self.owner(slot);
-            match attempt(shard).await {
+            match limit.run(self, || attempt(shard)).await {
                 Err(error) if error.is_moved() => {
-                    self.find_owners(shard, &slot.into_iter().collect(), refusals, until).await?
+                    self.find_owners(shard, &slot.into_iter().collect(), refusals, limit.until).await?
                 }
                 done => {
                     if self.owner(slot) != shard {
@@ -145,9 +179,10 @@ impl Router {
         &self,
         slots: &Slots,
         consistency: Consistency,
-        until: Instant,
+        limit: impl Into<SearchLimit>,
         attempt: impl Fn(ShardId, Slots, Consistency) -> F,
     ) -> Result<Vec<(Slots, T)>, Error> {
+        let mut limit = limit.into();
         let (mut left, mut done) = (slots.clone(), Vec::new());
         for refusals in 0.. {
             // A refusal may come from a follower that does not know yet what its shard has taken.
@@ -155,8 +190,9 @@ impl Router {
                 self.plan_read(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
             let attempts =
                 parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
+            let results = limit.run(self, || join_all(attempts)).await;
             let mut refused = Vec::new();
-            for (result, (shard, slots, consistency)) in join_all(attempts).await.into_iter().zip(parts) {
+            for (result, (shard, slots, consistency)) in results.into_iter().zip(parts) {
                 match result {
                     Err(error) if error.is_moved() => refused.push((shard, slots)),
                     Err(error) => return Err(error),
@@ -180,7 +216,7 @@ impl Router {
                 return Ok(done);
             }
             for (shard, slots) in refused {
-                self.find_owners(shard, &slots, refusals, until).await?;
+                self.find_owners(shard, &slots, refusals, limit.until).await?;
             }
         }
         Err(no_owner())
@@ -251,6 +287,17 @@ impl Router {
             self.learn(map);
         }
         Ok(*report)
+    }
+
+    /// Asks [`HOME`] for its map. That of a replaced shard is ignored, so that its refusal reports the outdated address.
+    pub(crate) async fn learn_from_home(&self, within: Duration) -> Result<(), Error> {
+        if let Answer::Report(report) = self.ask(HOME, Request::Report, within).await?
+            && let Some(map) = self.map_in(&report)
+            && map.names(report.shard, report.cluster)
+        {
+            self.learn(map);
+        }
+        Ok(())
     }
 
     pub(super) async fn ask(
@@ -352,6 +399,27 @@ mod tests {
 
         fn now(&self) -> Instant {
             Instant::now()
+        }
+    }
+
+    #[test]
+    fn only_bulk_work_follows_a_move_after_a_read_that_has_outlasted_its_limit() {
+        const TIMEOUT: Duration = Duration::from_millis(500);
+        for is_bulk in [true, false] {
+            let router = &Router::new(Arc::new(Unused));
+            let map =
+                &Map::new([1, 2].map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into());
+            let attempt = |shard, _, _| async move {
+                if shard != HOME {
+                    return Ok(());
+                }
+                async_io::Timer::after(TIMEOUT).await;
+                router.learn(map);
+                Err(Error::Refused(quorate_protocol::shard::moved()))
+            };
+            let limit = SearchLimit { until: Instant::now() + TIMEOUT, is_bulk };
+            let read = future::block_on(router.read(&Slots::from(0..1), Consistency::Local, limit, attempt));
+            assert_eq!(read.err(), (!is_bulk).then(no_owner));
         }
     }
 

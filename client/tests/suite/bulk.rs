@@ -3,6 +3,7 @@
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use quorate_client::blocking::Wait;
 use quorate_client::shard::slot_of;
@@ -16,7 +17,7 @@ use crate::fake::{Fake, Peer, written};
 use crate::programs::wait_for;
 use crate::proxy::{Network, Proxy};
 use crate::redis;
-use crate::shards::{builder, connect};
+use crate::shards::{builder, connect, key_in};
 
 /// A megabyte takes longer than the default timeout.
 const THIN: Network = Network::Thin(400_000);
@@ -113,7 +114,7 @@ fn a_batch_outlasts_an_overload_and_keeps_its_number_in_the_session() {
     let server = Fake::start();
     let (import, mut peer) = start_import(&server);
     // The pauses after these refusals add up to more than the timeout.
-    for _ in 0..40 {
+    for _ in 0..10 {
         assert_eq!(peer.answer_write(overloaded()).unwrap().sequence, 1);
     }
     assert_eq!(peer.answer_write(written(2)).unwrap().sequence, 1);
@@ -125,11 +126,57 @@ fn a_batch_outlasts_an_overload_and_keeps_its_number_in_the_session() {
 fn an_import_that_is_only_ever_refused_ends_and_names_the_overload() {
     let server = Fake::start();
     let (import, mut peer) = start_import(&server);
+    let mut tries = 0;
     while let Some(body) = peer.frame() {
         peer.answer(parse_prefix(&body).unwrap(), overloaded());
+        tries += 1;
     }
     let (code, _, stderr) = end(import);
     assert!(code == Some(4) && stderr.contains("overloaded"), "{stderr}");
+    assert!(tries < 60, "the pauses between {tries} tries have not grown");
+}
+
+#[test]
+fn the_opening_of_an_imports_session_waits_for_an_overload_as_a_batch_does() {
+    let server = Fake::start();
+    let import = start(&server.address, &["import", "--timeout", "700ms"], "a\t1\n");
+    let mut peer = server.peer();
+    let overload_ends = Instant::now() + Duration::from_millis(1400);
+    while Instant::now() < overload_ends {
+        peer.answer_next(overloaded());
+    }
+    peer.open_session(1);
+    peer.answer_write(written(2));
+    peer.answer_next(written(3));
+    assert_eq!(printed(import), "1 line written, 0 skipped\n");
+}
+
+#[test]
+fn a_batch_goes_on_if_a_queue_delays_the_refusal_at_the_servers_deadline() {
+    let server = Fake::start();
+    let import = start(&server.address, &["import"], "a\t1\n");
+    let mut peer = server.peer();
+    peer.open_session(1);
+    let (id, number) = peer.write();
+    // This is the default timeout and a short queue.
+    thread::sleep(Duration::from_millis(2200));
+    peer.answer(id, overloaded());
+    assert_eq!(peer.answer_write(written(2)), number);
+    peer.answer_next(written(3));
+    assert_eq!(printed(import), "1 line written, 0 skipped\n");
+}
+
+#[test]
+fn a_long_line_goes_on_to_its_shard_after_a_thin_link_to_another() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let proxy = Proxy::to(&shards[0]);
+    proxy.set(THIN);
+    let client = Client::connect(proxy.addresses()).unwrap();
+    internal::begin_bulk_work(&client);
+    let key = key_in(&shards, 2);
+    client.set(&key, vec![0; 1_000_000]).wait().unwrap();
+    let line = format!("{key}\t{}\n", "v".repeat(1_000_000));
+    assert_eq!(printed(start(&proxy.addresses()[0], &["import"], &line)), "1 line written, 0 skipped\n");
 }
 
 #[test]

@@ -1,9 +1,13 @@
 //! A command's write survives a failover in its session, and does not fail because of that session.
 
 use std::os::unix::process::ExitStatusExt;
+use std::thread;
+use std::time::Duration;
 
 use crate::commands::{end, start};
 use crate::fake::{Fake, status, written};
+use crate::shards::{builder, connect, key_in};
+use quorate_client::blocking::Wait;
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Obstacle, Outcome};
@@ -53,6 +57,45 @@ fn only_a_write_below_the_quorum_goes_without_a_session_that_is_not_committed() 
         }
         assert_eq!(end(set).0, Some(code));
     }
+}
+
+#[test]
+fn a_session_that_opens_after_its_write_is_closed() {
+    const COMMIT_DELAY: Duration = Duration::from_millis(100);
+    // On a busy machine, the command may stop waiting before the session opens.
+    crate::programs::wait_for("the session is closed", || {
+        let server = Fake::start();
+        let set = start(&server.address, &["set", "a", "1", "--acks", "1"]);
+        let mut peer = server.peer();
+        let mut opening = None;
+        let mut closed = None;
+        while let Some(body) = peer.frame() {
+            let Request { id, operation, .. } = parse(&body).unwrap();
+            match operation {
+                Operation::Status { .. } => peer.answer(id, status()),
+                Operation::OpenSession => opening = Some(id),
+                Operation::CloseSession { session } => closed = Some(session),
+                _ => {
+                    peer.answer(id, written(6));
+                    thread::sleep(COMMIT_DELAY);
+                    peer.answer(opening.unwrap(), written(5));
+                }
+            }
+        }
+        assert_eq!(end(set).0, Some(0));
+        closed
+    });
+}
+
+#[test]
+fn a_write_needs_no_commit_in_a_shard_that_does_not_have_its_key() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let key = key_in(&shards, 2);
+    let other = connect(&shards[0]);
+    let last_entry = || other.status(false).wait().unwrap().view().last;
+    let before = last_entry();
+    assert_eq!(end(start(&shards[0].addresses()[0], &["set", &key, "1"])).0, Some(0));
+    assert_eq!(last_entry(), before);
 }
 
 #[test]

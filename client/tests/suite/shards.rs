@@ -33,6 +33,12 @@ fn owner(client: &Client, key: &str) -> ShardId {
     block_on(client.shards().map()).unwrap().unwrap().owner(slot_of(key.as_bytes()).unwrap()).shard
 }
 
+/// Returns a key that this shard owns.
+pub(crate) fn key_in(shards: &[TestCluster], shard: ShardId) -> String {
+    let client = connect(&shards[0]);
+    keys(100).into_iter().find(|key| owner(&client, key) == shard).unwrap()
+}
+
 /// Moves the slot of a key to the other of two shards, with a client of its own.
 fn move_away(shards: &[TestCluster], key: &str) {
     let mover = connect(&shards[0]);

@@ -73,7 +73,8 @@ impl Routing {
         let (attempt, is_in_session) = (&attempt, consistency == Consistency::Session);
         let attempt = |shard, slots: Slots, raised| async move {
             let shared = self.at(shard);
-            let read = |slots, consistency| attempt(shared.clone(), slots, consistency, deadline.refreshed());
+            let read =
+                |slots, consistency| attempt(shared.clone(), slots, consistency, deadline.for_next_step());
             // Other calls may forget these tokens, and raise the session's own, while this one is under way.
             let given = if is_in_session { lock(&self.given).clone() } else { BTreeMap::new() };
             if given.is_empty() {
@@ -89,7 +90,7 @@ impl Routing {
             self.forget(given);
             Ok(found)
         };
-        let read = self.router.read(slots, consistency, deadline.at, attempt).await;
+        let read = self.router.read(slots, consistency, deadline.for_next_step(), attempt).await;
         let found = read.inspect_err(|error| self.note(error))?;
         found.iter().for_each(|(_, its)| self.note_term(token(its).term));
         Ok(found)

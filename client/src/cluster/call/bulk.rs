@@ -10,6 +10,7 @@ use async_io::Timer;
 use quorate_protocol::response::Refusal;
 
 use super::Pending;
+use crate::cluster::backoff;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{BYTE_TIME, Link};
 use crate::cluster::shared::Shared;
@@ -20,6 +21,13 @@ const CALL_TIME_MAX: Duration = Duration::from_secs(3600);
 
 /// A leader that answers with back pressure gets this many timeouts. By default, that outlasts a surge of 20 s.
 const BACK_PRESSURE_TIMEOUTS: u32 = 10;
+
+/// A try waits this many timeouts for its answer. The server may use one of them, counted from the request's arrival.
+/// The other is for the queues on the way. Telling the server less would make it refuse writes that commit slowly.
+const ANSWER_TIMEOUTS: u32 = 2;
+
+/// The pauses in an overload stop growing at this fraction of the timeout, so that no pause ends the call.
+const PAUSES_PER_TIMEOUT: u32 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Bulk {
@@ -52,9 +60,14 @@ impl Bulk {
 
     /// Ends once the latest try has waited for too long without progress. A live server answers before that.
     pub(super) async fn stalled(self, shared: &Shared) {
-        while let Some(left) = self.patience.checked_sub(time_without_progress(shared, self.tried)) {
+        let wait_max = self.patience * ANSWER_TIMEOUTS;
+        while let Some(left) = wait_max.checked_sub(time_without_progress(shared, self.tried)) {
             Timer::after(left).await;
         }
+    }
+
+    pub(super) fn pause_after_overload(&self, timeout: Duration) -> Duration {
+        backoff::pause_after_overload(self.began.elapsed().min(timeout / PAUSES_PER_TIMEOUT))
     }
 
     pub(super) fn note_answer(&mut self, link: &Link, answer: &Answer) {

@@ -37,7 +37,7 @@ impl Call<'_> {
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
             Answer::Unsent(how) => TryFailure::Unsent(how),
-            Answer::Full | Answer::Hopeless => link.why_no_room(),
+            Answer::Full | Answer::Hopeless => self.why_no_room(link),
             Answer::Lost(how) => TryFailure::Lost(how),
             Answer::Silent => TryFailure::Late,
             Answer::LateSent { silent } => {
@@ -60,7 +60,7 @@ impl Call<'_> {
                 self.deadline.refresh();
                 // A call that has used up its time waiting for room ends as if it had got none.
                 if self.deadline.is_over() && matches!(answer, Answer::Proceed(Awaited::Room)) {
-                    TryFailure::Full
+                    self.why_no_room(link)
                 } else {
                     self.waited_at = (self.target == Target::Any).then(|| link.clone());
                     return Ok(());
@@ -138,9 +138,10 @@ impl Call<'_> {
                     return Err(self.attempts.or_unknown(error));
                 }
                 let left = self.deadline.refresh();
-                let pause = match is_overloaded {
-                    true => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(left)),
-                    false => self.pauses().next(elsewhere || is_news),
+                let pause = match (is_overloaded, &self.bulk) {
+                    (true, Some(bulk)) => bulk.pause_after_overload(self.deadline.timeout),
+                    (true, None) => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(left)),
+                    (false, _) => self.pauses().next(elsewhere || is_news),
                 };
                 // A try with too little time left would only add load, and might turn a refusal into an unknown
                 // outcome.
@@ -149,6 +150,14 @@ impl Call<'_> {
                 }
                 self.pause(pause).await
             }
+        }
+    }
+
+    fn why_no_room(&self, link: &Link) -> TryFailure {
+        match (link.why_no_room(), &self.policy) {
+            // The refusal advises to write less, which does not explain why a read was held.
+            (TryFailure::Refused(_), Policy::Harmless(_)) => TryFailure::Full,
+            (failure, _) => failure,
         }
     }
 
@@ -175,5 +184,33 @@ impl Call<'_> {
             self.deadline.refresh();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::cluster::deadline::Deadline;
+    use crate::cluster::shared::Shared;
+    use crate::model::settings::Settings;
+
+    #[test]
+    fn only_a_write_that_finds_no_room_in_time_repeats_the_refusal_of_another() {
+        // The driver does not run, so nothing connects.
+        let (handle, _driver) =
+            Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
+        let link = handle.shared.leader_link();
+        let refusal = Refusal::Overloaded("write less".into());
+        let error = |policy, answer| {
+            link.note_overload(&refusal);
+            let passed = Deadline::after(Duration::ZERO).until(Instant::now());
+            async_io::block_on(Call::new(&handle.shared, passed, policy).after(&link, answer)).unwrap_err()
+        };
+        for answer in [|| Answer::Full, || Answer::Proceed(Awaited::Room)] {
+            assert_eq!(error(Policy::AtMostOnce, answer()), Error::Refused(refusal.clone()));
+            assert_eq!(error(Policy::Harmless(Target::Leader), answer()), Error::InFlight);
+        }
     }
 }

@@ -206,8 +206,10 @@ impl<'a> Call<'a> {
             };
             if let (Some(bulk), Ok(answer)) = (&mut self.bulk, &answer) {
                 bulk.note_answer(&link, answer);
-                // The timeout only bounds the wait for the next try. `bulk` decides whether there is one.
-                self.deadline = self.deadline.until(Instant::now() + self.deadline.timeout);
+                if !matches!(answer, Answer::Reply(_)) {
+                    // The timeout only bounds the wait for the next try. `bulk` decides whether there is one.
+                    self.deadline = self.deadline.for_next_step();
+                }
             }
             match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {

@@ -4,7 +4,7 @@
 //! application might stop polling that write, and all other writes would then be stuck.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
@@ -121,6 +121,12 @@ async fn wait_for_slot<'a>(
 
 /// Waits until the state of the client's sessions changes. Returns false if the deadline comes first.
 async fn wait_for(changed: ChangeListener<'_>, deadline: &mut Deadline) -> bool {
+    if deadline.is_bulk {
+        // The opening is bulk work, too, and decides when to give up.
+        changed.await;
+        *deadline = deadline.for_next_step();
+        return true;
+    }
     let has_changed = within(Timer::at(deadline.at), changed).await.is_some();
     deadline.refresh();
     has_changed
@@ -131,10 +137,7 @@ struct OpeningTask {
     shared: Arc<Shared>,
     ack_level: AckLevel,
     opening: Arc<Opening>,
-    /// The timeout of the first write. It decides how soon the task leaves a server that hangs.
-    timeout: Duration,
-    /// How long that write had waited when the task began.
-    waited: Duration,
+    deadline: Deadline,
     result: Result<SessionId, Error>,
 }
 
@@ -144,15 +147,18 @@ impl OpeningTask {
         shared: &Arc<Shared>,
         ack_level: AckLevel,
         opening: Arc<Opening>,
-        deadline: Deadline,
+        mut deadline: Deadline,
         waited: Duration,
     ) {
-        let timeout = deadline.timeout.min(OPENING_MAX);
+        if !deadline.is_bulk {
+            deadline = deadline.until(Instant::now() + OPENING_MAX + waited);
+            // The write's timeout decides how soon the task leaves a server that hangs.
+            deadline.timeout = deadline.timeout.min(OPENING_MAX);
+        }
         // If the client's background tasks no longer run, the new task is dropped. The writes that wait for the
         // session then end with an error.
         shared.spawn(
-            Self { shared: shared.clone(), ack_level, opening, timeout, waited, result: Err(Error::Closed) }
-                .run(),
+            Self { shared: shared.clone(), ack_level, opening, deadline, result: Err(Error::Closed) }.run(),
         );
     }
 
@@ -161,11 +167,9 @@ impl OpeningTask {
     }
 
     async fn open(&self) -> Result<SessionId, Error> {
-        let mut deadline = Deadline::after(OPENING_MAX + self.waited);
-        deadline.timeout = self.timeout;
         // A repeated try may open a second session. This does no harm: the first one is not used, and
         // expires.
-        let call = Call::new(&self.shared, deadline, Policy::Harmless(Target::Leader));
+        let call = Call::new(&self.shared, self.deadline.refreshed(), Policy::Harmless(Target::Leader));
         let mut call = Call { opening: Some(&self.opening), ..call };
         match call.run(&Operation::OpenSession).await? {
             Reply::Written(written) => {
@@ -179,6 +183,7 @@ impl OpeningTask {
     /// Whether the session could not be opened yet, but another task may succeed.
     fn is_late(&self) -> bool {
         match &self.result {
+            _ if self.deadline.is_bulk => false,
             Ok(_) | Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(_))) => false,
             Err(Error::InFlight) => self.shared.settings.when_full == WhenFull::Wait,
             Err(error) => error.kind() == ErrorKind::Retryable,

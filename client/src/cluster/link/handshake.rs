@@ -35,7 +35,7 @@ pub(super) struct Connected {
     /// The encryption of the connection; `None` without TLS.
     pub(super) channel: Option<Channel>,
     pub(super) welcome: Welcome,
-    /// How long the server has taken to answer the hello.
+    /// How long the server has taken to answer the hello, but at most `connect_timeout`.
     pub(super) round_trip: Duration,
 }
 
@@ -294,7 +294,9 @@ async fn handshake_with(
     let reply = answer(&mut stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
     match parse(&reply).map_err(|_| ConnectError::NotQuorate)? {
         Reply::Welcome(welcome) if welcome.version == VERSION => {
-            Ok(Connected { stream, channel, welcome, round_trip: sent.elapsed() })
+            // The server may have been frozen. A long round trip would delay the detection of its next silence.
+            let round_trip = sent.elapsed().min(settings.connect_timeout);
+            Ok(Connected { stream, channel, welcome, round_trip })
         }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
         Reply::Refused(refusal) => Err(ConnectError::Refused(refusal)),
@@ -397,6 +399,14 @@ mod tests {
         let hung = TcpListener::bind("127.0.0.1:0").unwrap();
         let addresses = [welcoming(timeout * 3 / 5), hung.local_addr().unwrap()];
         async_io::block_on(connector(&settings(timeout), None).connect_to_any(&addresses)).unwrap();
+    }
+
+    #[test]
+    fn a_late_welcome_counts_as_a_round_trip_of_one_attempt() {
+        let timeout = Duration::from_millis(1);
+        let server = welcoming(100 * timeout);
+        let connected = async_io::block_on(handshake_with(server, &settings(timeout), || {}));
+        assert_eq!(connected.unwrap().round_trip, timeout);
     }
 
     #[test]

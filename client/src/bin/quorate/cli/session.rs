@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate_client::shard::ShardId;
 use quorate_client::{Acks, Client, Error, ErrorKind, Reason, WriteCall, internal};
 use smol::{Timer, future};
 
@@ -22,8 +23,10 @@ pub(super) async fn write<'a, T>(
     call: impl Fn() -> WriteCall<'a>,
     mut send: impl AsyncFnMut(WriteCall<'a>) -> Result<T, Error>,
 ) -> Result<T, Error> {
+    // Each shard has its own sessions and its own quorum.
+    let shard = internal::find_owner(call()).await?;
     let opening = internal::open_session(call().acks(acks));
-    match internal::within(Box::pin(stop_waiting(client, acks)), opening).await {
+    match internal::within(Box::pin(stop_waiting(client, shard, acks)), opening).await {
         Some(Ok(())) => match send(call()).await {
             // Nothing has changed. The store may only lack room for the result, which the session would keep.
             Err(error) if error.reason() == Reason::MemoryFull => {}
@@ -37,10 +40,10 @@ pub(super) async fn write<'a, T>(
 }
 
 /// Ends when a write for fewer copies than the quorum has waited long enough for its session. Never ends for others.
-async fn stop_waiting(client: &Client, acks: Acks) {
+async fn stop_waiting(client: &Client, shard: ShardId, acks: Acks) {
     if let Acks::Copies(copies) = acks
-        && let Ok(status) = client.status(false).await
-        && copies < status.view().quorums.quorum()
+        && let Ok(quorum) = internal::quorum_of(client, shard).await
+        && copies < quorum
     {
         Timer::after(COMMIT_WAIT_MAX).await;
     } else {
@@ -50,5 +53,10 @@ async fn stop_waiting(client: &Client, acks: Acks) {
 
 /// Ends the sessions of a command, so that they do not push those of applications out of the cluster's table.
 pub(super) async fn close(client: &Client) {
-    internal::within(Timer::after(CLOSE_WAIT_MAX), client.close()).await;
+    let closing = async {
+        // A write below the quorum may have gone ahead of its session.
+        internal::wait_for_openings(client).await;
+        client.close().await;
+    };
+    internal::within(Timer::after(CLOSE_WAIT_MAX), closing).await;
 }
