@@ -131,11 +131,12 @@ impl Row<'_> {
         self.health?.problem(kind)
     }
 
-    /// Whether the leader does not count on this node until it has received what it lacks.
+    /// Whether this node receives a checkpoint, or the entries for its admission. Any other lag may be the fault of
+    /// the leader's link.
     pub(super) fn catches_up(&self) -> bool {
         self.seen.is_some_and(|seen| {
             let is_admitted = seen.voting || self.is_learner;
-            seen.checkpoint.is_some() || seen.entries_behind > 0 && !(seen.reachable && is_admitted)
+            seen.checkpoint.is_some() || seen.entries_behind > 0 && !is_admitted
         })
     }
 

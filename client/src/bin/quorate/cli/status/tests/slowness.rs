@@ -28,12 +28,14 @@ fn one_slow_link_names_both_ends() {
 }
 
 #[test]
-fn a_catch_up_explains_one_slow_link_but_not_two() {
-    for (slow_links, state) in [([1].as_slice(), "catches up"), (&[1, 2], "slow link")] {
-        let behind = FollowerStatus { reachable: false, entries_behind: 900, ..follower(3) };
+fn a_new_member_that_catches_up_explains_one_slow_link_and_a_lagging_voter_none() {
+    for (voting, slow_links, state) in
+        [(false, [1].as_slice(), "not admitted"), (false, &[1, 2], "slow link"), (true, &[1], "slow link")]
+    {
+        let behind = FollowerStatus { voting, reachable: false, entries_behind: 900, ..follower(3) };
         let leader = answered(Status { followers: vec![follower(2), behind], ..status(1) });
         let (_, states, _) = judged(&[leader, answered(status(2)), with_slow_links(3, slow_links)]);
-        assert_eq!(states, ["up", "up", state]);
+        assert_eq!(states, [if voting { state } else { "up" }, "up", state]);
     }
 }
 
