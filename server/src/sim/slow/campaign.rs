@@ -87,7 +87,7 @@ fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round()
 /// The links here drain too soon for `CloggedLeaderObeyed`, which `replica/tests/successors.rs` finds.
 #[test]
 fn known_bugs_are_found() {
-    let first_seeds = [(Mutant::LateLeaderStays, 6), (Mutant::IdleLinksTrusted, 262), (Mutant::NoExcuse, 1)];
+    let first_seeds = [(Mutant::LateLeaderStays, 6), (Mutant::IdleLinksTrusted, 583), (Mutant::NoExcuse, 1)];
     // A seed counts only if it passes without the mutant, which is off in another thread.
     let passes = |seed| std::thread::spawn(move || run(short, seed, false).is_ok()).join().unwrap();
     find_mutants(first_seeds, 1000, |_, seed| run(short, seed, false).err().filter(|_| passes(seed)));
