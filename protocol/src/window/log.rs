@@ -52,6 +52,7 @@ impl LogWindow {
     /// Must be called regularly with the time that a sync takes now.
     pub fn tick(&mut self, now: Duration, sync: Duration) {
         let Self { window, .. } = self;
+        window.sync = sync.as_secs_f64();
         let mut queue = QUEUE_SYNCS * sync;
         if window.is_full(now) {
             // The distance is out of date if all writes are large.
@@ -90,8 +91,13 @@ impl LogWindow {
         if let Some((_, entered)) = self.probe.take_if(|(last, _)| *last <= applied) {
             self.window.latency = now.saturating_sub(entered).as_secs_f64();
             self.window.postpone_probe(now, self.timeout());
+            self.window.counted = now; // The log was idle on purpose, which says nothing about its rate.
         }
         self.window.finish(now, count);
+        // Syncs that are slow for their bytes raise the target, but leave no room for a burst.
+        if age > QUEUE_DELAY && age > QUEUE_DELAY + QUEUE_SYNCS * self.window.latency() {
+            self.window.note_full(now);
+        }
         Some(age)
     }
 }

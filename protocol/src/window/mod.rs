@@ -38,6 +38,9 @@ const GROWTH_ROUND_TRIPS: f64 = 20.0;
 /// One of so many parts of the load is small: if its time were taken for latency, the target would hardly rise.
 const SMALL_PARTS: usize = 8;
 
+/// Work that enters this soon after other work may get into the same sync.
+const SAME_BATCH: Duration = Duration::from_millis(10);
+
 /// A late thread causes such a delay, so it shows no queue.
 const NOISE: Duration = Duration::from_millis(40);
 
@@ -74,6 +77,8 @@ struct Flight {
     /// The size of this work and of all before it, and since when the path had been working on that.
     load: usize,
     since: Duration,
+    /// How long that load has taken to enter. This caps the measured rate when answers arrive bunched up.
+    entering: Duration,
     was_path_full: bool,
 }
 
@@ -83,6 +88,8 @@ pub struct Window {
     allowance: Allowance,
     round_trip: Seconds,
     queue_delay_max: Seconds,
+    /// How long a sync takes now, if the path has disks.
+    sync: Seconds,
     flights: VecDeque<Flight>,
     load: usize,
     /// When work was last done, or has entered the empty path.
@@ -211,14 +218,8 @@ impl Window {
         }
         self.load += work.size;
         let Self { load, progressed: since, .. } = *self;
-        self.flights.push_back(Flight {
-            id,
-            work,
-            entered: now,
-            load,
-            since,
-            was_path_full: self.is_full(now),
-        });
+        let (entering, was_path_full) = (self.age(now), self.is_full(now));
+        self.flights.push_back(Flight { id, work, entered: now, load, since, entering, was_path_full });
     }
 
     /// Notes that the `count` oldest pieces of work are done, and learns from their delay.
@@ -238,19 +239,21 @@ impl Window {
         let (oldest, newest) = (self.flights[0], self.flights[count - 1]);
         let (age, load) = (since(oldest.entered), self.load);
         let targets = (age - self.round_trip) / (self.target(oldest.work.timeout) - self.round_trip);
+        let pause = since(self.progressed);
+        let served = self.bytes_served(pause, count);
         let size = self.remove(count);
 
-        // No queue explains the time for a lone piece, or for work that had hardly any before it.
-        let is_small = newest.load <= self.allowance.floor.max(load / SMALL_PARTS);
-        let is_piece = is_small || newest.load == newest.work.size && newest.work.is_single;
-        let pause = if is_piece { since(self.progressed) } else { 0.0 };
-        self.latency = self.latency.max(pause).min(since(newest.entered));
-        self.distance = self.distance.max(if is_small { pause } else { 0.0 }).min(self.latency);
+        // No queue explains the time for one piece, or for hardly anything.
+        let small = self.allowance.floor.max(load / SMALL_PARTS);
+        let is_latency = served <= small || served == oldest.work.size && oldest.work.is_single;
+        let is_distance = served.max(newest.load) <= small;
+        self.latency = self.latency.max(if is_latency { pause } else { 0.0 }).min(since(newest.entered));
+        self.distance = self.distance.max(if is_distance { pause } else { 0.0 }).min(self.latency);
         self.round_trip = self.round_trip.min(self.latency);
         let target = self.target(oldest.work.timeout);
         if age > LATE_TARGETS * target {
             self.probe_due = 0.0;
-        } else if pause > age - pause {
+        } else if is_latency && pause > age - pause {
             self.postpone_probe(now, oldest.work.timeout);
         }
 
@@ -260,12 +263,22 @@ impl Window {
             true => self.rate.min(load as f64 / age),
             false => (self.rate * target + bytes) / (target + since(self.counted)),
         };
-        self.rate = recent.max(newest.load as f64 / since(newest.since).max(target / GROWTH_MAX));
+        let took = since(newest.since).max(newest.entering.as_secs_f64());
+        self.rate = recent.max(newest.load as f64 / took.max(target / GROWTH_MAX));
         self.counted = now;
         self.burst = self.burst.max(self.rate * target);
         if targets > FULL_TARGETS {
             self.note_full(now);
         }
+    }
+
+    /// The bytes on which the path may have worked during a `pause` after which `count` pieces are done.
+    fn bytes_served(&self, pause: Seconds, count: usize) -> usize {
+        // Disks work on all that has arrived, even if only a part is then on enough of them.
+        let is_batch = pause < SMALL_PARTS as f64 * self.sync;
+        let in_batch = |flight: &&Flight| is_batch && flight.entered <= self.progressed + SAME_BATCH;
+        let behind = self.flights.range(count..).take_while(in_batch);
+        self.flights.range(..count).chain(behind).map(|flight| flight.work.size).sum()
     }
 
     fn postpone_probe(&mut self, now: Duration, timeout: Duration) {

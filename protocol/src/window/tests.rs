@@ -168,7 +168,8 @@ fn cases() -> impl Iterator<Item = (Path, Senders, usize)> {
 }
 
 /// The latency in milliseconds at a time, up to a quarter of the timeout: steps, ramps and jitter.
-const LATENCIES: [fn(u64) -> u64; 7] = [
+const LATENCIES: [fn(u64) -> u64; 8] = [
+    |now| if now < 2000 { 60 } else { 490 },
     |now| if now < 2000 { 2 } else { 490 },
     |now| if now < 2000 { 20 } else { 190 },
     |now| if now % 3000 < 1500 { 20 } else { 450 },
@@ -273,4 +274,22 @@ fn a_window_opens_again_after_the_latency_has_risen() {
         let last = run(senders, size, |now| (path(now), size as f64 / 10.0)).last_failure();
         assert!(last < Some(7000), "{path:?} {last:?}", path = path(0));
     }
+}
+
+#[test]
+fn disks_that_finish_their_batches_in_turn_show_neither_a_higher_latency_nor_a_higher_rate() {
+    let ms = Duration::from_millis;
+    let mut log = LogWindow::default();
+    log.tick(ms(0), ms(300));
+    log.enter(ms(0), 1, 1000, false, false);
+    log.enter(ms(0), 2, 29_000, false, false);
+    log.enter(ms(20), 3, 30_000, false, false);
+    // Each disk writes 100 kB/s. One has taken the first two batches together, and the other the last two.
+    log.finish(ms(300), 1);
+    assert_eq!(log.window.latency(), Duration::ZERO);
+    log.finish(ms(590), 2);
+    log.enter(ms(590), 4, 10_000, false, false);
+    log.finish(ms(600), 3);
+    log.finish(ms(700), 4);
+    assert!(log.window.rate < 110_000.0, "{}", log.window.rate);
 }
