@@ -34,8 +34,8 @@ const READ_ALLOWANCE: Allowance = Allowance { floor: READ_BYTES_MIN, burst: 1 <<
 const READ_BYTES_MIN: usize = 1 << 10;
 const FIRST_READ_BYTES: usize = 8 << 10;
 
-/// After a server's refusal for overload, that counts for this long as the reason why requests are held.
-const OVERLOAD_MEMORY: Duration = Duration::from_secs(5);
+/// A server's silence or overload counts for this long as the reason why requests are held, as its backlog outlasts it.
+const CAUSE_MEMORY: Duration = Duration::from_secs(5);
 
 /// If requests take this much longer than a round trip and hold up later ones, a ping finds out whether they wait in
 /// the network or at the server.
@@ -60,8 +60,8 @@ pub(super) struct Lanes {
     read_bytes: usize,
     /// Whether a held call was refused for lack of time since the last ping.
     pub(super) has_refused: bool,
-    /// The server's last refusal for overload, and when it came.
-    overload: Option<(Refusal, Instant)>,
+    /// The server's last silence or refusal for overload, and its time.
+    cause: Option<(TryFailure, Instant)>,
     /// The instant from which the congestion windows count time.
     began: Instant,
 }
@@ -76,7 +76,7 @@ impl Lanes {
         Self {
             lanes: [WRITE_ALLOWANCE, READ_ALLOWANCE].map(lane),
             read_bytes: FIRST_READ_BYTES,
-            overload: None,
+            cause: None,
             has_refused: false,
             began: Instant::now(),
         }
@@ -135,17 +135,19 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
 impl Link {
     /// Why a request has found no room on this link in time.
     pub(crate) fn why_no_room(&self) -> TryFailure {
-        let (state, now) = (lock(&self.state), Instant::now());
-        match &state.lanes.overload {
-            _ if state.is_server_silent(now) => TryFailure::Unsent(failure_at(&self.address, NO_ANSWER)),
-            Some((refusal, at)) if now < *at + OVERLOAD_MEMORY => TryFailure::Refused(refusal.clone()),
+        let (mut state, now) = (lock(&self.state), Instant::now());
+        if state.is_server_silent(now) {
+            state.lanes.cause = Some((TryFailure::Unsent(failure_at(&self.address, NO_ANSWER)), now));
+        }
+        match &state.lanes.cause {
+            Some((cause, at)) if now < *at + CAUSE_MEMORY => cause.clone(),
             _ => TryFailure::Full,
         }
     }
 
     /// Notes that the server has refused a request for overload.
     pub(crate) fn note_overload(&self, refusal: &Refusal) {
-        lock(&self.state).lanes.overload = Some((refusal.clone(), Instant::now()));
+        lock(&self.state).lanes.cause = Some((TryFailure::Refused(refusal.clone()), Instant::now()));
     }
 }
 
