@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_client::shard::ShardId;
 use quorate_client::{Acks, Client, Error, ErrorKind, Reason, WriteCall, internal};
+use quorate_protocol::response::Refusal;
 use smol::{Timer, future};
 
 /// How long a write that needs no commit waits for the commit that opens its session. This is enough for healthy
@@ -32,6 +33,8 @@ pub(super) async fn write<'a, T>(
             Err(error) if error.reason() == Reason::MemoryFull => {}
             sent => return sent,
         },
+        // The leader will refuse the write, too. Only that refusal counts for the alert on failing writes.
+        Some(Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(_)))) => {}
         Some(Err(error)) if error.kind() != ErrorKind::Refused => return Err(error),
         // If the write is refused, too, its error names what it lacks, such as the permission for its key.
         Some(Err(_)) | None => {}
