@@ -217,9 +217,8 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn this_machine_says_how_much_it_has() {
-        if Path::new("/proc/meminfo").exists() {
-            assert!(memory_bytes().is_some_and(|bytes| bytes > 1 << 20));
-        }
+        assert!(memory_bytes().is_some_and(|bytes| bytes > 1 << 20));
     }
 }

@@ -1,8 +1,5 @@
 //! Tests of reports as people read them: as text, and in a browser if one is installed.
 
-#[path = "../../tests/support/skip.rs"]
-mod skip;
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
@@ -459,7 +456,8 @@ fn dom(browser: &PathBuf, page: &str) -> Option<String> {
 }
 
 /// What the script of [`framed`] has found out about each page. They share a browser, which is slow to start.
-fn seen<const N: usize>(browser: &PathBuf, pages: [(&str, (u32, u32)); N]) -> [serde_json::Value; N] {
+fn seen<const N: usize>(pages: [(&str, (u32, u32)); N]) -> [serde_json::Value; N] {
+    let browser = BROWSER.as_ref().expect("this test needs a Chromium that can show a page");
     let dom = dom(browser, &framed(&pages)).unwrap();
     let title = dom.split("<title>").nth(1).and_then(|rest| rest.split("</title>").next()).unwrap();
     serde_json::from_str::<Vec<_>>(&title.replace("&amp;", "&")).unwrap().try_into().unwrap()
@@ -477,27 +475,23 @@ fn no_colour_of_the_dark_mode_is_printed() {
 }
 
 #[test]
+#[ignore = "slow: starts Chromium"]
 fn on_paper_no_table_is_cut_and_all_details_are_open() {
-    let Some(browser) = &*BROWSER else {
-        return skip::skip("a Chromium that can show a page");
-    };
     for report in [whole(), large()] {
         let page = super::page(&report);
         let printed = page.replace("@media print", "@media all");
-        let [on_screen, seen] = seen(browser, [(&page, PAPER), (&printed, PAPER)]);
+        let [on_screen, seen] = seen([(&page, PAPER), (&printed, PAPER)]);
         assert_ne!(on_screen["closed"], 0, "they are closed on a screen");
         assert_eq!((&seen["width"], &seen["closed"]), (&seen["screen"], &0.into()), "{seen}");
     }
 }
 
 #[test]
+#[ignore = "slow: starts Chromium"]
 fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
-    let Some(browser) = &*BROWSER else {
-        return skip::skip("a Chromium that can show a page");
-    };
     for (report, is_small) in [(places(), true), (large(), false)] {
         let page = super::page(&report);
-        let seen = seen(browser, SCREENS.map(|screen| (page.as_str(), screen)));
+        let seen = seen(SCREENS.map(|screen| (page.as_str(), screen)));
         for (seen, (_, height)) in seen.iter().zip(SCREENS) {
             assert_eq!(seen["width"], seen["screen"], "the page is as wide as the screen: {seen}");
             assert_eq!(seen["clipped"], "", "only wide tables scroll: {seen}");

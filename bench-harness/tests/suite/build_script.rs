@@ -8,8 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
-use crate::support::skip::skip;
-
 /// Creates a command without the caller's git settings. In a git hook, they name the repository of the hook.
 fn command(program: impl AsRef<OsStr>, directory: &Path) -> Command {
     let mut command = Command::new(program);
@@ -41,10 +39,8 @@ fn watched(script: &Path, workspace: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
+#[ignore = "slow: runs rustc and git"]
 fn a_commit_makes_cargo_build_the_harness_again_and_git_status_does_not() {
-    if Command::new("git").arg("--version").output().is_err() {
-        return skip("git");
-    }
     let directory = tempfile::tempdir().unwrap();
     let script = directory.path().join("build-script");
     let mut build = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Durability, Error, NodeStatus, Refusal, Role};
-use quorate_command_line::hangup;
 use quorate_protocol::{NodeId, Quorums};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
@@ -171,10 +170,7 @@ fn with_a_quorum_of_1_nobody_follows_a_dead_leader_until_it_is_back() {
 
 #[test]
 fn a_leader_whose_terminal_is_closed_hands_over_first() {
-    // If the tests were started with `nohup`, the node ignores SIGHUP, too.
-    if hangup::is_ignored() {
-        return;
-    }
+    crate::nohup::undo_for_children();
     let (mut cluster, leader, _directory) = start(2, None);
     write(&cluster);
     let process = Pid::from_raw(cluster.process_id(leader).unwrap() as i32).unwrap();

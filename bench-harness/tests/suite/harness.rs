@@ -3,12 +3,10 @@
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::skip::skip;
 use crate::support::{
     PROGRAM, harness, nodes_of, saved, side_by_side, signal, text, wait_for_progress, wait_until_gone,
 };
 use bench_harness::model::report::{Report, State};
-use quorate_command_line::hangup;
 use rustix::process::{Pid, Signal, kill_process};
 
 fn assert_wrong_use(output: &Output, advice: &str) {
@@ -141,10 +139,9 @@ fn every_quorum_is_a_row_of_the_table() {
 
 #[test]
 fn an_interrupt_ends_with_130_saves_what_was_measured_and_leaves_no_node() {
-    // If the tests were started with `nohup`, the harness ignores SIGHUP, too.
+    crate::nohup::undo_for_children();
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
-    let heeded = signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored());
-    side_by_side(heeded, |asked| {
+    side_by_side(signals, |asked| {
         let directory = tempfile::tempdir().unwrap();
         let arguments = "--leader 1 --duration 60s --warmup 0s --clients 4";
         let mut child = harness(directory.path(), arguments).spawn().unwrap();
@@ -263,16 +260,16 @@ fn a_node_that_dies_fails_the_run_and_its_log_is_shown_and_kept() {
     assert!(kept.join("node-1.log").exists() && kept.join("node-1").is_dir());
 }
 
-/// A small file system in memory, which is unmounted on drop. The test is skipped if this process has no
-/// right to mount file systems.
+/// A small file system in memory, which is unmounted on drop.
 struct SmallDisk(std::path::PathBuf);
 
 impl SmallDisk {
-    fn mount(at: &std::path::Path, size: &str) -> Option<Self> {
+    fn mount(at: &std::path::Path, size: &str) -> Self {
         std::fs::create_dir_all(at).unwrap();
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(at).output();
-        let is_mounted = mount.is_ok_and(|output| output.status.success());
-        is_mounted.then(|| Self(at.to_owned()))
+        let mount =
+            Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(at).output().unwrap();
+        assert!(mount.status.success(), "{}", text(&mount.stderr));
+        Self(at.to_owned())
     }
 }
 
@@ -283,12 +280,11 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "root: mounts small disks"]
 fn a_full_disk_is_told_before_anything_is_started() {
     let directory = tempfile::tempdir().unwrap();
     let out = directory.path().join("out");
-    let Some(disk) = SmallDisk::mount(&out, "size=64k") else {
-        return skip("root privileges");
-    };
+    let disk = SmallDisk::mount(&out, "size=64k");
     std::fs::write(out.join("filler"), vec![0; 60 << 10]).unwrap();
     assert_wrong_use(
         &harness(directory.path(), "").output().unwrap(),
@@ -296,7 +292,7 @@ fn a_full_disk_is_told_before_anything_is_started() {
     );
     drop(disk);
     let data = directory.path().join("data");
-    let Some(_disk) = SmallDisk::mount(&data, "size=100m") else { panic!("it could be done before") };
+    let _disk = SmallDisk::mount(&data, "size=100m");
     assert_wrong_use(
         &harness(directory.path(), "").output().unwrap(),
         "free some space, or choose another --data-dir",

@@ -14,8 +14,12 @@ mod hung_disk;
 mod links;
 mod lost_log;
 mod models;
+#[path = "../../../server/tests/suite/nohup.rs"]
+mod nohup;
 mod overload;
 mod peers;
+#[cfg(any(feature = "redis", feature = "postgres", feature = "etcd"))]
+mod running_peers;
 mod runs;
 mod shards;
 mod slicing;

@@ -6,16 +6,14 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use crate::support::skip::skip;
 use crate::support::{
-    PROGRAM, WAIT_MAX, harness, listen_address, nodes_of, sample_or_all, saved, side_by_side, signal, text,
-    wait_for, wait_for_progress,
+    PROGRAM, WAIT_MAX, harness, listen_address, nodes_of, saved, side_by_side, signal, text, wait_for,
+    wait_for_progress,
 };
 use bench_harness::model::plan::Plan;
 use bench_harness::model::report::{Report, Run, State};
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use quorate_client::{Client, Mutation};
-use quorate_command_line::hangup;
 use quorate_protocol::user::{Right, User, key_of};
 use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
@@ -195,10 +193,8 @@ async fn longest_time_between_writes(client: &Client, nodes: &[u32]) -> Duration
 }
 
 #[test]
+#[ignore = "night: judges times"]
 fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
-    if sample_or_all(true, false) {
-        return skip("QUORATE_EXHAUSTIVE=1");
-    }
     for quorum in 1..=3 {
         // Only at this quorum does a successor take writes. The proxy of `--link` accepts connections for the dead
         // leader, so the followers wait for their timeout. Otherwise the failover could be shorter than a stall of
@@ -291,6 +287,7 @@ fn an_interrupted_plan_goes_on_with_what_it_lacks() {
 
 #[test]
 fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
+    crate::nohup::undo_for_children();
     let directory = tempfile::tempdir().unwrap();
     let cluster_directory = directory.path().join("cluster");
     std::fs::create_dir(&cluster_directory).unwrap();
@@ -330,8 +327,7 @@ fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
         let page = smol::block_on(client.scan(quorate_client::prefix(b"bench-")).next_page())?.ok()?;
         (!page.items.is_empty()).then_some(())
     });
-    // If the tests were started with `nohup`, the harness ignores SIGHUP, too.
-    signal(&interrupted, if hangup::is_ignored() { Signal::TERM } else { Signal::HUP });
+    signal(&interrupted, Signal::HUP);
     let output = interrupted.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{}", text(&output.stderr));
 

@@ -2,8 +2,6 @@
 
 #![allow(dead_code, reason = "each test program uses its own part")]
 
-pub(crate) mod skip;
-
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};

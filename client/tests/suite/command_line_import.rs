@@ -7,7 +7,6 @@ use std::time::Instant;
 use crate::commands::{WAIT_MAX, end, end_by_itself, quorate, quorate_fed, start, stdout};
 use crate::fake::{Fake, Peer, store, written};
 use crate::programs::wait_for;
-use quorate_command_line::hangup;
 use quorate_protocol::parse_prefix;
 use quorate_protocol::request::Operation;
 use quorate_protocol::response::{Outcome, Refusal};
@@ -114,10 +113,10 @@ fn a_batch_whose_connection_is_lost_is_sent_again_in_the_form_that_an_older_rele
 
 #[test]
 fn an_import_that_is_told_to_stop_says_what_is_written_and_where_to_go_on() {
-    // If the tests were started with `nohup`, they ignore SIGHUP, and so do the programs that they start.
+    crate::nohup::undo_for_children();
     // Then leave out this signal.
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
-    for signal in signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored()) {
+    for signal in signals {
         let server = Fake::start();
         let (mut import, mut peer, id) = start_import(&server);
         kill_process(Pid::from_child(&import), signal).unwrap();

@@ -12,7 +12,6 @@ use std::thread;
 
 use crate::commands::{WAIT_MAX, ended, start};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
-use quorate_command_line::hangup;
 use quorate_server::testing::TestCluster;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
@@ -75,9 +74,10 @@ fn commands_under_one_lock_never_overlap_and_their_tokens_rise() {
 
 #[test]
 fn a_signal_reaches_the_command_and_ends_its_children_and_the_lock_is_released() {
+    crate::nohup::undo_for_children();
     let (_cluster, servers) = cluster();
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
-    for signal in signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored()) {
+    for signal in signals {
         let holder = hold(&servers, "1h", "sleep 600 & echo ready; exec sleep 600");
         kill_process(Pid::from_child(&holder), signal).unwrap();
         assert_eq!(all_ended(holder).status.code(), Some(128 + signal.as_raw()));

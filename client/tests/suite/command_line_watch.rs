@@ -8,7 +8,6 @@ use std::process::Stdio;
 use crate::commands::{end, error, quorate, start};
 use crate::fake::{Fake, Peer, always, nobody};
 use assert_cmd::Command;
-use quorate_command_line::hangup;
 use quorate_protocol::request::{Operation, Token};
 use quorate_protocol::response::{Change, NewValue, Outcome, Refusal};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -78,10 +77,10 @@ fn a_watch_in_json_says_with_every_change_from_where_to_go_on() {
 
 #[test]
 fn a_watch_that_is_interrupted_ends_well_and_says_where_it_was() {
-    // If the tests were started with `nohup`, they ignore SIGHUP, and so do the programs that they start.
+    crate::nohup::undo_for_children();
     // Then leave out this signal.
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
-    for signal in signals.into_iter().filter(|signal| *signal != Signal::HUP || !hangup::is_ignored()) {
+    for signal in signals {
         let server = Fake::start();
         let mut watch = start(&server.address, &["watch"]);
         let (mut peer, id, _) = take_watch(&server);

@@ -37,6 +37,8 @@ mod health;
 mod load;
 mod locks;
 mod members;
+#[path = "../../../server/tests/suite/nohup.rs"]
+mod nohup;
 mod older_nodes;
 mod places;
 mod programs;
@@ -55,8 +57,6 @@ mod shards_fitness;
 mod shards_interrupted;
 mod shards_late;
 mod shards_mistakes;
-#[path = "../../../bench-harness/tests/support/skip.rs"]
-mod skip;
 mod slowness;
 mod streams;
 mod table_keys;

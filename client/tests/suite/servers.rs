@@ -319,9 +319,10 @@ fn a_name_that_nobody_knows_is_tried_until_the_deadline() {
 
 #[test]
 fn a_server_by_an_ipv6_address_and_with_spaces_around_it_is_reached() {
-    let Ok(listener) = TcpListener::bind("[::1]:0") else { return crate::skip::skip("IPv6") };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
-    let client = client([format!(" {} ", listener.local_addr().unwrap())]);
+    // Many containers lack the address ::1, but have this one.
+    let client = client([format!(" [::ffff:127.0.0.1]:{} ", listener.local_addr().unwrap().port())]);
     let error = block_on(client.with_deadline(TIMEOUT).get("a")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Retryable, "it says nothing");
     listener.accept().unwrap();

@@ -21,7 +21,7 @@ pub(crate) fn alone() -> Option<()> {
     }
     let name = thread::current().name().unwrap().to_owned();
     let mut test = Command::new(env::current_exe().unwrap());
-    let output = test.args(["--exact", &name]).env(IS_ALONE, "").output().unwrap();
+    let output = test.args(["--include-ignored", "--exact", &name]).env(IS_ALONE, "").output().unwrap();
     let told = String::from_utf8_lossy(&output.stdout);
     assert!(told.contains("1 passed"), "{told}");
     None

@@ -21,6 +21,7 @@ mod lag;
 mod local;
 mod members;
 mod memory;
+mod nohup;
 mod offline;
 mod recover;
 mod replica_links;

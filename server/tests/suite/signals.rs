@@ -5,7 +5,6 @@ use std::thread;
 
 use crate::support::faulty_disk::{Fault, serve_if_told, server_with_fault};
 use crate::support::{PROGRAM, Server, assert_serves, client, command, wait_for};
-use quorate_command_line::hangup;
 use rustix::process::Signal;
 
 fn start(program: &str, arguments: &[&str], directory: &Path) -> Server {
@@ -16,11 +15,10 @@ fn start(program: &str, arguments: &[&str], directory: &Path) -> Server {
 
 #[test]
 fn every_signal_to_stop_does_so_cleanly_and_what_was_acknowledged_is_there_afterwards() {
+    crate::nohup::undo_for_children();
     let directory = tempfile::tempdir().unwrap();
     let signals =
         [("TERM", Signal::TERM), ("INT", Signal::INT), ("HUP", Signal::HUP), ("TERM", Signal::TERM)];
-    // If the tests were started with `nohup`, their servers ignore SIGHUP, too.
-    let signals = signals.into_iter().filter(|(_, signal)| *signal != Signal::HUP || !hangup::is_ignored());
     let mut existing = None;
     for (name, signal) in signals {
         let mut server = start(PROGRAM, &[], directory.path());

@@ -126,9 +126,7 @@ fn a_replica_says_whom_it_waits_for_while_its_cluster_forms() {
 #[test]
 fn a_replica_whose_data_is_in_memory_says_so() {
     let memory = Path::new("/dev/shm");
-    if Mount::at(memory).is_none_or(|mount| mount.file_system != "tmpfs") {
-        return; // This machine has no tmpfs there.
-    }
+    assert_eq!(Mount::at(memory).unwrap().file_system, "tmpfs", "this test needs a tmpfs at {memory:?}");
     let (here, directory) = (Addresses::take(), tempfile::tempdir_in(memory).unwrap());
     let mut command = command(PROGRAM);
     command.args(["--segment-mib", "1", "--listen", &here.client(1).to_string(), "--data"]);

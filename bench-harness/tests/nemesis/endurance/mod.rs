@@ -18,8 +18,8 @@
 //!
 //! # Omissions
 //!
-//! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that. Only as root, and
-//! not in the sample, are disks small or paused.
+//! Links and disks do not fail, and each key has one writer. The other tests of the nemesis cover that. The sample has no
+//! small or paused disks, for which longer runs need root.
 
 pub(crate) mod applications;
 mod checks;
@@ -33,7 +33,6 @@ mod volumes;
 
 use std::thread;
 
-use crate::support::skip::skip;
 use anyhow::{Context, Result};
 use fastrand::Rng;
 
@@ -47,9 +46,7 @@ const MIB: u64 = 1 << 20;
 
 #[test]
 fn a_nearly_full_cluster_serves_every_call_within_its_resources() {
-    let Some(programs) = Programs::find() else {
-        return skip("the programs that `cargo test --workspace` builds");
-    };
+    let programs = Programs::find();
     let failed = Plan::chosen().into_iter().filter(|plan| !passes(*plan, &programs));
     let commands: Vec<_> = failed.map(|plan| plan.command(&programs)).collect();
     assert!(commands.is_empty(), "repeat the runs that have failed with:\n{}", commands.join("\n"));

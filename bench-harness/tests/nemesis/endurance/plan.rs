@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::MIB;
 use super::programs::Programs;
-use super::volumes::Volumes;
 use crate::support::{WAIT_MAX, sample_or_all, setting};
 
 /// Ten times the default, so that a busy machine causes no election. A killed leader is replaced without it.
@@ -80,7 +79,7 @@ impl Plan {
     pub(crate) fn disk_bytes(self) -> Option<u64> {
         let mib =
             if self.draws_small_disks() { 4 * self.memory_mib + 64 } else { 16 * self.memory_mib + 512 };
-        (!self.time.is_zero() && Volumes::are_possible()).then_some(mib * MIB)
+        (!self.time.is_zero()).then_some(mib * MIB)
     }
 
     fn draws_small_disks(self) -> bool {

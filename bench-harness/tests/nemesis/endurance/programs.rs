@@ -16,17 +16,19 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// Those in `QUORATE_ENDURANCE_PROGRAMS`, or else those beside the harness. None if cargo has not built them.
-    pub(crate) fn find() -> Option<Self> {
+    /// Those in `QUORATE_ENDURANCE_PROGRAMS`, or else those beside the harness.
+    pub(crate) fn find() -> Self {
         if let Some(directory) = std::env::var_os("QUORATE_ENDURANCE_PROGRAMS") {
             // Cargo runs a test in the directory of its package.
-            let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent()?;
-            return Some(Self { directory: workspace.join(directory) });
+            let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+            return Self { directory: workspace.join(directory) };
         }
-        let built = Self { directory: Path::new(PROGRAM).parent()?.to_owned() };
+        let built = Self { directory: Path::new(PROGRAM).parent().unwrap().to_owned() };
         let help = built.command("quorate").arg("--help").output().unwrap();
         let has_proxy = text(&help.stdout).contains("Redis clients");
-        (has_proxy && built.directory.join("quorate-server").exists()).then_some(built)
+        let has_server = built.directory.join("quorate-server").exists();
+        assert!(has_proxy && has_server, "build the programs first: cargo test --workspace --no-run");
+        built
     }
 
     pub(crate) fn node(&self) -> Program {

@@ -15,10 +15,6 @@ use crate::support::said;
 pub(crate) struct Volumes(Vec<PathBuf>);
 
 impl Volumes {
-    pub(crate) fn are_possible() -> bool {
-        File::options().write(true).open("/dev/loop-control").is_ok()
-    }
-
     pub(crate) fn mount(directory: &Path, bytes: u64) -> Result<Self> {
         let mut volumes = Self::default();
         for node in NODES {

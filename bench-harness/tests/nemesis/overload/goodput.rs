@@ -37,6 +37,7 @@ impl Display for Cell {
 }
 
 #[test]
+#[ignore = "night: judges times"]
 fn an_overloaded_cluster_delivers_most_of_its_capacity() {
     let mut cells = Vec::new();
     for (limit, quorums) in LIMITS {
@@ -47,7 +48,7 @@ fn an_overloaded_cluster_delivers_most_of_its_capacity() {
             }
         }
     }
-    super::search(cells, false, passes);
+    super::search(cells, passes);
 }
 
 fn passes(cell: &Cell) -> bool {

@@ -12,6 +12,7 @@ const MEGABITS_PER_SECOND: [u64; 3] = [5, 20, 100];
 const LINK_PERCENT_MIN: f64 = 70.0;
 
 #[test]
+#[ignore = "night: judges times"]
 fn an_import_uses_most_of_its_link_and_fails_no_other_call() {
     let day = |megabits: u64| Day {
         seed: 0,
@@ -31,5 +32,5 @@ fn an_import_uses_most_of_its_link_and_fails_no_other_call() {
             timeout: TIMEOUT,
         },
     };
-    super::search(MEGABITS_PER_SECOND.map(day).into(), false, |day| day.passes(Some(LINK_PERCENT_MIN)));
+    super::search(MEGABITS_PER_SECOND.map(day).into(), |day| day.passes(Some(LINK_PERCENT_MIN)));
 }

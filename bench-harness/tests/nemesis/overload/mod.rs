@@ -10,11 +10,11 @@
 //! The control of overload must not harm a load that fits. [`ordinary`] searches for a [`day`] on which it does, and
 //! [`import`] also judges the speed of bulk work.
 //!
-//! These six judge times, so they run only on request:
+//! These six judge times, so they run at night, or alone:
 //!
 //! ```sh
-//! QUORATE_OVERLOAD_SEEDS=50 cargo test --test nemesis overload::recovery -- --nocapture
-//! QUORATE_OVERLOAD_ONLY='limit=disks !load=10x' cargo test --test nemesis overload::goodput -- --nocapture
+//! cargo test --test nemesis overload::recovery -- --ignored --nocapture
+//! QUORATE_OVERLOAD_ONLY='limit=disks !load=10x' cargo test --test nemesis overload::goodput -- --ignored --nocapture
 //! ```
 //!
 //! # Omissions
@@ -38,18 +38,14 @@ mod writes;
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::support::skip::skip;
-use crate::support::{WAIT_MAX, failing, sample_or_all, setting};
+use crate::support::{WAIT_MAX, failing, setting};
 use scene::{Limit, Scene, Setup};
 
 /// Makes the runs that the variables ask for. Each word of `QUORATE_OVERLOAD_ONLY` must be in the name of a run,
 /// or must not if it begins with `!`.
-fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T) -> bool) {
-    let only = std::env::var("QUORATE_OVERLOAD_ONLY").ok();
-    if !sample_or_all(is_requested || only.is_some(), true) {
-        return skip("QUORATE_EXHAUSTIVE=1");
-    }
-    for word in only.unwrap_or_default().split_whitespace() {
+fn search<T: Display + Send>(mut runs: Vec<T>, passes: fn(&T) -> bool) {
+    let only = std::env::var("QUORATE_OVERLOAD_ONLY").unwrap_or_default();
+    for word in only.split_whitespace() {
         runs.retain(|run| run.to_string().contains(word.trim_start_matches('!')) != word.starts_with('!'));
     }
     assert!(!runs.is_empty(), "the variables QUORATE_OVERLOAD_… leave no run");
@@ -62,7 +58,7 @@ fn search<T: Display + Send>(mut runs: Vec<T>, is_requested: bool, passes: fn(&T
 fn search_seeds<T: Display + Send>(draw: fn(u64) -> T, passes: fn(&T) -> bool) {
     let [seed, seeds] = ["SEED", "SEEDS"].map(|name| setting(&format!("QUORATE_OVERLOAD_{name}")));
     let (first, count) = (seed.unwrap_or(1), seeds.unwrap_or(if seed.is_some() { 1 } else { 50 }));
-    search((first..first + count).map(draw).collect(), seed.or(seeds).is_some(), passes);
+    search((first..first + count).map(draw).collect(), passes);
 }
 
 #[test]

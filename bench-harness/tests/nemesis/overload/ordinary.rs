@@ -23,6 +23,7 @@ const NEAR: Duration = Duration::from_millis(60);
 const BULK_SECONDS: u64 = 4;
 
 #[test]
+#[ignore = "night: judges times"]
 fn no_call_of_a_load_that_fits_fails() {
     super::search_seeds(draw, |day| day.passes(None));
 }

@@ -87,6 +87,7 @@ impl Display for Run {
 }
 
 #[test]
+#[ignore = "night: judges times"]
 fn all_calls_succeed_soon_after_a_slowness_has_passed() {
     super::search_seeds(Run::draw, passes);
 }

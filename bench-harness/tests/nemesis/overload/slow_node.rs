@@ -5,7 +5,6 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::support::skip::skip;
 use bench_harness::systems::quorate::members::Members;
 
 use super::commands::Commands;
@@ -62,6 +61,7 @@ impl Display for Cell {
 }
 
 #[test]
+#[ignore = "night: judges times"]
 fn one_slow_node_stops_no_cluster() {
     let mut faults = SYNCS_MS.map(|time| (256, Fault::Sync(Duration::from_millis(time)))).to_vec();
     for (size, rate) in SIZES {
@@ -87,7 +87,7 @@ fn one_slow_node_stops_no_cluster() {
         }
     }
     // Hosts take their thread into another network.
-    super::search(cells, false, |cell| thread::scope(|scope| scope.spawn(|| passes(cell)).join().unwrap()));
+    super::search(cells, |cell| thread::scope(|scope| scope.spawn(|| passes(cell)).join().unwrap()));
 }
 
 fn passes(cell: &Cell) -> bool {
@@ -108,10 +108,10 @@ fn in_scene(cell: &Cell, slow: impl Fn(&Scene, u8)) -> bool {
 }
 
 fn on_hosts(cell: &Cell, slow: impl Fn(&Hosts, u8)) -> bool {
-    if !Hosts::are_possible() {
-        skip(if rustix::process::geteuid().is_root() { "iproute2 and iptables" } else { "root privileges" });
-        return true;
-    }
+    assert!(
+        Hosts::are_possible(),
+        "this needs root, iproute2 and iptables, or QUORATE_OVERLOAD_ONLY='!kernel'"
+    );
     let directory = tempfile::tempdir().unwrap();
     let hosts = Hosts::start(cell.setup, directory.path());
     let (_, line, passes) = judge(cell, &hosts.members(), directory.path(), |node| slow(&hosts, node));

@@ -44,6 +44,7 @@ impl Display for Cell {
 }
 
 #[test]
+#[ignore = "night: judges times"]
 fn leadership_does_not_go_round() {
     let trials = [
         (Trial::Overload, Limit::Links),
@@ -59,7 +60,7 @@ fn leadership_does_not_go_round() {
             Cell { setup, trial }
         })
     });
-    super::search(cells.collect(), false, passes);
+    super::search(cells.collect(), passes);
 }
 
 fn passes(cell: &Cell) -> bool {

@@ -78,10 +78,9 @@ fn many_slow_clusters_get_and_keep_a_leader_that_commits_in_time() {
 }
 
 #[test]
+#[ignore = "night: simulates seven hours"]
 fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round() {
-    if is_exhaustive() {
-        run_many(|seed| (if seed.is_multiple_of(4) { Kind::Healthy } else { Kind::EqualOverload }, 600), 40);
-    }
+    run_many(|seed| (if seed.is_multiple_of(4) { Kind::Healthy } else { Kind::EqualOverload }, 600), 40);
 }
 
 /// The links here drain too soon for `CloggedLeaderObeyed`, which `replica/tests/successors.rs` finds.

@@ -27,7 +27,6 @@ mod site;
 mod unequal;
 mod view;
 
-use crate::support::skip::skip;
 use anyhow::Result;
 use fastrand::Rng;
 
@@ -37,6 +36,7 @@ use crate::support::{failing, sample_or_all, setting};
 use acts::Operator;
 use shell::Shell;
 use site::Site;
+use unequal::Difference;
 
 /// The usual runs of a test: the number of seeds, and of commands for each.
 struct Runs {
@@ -54,18 +54,27 @@ fn shards_survive_a_careless_operator() {
 }
 
 #[test]
+#[ignore = "slow: starts a dozen nodes, one of them with libfaketime"]
 fn no_slot_moves_to_a_shard_that_is_not_fit() {
-    let seeds = (unequal::Difference::possible().len() as u64, 0);
-    run_seeds(&Runs { sample: seeds, all: seeds, at_once: 5 }, |seed, _, programs, journal| {
-        let all = unequal::Difference::possible();
-        passes(seed, programs, journal, |operator| operator.try_out(all[seed as usize % all.len()]))
+    try_out(&[Difference::Quorum, Difference::DeadNode, Difference::AdvertisesClosedPort, Difference::Clock]);
+}
+
+#[test]
+#[ignore = "root: mounts a small disk"]
+fn no_slot_moves_to_a_shard_whose_disk_is_too_small() {
+    try_out(&[Difference::SmallDisk]);
+}
+
+fn try_out(differences: &[Difference]) {
+    let seeds = (differences.len() as u64, 0);
+    run_seeds(&Runs { sample: seeds, all: seeds, at_once: 4 }, |seed, _, programs, journal| {
+        let difference = differences[seed as usize % differences.len()];
+        passes(seed, programs, journal, |operator| operator.try_out(difference))
     });
 }
 
-fn run_seeds(runs: &Runs, passes: fn(u64, u64, &Programs, &Journal) -> bool) {
-    let Some(programs) = Programs::find() else {
-        return skip("the programs that `cargo test --workspace` builds");
-    };
+fn run_seeds(runs: &Runs, passes: impl Fn(u64, u64, &Programs, &Journal) -> bool + Sync) {
+    let programs = Programs::find();
     let [seed, seeds, commands, at_once] =
         ["SEED", "SEEDS", "COMMANDS", "AT_ONCE"].map(|name| setting(&format!("QUORATE_OPERATOR_{name}")));
     let (seeds, usual) = match (seed, seeds) {

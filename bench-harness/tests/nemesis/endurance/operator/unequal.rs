@@ -3,7 +3,6 @@
 use std::fs;
 use std::process::Command;
 
-use crate::support::skip::skip;
 use anyhow::{Context, Result};
 use fastrand::Rng;
 use quorate_protocol::shard::SLOTS;
@@ -22,20 +21,6 @@ pub(super) enum Difference {
 }
 
 impl Difference {
-    /// Those that this machine can make. The clock needs libfaketime, and the disk a user namespace.
-    pub(super) fn possible() -> Vec<Self> {
-        let can_mount =
-            Command::new("unshare").args(["-rm", "true"]).output().is_ok_and(|its| its.status.success());
-        let mut all = vec![Self::Quorum, Self::DeadNode, Self::AdvertisesClosedPort];
-        for (difference, is_possible, need) in [
-            (Self::Clock, faketime().is_some(), "libfaketime"),
-            (Self::SmallDisk, can_mount, "root privileges"),
-        ] {
-            if is_possible { all.push(difference) } else { skip(need) }
-        }
-        all
-    }
-
     pub(super) fn nodes(self) -> u8 {
         match self {
             Self::Quorum => 2,

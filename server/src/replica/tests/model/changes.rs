@@ -147,21 +147,18 @@ const RARE: [Named; 9] = [
 fn rules_hold_while_the_quorum_or_a_member_changes() {
     holds(prompt(3, 2, 1, 0).changing_to(&[(&[1, 2, 3], 3)]), &["a change settles"]);
     holds(prompt(1, 1, 2, 1).changing_to(&[(&[1, 2], 2)]), &["a change settles"]);
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        let both = ["a change settles", "a second leader commits"];
+        holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2, 3], 3)]), &both);
+        holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2], 2)]), &both);
+        holds(prompt(2, 2, 2, 0).changing_to(&[(&[1, 2, 3], 2)]), &["a change settles"]);
+        holds(prompt(2, 1, 2, 0).changing_to(&[(&[1, 3], 1)]), &["a change settles"]);
     }
-    let both = ["a change settles", "a second leader commits"];
-    holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2, 3], 3)]), &both);
-    holds(prompt(3, 2, 2, 0).changing_to(&[(&[1, 2], 2)]), &both);
-    holds(prompt(2, 2, 2, 0).changing_to(&[(&[1, 2, 3], 2)]), &["a change settles"]);
-    holds(prompt(2, 1, 2, 0).changing_to(&[(&[1, 3], 1)]), &["a change settles"]);
 }
 
 #[test]
+#[ignore = "night: explores large models"]
 fn rules_hold_while_a_replaced_disk_is_admitted_during_a_change() {
-    if !is_exhaustive() {
-        return;
-    }
     let model = prompt(3, 2, 1, 0).with_wipes(1).changing_to(&[(&[1, 2, 3], 1)]);
     holds(model, &["a change settles", "a newcomer counts"]);
 }
@@ -200,10 +197,8 @@ fn known_bugs_of_changes_break_a_rule() {
 
 /// Prints the table in the header of this file.
 #[test]
+#[ignore = "night: explores large models"]
 fn the_whole_space_keeps_the_rules_while_the_configuration_changes() {
-    if !is_exhaustive() {
-        return println!("only with QUORATE_EXHAUSTIVE=1");
-    }
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
     let mut visit = |model: Small| {
         let found = explore(model, 2, LONG);

@@ -24,7 +24,7 @@ use quorate_protocol::entry::{Entry, MembershipChange};
 
 use super::disk::directory_of;
 use super::limits::prompt;
-use super::searches::{finds, holds, keep_the_rules_if_exhaustive};
+use super::searches::{finds, holds, keep_the_rules};
 use super::*;
 use crate::sim::is_exhaustive;
 
@@ -93,19 +93,17 @@ pub(super) fn admits_a_founder(entry: &Committed) -> bool {
 fn rules_hold_when_earlier_directories_come_back() {
     let must_see = ["a newcomer counts", "a former directory is admitted again"];
     holds(prepared(2, 1, 0), &must_see);
-    if !is_exhaustive() {
-        return;
-    }
-    for n in 1..=3 {
-        holds(prepared(n, 2, 0).with_returns(2), &must_see);
+    if is_exhaustive() {
+        for n in 1..=3 {
+            holds(prepared(n, 2, 0).with_returns(2), &must_see);
+        }
     }
 }
 
+/// The quick tests in `replica/tests/configuration/returning_disks.rs` find both bugs, too.
 #[test]
+#[ignore = "night: explores large models"]
 fn known_bugs_with_earlier_directories_break_the_rule_that_they_are_against() {
-    if !is_exhaustive() {
-        return; // The tests in `replica/tests/configuration/returning_disks.rs` find both.
-    }
     let bugs = [
         (Mutant::FormerDiskVotes, prepared(2, 2, 0), "one leader a term"),
         (Mutant::PassingDiskCounted, prepared(2, 1, 0).with_wipes(2), "committed is on n disks"),
@@ -117,6 +115,7 @@ fn known_bugs_with_earlier_directories_break_the_rule_that_they_are_against() {
 }
 
 #[test]
+#[ignore = "night: explores large models"]
 fn the_whole_space_keeps_the_rules_when_earlier_directories_come_back() {
-    keep_the_rules_if_exhaustive(TABLE.iter().map(|model| model()));
+    keep_the_rules(TABLE.iter().map(|model| model()));
 }

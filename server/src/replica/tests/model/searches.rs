@@ -127,25 +127,32 @@ fn rules_hold_in_the_smallest_clusters_whatever_happens() {
     holds(prompt(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
     holds(prompt(3, 2, 2, 0), &["a second leader commits", "a log is cut"]);
     holds(prompt(3, 2, 1, 0).with_crashes(1), &[]);
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        holds(small(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
+        holds(
+            prompt(3, 2, 2, 1),
+            &["a second leader commits", "a client's entry is committed", "a log is cut"],
+        );
+        holds(
+            prompt(3, 1, 2, 1).with_crashes(1),
+            &["a second leader commits", "a client's entry is committed"],
+        );
+        holds(prompt(3, 2, 3, 0), &["a second leader commits", "a log is cut"]);
+        holds(prompt(4, 3, 2, 0), &["a second leader commits", "a log is cut"]);
     }
-    holds(small(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
-    holds(prompt(3, 2, 2, 1), &["a second leader commits", "a client's entry is committed", "a log is cut"]);
-    holds(prompt(3, 1, 2, 1).with_crashes(1), &["a second leader commits", "a client's entry is committed"]);
-    holds(prompt(3, 2, 3, 0), &["a second leader commits", "a log is cut"]);
-    holds(prompt(4, 3, 2, 0), &["a second leader commits", "a log is cut"]);
 }
 
 #[test]
 fn rules_hold_while_a_replaced_disk_is_admitted_and_a_damaged_log_repaired() {
     holds(prompt(3, 2, 1, 0).with_wipes(1), &["a newcomer counts"]);
     holds(prompt(3, 2, 1, 0).with_damages(1), &["a damaged log is whole again"]);
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        holds(prompt(3, 2, 2, 0).with_wipes(1), &["a newcomer counts", "a second leader commits"]);
+        holds(
+            prompt(3, 2, 2, 0).with_damages(1),
+            &["a damaged log is whole again", "a second leader commits"],
+        );
     }
-    holds(prompt(3, 2, 2, 0).with_wipes(1), &["a newcomer counts", "a second leader commits"]);
-    holds(prompt(3, 2, 2, 0).with_damages(1), &["a damaged log is whole again", "a second leader commits"]);
 }
 
 #[test]
@@ -159,23 +166,20 @@ fn rules_hold_when_followers_take_their_leader_for_gone() {
 #[test]
 fn rules_hold_when_messages_overtake_each_other_and_refusals_and_pre_votes_are_told() {
     holds(Small { network: Network::Unordered, ..small(3, 2, 1, 0) }, &[]);
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        holds(Small { forgets: false, ..small(3, 3, 2, 0) }, &["a second leader commits"]);
+        holds(Small { has_pre_votes: true, ..small(3, 2, 1, 0) }, &[]);
     }
-    holds(Small { forgets: false, ..small(3, 3, 2, 0) }, &["a second leader commits"]);
-    holds(Small { has_pre_votes: true, ..small(3, 2, 1, 0) }, &[]);
 }
 
 /// The header of the parent module contains the figures.
 #[test]
+#[ignore = "night: explores large models"]
 fn the_whole_space_keeps_the_rules() {
-    keep_the_rules_if_exhaustive(whole());
+    keep_the_rules(whole());
 }
 
-pub(super) fn keep_the_rules_if_exhaustive(models: impl Iterator<Item = Small>) {
-    if !is_exhaustive() {
-        return println!("only with QUORATE_EXHAUSTIVE=1");
-    }
+pub(super) fn keep_the_rules(models: impl Iterator<Item = Small>) {
     for model in models {
         let found = explore(model, 2, Duration::from_secs(2 * 3600));
         assert!(found.broken.is_empty() && found.is_intact);
@@ -206,12 +210,11 @@ fn known_bugs_break_the_rule_that_they_are_against() {
     finds(Mutant::FollowerAppliesAboveCommit, prompt(3, 2, 1, 0), "committed is on n disks");
     finds(Mutant::OldTailAcknowledged, prompt(3, 2, 2, 0), "acks are durable and matched");
     finds(Mutant::StaleSyncCounted, prompt(3, 2, 2, 1), "committed is on n disks");
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        let model = prompt(3, 2, 2, 1).with_reads(1);
+        finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
+        finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
     }
-    let model = prompt(3, 2, 2, 1).with_reads(1);
-    finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
-    finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
 }
 
 #[test]
@@ -219,14 +222,13 @@ fn known_bugs_break_the_rule_that_they_are_against_also_when_messages_are_delaye
     let model = small(3, 2, 2, 1).with_reads(1);
     finds(Mutant::VoteClearedOnLeaderChange, model, "one vote a term");
     finds(Mutant::FollowerAppliesAboveCommit, model, "committed is on n disks");
-    if !is_exhaustive() {
-        return;
+    if is_exhaustive() {
+        finds(Mutant::OldTermCommitted, model, "own entries are counted");
+        finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
+        finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
+        finds(Mutant::OldTailAcknowledged, model, "acks are durable and matched");
+        finds(Mutant::StaleSyncCounted, model, "acks are durable and matched");
     }
-    finds(Mutant::OldTermCommitted, model, "own entries are counted");
-    finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
-    finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
-    finds(Mutant::OldTailAcknowledged, model, "acks are durable and matched");
-    finds(Mutant::StaleSyncCounted, model, "acks are durable and matched");
 }
 
 type Cluster = fn(u8, u8, Term, u8) -> Small;
@@ -290,8 +292,8 @@ fn known_bugs_of_admission_and_repair_break_a_rule() {
 /// `QUORATE_MODEL=m,n,terms,entries,crashes,reads,delays,wipes,damages,minutes`; with `QUORATE_PROMPT=1`
 /// messages arrive at once.
 #[test]
-fn one_space_by_hand() {
-    let Ok(text) = std::env::var("QUORATE_MODEL") else { return };
+fn a_model_that_is_chosen_by_its_numbers_keeps_the_rules() {
+    let text = std::env::var("QUORATE_MODEL").unwrap_or("2,2,1,0,0,0,0,0,0,5".to_owned());
     let numbers: Vec<u8> = text.split(',').map(|number| number.parse().expect("a number")).collect();
     let &[m, n, terms, entries, crashes, reads, delays, wipes, damages, minutes] = &numbers[..] else {
         panic!("m,n,terms,entries,crashes,reads,delays,wipes,damages,minutes")
@@ -299,5 +301,6 @@ fn one_space_by_hand() {
     let cluster: Cluster = if std::env::var("QUORATE_PROMPT").is_ok() { prompt } else { small };
     let model = cluster(m, n, terms.into(), entries).with_crashes(crashes).with_reads(reads);
     let model = model.with_delays(delays).with_wipes(wipes).with_damages(damages);
-    explore(model, 1, Duration::from_secs(60 * u64::from(minutes)));
+    let found = explore(model, 1, Duration::from_secs(60 * u64::from(minutes)));
+    assert_eq!(found.broken, Vec::<&str>::new());
 }
