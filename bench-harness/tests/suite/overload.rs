@@ -31,9 +31,7 @@ fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
     assert!(code == 3 && !run.has_lost() && run.generator.scheduled > 8 * 20, "{said}");
     assert_eq!(run.writes.acknowledged + run.failed(), run.generator.scheduled);
     assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
-    // Of the surge's 80 calls a second, only those count that its thread has sent before the end.
-    let first = (run.generator.scheduled - 8 * 20).min(80);
-    assert_eq!(run.seconds.iter().map(|second| second.writes).max(), Some(20 + first), "{said}");
+    assert_eq!(run.seconds.iter().map(|second| second.writes).max(), Some(100), "{said}");
     assert!(RECOVERY.known(run).is_some_and(f64::is_finite), "{said}");
     let places =
         ["Goodput during the fault", "load at 5 times its rate", "writes/s"].map(|words| said.rfind(words));

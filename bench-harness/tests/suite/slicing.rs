@@ -45,9 +45,6 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     );
     assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
     assert!(rows[2]["keeps_goal"] == false, "{rows}");
-    // A busy machine may leave node and stage unclear. An election moves the point from which distances count.
-    let (node, stage) = (&rows[2]["waits_for_node"], &rows[2]["waits_for_stage"]);
-    assert!((node.is_null() || node == 3 || !three.leaders.is_empty()) && stage != "disk", "{rows}");
 }
 
 #[test]

@@ -7,25 +7,28 @@ use serde_json::Value;
 
 use crate::support::{PROGRAM, text};
 
-/// Conclusions that release 0.1.4 draws more carefully from the same runs.
-const CORRECTED: [&str; 7] =
-    ["sentence", "costs", "adds_us", "adds_low_us", "adds_high_us", "waits_for_node", "waits_for_stage"];
-
-/// Whether `now` has every field of `then`, with the same value.
-fn keeps(now: &Value, then: &Value) -> bool {
-    match (now, then) {
-        (Value::Object(now), Value::Object(then)) => then.iter().all(|(name, then)| {
-            now.get(name).is_some_and(|now| CORRECTED.contains(&&**name) || keeps(now, then))
-        }),
-        (Value::Array(now), Value::Array(then)) => {
-            now.len() == then.len() && now.iter().zip(then).all(|(now, then)| keeps(now, then))
+/// A line for each field of `then` that has another value `now`. Sentences are for people, and may change.
+fn changes(path: &str, then: &Value, now: &Value) -> String {
+    match (then, now) {
+        (Value::Object(then), Value::Object(now)) => {
+            let of_field = |(name, then): (&String, &Value)| {
+                let now = now.get(name).unwrap_or_else(|| panic!("{path}/{name} is gone"));
+                if name == "sentence" { String::new() } else { changes(&format!("{path}/{name}"), then, now) }
+            };
+            then.iter().map(of_field).collect()
         }
-        _ => now == then,
+        (Value::Array(then), Value::Array(now)) if then.len() == now.len() => (0..then.len())
+            .map(|index| changes(&format!("{path}/{index}"), &then[index], &now[index]))
+            .collect(),
+        _ if then == now => String::new(),
+        _ => format!("{path}: {then} -> {now}\n"),
     }
 }
 
 #[test]
 fn reports_and_plans_of_each_release_open_whole() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored");
+    let mut changed = String::new();
     for (release, shown) in [
         ("0.1.0", "caught up"),
         ("0.1.1", "caught up"),
@@ -33,7 +36,7 @@ fn reports_and_plans_of_each_release_open_whole() {
         ("0.1.3", "n = 3"),
         ("0.1.4", "n = 3"),
     ] {
-        let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stored").join(release);
+        let stored = releases.join(release);
         let output = tempfile::tempdir().unwrap();
         for (file, before, after) in [
             ("report.json", "report", &["--format", "json", "--output", output.path().to_str().unwrap()][..]),
@@ -44,11 +47,17 @@ fn reports_and_plans_of_each_release_open_whole() {
             assert!(ended.status.success(), "{}", text(&ended.stderr));
             let [now, then] = [ended.stdout, std::fs::read(stored.join(file)).unwrap()]
                 .map(|json| serde_json::from_slice::<Value>(&json).unwrap());
-            assert!(keeps(&now, &then), "{file} of {release}");
+            changed += &changes(&format!("{release}/{file}"), &then, &now);
         }
         let page = std::fs::read_to_string(output.path().join("report.html")).unwrap();
         assert!(page.contains(shown), "{release}");
     }
+    // This file lists the conclusions that the harness now draws more carefully from the same runs.
+    let corrected = releases.join("corrected.txt");
+    if std::env::var("QUORATE_GOLDEN").as_deref() == Ok("write") {
+        std::fs::write(&corrected, &changed).unwrap();
+    }
+    assert_eq!(changed, std::fs::read_to_string(corrected).unwrap());
 }
 
 /// The flags of each command up to release 0.1.4.

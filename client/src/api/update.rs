@@ -28,7 +28,8 @@ impl Client {
     ///
     /// If another write comes in between, `change` is called again with the newer value. At most one of its
     /// results is written. If others win or `change` runs until the client's timeout ends, the call ends with
-    /// [`Error::Deadline`]. The new value has the [kind](crate::WriteCall::kind) of plain bytes.
+    /// [`Error::Deadline`], or with an unknown outcome if a write was under way. The new value has the
+    /// [kind](crate::WriteCall::kind) of plain bytes.
     ///
     /// Updates of one key by a client and its clones take turns, at about one write each. Those of different clients
     /// race, and the older ones try more often. For a counter, [`increment`](Self::increment) is faster.

@@ -254,6 +254,7 @@ impl Connection for Slow {
 #[test]
 fn a_short_run_of_slow_calls_has_no_more_of_them_in_a_second_than_can_be() {
     for arrivals in [Arrivals::Closed, Arrivals::Open { per_second: 1000.0, spacing: Spacing::Constant }] {
+        let mut writes = 0;
         for duration_ms in [10, 50, 100] {
             let duration = duration_ms * MILLISECOND;
             let workload =
@@ -273,7 +274,9 @@ fn a_short_run_of_slow_calls_has_no_more_of_them_in_a_second_than_can_be() {
             assert!(report.per_second() <= most, "{report:?}");
             let least = SLOW_CALL * report.writes.acknowledged.div_ceil(2) as u32;
             assert!(report.taken >= least && report.elapsed <= duration, "{report:?}");
+            writes += report.writes.acknowledged;
         }
+        assert!(writes > 0, "no run with {arrivals:?} has made a write");
     }
 }
 
