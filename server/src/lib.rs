@@ -14,7 +14,7 @@
 //! - [`machine`]: the memory and other properties of the machine, from which default settings follow.
 //! - `certificates`, behind the feature `tls`: makes the certificates of nodes and clients.
 //! - [`cli`]: the command line.
-//! - `testing`, behind the feature of the same name: a cluster inside a test, for the tests of applications.
+//! - `testing`, behind the default feature of that name: a cluster inside an application's test.
 //!
 //! An application needs [`server`] or `testing`, and the settings below. `replica`, `store`, `log`,
 //! `checkpoint`, `directory` and `node` are public for benchmarks and tests, so docs.rs does not show them.

@@ -1,4 +1,4 @@
-//! A cluster inside a test, for the tests of applications. Needs the feature `testing`.
+//! A cluster inside a test, for the tests of applications. Needs the default feature `testing`.
 //!
 //! [`TestCluster`] starts real nodes, with sockets on 127.0.0.1 and files in a temporary directory. Each node
 //! runs in a thread of the test's process. The application connects to them as to any cluster, and the test
