@@ -16,7 +16,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
@@ -38,7 +38,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: .ci/run tests
+      - run: .ci/run tests slow_tests root_tests
 
   # Most tests need Linux. These are the three things that a Mac is to run.
   macos:
@@ -47,7 +47,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo test -p quorate-server --doc --features testing
+      - run: cargo test -p quorate-server --doc
       - run: |
           ./install --debug
           quorate-server local --replicas 3 --quorum 2 &

@@ -13,9 +13,25 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [features, peers, exhaustive, first_screen, published, upgrades, semver, redis_libraries, shortage, deployments] # `nightly_steps` of .ci/run
+        step: # `nightly_steps` of .ci/run
+          - models
+          - cluster_simulation
+          - simulations
+          - overload_searches
+          - endurance
+          - exhaustive
+          - many_power_cuts
+          - features
+          - peers
+          - first_screen
+          - published
+          - upgrades
+          - semver
+          - redis_libraries
+          - shortage
+          - deployments
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.step == 'exhaustive' && 360 || 90 }}
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v6
         with:
@@ -30,6 +46,9 @@ jobs:
           key: ${{ runner.os }}-${{ matrix.step }}-${{ hashFiles('.ci/upgrade', '.ci/semver') }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.step == 'deployments'
+      - name: Swap space, as the largest model needs more memory than the runner of a private repository has
+        if: matrix.step == 'models'
+        run: sudo sh -ec 'umask 077; fallocate --length 4G /models.swap; mkswap /models.swap; swapon /models.swap'
 
       - run: .ci/run ${{ matrix.step }}
 

@@ -1,7 +1,6 @@
 //! The operator adds a shard that is unlike the others, and tries to move slots to and from it.
 
 use std::fs;
-use std::process::Command;
 
 use anyhow::{Context, Result};
 use fastrand::Rng;
@@ -31,19 +30,21 @@ impl Difference {
 
     /// The arguments of `env` before those of a node with this data directory.
     pub(super) fn wrapper(self, data: &str) -> Vec<String> {
-        let preload = format!("LD_PRELOAD={}", faketime().unwrap_or_default());
         let mount = format!(r#"mkdir {data} && mount -t tmpfs -o size=60m small {data} && exec "$0" "$@""#);
         match self {
-            Self::Clock => [&preload, "FAKETIME=+2d", "DONT_FAKE_MONOTONIC=1"].map(String::from).into(),
+            Self::Clock => {
+                [&preload_faketime(), "FAKETIME=+2d", "DONT_FAKE_MONOTONIC=1"].map(String::from).into()
+            }
             Self::SmallDisk => ["unshare", "-rm", "sh", "-c", &mount].map(String::from).into(),
             _ => Vec::new(),
         }
     }
 }
 
-fn faketime() -> Option<String> {
+fn preload_faketime() -> String {
     let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    fs::exists(&path).ok()?.then_some(path)
+    assert!(fs::exists(&path).unwrap(), "this test needs libfaketime");
+    format!("LD_PRELOAD={path}")
 }
 
 /// All must be well before. Afterwards the shard is gone again.
