@@ -11,7 +11,6 @@ use bench_harness::cli::output::Output as Saved;
 use bench_harness::model::plan::{
     Arrivals, Case, Distribution as Keys, LeaderSettings, Load, Plan, ReadFrom, System, ValueBytes,
 };
-use bench_harness::model::report::Environment;
 use bench_harness::model::report::Verified;
 use bench_harness::model::report::{Calls, Distribution, Generator, Report, Run};
 use hdrhistogram::Histogram;
@@ -116,9 +115,8 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
 
 /// A report whose repeats have rates within 3 % of the given one.
 fn report(case: &Case, repeats: u32, per_second: f64, seed: u64) -> Report {
-    let directory = tempfile::tempdir().unwrap();
-    let mut report =
-        Report::new(Environment::gather(directory.path()).unwrap(), Plan::new(1, vec![case.clone()]));
+    let stored = Report::load("tests/stored/kinds/links.json".as_ref()).unwrap();
+    let mut report = Report::new(stored.environment, Plan::new(1, vec![case.clone()]));
     let mut random = fastrand::Rng::with_seed(seed);
     report.plan.repeats = repeats;
     report.runs =

@@ -105,9 +105,12 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
 
     let guest = host.guest("quorums --duration 1s --rate 100 --reads 20% --keys 50 --slo p50=199ms");
     let (said, directory) = guest.ends(0, &format!("node {} leads at n = 2", host.leader));
-    assert_eq!(column(&directory, "waits_for_node"), json!([host.leader, near, far]), "{said}");
     assert_eq!(column(&directory, "keeps_goal")[2], false);
     let run = &saved(directory.path()).runs[0];
+    for (node, least_us) in [(near, 19_800.0), (far, 198_000.0)] {
+        let follower = run.followers.iter().find(|follower| follower.node == node).unwrap();
+        assert!(follower.lag_us.as_ref().unwrap().p50 >= least_us, "{follower:?}");
+    }
     for (copies, least_us) in run.receipts.as_ref().unwrap().iter().zip([0.0, 19_900.0, 199_000.0]) {
         assert!(
             copies.latency_us.count == run.writes.acknowledged && copies.latency_us.min >= least_us,

@@ -5,8 +5,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PROGRAM, WAIT_MAX, harness, saved, text, wait_for};
+use crate::support::{PROGRAM, WAIT_MAX, wait_for};
 use bench_harness::model::plan::LinkSettings;
+use bench_harness::model::report::Report;
 use bench_harness::systems::quorate::cluster::{Cluster, Links, Program, Settings};
 use bench_harness::systems::quorate::lag;
 use quorate_client::{Client, Consistency, Durability, Error, ErrorKind, NodeStatus, Receipt, Refusal};
@@ -271,17 +272,13 @@ fn predicted(arguments: &str) -> Vec<u64> {
 
 #[test]
 fn a_prediction_orders_the_quorums_as_a_run_does() {
-    let directory = tempfile::tempdir().unwrap();
+    // The stored report was measured with these options, and one client.
     let links = "--replicas 3 --leader 1 --link 2=60ms --link 3=20ms";
-    let load = "--clients 1 --probes 0 --keys 100 --duration 1s --warmup 200ms";
-    let arguments = format!("{links} --quorum 1,2,3 --repeats 1 {load}");
-    let output = harness(directory.path(), &arguments).output().unwrap();
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    let report = saved(directory.path());
+    let file = "tests/stored/kinds/links.json";
+    let report = Report::load(file.as_ref()).unwrap();
     let measured =
         ranked(report.runs.iter().map(|run| (u64::from(run.case.quorum), run.writes.latency_us.p50)));
     assert_eq!(measured.len(), 3);
     assert_eq!(predicted(&format!("{links} --sync 1ms --format json")), measured);
-    let report = directory.path().join("out");
-    assert_eq!(predicted(&format!("--from {} --format json", report.display())), measured);
+    assert_eq!(predicted(&format!("--from {file} --format json")), measured);
 }

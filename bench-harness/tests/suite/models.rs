@@ -24,24 +24,14 @@ fn run_of(report: &Report, style: ReplicationModel, is_cut: bool) -> (&Run, &Mod
     (run, run.style.as_ref().unwrap())
 }
 
-/// Measures with one clock 100 ms late. A write can only lose against one that took less time than that, so a machine
-/// that is too busy for this measures again with a later clock.
-fn measure(directory: &Path) -> (Report, Output) {
-    let with_skew = |skew_ms: u32| {
-        let load = "--keys 2 --rate 100 --duration 1500ms --cut 1s";
-        let output = models(directory, &format!("--link 2=2ms --link 3=4ms --clock-skew {skew_ms}ms {load}"));
-        assert!(output.status.success(), "{}", text(&output.stderr));
-        (saved(directory), output)
-    };
-    let (report, output) = with_skew(100);
-    let is_busy = run_of(&report, ReplicationModel::Leaderless, false).1.places[0].write_us.p50 > 50_000.0;
-    if is_busy { with_skew(10_000) } else { (report, output) }
-}
-
 #[test]
 fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they_are_cut_off() {
     let directory = tempfile::tempdir().unwrap();
-    let (report, output) = measure(directory.path());
+    // A write can only lose against one that took less time than the clock is late.
+    let sites = "--link 2=2ms --link 3=4ms --clock-skew 10s";
+    let output = models(directory.path(), &format!("{sites} --keys 2 --rate 100 --duration 1500ms --cut 1s"));
+    assert!(output.status.success(), "{}", text(&output.stderr));
+    let report = saved(directory.path());
     assert!(nodes_of(directory.path()).is_empty());
 
     let (_, one_round) = run_of(&report, ReplicationModel::Leaderless, false);

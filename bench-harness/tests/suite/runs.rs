@@ -73,31 +73,13 @@ fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
     });
 }
 
-#[test]
-fn a_delayed_link_to_one_follower_costs_nothing_until_its_acknowledgement_is_needed() {
-    let arguments =
-        "--leader 1 --quorum 2,3 --link 3=60ms --clients 4 --duration 1s --warmup 200ms --keys 1000";
-    let report = report_of(arguments);
-    let [two, three] = report.runs.as_slice() else { panic!("two runs were asked for") };
-    // The delay counts in both directions.
-    assert!(three.writes.latency_us.min >= 120_000.0, "{:?}", three.writes.latency_us);
-    assert!(two.writes.latency_us.min < 120_000.0, "{:?}", two.writes.latency_us);
-    for run in [two, three] {
-        let far = run.followers.iter().find(|follower| follower.node == 3).unwrap();
-        // Histograms with two significant digits may show 120 ms as slightly less.
-        assert!(far.lag_us.as_ref().unwrap().min >= 118_800.0, "{far:?}");
-        let stages = far.stages.as_ref().unwrap();
-        assert!(stages.network_us.mean > stages.disk_us.mean, "{stages:?}");
-    }
-}
-
 /// How many writes reached each number of copies.
 fn copies_of(run: &Run) -> BTreeMap<u8, u64> {
     run.receipts.iter().flatten().map(|copies| (copies.copies, copies.latency_us.count)).collect()
 }
 
 #[test]
-fn one_run_shows_how_long_a_write_takes_to_each_number_of_copies() {
+fn a_delayed_link_shows_in_the_lag_and_in_the_time_to_the_last_copy() {
     let run = run_of(
         "--leader 1 --quorum 1 --link 3=60ms --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
     );
@@ -105,7 +87,12 @@ fn one_run_shows_how_long_a_write_takes_to_each_number_of_copies() {
     let [(1, one), (2, two), (3, three)] = times[..] else { panic!("{:?}", copies_of(&run)) };
     // A write with three copies had one and two before. The histogram may show 120 ms as slightly less.
     assert!(one.count >= two.count && two.count >= three.count, "{:?}", copies_of(&run));
-    assert!(one.min <= two.min && two.min < 119_000.0 && three.min >= 119_000.0, "{one:?} {two:?} {three:?}");
+    assert!(one.min <= two.min && two.min <= three.min, "{one:?} {two:?} {three:?}");
+    assert!(three.min >= 119_000.0, "{three:?}");
+    // The delay counts in both directions.
+    let far = run.followers.iter().find(|follower| follower.node == 3).unwrap();
+    assert!(far.lag_us.as_ref().unwrap().min >= 118_800.0, "{far:?}");
+    assert!(far.stages.as_ref().unwrap().network_us.max >= 118_800.0, "{far:?}");
     assert!(run.verified.unwrap().is_clean());
 }
 

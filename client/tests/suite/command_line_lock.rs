@@ -26,7 +26,8 @@ fn cluster() -> (TestCluster, String) {
 
 /// Runs a line of the shell under the lock `l` in a new process group, and waits until it has printed `ready`.
 fn hold(servers: &str, ttl: &str, line: &str) -> Child {
-    let mut holder = quorate(servers, &["lock", "l", "--ttl", ttl, "--", "sh", "-c", line]);
+    let mut holder =
+        quorate(servers, &["lock", "l", "--ttl", ttl, "--timeout", "5s", "--", "sh", "-c", line]);
     holder.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut holder = holder.spawn().unwrap();
     assert_eq!(next_line(holder.stdout.as_mut().unwrap()), "ready\n");

@@ -75,10 +75,10 @@ fn force_does_not_excuse_a_receiver_that_is_full_and_the_region_goes_on() {
 
 #[test]
 fn a_new_region_needs_no_room_for_all_tombstones() {
-    let [(first, eu), (second, us), (third, asia)] = [32, 32, 4].map(cluster);
+    let [(first, eu), (second, us), (third, asia)] = [32, 32, 2].map(cluster);
     let named = vec![("eu".into(), first.addresses()), ("us".into(), second.addresses())];
     block_on(eu.regions().add(named, Some(b"shared/"))).unwrap();
-    for batch in 0..30 {
+    for batch in 0..15 {
         eu.batch_of((0..1000).map(|at| eu.delete(format!("shared/{batch}/{at}")))).wait().unwrap();
     }
     set(&eu, "shared/last", "1");

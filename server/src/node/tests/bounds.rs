@@ -290,10 +290,15 @@ pub(super) fn retaining(bytes: u64) -> World {
 
 /// Writes until the leader has taken `count` checkpoints. Returns their indexes.
 pub(super) fn write_checkpoints(world: &mut World, count: usize) -> Vec<Index> {
+    write_checkpoints_with(world, count, &"v".repeat(1000))
+}
+
+/// Like [`write_checkpoints`]. A large value fills a long interval with few writes.
+pub(super) fn write_checkpoints_with(world: &mut World, count: usize, value: &str) -> Vec<Index> {
     let mut indexes = Vec::new();
     while indexes.len() < count {
         while world.machine(1).checkpoints.is_empty() {
-            write_some(world, 1);
+            world.ask(1, set("key", value));
         }
         let header = world.machine(1).checkpoints.remove(0);
         take_checkpoint(world, 1, &header);

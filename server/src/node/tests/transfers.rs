@@ -4,7 +4,7 @@ mod overtaken;
 
 use quorate_protocol::peer::RequestVote;
 
-use super::bounds::{log_first, retaining, write_checkpoints};
+use super::bounds::{log_first, retaining, write_checkpoints, write_checkpoints_with};
 use super::disks::{take_checkpoint, write_some};
 use super::*;
 
@@ -87,7 +87,7 @@ pub(super) fn with_a_large_checkpoint_after(begin: impl FnOnce(&mut World)) -> W
     for key in 0..20 {
         world.ask(1, set(&format!("key {key}"), &"v".repeat(100_000))).receipt();
     }
-    write_checkpoints(&mut world, 2);
+    write_checkpoints_with(&mut world, 2, &"v".repeat(100_000));
     assert!(log_first(&mut world) > last(&mut world, 3) + 1);
     world
 }
@@ -266,7 +266,7 @@ fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoi
     let first = index(&mut world).unwrap();
     let under_way = std::mem::take(&mut world.machine(3).inbox);
     world.isolate(3);
-    write_checkpoints(&mut world, 3);
+    write_checkpoints_with(&mut world, 3, &"v".repeat(100_000));
     world.advance(HEARTBEAT);
     assert!(log_first(&mut world) > first + 1, "the log is not kept for it");
     world.machine(3).inbox = under_way; // The messages under way arrive late.
@@ -289,13 +289,13 @@ fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
     for key in 0..20 {
         world.ask(1, set(&format!("key {key}"), &"v".repeat(100_000))).receipt();
     }
-    write_checkpoints(&mut world, 2);
+    write_checkpoints_with(&mut world, 2, &"v".repeat(100_000));
     world.machine(1).node.base.storage.retention_bytes = 1 << 30;
     receive_some(&mut world);
     let answer = world.status_without_rest(1);
     let index = answer.status().followers[1].checkpoint.unwrap().index;
     world.isolate(3);
-    write_checkpoints(&mut world, 3);
+    write_checkpoints_with(&mut world, 3, &"v".repeat(100_000));
     world.advance(HEARTBEAT);
     world.settle();
     assert!(log_first(&mut world) <= index + 1);
