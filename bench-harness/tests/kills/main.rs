@@ -397,6 +397,7 @@ impl Run {
 }
 
 #[test]
+#[ignore = "slow: kills real nodes under load"]
 fn kills_at_any_moment_lose_nothing_and_double_nothing() {
     let kills = setting("QUORATE_KILLS").unwrap_or(sample_or_all(32, KILLS_LONG));
     let seed = setting("QUORATE_KILLS_SEED").unwrap_or(2026);

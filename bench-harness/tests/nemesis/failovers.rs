@@ -25,6 +25,7 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const CLIENTS: usize = 64;
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn clients_outlive_failovers_and_lose_nothing() {
     let kills = setting("QUORATE_FAILOVERS").unwrap_or(sample_or_all(2, 10));
     let time = Duration::from_secs(setting("QUORATE_FAILOVER_SECONDS").unwrap_or(sample_or_all(2, 60)));

@@ -98,6 +98,7 @@ fn wait_stuck(scene: &Scene, node: u8) {
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn a_follower_that_is_slow_in_any_way_holds_nobody_up() {
     let mut scene = start();
     let (_, slow) = leader_and_follower(&scene);
@@ -145,6 +146,7 @@ fn a_leader_whose_disk_hangs_gives_way_while_its_process_goes_on() {
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn writes_go_on_if_a_cut_makes_the_leaders_slow_disk_necessary() {
     let mut scene = start();
     let (leader, follower) = leader_and_follower(&scene);

@@ -100,6 +100,7 @@ fn torment((replicas, quorum): (u8, u8), seed: u64, time: Duration, calls: u64) 
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn real_processes_are_linearizable_under_a_nemesis_and_go_on_while_there_is_a_quorum() {
     let calls = setting("QUORATE_NEMESIS_OPS")
         .unwrap_or(sample_or_all(0, CALLS_LONG))

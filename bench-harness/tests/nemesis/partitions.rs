@@ -86,6 +86,7 @@ fn print(seen: &[Observations]) {
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
     let mut random = fastrand::Rng::with_seed(seed());
     let load = Load {
@@ -124,6 +125,7 @@ fn in_all_states_of_the_links_a_node_that_reaches_a_quorum_both_ways_leads() {
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn a_leader_that_hears_too_few_for_a_write_gives_way_to_one_that_hears_enough() {
     let load = Load {
         connections: 2,

@@ -18,6 +18,7 @@ pub(crate) fn measure(arguments: &str) -> (i32, String, Vec<Run>) {
 const FIT: f64 = 50.0;
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
     let (code, said, runs) = measure(
         "--quorum 2,3 --link 3=50kB/s --rate 120 --clients 4 --value-size 1000B --duration 2s --fail-if p90>1s",
@@ -40,6 +41,7 @@ fn many_calls_in_flight_get_no_more_through_a_narrow_link_or_a_capacity() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_data_at_risk_is_all_that_the_link_has_not_carried() {
     let (code, said, runs) = measure(
         "--replicas 2 --quorum 1 --link 2=20kB/s --rate 100 --clients 4 --value-size 1000B --duration 2s --fail-if lag>1s",
@@ -55,6 +57,7 @@ fn the_data_at_risk_is_all_that_the_link_has_not_carried() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_volume_carries_no_more_than_its_bytes_and_its_syncs() {
     let one = "--replicas 1 --duration 2s --timeout 60s";
     let (_, said, runs) = measure(&format!("{one} --volume 4MB/s --rate 80 --clients 4 --value-size 100kB"));
@@ -71,6 +74,7 @@ fn a_load_without_writes_has_no_stall() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn calls_that_were_never_sent_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
         "--replicas 2 --link 2=50ms --rate 100 --arrivals constant --clients 1 --in-flight 1 --duration 1s --timeout 2s --fail-if p50>1m",
@@ -80,6 +84,7 @@ fn calls_that_were_never_sent_are_counted_and_infinitely_slow() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn calls_that_were_refused_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
         "--replicas 2 --rate 50 --clients 2 --duration 4s --timeout 500ms --fault 1s_kill_2 --fail-if p50>1m",

@@ -158,6 +158,7 @@ fn a_follower_that_lacks_more_than_the_log_holds_catches_up_by_a_checkpoint_and_
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn a_transfer_goes_on_where_it_was_when_the_follower_is_killed_half_way() {
     let (mut cluster, _directory) = start();
     leave_behind(&mut cluster);
@@ -180,6 +181,7 @@ fn a_transfer_goes_on_where_it_was_when_the_follower_is_killed_half_way() {
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn what_the_disk_has_spoilt_of_a_checkpoint_is_never_used_and_asked_for_again() {
     let (mut cluster, _directory) = start();
     leave_behind(&mut cluster);

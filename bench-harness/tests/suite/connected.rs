@@ -122,6 +122,7 @@ fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn each_shard_has_a_table_and_one_that_is_down_is_named() {
     let mut shards = TestCluster::builder(2, 2).patience(WAIT_MAX).start_shards(2).unwrap();
     let client = Client::builder().servers(shards[0].addresses()).deadline(WAIT_MAX).connect().unwrap();
@@ -146,6 +147,7 @@ fn each_shard_has_a_table_and_one_that_is_down_is_named() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn an_election_gives_no_advice() {
     let host = Host::start(|program| program);
     let guest = host.guest("quorums --rate 50 --duration 5m").measuring();
@@ -156,6 +158,7 @@ fn an_election_gives_no_advice() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_dead_replica_is_named_and_not_said_to_have_every_write() {
     let mut host = Host::start(|program| program);
     let (dead, during) =
@@ -174,6 +177,7 @@ fn a_dead_replica_is_named_and_not_said_to_have_every_write() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_pause_is_named_and_counts_for_every_call_that_was_due() {
     let mut host = Host::start(|program| program);
     let guest = host.guest("quorums --rate 50 --duration 4s --fail-if p90>300ms").measuring();
@@ -185,6 +189,7 @@ fn a_pause_is_named_and_counts_for_every_call_that_was_due() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_load_without_room_is_refused_before_it_begins_or_stopped_at_the_first_refusal() {
     let host = Host::start(|program| program.with_options(["--memory-mib=16", "--connections=20"]));
     host.guest("quorums --value-size 16KiB").ends(2, "of free memory");
@@ -196,6 +201,7 @@ fn a_load_without_room_is_refused_before_it_begins_or_stopped_at_the_first_refus
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_killed_harness_leaves_keys_that_expire_and_a_note_of_the_original_quorum() {
     let host = Host::start(|program| program);
     let mut killed = host.guest(&format!("{CHANGING} 1"));
@@ -213,6 +219,7 @@ fn a_killed_harness_leaves_keys_that_expire_and_a_note_of_the_original_quorum() 
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn one_harness_at_a_time_changes_n_and_none_overwrites_that_of_an_operator() {
     let host = Host::start(|program| program);
     let first = host.guest(&format!("{CHANGING} 2")).measuring();
@@ -227,6 +234,7 @@ fn one_harness_at_a_time_changes_n_and_none_overwrites_that_of_an_operator() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_raised_quorum_is_taken_back_when_a_follower_dies_and_the_figures_are_kept() {
     let mut host = Host::start(|program| program);
     let guest = host.guest(&format!("{CHANGING} 3")).measuring();

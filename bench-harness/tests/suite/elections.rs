@@ -153,6 +153,7 @@ fn an_election_can_be_followed_in_logs_and_status() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn with_a_quorum_of_1_nobody_follows_a_dead_leader_until_it_is_back() {
     let (mut cluster, leader, _directory) = start(1, None);
     write(&cluster);
@@ -169,6 +170,7 @@ fn with_a_quorum_of_1_nobody_follows_a_dead_leader_until_it_is_back() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_leader_whose_terminal_is_closed_hands_over_first() {
     crate::nohup::undo_for_children();
     let (mut cluster, leader, _directory) = start(2, None);

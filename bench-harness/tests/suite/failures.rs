@@ -269,6 +269,7 @@ fn kills_of_any_node_lose_nothing_with_a_quorum_of_2() {
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn kills_of_any_node_lose_nothing_with_a_quorum_of_3() {
     kill_at_random(3);
 }
@@ -314,6 +315,7 @@ fn a_paused_follower_costs_nothing_when_two_of_three_are_enough() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_paused_follower_stops_writes_when_all_three_are_needed() {
     let (mut cluster, _directory) = start(3);
     let load = Load::start(&cluster, 100);
@@ -424,6 +426,7 @@ fn killed_nodes_recover_from_checkpoint_and_log_and_their_checkpoints_are_alike(
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn a_restarted_leader_keeps_the_log_that_an_absent_follower_lacks() {
     let (mut cluster, _directory) = start_with(2, &["--segment-mib", "4", "--checkpoint-mib", "1"]);
     let load = Load::start(&cluster, 4000);

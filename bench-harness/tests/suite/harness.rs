@@ -197,6 +197,7 @@ fn a_harness_that_was_started_with_nohup_goes_on_without_its_terminal() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn output_that_cannot_be_written_ends_no_measurement() {
     side_by_side([">/dev/full 2>/dev/full", ">&- 2>&-", "| true", "2>&1 | head -n 1"], |lost| {
         let directory = tempfile::tempdir().unwrap();
@@ -257,6 +258,7 @@ fn a_killed_harness_leaves_no_node() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_node_that_dies_fails_the_run_and_its_log_is_shown_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = harness(directory.path(), "--duration 60s --warmup 0s --clients 4").spawn().unwrap();

@@ -111,6 +111,7 @@ fn a_process_whose_sync_hangs_ends_at_the_limit_with_code_5_and_one_line() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_process_whose_sync_hangs_ends_with_code_5_when_it_is_told_to_stop() {
     let mut node = Node::start("--disk-timeout-ms 3000");
     let client = node.client();

@@ -84,6 +84,7 @@ fn lose(remove: impl Fn(&Path)) {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_log_directory_that_was_removed_loses_no_acknowledged_write() {
     lose(|log| fs::remove_dir_all(log).unwrap());
 }

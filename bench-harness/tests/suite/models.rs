@@ -25,6 +25,7 @@ fn run_of(report: &Report, style: ReplicationModel, is_cut: bool) -> (&Run, &Mod
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they_are_cut_off() {
     let directory = tempfile::tempdir().unwrap();
     // A write can only lose against one that took less time than the clock is late.

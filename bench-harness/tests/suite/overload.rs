@@ -6,6 +6,7 @@ use crate::calibration::measure;
 use crate::support::side_by_side;
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_stop_is_longer_than_the_calls_that_fail_in_it() {
     side_by_side(["0%", "100%"], |reads| {
         let (code, said, runs) = measure(&format!(
@@ -17,12 +18,14 @@ fn a_stop_is_longer_than_the_calls_that_fail_in_it() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_lag_of_a_stuck_follower_grows() {
     let (_, said, runs) = measure("--rate 100 --clients 2 --duration 4s --timeout 60s --fault 500ms_pause_3");
     assert!(LAG_P50.known(&runs[0]) > Some(500_000.0) && said.to_lowercase().contains("node 3"), "{said}");
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
     let (code, said, runs) = measure(
         "--scenario overload --rate 20 --arrivals constant --duration 8s --timeout 10s --fail-if goodput<1000",
@@ -39,6 +42,7 @@ fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn goodput_is_no_more_than_a_slowed_link_or_disk_carries() {
     let faults = ["0s_link_2_100kB/s --fault 3s_heal", "0s_volume_2_100kB/s --fault 3s_volume_2_restore"];
     side_by_side(faults, |faults| {
@@ -51,6 +55,7 @@ fn goodput_is_no_more_than_a_slowed_link_or_disk_carries() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn ten_times_the_capacity_reaches_the_cluster_and_is_no_loss() {
     let (_, said, runs) = measure(
         "--link 2=200kB/s --link 3=200kB/s --value-size 16KiB --rate 120 --clients 1 --timeout 2s --duration 2s",

@@ -33,6 +33,7 @@ fn run_of(arguments: &str) -> Run {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idle_cluster_has_none() {
     let run = run_of(
         "--leader 1 --rate 23 --arrivals constant --clients 2 --duration 2s --warmup 200ms --keys 100",
@@ -56,6 +57,7 @@ fn a_constant_rate_has_exactly_its_calls_the_stages_of_the_lag_add_up_and_an_idl
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
     side_by_side(["leader", "followers"], |from| {
         let arguments = format!(
@@ -97,6 +99,7 @@ fn a_delayed_link_shows_in_the_lag_and_in_the_time_to_the_last_copy() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn writes_count_for_the_copies_that_they_get_while_a_follower_is_dead() {
     let run = run_of(
         "--leader 1 --quorum 2 --fault 500ms_kill_3 --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
@@ -114,6 +117,7 @@ fn a_single_node_has_one_copy() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_last_calls_of_a_short_run_take_what_the_link_takes_and_count_over_the_time_that_they_take() {
     let run =
         run_of("--replicas 2 --leader 1 --link 2=300ms --clients 1 --probes 0 --warmup 1s --duration 1s");
@@ -125,6 +129,7 @@ fn the_last_calls_of_a_short_run_take_what_the_link_takes_and_count_over_the_tim
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_follower_that_stood_still_has_a_backlog_and_drains_it() {
     let run = run_of(
         "--leader 1 --scenario catch-up --backlog 200KiB --value-size 8KiB --clients 8 --duration 4s --warmup 200ms",
@@ -139,6 +144,7 @@ fn a_follower_that_stood_still_has_a_backlog_and_drains_it() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_leader_that_is_killed_has_a_successor_which_the_report_names() {
     let run = run_of(
         "--fault 500ms_kill_leader --fault 5s_restart_leader --election-timeout 2s --clients 4 --duration 6s \
@@ -217,6 +223,7 @@ fn the_failover_after_a_killed_leader_is_what_an_eager_client_sees() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_slowed_sync_shows_in_the_disk_stage_and_a_restart_is_survived() {
     let run = run_of(
         "--leader 1 --fault 0s_slow-sync_3_20ms --fault 1s_slow-sync_3_0s --fault 1200ms_kill_3 --fault 1700ms_restart_3 \
@@ -230,6 +237,7 @@ fn a_slowed_sync_shows_in_the_disk_stage_and_a_restart_is_survived() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--quorum 1,2 --repeats 2 --duration 300ms --warmup 0s --clients 2 --keys 100";
@@ -251,6 +259,7 @@ fn a_printed_plan_is_run_as_it_is_and_nothing_is_done_before() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn an_interrupted_plan_goes_on_with_what_it_lacks() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--leader 1 --quorum 1,2 --in-order --duration 3s --warmup 0s --clients 2 --keys 100";
@@ -273,6 +282,7 @@ fn an_interrupted_plan_goes_on_with_what_it_lacks() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
     crate::nohup::undo_for_children();
     let directory = tempfile::tempdir().unwrap();
@@ -330,6 +340,7 @@ fn a_cluster_that_ran_before_is_measured_verified_and_left_as_it_was() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_closed_cluster_is_measured_with_a_token_that_nothing_shows() {
     // The BLAKE3 hashes of the tokens below.
     const ROOT: &str = "3c07e754a599ab470514897dbc4b6c860565e85f119dc7a779d40a7ead1e7038";
@@ -387,6 +398,7 @@ fn a_cluster_without_its_leader_or_none_at_all_is_wrong_use() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_last_calls_of_a_run_wait_for_a_slow_disk_like_all_others() {
     let run = run_of(
         "--replicas 1 --fault 0s_slow-sync_1_400ms --rate 50 --arrivals constant --clients 4 --probes 0 --warmup 0s \

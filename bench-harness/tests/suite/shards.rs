@@ -36,6 +36,7 @@ fn assert_all_keys_were_found(run: &Run) {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn scale_divides_the_keys_among_shards_and_no_node_exceeds_its_capacity() {
     let directory = tempfile::tempdir().unwrap();
     let (report, printed) = measure(

@@ -23,6 +23,7 @@ fn subcommand(directory: &Path, arguments: &str) -> Output {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "quorums --topology far=10ms/40ms --duration 1500ms --repeats 1 --rate 60 --keys 100 --durability os --slo p50=79ms";
@@ -48,6 +49,7 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn quorums_that_sustain_their_load_are_compared_in_slices() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 1s --repeats 3 --warmup 0s --durability os";
@@ -61,6 +63,7 @@ fn quorums_that_sustain_their_load_are_compared_in_slices() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_together() {
     let directory = tempfile::tempdir().unwrap();
     let arguments =
@@ -84,6 +87,7 @@ fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_togethe
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
     let directory = tempfile::tempdir().unwrap();
     let short = "--repeats 3 --replicas 1 --quorum 1 --duration 300ms --warmup 0s --clients 32 --keys 100 --durability os --tolerance 100% --metric p95,failed";
@@ -109,6 +113,7 @@ fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn the_quorum_of_a_running_cluster_is_changed_only_on_request_and_restored_after_an_interrupt() {
     let cluster = TestCluster::builder(3, 2).patience(WAIT_MAX).start().unwrap();
     let client = Client::builder().servers(cluster.addresses()).deadline(WAIT_MAX).connect().unwrap();

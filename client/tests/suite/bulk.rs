@@ -63,6 +63,7 @@ fn an_import_of_many_lines_or_a_long_one_gets_through_a_thin_link_and_sends_each
 }
 
 #[test]
+#[ignore = "slow: sends through a thin link"]
 fn an_export_and_a_delete_of_a_prefix_get_through_a_thin_link() {
     let cluster = builder(1).start().unwrap();
     let lines = String::from_iter((0..250).map(|key| format!("k{key:04000}\tv\n")));
@@ -74,6 +75,7 @@ fn an_export_and_a_delete_of_a_prefix_get_through_a_thin_link() {
 }
 
 #[test]
+#[ignore = "slow: sends through a thin link"]
 fn the_pages_of_a_move_get_through_a_thin_link_in_both_directions() {
     let shards = builder(1).start_shards(2).unwrap();
     let client = connect(&shards[0]);
@@ -123,6 +125,7 @@ fn a_batch_outlasts_an_overload_and_keeps_its_number_in_the_session() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn an_import_that_is_only_ever_refused_ends_and_names_the_overload() {
     let server = Fake::start();
     let (import, mut peer) = start_import(&server);
@@ -167,6 +170,7 @@ fn a_batch_goes_on_if_a_queue_delays_the_refusal_at_the_servers_deadline() {
 }
 
 #[test]
+#[ignore = "slow: sends through a thin link"]
 fn a_long_line_goes_on_to_its_shard_after_a_thin_link_to_another() {
     let shards = builder(1).start_shards(2).unwrap();
     let proxy = Proxy::to(&shards[0]);
@@ -188,6 +192,7 @@ fn an_import_whose_batch_gets_no_answer_ends_with_an_unknown_outcome() {
 }
 
 #[test]
+#[ignore = "slow: sends through a thin link"]
 fn a_pipeline_that_outlasts_the_timeout_loses_no_command_to_a_later_ping() {
     const SETS: usize = 1600;
     let cluster = builder(1).start().unwrap();

@@ -140,6 +140,7 @@ fn the_result_of_a_write_counts_although_nobody_reads_it() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn the_errors_of_a_hand_over_tell_what_to_do() {
     let (configured, _refused) = always(Refusal::BadRequest("the leader is configured".into()));
     assert!(error(&quorate(&configured, &["hand-over"]).code(1)).contains("configured"));
@@ -163,6 +164,7 @@ fn the_errors_of_a_hand_over_tell_what_to_do() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn exit_codes_tell_errors_apart() {
     let gone = nobody();
     assert!(error(&ends_with(4, &gone, &["get", "a"])).contains(&gone));

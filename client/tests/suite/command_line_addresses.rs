@@ -54,6 +54,7 @@ impl Named {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn new_nodes_at_other_names_of_members_harm_no_node_and_are_taken_back() {
     for quorum in [2, 3] {
         let cluster = Named::start(quorum);

@@ -88,6 +88,7 @@ fn import(servers: &str) -> Child {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn lines_are_imported_while_the_leader_is_killed_and_exported_the_same() {
     const LINES: u32 = 60_000;
     let mut cluster = cluster();

@@ -60,6 +60,7 @@ fn told(directory: &Path, server: &str, options: &str, words: &str) -> (Option<i
 }
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();

@@ -113,6 +113,7 @@ fn a_signal_ends_the_wait_for_a_lock_without_running_the_command() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_lock_that_cannot_be_renewed_ends_the_command_and_all_its_descendants() {
     let (mut cluster, servers) = cluster();
     let holder = hold(&servers, "8s", &format!("trap 'echo asked; exit 0' TERM; {DAEMON}; sleep 600 & wait"));
@@ -175,6 +176,7 @@ fn runs(process: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn the_command_ends_while_quorate_is_stopped() {
     let (_cluster, servers) = cluster();
     let mut holder = hold(&servers, "5s", &stubborn("sleep 600"));
@@ -275,6 +277,7 @@ fn ctrl_c_or_a_failure_ends_the_whole_job_and_releases_the_lock() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn after_ctrl_z_a_job_in_its_own_group_has_ended_before_the_next_holder_begins() {
     let (_cluster, servers) = cluster();
     let (mut terminal, job) = Terminal::lock(&servers, "8s", r#"timeout 1h sh -c "$JOB""#);

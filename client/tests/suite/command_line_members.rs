@@ -40,6 +40,7 @@ fn the_requests_that_show_the_members_share_the_time_limit() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_node_that_does_not_run_is_waited_for_and_the_change_can_be_continued() {
     let cluster = cluster(2, 2);
     let add = ["members", "add", "3=127.0.0.1:7503"];

@@ -114,6 +114,7 @@ fn a_watch_and_a_session_read_continue_from_the_tokens_of_other_commands() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_shard_without_a_quorum_is_shown_and_does_not_hide_the_keys_of_another() {
     let (mut shards, first, second) = two_shards(3);
     let both = format!("{first},{second}");

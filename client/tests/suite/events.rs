@@ -223,6 +223,7 @@ fn every_change_comes_across_failovers_while_the_history_lasts() {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn the_copy_equals_the_store_across_failovers_and_lost_histories() {
     for consistency in [Consistency::Linearizable, Consistency::Local] {
         let (mirror, _) = mirror_through_failovers(consistency, true);

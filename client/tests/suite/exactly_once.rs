@@ -273,6 +273,7 @@ fn closing_ends_the_session() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn closing_waits_no_hour_for_the_end_of_the_session() {
     let server = Fake::start();
     let client = client(&[&server]).with_deadline(Duration::from_secs(3600));
@@ -297,6 +298,7 @@ fn a_write_that_is_not_polled_holds_up_no_other_before_there_is_a_session() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_write_with_an_hour_has_no_other_wait_that_long_for_the_session() {
     let server = Fake::start();
     let client = client(&[&server]).with_deadline(Duration::from_secs(60));

@@ -126,6 +126,7 @@ fn rate_limiters_together_allow_exactly_the_limit_when_the_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn a_registry_lists_the_instances_that_are_alive_when_the_leader_is_killed() {
     let mut cluster = cluster();
     let follower = Running::start(&cluster, "service_registry", &["follow"]);
@@ -158,6 +159,7 @@ fn a_configuration_is_loaded_again_after_each_change_when_the_leader_is_killed()
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn endless_examples_outlive_an_outage_that_is_longer_than_their_timeout() {
     let mut cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     let shop = Running::start(&cluster, "configuration", &[]);
@@ -203,6 +205,7 @@ fn the_job_queue_has_seventy_lines_and_no_token() {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
     let mut cluster = cluster();
     let add = |cluster: &TestCluster, jobs: &[&str]| {

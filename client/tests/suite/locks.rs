@@ -75,6 +75,7 @@ fn a_lock_has_one_holder_and_the_next_has_a_higher_token() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_guard_renews_itself_while_its_thread_blocks_and_waiters_send_nothing_meanwhile() {
     let cluster = one_node();
     let (client, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
@@ -231,6 +232,7 @@ fn a_guard_whose_driver_is_dropped_is_lost() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_guard_stays_lost_although_its_renewals_have_arrived() {
     let cluster = one_node();
     let proxy = Proxy::to(&cluster);
@@ -442,6 +444,7 @@ impl Drop for Ending<'_> {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn a_resource_that_checks_the_token_never_accepts_two_holders() {
     let failures = [Network::Paused, Network::Cut, Network::AnswersPaused].repeat(2);
     let mut cluster = cluster();

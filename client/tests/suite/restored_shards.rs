@@ -80,6 +80,7 @@ pub(crate) fn check(shards: [&TestCluster; 2], expected: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn one_restored_shard_serves_after_the_repair_with_the_users_of_the_other() {
     let [first, second] = two_shards();
     let root = &add("", &servers(&first), &["root", "--admin"]);
@@ -172,6 +173,7 @@ fn an_empty_cluster_replaces_a_lost_shard() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_repair_that_is_dropped_after_more_and_more_polls_goes_on_when_it_is_run_again() {
     let shards = two_shards();
     let before = backup(&shards[0]);

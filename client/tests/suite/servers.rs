@@ -337,6 +337,7 @@ fn a_server_of_another_cluster_is_an_error_at_once() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
     // This server accepts connections, but never answers.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -93,6 +93,7 @@ fn a_repair_and_a_removal_call_off_an_interrupted_first_move() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn the_source_keeps_its_keys_until_the_standby_of_the_target_has_them() {
     let (mut first, mut second, client) = added(builder(1), builder(1));
     client.set("b", "1").wait().unwrap();

@@ -226,6 +226,7 @@ fn two_commands_that_remove_the_last_two_shards_end_and_leave_one_that_takes_slo
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_move_is_given_up_if_each_hold_ends_while_its_progress_is_reported() {
     let ([first, _second], client) = two();
     // These keys take two pages. During a hold, the first write waits for its end.

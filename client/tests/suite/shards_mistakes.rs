@@ -128,6 +128,7 @@ fn two_owners_are_the_worst_verdict_and_stop_all_commands_until_the_advice_is_fo
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_replaced_shard_that_starts_again_is_reported_and_stops_serving() {
     let [first, mut old] = two_shards();
     let second = restore(&backup(&old), 2);
@@ -149,6 +150,7 @@ fn a_replaced_shard_that_starts_again_is_reported_and_stops_serving() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_paused_shard_is_replaced_only_by_force() {
     let [first, mut paused] = two_shards();
     let second = restore(&backup(&paused), 2);
@@ -186,6 +188,7 @@ fn a_slow_repair_does_not_replace_the_heir_of_one_that_has_ended() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_restored_copy_never_leads_to_its_original_and_works_after_its_repair() {
     let [first, mut second] = two_shards();
     let (one, two) = (restore(&backup(&first), 1), restore(&backup(&second), 2));

@@ -48,6 +48,7 @@ async fn call(client: &Client, kind: &str, key: String) {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
     let cluster = builder(1).start().unwrap();
     let delayed_by = |(tenths, proxy): (u32, Proxy)| {

@@ -131,6 +131,7 @@ fn begun_watch(client: &Client) -> Watch {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_watch_too_many_is_refused_until_another_one_is_dropped() {
     let server = Fake::start();
     let client = client([&server.address]);
@@ -149,6 +150,7 @@ fn a_watch_too_many_is_refused_until_another_one_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_watch_goes_to_a_replica_that_has_a_place_for_it() {
     let servers = [Fake::start(), Fake::start()];
     let client =

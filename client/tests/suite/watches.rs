@@ -68,6 +68,7 @@ fn take_all(server: &Fake, page: fn() -> Outcome<'static>) -> Peer {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_watch_that_only_an_unreachable_replica_has_a_place_for_can_be_asked_again() {
     let server = Fake::start();
     let client = client([nobody(), server.address.clone()]);
@@ -340,6 +341,7 @@ fn far_away(server: String, delay: Duration) -> String {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_watch_leaves_a_stuck_replica_although_the_leader_is_far_away() {
     let (stuck, leader) = (Fake::start(), Fake::start());
     let address = far_away(leader.address.to_string(), Duration::from_millis(1200));

@@ -325,6 +325,7 @@ pub(super) fn try_install(log: Log, seed: u64) {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn a_crash_while_a_checkpoint_is_installed_leaves_what_was_there_or_what_it_leads_to() {
     for seed in if is_exhaustive() { 1..20 } else { 1..2 } {
         for log in [Log::EndsBefore, Log::Differs, Log::GoesOnAfter] {

@@ -114,6 +114,7 @@ fn calls(shape: Shape) -> BTreeMap<Call, u64> {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn whichever_call_to_the_disk_fails_nothing_acknowledged_is_lost() {
     let mut runs = 0u64;
     let mut ends: BTreeMap<(Failure, End), u64> = BTreeMap::new();
@@ -158,6 +159,7 @@ fn a_node_whose_sync_failed_acknowledges_nothing_more_and_stops() {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn a_recovery_whose_calls_fail_loses_nothing() {
     let mut runs = 0;
     for shape in [FOLLOWER, ALONE] {

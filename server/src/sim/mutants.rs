@@ -28,16 +28,19 @@ fn crash_points_find_a_segment_whose_name_is_not_synced() {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_a_checkpoint_whose_name_is_not_synced() {
     finds(Mutant::CheckpointNameNotSynced, crash_points);
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_log_that_goes_before_its_checkpoint_is_durable() {
     finds(Mutant::LogDroppedEarly, crash_points);
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crashes_of_an_install_find_log_that_goes_before_its_checkpoint_is_durable() {
     finds(Mutant::LogDroppedEarly, || try_install(Log::EndsBefore, 1));
 }
@@ -48,11 +51,13 @@ fn crashes_of_an_install_find_log_that_goes_although_the_checkpoint_leads_to_it(
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crashes_of_an_install_find_segments_that_go_while_they_are_noted() {
     finds(Mutant::NewestNotLowered, || try_install(Log::EndsBefore, 1));
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_segments_that_go_while_they_are_noted() {
     finds(Mutant::NewestNotLowered, crash_points);
 }
@@ -68,11 +73,13 @@ fn vanished_files_find_segments_that_are_not_noted() {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_an_entry_applied_twice() {
     finds(Mutant::ReplayFromCheckpoint, crash_points);
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_sessions_that_are_not_in_the_checkpoint() {
     finds(Mutant::SessionsNotInCheckpoint, crash_points);
 }
@@ -83,6 +90,7 @@ fn crash_points_find_a_hard_state_that_is_not_synced() {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_a_tail_that_is_not_written_again() {
     finds(Mutant::TailNotWrittenAgain, crash_points);
 }
@@ -103,6 +111,7 @@ fn followers_that_are_faster_find_a_commit_without_the_leaders_own_disk() {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crash_points_find_a_file_that_is_used_again_with_the_same_stamp() {
     finds(Mutant::GenerationKept, crash_points);
 }

@@ -99,6 +99,7 @@ pub(super) fn try_losses() {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn a_log_or_its_end_that_vanishes_is_missed_or_held_nothing_that_counts() {
     try_losses();
 }

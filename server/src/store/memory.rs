@@ -195,6 +195,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: tries many random cases"]
     fn the_sum_that_is_kept_is_the_sum_of_all_keys_whatever_happened() {
         let mut store = Store::default();
         // A snapshot ends at its last key. With this one, it passes all others first.

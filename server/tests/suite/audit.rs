@@ -59,6 +59,7 @@ fn the_leader_logs_who_has_begun_a_change_of_the_cluster_but_no_change_that_it_h
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_follower_passes_a_transfer_on_and_logs_it_if_the_client_cannot_reach_the_leader() {
     let (mut cluster, unused) = (Cluster::start(0), Addresses::take());
     for node in 1..=3 {

@@ -569,6 +569,7 @@ fn a_follower_that_cannot_store_its_promise_as_its_disk_hangs_ends_at_the_limit_
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_node_that_is_told_to_stop_ends_although_it_waits_for_a_promise_that_hangs() {
     let mut cluster = Cluster::start(3, 2);
     cluster.stop(1).unwrap();

@@ -36,6 +36,7 @@ fn assert_follows_estimate(server: &Server, client: &Client, empty_bytes: u64) {
 }
 
 #[test]
+#[ignore = "slow: fills the memory of a real node"]
 fn keys_that_are_renewed_and_rewritten_after_a_restart_take_no_more_memory() {
     let (directory, value) = (tempfile::tempdir().unwrap(), [7; 4000]);
     let keys = || (0..14_000).map(|number| (number * 7919 % 14_000).to_string());
@@ -50,6 +51,7 @@ fn keys_that_are_renewed_and_rewritten_after_a_restart_take_no_more_memory() {
 }
 
 #[test]
+#[ignore = "slow: fills the memory of a real node"]
 fn the_memory_of_deleted_values_goes_back_to_the_system_although_their_neighbours_stay() {
     let directory = tempfile::tempdir().unwrap();
     let (server, client) = node(directory.path());

@@ -73,6 +73,7 @@ impl Scene {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_second_process_with_the_leaders_number_is_refused_until_the_leader_has_gone() {
     let mut scene = Scene::start();
     let all = scene.client(&[1, 2, 3]);

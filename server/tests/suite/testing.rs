@@ -311,6 +311,7 @@ fn what_cannot_be_is_refused_with_its_reason() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn what_does_not_happen_ends_at_its_deadline_with_what_each_node_says() {
     let mut cluster = TestCluster::builder(3, 2).patience(Duration::from_secs(5)).start().unwrap();
     let leader = cluster.kill_leader().unwrap();

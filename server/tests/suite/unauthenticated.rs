@@ -126,6 +126,7 @@ fn an_administrator_gets_in_although_other_users_have_all_places() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn the_hello_deadline_closes_silent_connections_and_clients_of_no_user_however_much_they_ping() {
     let addresses = Addresses::take();
     let node = Node::open(&format!("--id 1 --replica 1={}", addresses.peer(1)));

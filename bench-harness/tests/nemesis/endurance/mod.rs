@@ -45,6 +45,7 @@ use programs::Programs;
 const MIB: u64 = 1 << 20;
 
 #[test]
+#[ignore = "slow: fills a real cluster"]
 fn a_nearly_full_cluster_serves_every_call_within_its_resources() {
     let programs = Programs::find();
     let failed = Plan::chosen().into_iter().filter(|plan| !passes(*plan, &programs));

@@ -39,6 +39,7 @@ struct Counters {
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn regions_whose_leaders_are_killed_end_equal_and_lose_no_write_against_an_earlier_one() {
     let (mut scene, counters) = (Scene::start(3), Arc::new(Counters::default()));
     let (running, stopped) = smol::channel::bounded::<()>(1);

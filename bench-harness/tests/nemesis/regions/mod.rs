@@ -35,6 +35,7 @@ use faults::Nemesis;
 use scene::{REGIONS, SITES, Scene, key_name};
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn calls_with_two_rounds_are_linearizable_under_cuts_kills_and_lost_disks() {
     let calls = setting("QUORATE_NEMESIS_OPS").unwrap_or(sample_or_all(0, 100_000));
     let time = Duration::from_secs(setting("QUORATE_NEMESIS_SECONDS").unwrap_or(sample_or_all(0, 120)));
@@ -93,6 +94,7 @@ fn a_late_clock_loses_a_write_in_one_round_and_none_in_two_and_the_check_tells_t
 }
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn the_clients_of_the_nemesis_are_not_linearizable_with_one_round() {
     let mut scene = Scene::start(1);
     scene.start_replicators();

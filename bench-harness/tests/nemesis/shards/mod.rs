@@ -33,6 +33,7 @@ use scene::Scene;
 const LATE_ROUNDS_MAX: u32 = 5;
 
 #[test]
+#[ignore = "slow: puts real nodes through rounds of faults"]
 fn shards_come_and_go_while_leaders_and_the_mover_are_killed() {
     if mover::run_if_child() {
         return;

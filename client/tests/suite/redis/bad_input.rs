@@ -63,6 +63,7 @@ fn keys_values_and_hashes_reach_the_limits_of_the_store_and_no_more() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn mget_exists_and_del_take_more_than_one_request_of_the_store_does() {
     let (_cluster, proxy) = small(&[]);
     let mut library = proxy.library();

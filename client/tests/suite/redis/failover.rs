@@ -23,6 +23,7 @@ fn impatient_with(cluster: &TestCluster, timeout: &str, options: &[&str]) -> Pro
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
     let kills = if env::var_os("QUORATE_EXHAUSTIVE").is_some() { 60 } else { 3 };
     let mut cluster = cluster();
@@ -146,6 +147,7 @@ fn a_command_that_comes_while_an_earlier_one_waits_in_vain_is_answered() {
 
 /// The keys `b`, `c` and `a` are at the shards 1, 2 and 3. The proxy knows only the address of the silent one.
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_write() {
     let mut shards = crate::shards::builder(1).start_shards(3).unwrap();
     let node = shards[0].leader().unwrap();

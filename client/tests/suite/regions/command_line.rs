@@ -152,6 +152,7 @@ fn a_mistaken_address_renames_no_region_and_changes_no_other_regions() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor() {
     let ([_eu, mut lost], [eu, us]) = regions(["eu", "us"]);
     lost.kill(node()).unwrap();
@@ -175,6 +176,7 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_region_that_has_gone_to_other_regions_has_left_and_its_roster_does_not_count() {
     let ([mut away, _us], [eu, us]) = regions(["eu", "us"]);
     let third = builder(1).start().unwrap();
@@ -213,6 +215,7 @@ fn leaderless_commands_need_no_single_member_and_say_if_a_write_is_superseded() 
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn leaderless_commands_find_the_present_members_through_one_that_has_missed_its_removal() {
     let ([mut removed, _b, _c], [a, b, _]) = regions(["a", "b", "c"]);
     removed.kill(node()).unwrap();

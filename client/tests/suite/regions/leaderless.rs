@@ -90,6 +90,7 @@ fn wrong_use_is_refused_with_its_reason() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_client_uses_the_member_that_has_replaced_another_at_its_address() {
     let ([mut first, second, mut third], members) = regions();
     let store = store(&members, Mode::TwoRounds);

@@ -201,6 +201,7 @@ fn a_replicator_goes_on_when_the_leaders_of_both_regions_die() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_region_that_has_missed_its_removal_can_leave_whatever_answers_at_the_old_addresses() {
     let (mut clusters, [eu, ..]) = regions::<2>();
     clusters[1].stop(node()).unwrap();

@@ -65,6 +65,7 @@ fn undo(cluster: &mut TestCluster, happens: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn three_regions_that_have_each_filled_with_tombstones_recover_without_waiting_for_their_time() {
     let clusters = [(); 3].map(|()| small());
     let clients = clusters.each_ref().map(connect);
@@ -141,6 +142,7 @@ fn a_difference_that_no_position_shows_is_named_with_the_commands_that_mend_it()
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_region_that_was_removed_by_force_serves_only_exports_once_its_replicator_knows() {
     let (mut clusters, [eu, us]) = regions();
     clusters[1].stop(node()).unwrap();

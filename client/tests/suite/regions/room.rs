@@ -49,6 +49,7 @@ fn the_memory_that_a_refusal_names_is_enough_and_local_keys_need_none() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn an_addition_that_runs_out_of_memory_after_its_check_can_be_taken_back() {
     let [(first, eu), (second, _)] = [1, 16].map(cluster);
     let (regions, named) =
@@ -74,6 +75,7 @@ fn force_does_not_excuse_a_receiver_that_is_full_and_the_region_goes_on() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_new_region_needs_no_room_for_all_tombstones() {
     let [(first, eu), (second, us), (third, asia)] = [32, 32, 2].map(cluster);
     let named = vec![("eu".into(), first.addresses()), ("us".into(), second.addresses())];

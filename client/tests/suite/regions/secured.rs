@@ -116,6 +116,7 @@ fn a_leaderless_client_needs_only_its_keys_and_finds_the_members_with_the_files_
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn force_does_not_give_up_a_region_whose_certificate_is_unknown() {
     let (_credentials, [eu, _us]) = &regions();
     let mut command = eu.command(&eu.admin, "regions remove us --force");

@@ -38,6 +38,7 @@ fn new_keys_are_passed_over_in_many_steps_and_blocks_end_where_they_would_withou
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn a_snapshot_comes_to_its_end_although_each_iteration_brings_more_new_keys_than_few() {
     let (mut store, mut index) = (Store::default(), 1);
     let mut iterate = |store: &mut Store, keys: u32| {

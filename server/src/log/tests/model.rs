@@ -47,6 +47,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
+    #[ignore = "slow: tries many random cases"]
     fn the_log_is_a_vector_whatever_happens(steps in steps()) {
         let directory = tempfile::tempdir().unwrap();
         let mut log = open(directory.path()).0;

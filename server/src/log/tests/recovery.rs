@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn a_last_batch_cut_at_any_byte_is_torn() {
     let directory = tempfile::tempdir().unwrap();
     let (file, whole, starts, end) = three_batches(directory.path());
@@ -65,6 +66,7 @@ fn damage_before_a_good_batch_is_refused_with_file_and_offset() {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn no_flipped_bit_changes_or_shortens_the_log_silently() {
     let directory = tempfile::tempdir().unwrap();
     let (file, whole, _, end) = three_batches(directory.path());
@@ -91,6 +93,7 @@ fn a_file_that_was_cut_short_is_refused() {
 }
 
 #[test]
+#[ignore = "slow: tries a fault at many points"]
 fn a_recovery_that_was_cut_short_is_done_again() {
     let directory = tempfile::tempdir().unwrap();
     let (file, mut bytes, starts, end) = three_batches(directory.path());

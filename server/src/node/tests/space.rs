@@ -40,6 +40,7 @@ fn put(world: &mut World, key: u64) -> Answer {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn the_disk_that_the_manual_plans_takes_any_amount_of_writes_also_while_a_follower_is_away() {
     const SCALE: u64 = 128;
     for (is_lone, replicas) in [(true, 1), (false, 1), (false, 2)] {

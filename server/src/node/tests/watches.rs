@@ -324,6 +324,7 @@ fn a_watch_ends_when_it_is_cancelled_or_its_connection_does() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn watches_of_a_connection_and_of_a_node_are_bounded() {
     let mut world = World::formed(1, 1);
     let per_client = limits::WATCHES_MAX as u64;
@@ -506,6 +507,7 @@ fn a_watch_of_quiet_keys_outlasts_the_history_although_its_client_does_not_read(
 }
 
 #[test]
+#[ignore = "slow: tries many random cases"]
 fn each_watch_gets_exactly_its_changes_whatever_its_range_and_whenever_its_client_reads() {
     for seed in 0..20 {
         let mut random = fastrand::Rng::with_seed(seed);

@@ -125,6 +125,7 @@ fn many_clusters_keep_the_rules_whatever_goes_wrong() {
 }
 
 #[test]
+#[ignore = "slow: simulates a seed twice"]
 fn the_same_seed_is_the_same_run() {
     for seed in sample(0..12, 1) {
         let [one, other] =

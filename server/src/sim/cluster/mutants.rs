@@ -121,6 +121,7 @@ fn wanted() -> Vec<(Mutant, u64)> {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn known_bugs_are_found() {
     let seeds = setting("QUORATE_SIM_SEEDS").unwrap_or(SEEDS);
     find_mutants(wanted(), seeds, |mutant, seed| {

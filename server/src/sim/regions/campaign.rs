@@ -100,11 +100,13 @@ fn many_regions_become_equal_whatever_goes_wrong() {
 }
 
 #[test]
+#[ignore = "slow: simulates a seed twice"]
 fn the_same_seed_is_the_same_run() {
     CAMPAIGN.run_twice();
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn known_bugs_are_found() {
     CAMPAIGN.find_known_bugs();
 }

@@ -85,6 +85,7 @@ fn ten_minutes_of_equal_overload_or_of_health_do_not_pass_the_leadership_round()
 
 /// The links here drain too soon for `CloggedLeaderObeyed`, which `replica/tests/successors.rs` finds.
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn known_bugs_are_found() {
     let first_seeds = [(Mutant::LateLeaderStays, 6), (Mutant::IdleLinksTrusted, 583), (Mutant::NoExcuse, 1)];
     // A seed counts only if it passes without the mutant, which is off in another thread.

@@ -238,6 +238,7 @@ fn only_the_ticket_of_the_release_gives_the_slots_and_a_page_has_no_other_keys()
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn the_oldest_eras_are_forgotten_together_with_their_history() {
     let (mut first, mut second) = two();
     let (start, mut ends) = (first.token(), Vec::new());

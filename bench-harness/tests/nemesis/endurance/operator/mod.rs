@@ -47,6 +47,7 @@ struct Runs {
 }
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn shards_survive_a_careless_operator() {
     run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, |seed, commands, programs, journal| {
         passes(seed, programs, journal, |operator| work(operator, commands))

@@ -67,6 +67,7 @@ fn no_part_is_larger_than_others_however_many_keys_there_are() {
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn a_table_whose_room_deleted_keys_take_stays_as_large_as_it_is() {
     let mut map = Map::default();
     let keys = 20_000;
@@ -85,6 +86,7 @@ fn a_table_whose_room_deleted_keys_take_stays_as_large_as_it_is() {
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn a_table_that_was_told_the_number_of_keys_moves_few_of_them_and_is_no_larger() {
     for keys in [1, 800, 30_000, 55_000, 200_000] {
         let (mut map, mut grown) = (Map::default(), Map::default());

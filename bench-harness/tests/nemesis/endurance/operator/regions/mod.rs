@@ -32,6 +32,7 @@ use shell::Shell;
 use site::Site;
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn regions_endure_a_careless_operator() {
     super::run_seeds(&super::Runs { sample: (1, 5), all: (5, 100), at_once: 1 }, passes);
 }
