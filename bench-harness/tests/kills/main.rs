@@ -11,7 +11,7 @@
 //! node leaves behind show what a kill has hit (`scene.rs`). The test prints a summary at the end.
 //!
 //! ```sh
-//! QUORATE_KILLS=1000 cargo test -p bench-harness --test kills -- --nocapture
+//! QUORATE_KILLS=1000 cargo test -p bench-harness --test kills -- --include-ignored --nocapture
 //! ```
 //!
 //! `QUORATE_KILLS_SEED` selects other moments. If the test fails, the nodes' data and logs are kept.

@@ -6,7 +6,7 @@
 //! are killed. This command kills ten in a minute:
 //!
 //! ```sh
-//! QUORATE_FAILOVERS=10 QUORATE_FAILOVER_SECONDS=60 cargo test -p bench-harness --test nemesis failovers -- --nocapture
+//! QUORATE_FAILOVERS=10 QUORATE_FAILOVER_SECONDS=60 cargo test -p bench-harness --test nemesis failovers -- --include-ignored --nocapture
 //! ```
 
 use std::thread;

@@ -14,9 +14,9 @@
 //! time with another seed, or with 64 clients that make one call at a time:
 //!
 //! ```sh
-//! QUORATE_NEMESIS_OPS=1000000 cargo test -p bench-harness --test nemesis linearizable -- --nocapture
-//! QUORATE_NEMESIS_SECONDS=600 QUORATE_NEMESIS_SEED=7 cargo test -p bench-harness --test nemesis linearizable
-//! QUORATE_NEMESIS_SECONDS=300 QUORATE_NEMESIS_CLIENTS=64 cargo test -p bench-harness --test nemesis linearizable
+//! QUORATE_NEMESIS_OPS=1000000 cargo test -p bench-harness --test nemesis linearizable -- --include-ignored --nocapture
+//! QUORATE_NEMESIS_SECONDS=600 QUORATE_NEMESIS_SEED=7 cargo test -p bench-harness --test nemesis linearizable -- --include-ignored
+//! QUORATE_NEMESIS_SECONDS=300 QUORATE_NEMESIS_CLIENTS=64 cargo test -p bench-harness --test nemesis linearizable -- --include-ignored
 //! ```
 //!
 //! The seed determines the faults. The machine determines when processes run, so a seed does not repeat a run

@@ -8,7 +8,7 @@
 //! By default only some of the states are tested. This command tests all of them in another order:
 //!
 //! ```sh
-//! QUORATE_PARTITIONS=64 QUORATE_NEMESIS_SEED=7 cargo test -p bench-harness --test nemesis states -- --nocapture
+//! QUORATE_PARTITIONS=64 QUORATE_NEMESIS_SEED=7 cargo test -p bench-harness --test nemesis states -- --include-ignored --nocapture
 //! ```
 
 use std::thread;

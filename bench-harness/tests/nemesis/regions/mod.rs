@@ -10,7 +10,7 @@
 //! By default each fault happens once. This command goes on until 100,000 calls were answered:
 //!
 //! ```sh
-//! QUORATE_EXHAUSTIVE=1 cargo test -p bench-harness --profile exhaustive --test nemesis regions -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test -p bench-harness --profile exhaustive --test nemesis regions -- --include-ignored --nocapture
 //! ```
 //!
 //! `QUORATE_NEMESIS_OPS`, `QUORATE_NEMESIS_SECONDS`, `QUORATE_NEMESIS_CLIENTS` and `QUORATE_NEMESIS_SEED` set other

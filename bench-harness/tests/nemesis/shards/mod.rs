@@ -11,7 +11,7 @@
 //! While time is left, the cluster grows and shrinks again. This command runs for five minutes with 64 clients:
 //!
 //! ```sh
-//! QUORATE_EXHAUSTIVE=1 cargo test -p bench-harness --profile exhaustive --test nemesis shards -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test -p bench-harness --profile exhaustive --test nemesis shards -- --include-ignored --nocapture
 //! ```
 //!
 //! `QUORATE_NEMESIS_SECONDS`, `QUORATE_NEMESIS_CLIENTS` and `QUORATE_NEMESIS_SEED` set other runs.

@@ -49,7 +49,7 @@ impl Mover {
     /// Starts the process, and returns it with its [steps](Self::steps).
     pub(super) fn start(servers: &[String], task: &Task) -> (Self, Receiver<Pause>) {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", TEST, "--nocapture"]);
+        command.args(["--include-ignored", "--exact", TEST, "--nocapture"]);
         command.env(ORDER, serde_json::to_string(&(servers, task)).unwrap());
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();

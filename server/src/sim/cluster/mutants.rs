@@ -1,7 +1,7 @@
 //! Switches on known bugs, each in every node of a cluster, and checks that a run finds it.
 //!
 //! ```text
-//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::cluster::mutants -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::cluster::mutants -- --include-ignored --nocapture
 //! ```
 //!
 //! This command prints a table with the seed and the error that found each mutant.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::regions::campaign::many -- --nocapture
-//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::regions -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::regions -- --include-ignored --nocapture
 //! ```
 //!
 //! The first command prints the lines of one run. The second is a whole campaign, and prints the first seed that finds

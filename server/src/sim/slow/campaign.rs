@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::slow::campaign::many -- --nocapture
-//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::slow -- --nocapture
+//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::slow -- --include-ignored --nocapture
 //! ```
 //!
 //! The first command prints the nodes' logs. Twice a second, it adds each node's term, rank, committed and last entry,

@@ -161,7 +161,10 @@ pub(crate) fn server_with_fault(
 ) -> (Server, PipeWriter) {
     let mut command = command(env::current_exe().unwrap().to_str().unwrap());
     let test = thread::current().name().unwrap().to_owned();
-    command.args(["--exact", &test, "--nocapture"]).env(IS_SERVER_AT, address).current_dir(directory);
+    command
+        .args(["--include-ignored", "--exact", &test, "--nocapture"])
+        .env(IS_SERVER_AT, address)
+        .current_dir(directory);
     let (reader, trigger) = io::pipe().unwrap();
     (
         start({

@@ -55,7 +55,7 @@ impl<'a> Operator<'a> {
 
     /// Works on sound shards, has a mishap, and works on.
     pub(super) fn make_mistakes(&mut self) -> Result<()> {
-        if let Some(difference) = self.rng.choice(Difference::possible()).filter(|_| self.rng.u8(..3) == 0) {
+        if let Some(difference) = self.rng.choice(Difference::ALL).filter(|_| self.rng.u8(..3) == 0) {
             self.try_out(difference)?;
         }
         (0..self.rng.u8(2..7)).try_for_each(|_| self.work())?;

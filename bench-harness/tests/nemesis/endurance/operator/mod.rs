@@ -6,7 +6,7 @@
 //! of the messages has to lead back to `well`.
 //!
 //! ```sh
-//! QUORATE_OPERATOR_SEEDS=20 cargo test --workspace --test nemesis careless -- --nocapture
+//! QUORATE_OPERATOR_SEEDS=20 cargo test --workspace --test nemesis careless -- --include-ignored --nocapture
 //! ```
 //!
 //! The seed determines the choices, but not how far a killed command gets, or which of two is first. So a run that
@@ -47,7 +47,7 @@ struct Runs {
 }
 
 #[test]
-#[ignore = "slow: runs many real commands"]
+#[ignore = "root: may mount a small disk"]
 fn shards_survive_a_careless_operator() {
     run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, |seed, commands, programs, journal| {
         passes(seed, programs, journal, |operator| work(operator, commands))
@@ -55,7 +55,7 @@ fn shards_survive_a_careless_operator() {
 }
 
 #[test]
-#[ignore = "slow: starts a dozen nodes, one of them with libfaketime"]
+#[ignore = "slow: starts many nodes, one of them with libfaketime"]
 fn no_slot_moves_to_a_shard_that_is_not_fit() {
     try_out(&[Difference::Quorum, Difference::DeadNode, Difference::AdvertisesClosedPort, Difference::Clock]);
 }

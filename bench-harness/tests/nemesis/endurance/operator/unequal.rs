@@ -20,6 +20,9 @@ pub(super) enum Difference {
 }
 
 impl Difference {
+    pub(super) const ALL: [Self; 5] =
+        [Self::Quorum, Self::DeadNode, Self::AdvertisesClosedPort, Self::Clock, Self::SmallDisk];
+
     pub(super) fn nodes(self) -> u8 {
         match self {
             Self::Quorum => 2,

@@ -42,7 +42,7 @@
 //! [`changes`] and [`directories`] completely. The headers of the last two have their own tables.
 //!
 //! ```text
-//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib replica::tests::model -- --nocapture --test-threads=1
+//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib replica::tests::model -- --include-ignored --nocapture --test-threads=1
 //! ```
 //!
 //! ```text
