@@ -1,4 +1,4 @@
-//! Tests of reports as people read them: as text, and in a browser if one is installed.
+//! Tests of reports as people read them: as text, and in a browser.
 
 use std::collections::BTreeSet;
 use std::fs;

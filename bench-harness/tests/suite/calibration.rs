@@ -31,6 +31,7 @@ fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn many_calls_in_flight_get_no_more_through_a_narrow_link_or_a_capacity() {
     side_by_side(["--link 2=50kB/s", "--capacity 50kB/s"], |limit| {
         let (code, said, runs) = measure(&format!(

@@ -97,7 +97,7 @@ fn column(directory: &TempDir, field: &str) -> Value {
 const CHANGING: &str = "--change-quorum --rate 50 --clients 2 --warmup 0s --duration 5m --quorum";
 
 #[test]
-fn one_address_gives_every_quorum_with_its_follower_and_changes_nothing() {
+fn one_address_gives_every_quorum_with_its_copies_and_changes_nothing() {
     let host = Host::start(|program| program.with_tls(cfg!(feature = "tls")));
     let [near, far] = host.followers;
     host.cluster.set_link(near, "10ms".parse().unwrap()).unwrap();

@@ -91,6 +91,7 @@ fn leadership_goes_to_whom_it_is_asked_for_whoever_is_asked() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_hand_over_that_cannot_be_is_refused_with_the_reason() {
     let (cluster, leader, _directory) = start(2, None);
     let refused = |to| match hand_over(&cluster, others(leader)[0], to) {
@@ -119,6 +120,7 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
 }
 
 #[test]
+#[ignore = "slow: waits for timeouts of real nodes"]
 fn a_leader_that_is_told_to_stop_has_a_successor_that_needs_its_vote() {
     let (mut cluster, leader, _directory) = start(1, None);
     write(&cluster);

@@ -259,11 +259,13 @@ fn kill_at_random(quorum: u8) {
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn kills_of_any_node_lose_nothing_with_a_quorum_of_1() {
     kill_at_random(1);
 }
 
 #[test]
+#[ignore = "slow: restarts real nodes under load"]
 fn kills_of_any_node_lose_nothing_with_a_quorum_of_2() {
     kill_at_random(2);
 }

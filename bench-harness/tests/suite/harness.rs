@@ -138,6 +138,7 @@ fn a_short_run_measures_two_followers_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn every_quorum_is_a_row_of_the_table() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--leader 1 --quorum all --duration 300ms --warmup 0s --clients 4 --durability os";
@@ -185,6 +186,7 @@ fn shell(script: &str) -> Command {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_harness_that_was_started_with_nohup_goes_on_without_its_terminal() {
     let directory = tempfile::tempdir().unwrap();
     let line = line(directory.path(), "--leader 1 --duration 2s --warmup 0s --clients 4");
@@ -226,6 +228,7 @@ fn messages_that_cannot_be_written_change_no_exit_code() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn runs_that_begin_at_the_same_time_have_a_directory_each() {
     let directory = tempfile::tempdir().unwrap();
     let run = || {
@@ -246,6 +249,7 @@ fn runs_that_begin_at_the_same_time_have_a_directory_each() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_killed_harness_leaves_no_node() {
     let directory = tempfile::tempdir().unwrap();
     let mut child = harness(directory.path(), "--duration 60s --warmup 0s --clients 4").spawn().unwrap();

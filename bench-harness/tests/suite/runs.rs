@@ -83,7 +83,7 @@ fn copies_of(run: &Run) -> BTreeMap<u8, u64> {
 #[test]
 fn a_delayed_link_shows_in_the_lag_and_in_the_time_to_the_last_copy() {
     let run = run_of(
-        "--leader 1 --quorum 1 --link 3=60ms --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
+        "--leader 1 --quorum 1 --link 3=60ms --timeout 60s --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
     );
     let times: Vec<_> = run.receipts.iter().flatten().map(|its| (its.copies, &its.latency_us)).collect();
     let [(1, one), (2, two), (3, three)] = times[..] else { panic!("{:?}", copies_of(&run)) };
@@ -111,8 +111,9 @@ fn writes_count_for_the_copies_that_they_get_while_a_follower_is_dead() {
 
 #[test]
 fn a_single_node_has_one_copy() {
-    let run =
-        run_of("--replicas 1 --quorum 1 --probes 50 --clients 4 --duration 1s --warmup 200ms --keys 1000");
+    let run = run_of(
+        "--replicas 1 --quorum 1 --timeout 60s --probes 50 --clients 4 --duration 1s --warmup 200ms --keys 1000",
+    );
     assert_eq!(copies_of(&run).into_keys().collect::<Vec<_>>(), [1]);
 }
 

@@ -64,6 +64,7 @@ fn scale_divides_the_keys_among_shards_and_no_node_exceeds_its_capacity() {
 }
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_shard_that_is_added_under_load_gets_its_keys_and_the_rebalance_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let (report, printed) = measure(

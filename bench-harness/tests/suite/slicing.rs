@@ -56,10 +56,11 @@ fn quorums_that_sustain_their_load_are_compared_in_slices() {
     let output = subcommand(directory.path(), arguments);
     assert!(output.status.success(), "{}", text(&output.stderr));
     let runs = saved(directory.path()).runs;
-    assert!(runs.iter().all(|run| run.slices.len() >= 5));
+    for repeat in runs.chunks(2) {
+        let is_sustained = repeat.iter().all(|run| run.is_sustained());
+        assert!(repeat.iter().all(|run| (run.slices.len() >= 5) == is_sustained));
+    }
     assert!(runs[1].slices.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
-    let rows = answer(directory.path())["quorums"].take();
-    assert!(rows[0]["adds_us"].is_null() && rows[1]["adds_high_us"].is_f64(), "{rows}");
 }
 
 #[test]

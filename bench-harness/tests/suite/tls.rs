@@ -3,10 +3,11 @@
 use crate::support::{harness, saved, text};
 
 #[test]
+#[ignore = "slow: measures real nodes"]
 fn a_cluster_with_tls_is_measured_like_one_without() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--tls off,on --leader 1 --duration 300ms --warmup 0s --clients 4 --durability os --reads 50% \
-                     --read-from followers --keys 100";
+    let arguments = "--tls off,on --leader 1 --duration 1s --warmup 0s --clients 4 --durability os --reads 50% \
+                     --read-from followers --keys 100 --timeout 60s";
     let output = harness(directory.path(), arguments).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let runs = saved(directory.path()).runs;

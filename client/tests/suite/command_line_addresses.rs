@@ -82,6 +82,7 @@ fn a_wrong_address_is_recorded_for_no_node_although_writes_need_all_of_them() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn two_nodes_that_have_exchanged_their_addresses_are_recorded() {
     let mut cluster = Named::start(2);
     for (names, is_restarted) in [(["a:1", "b:1"], false), (["b:1", "a:1"], true)] {

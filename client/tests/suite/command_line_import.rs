@@ -114,7 +114,6 @@ fn a_batch_whose_connection_is_lost_is_sent_again_in_the_form_that_an_older_rele
 #[test]
 fn an_import_that_is_told_to_stop_says_what_is_written_and_where_to_go_on() {
     crate::nohup::undo_for_children();
-    // Then leave out this signal.
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
     for signal in signals {
         let server = Fake::start();

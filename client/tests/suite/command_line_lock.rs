@@ -26,8 +26,11 @@ fn cluster() -> (TestCluster, String) {
 
 /// Runs a line of the shell under the lock `l` in a new process group, and waits until it has printed `ready`.
 fn hold(servers: &str, ttl: &str, line: &str) -> Child {
-    let mut holder =
-        quorate(servers, &["lock", "l", "--ttl", ttl, "--timeout", "5s", "--", "sh", "-c", line]);
+    hold_with(servers, &["--ttl", ttl], line)
+}
+
+fn hold_with(servers: &str, options: &[&str], line: &str) -> Child {
+    let mut holder = quorate(servers, &[&["lock", "l"], options, &["--", "sh", "-c", line]].concat());
     holder.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut holder = holder.spawn().unwrap();
     assert_eq!(next_line(holder.stdout.as_mut().unwrap()), "ready\n");
@@ -116,7 +119,11 @@ fn a_signal_ends_the_wait_for_a_lock_without_running_the_command() {
 #[ignore = "slow: waits for real timeouts"]
 fn a_lock_that_cannot_be_renewed_ends_the_command_and_all_its_descendants() {
     let (mut cluster, servers) = cluster();
-    let holder = hold(&servers, "8s", &format!("trap 'echo asked; exit 0' TERM; {DAEMON}; sleep 600 & wait"));
+    let holder = hold_with(
+        &servers,
+        &["--ttl", "8s", "--timeout", "5s"],
+        &format!("trap 'echo asked; exit 0' TERM; {DAEMON}; sleep 600 & wait"),
+    );
     cluster.kill_leader().unwrap();
     let (code, stdout, stderr) = ended(all_ended(holder));
     assert_eq!((code, stdout.as_str()), (Some(7), "asked\n"), "{stderr}");
@@ -228,7 +235,8 @@ impl Terminal {
         script.args(["--quiet", "--command", shell, "/dev/null"]).env("SHELL", "/bin/sh");
         script.env("PROGRAM", env!("CARGO_BIN_EXE_quorate")).env("QUORATE_SERVERS", servers);
         script.env("JOB", "echo job=$$; exec sleep 600").env("PROMPT_COMMAND", "echo code=$?");
-        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut script =
+            script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("`script` is installed");
         let (output, (sender, lines)) = (BufReader::new(script.stdout.take().unwrap()), mpsc::channel());
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         let mut terminal = Self { script, lines };

@@ -83,6 +83,7 @@ fn a_change_that_is_interrupted_says_how_it_continues_and_ends_by_the_signal() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_removal_without_an_answer_has_an_unknown_outcome() {
     let cluster = cluster(3, 2);
     cluster.lock().hangs_at_change = true;
@@ -92,6 +93,7 @@ fn a_removal_without_an_answer_has_an_unknown_outcome() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn what_makes_no_sense_is_wrong_use_and_reaches_no_server() {
     let nobody = nobody();
     for wrong in [

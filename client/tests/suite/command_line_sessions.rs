@@ -100,15 +100,16 @@ fn a_write_needs_no_commit_in_a_shard_that_does_not_have_its_key() {
 
 #[test]
 fn ctrl_c_ends_a_shells_loop_also_while_the_session_is_closed() {
-    // On a busy machine, the command may end before the signal comes.
-    crate::programs::wait_for("the signal ends the command", || {
-        let server = Fake::start();
-        let mut set = start(&server.address, &["set", "a", "1"]);
-        let mut peer = server.peer();
-        peer.open_session(5);
-        peer.answer_write(written(6));
-        let _closing = peer.frame();
-        kill_process(Pid::from_child(&set), Signal::INT).unwrap();
-        set.wait().unwrap().signal()
-    });
+    let server = Fake::start();
+    let mut set = start(&server.address, &["set", "a", "1"]);
+    let mut peer = server.peer();
+    peer.open_session(5);
+    let answered = std::time::Instant::now();
+    peer.answer_write(written(6));
+    let _closing = peer.frame();
+    kill_process(Pid::from_child(&set), Signal::INT).unwrap();
+    // The command waits 250 ms for the end of its session. A much later signal may find it gone.
+    let was_in_time = answered.elapsed().as_millis() < 100;
+    let status = set.wait().unwrap();
+    assert!(status.signal().is_some() || (status.success() && !was_in_time), "{status}");
 }

@@ -158,6 +158,7 @@ fn all_shards_learn_the_new_members_of_one() {
 }
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn users_hold_in_all_shards_and_a_missed_shard_is_named() {
     let (mut shards, first, second) = two_shards(1);
     let old = &add("", &second, &["root", "--admin"]);

@@ -26,6 +26,7 @@ fn check_with(transcript: &str, variables: &[(&str, &str)], world: &dyn Fn(&[&st
 }
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn commands_on_keys_print_what_their_transcripts_say() {
     for transcript in ["keys", "import", "settings"] {
         check(transcript, &store(), &|_| String::new());

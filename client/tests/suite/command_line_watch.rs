@@ -78,7 +78,6 @@ fn a_watch_in_json_says_with_every_change_from_where_to_go_on() {
 #[test]
 fn a_watch_that_is_interrupted_ends_well_and_says_where_it_was() {
     crate::nohup::undo_for_children();
-    // Then leave out this signal.
     let signals = [Signal::INT, Signal::TERM, Signal::HUP];
     for signal in signals {
         let server = Fake::start();

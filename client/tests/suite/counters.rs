@@ -61,11 +61,13 @@ fn each_count_comes_once(steps: i64, step: impl Fn(&Client) -> i64 + Sync) {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn no_increment_is_lost_or_doubled_when_the_leader_is_killed() {
     each_count_comes_once(200, |client| client.increment("n", 1).wait().unwrap());
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn no_update_is_lost_or_doubled_when_the_leader_is_killed() {
     each_count_comes_once(25, |client| {
         client.update("n", plus_one).wait().unwrap().unwrap().parse().unwrap()
@@ -103,6 +105,7 @@ fn tries_to_count(times: u32, clients: [Client; 64]) -> u32 {
 }
 
 #[test]
+#[ignore = "slow: makes many writes"]
 fn updates_of_one_key_by_64_tasks_of_a_client_take_turns_instead_of_racing() {
     let (_cluster, client) = cluster_and_client();
     client.set("session", "").wait().unwrap();

@@ -282,6 +282,7 @@ fn events_tell_deadlines_and_kinds_and_an_expiry_from_a_deletion() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn ten_thousand_watches_share_a_connection_with_other_calls_and_survive_a_restart() {
     let (mut cluster, client) = start(1, 1);
     let executor = smol::LocalExecutor::new();

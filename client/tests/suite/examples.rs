@@ -82,6 +82,7 @@ fn connect(cluster: &TestCluster) -> Client {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn turns_under_a_lock_lose_and_double_no_number_when_the_leader_is_killed() {
     let mut cluster = cluster();
     let processes = [(); 2].map(|()| Running::start(&cluster, "lock", &["60"]));
@@ -235,6 +236,7 @@ fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
 }
 
 #[test]
+#[ignore = "slow: makes many writes"]
 fn writes_at_one_copy_are_found_to_be_kept() {
     // An election may drop such writes, so the timeout is above the pauses of a busy machine.
     let builder =

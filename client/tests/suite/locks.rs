@@ -91,6 +91,7 @@ fn a_guard_renews_itself_while_its_thread_blocks_and_waiters_send_nothing_meanwh
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_renewal_may_take_longer_than_a_call_and_is_sent_once() {
     let cluster = one_node();
     let (direct, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
@@ -122,6 +123,7 @@ fn tasks_of_one_client_do_not_race_for_a_lock() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_wait_that_ends_in_an_outage_does_not_say_that_the_lock_is_held() {
     let cluster = one_node();
     let (client, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
@@ -149,6 +151,7 @@ fn a_holder_and_a_waiter_outlast_the_leader() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_waiter_outlasts_an_outage_that_is_longer_than_its_deadline() {
     let cluster = one_node();
     let (client, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));

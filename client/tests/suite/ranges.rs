@@ -101,6 +101,7 @@ fn a_watch_takes_text_and_standard_ranges() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_prefix_is_deleted_however_many_and_long_its_keys_are() {
     let (_cluster, client) = cluster_and_client();
     let short = (0..limits::BATCH_MUTATIONS_MAX + 1).map(|number| format!("p/{number}"));

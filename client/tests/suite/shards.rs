@@ -287,6 +287,7 @@ fn a_move_that_is_dropped_after_any_number_of_polls_leaves_every_key_served() {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn a_move_begins_again_when_its_source_loses_its_leader_and_shards_restart_with_their_slots() {
     let (mut shards, keys) = (builder(3).start_shards(2).unwrap(), keys(40));
     let client = connect(&shards[0]);

@@ -68,6 +68,7 @@ fn a_repair_does_not_remove_the_only_copy_of_released_keys_unless_it_may() {
 }
 
 #[test]
+#[ignore = "slow: makes many writes"]
 fn current_then_changes_misses_no_key_that_is_written_behind_an_empty_page() {
     let ([first, _second], client) = two();
     // Shard 2 keeps hidden copies of these keys. A page of a scan passes over less than half of them.

@@ -163,6 +163,7 @@ fn a_paused_shard_is_replaced_only_by_force() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_shard_without_room_for_a_connection_is_not_taken_for_lost() {
     let first = builder(1).start().unwrap();
     let busy = builder(1).shard(2).start_with(|its| its.connections_max = 16).unwrap();

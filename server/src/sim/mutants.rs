@@ -46,6 +46,7 @@ fn crashes_of_an_install_find_log_that_goes_before_its_checkpoint_is_durable() {
 }
 
 #[test]
+#[ignore = "slow: searches for known bugs"]
 fn crashes_of_an_install_find_log_that_goes_although_the_checkpoint_leads_to_it() {
     finds(Mutant::MatchingLogRestarted, || try_install(Log::GoesOnAfter, 1));
 }

@@ -531,6 +531,7 @@ fn a_node_ends_at_the_limit_although_a_checkpoint_hangs_too() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_node_that_is_told_to_stop_while_its_sync_hangs_ends_at_the_limit() {
     let mut cluster = Cluster::with(1, 1, |settings| settings.node.disk_timeout = Duration::from_secs(2));
     cluster.disk(1).begin(Fault::Hung);

@@ -420,6 +420,7 @@ fn a_thousand_connections_that_say_nothing_keep_nobody_waiting() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn strangers_take_no_place_from_those_who_introduce_themselves() {
     raise_own_descriptor_limit();
     for connections in [16, 600] {

@@ -183,6 +183,7 @@ fn a_healthy_directory_has_nothing_wrong_and_is_not_changed_by_looking() {
 }
 
 #[test]
+#[ignore = "slow: runs many real commands"]
 fn each_kind_of_damage_is_named_with_file_and_offset_and_all_of_them_at_once() {
     let directory = stopped();
     let path = directory.path();
@@ -456,6 +457,7 @@ fn load(client: &Client, stop: &AtomicBool, acknowledged: &AtomicU64, index: &At
 }
 
 #[test]
+#[ignore = "slow: makes many writes"]
 fn backups_of_a_loaded_node_hold_every_acknowledged_write_while_it_rolls_and_checkpoints() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();

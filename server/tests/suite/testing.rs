@@ -52,6 +52,7 @@ fn local(cluster: &TestCluster, node: NodeId, key: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn a_killed_leader_is_replaced_although_no_election_timeout_passes() {
     // Only node 1 ever reaches its timeout within the client's deadline.
     let change = |settings: &mut ServerSettings| {

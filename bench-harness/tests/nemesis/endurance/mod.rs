@@ -9,7 +9,7 @@
 //! work has happened. The sample has each event once. Its store is too small to show wasted memory.
 //!
 //! ```sh
-//! QUORATE_ENDURANCE_SEED=7 cargo test --workspace --profile exhaustive endurance -- --include-ignored --nocapture
+//! QUORATE_ENDURANCE_SEED=7 cargo test --workspace --profile exhaustive nearly_full -- --include-ignored --nocapture
 //! ```
 //!
 //! The seed determines the choices, but not the timing. If a run fails, the logs of its processes are kept.

@@ -52,7 +52,7 @@ impl Plan {
     pub(crate) fn command(self, programs: &Programs) -> String {
         format!(
             "QUORATE_ENDURANCE_SEED={} QUORATE_ENDURANCE_SECONDS={} QUORATE_ENDURANCE_MEMORY_MIB={} \
-             QUORATE_ENDURANCE_PROGRAMS='{}' cargo test --workspace --test nemesis endurance -- --include-ignored --nocapture",
+             QUORATE_ENDURANCE_PROGRAMS='{}' cargo test --workspace --test nemesis nearly_full -- --include-ignored --nocapture",
             self.seed,
             self.time.as_secs(),
             self.memory_mib,

@@ -107,14 +107,19 @@ impl Load {
         smol::block_on(self.executor.run(async {
             for call in 1..=(calls_per_second * time.as_secs_f64()) as u32 {
                 Timer::at(began + Duration::from_secs_f64(f64::from(call) / calls_per_second)).await;
-                self.begin();
+                self.begin(self.setup.timeout);
             }
         }));
     }
 
-    fn begin(&self) {
+    /// Begins a call that waits as long as it has to.
+    pub(super) fn offer_patient_call(&self) {
+        self.begin(WAIT_MAX);
+    }
+
+    fn begin(&self, timeout: Duration) {
         let number = self.calls.borrow().len();
-        let client = self.clients[number % self.clients.len()].clone();
+        let client = self.clients[number % self.clients.len()].with_deadline(timeout);
         let (value, limit, began) = (self.value.clone(), self.setup.limit, Instant::now());
         self.calls.borrow_mut().push(self.executor.spawn(async move {
             let result = match limit {

@@ -73,6 +73,9 @@ fn writes_happen_once_and_refused_ones_never_while_the_links_are_full() {
         timeout,
     });
     let load = scene.load();
+    load.offer_patient_call();
     load.offer(3.0 * scene.setup.calls_per_second(), Duration::from_secs(1));
-    writes::check(&scene, &load.finish(), WAIT_MAX).unwrap();
+    let calls = load.finish();
+    assert!(calls[0].result.is_ok(), "{:?}", calls[0].result);
+    writes::check(&scene, &calls, WAIT_MAX).unwrap();
 }

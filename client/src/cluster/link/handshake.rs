@@ -473,6 +473,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow: waits for real timeouts"]
     fn a_server_whose_address_is_found_late_has_time_to_answer() {
         let timeout = Duration::from_secs(3);
         let takes = timeout * 3 / 5;

@@ -121,6 +121,7 @@ fn a_script_may_follow_keys_that_it_has_not_declared() {
 }
 
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_unit_over_a_limit_writes_nothing_and_those_around_it_are_done() {
     let (_cluster, proxy) = small(&[]);
     let mut raw = proxy.connect();

@@ -108,6 +108,7 @@ fn a_transaction_that_loads_too_many_scripts_writes_nothing() {
 
 /// Libraries write a whole pipeline before they read the first reply.
 #[test]
+#[ignore = "slow: fills a limit"]
 fn a_long_pipeline_is_answered_in_order_although_its_client_reads_only_at_the_end() {
     let (_cluster, proxy) = small(&[]);
     let (mut raw, text) = (proxy.connect(), "x".repeat(1000));

@@ -173,6 +173,7 @@ fn a_silent_shard_fails_only_the_commands_that_need_it_or_would_overtake_its_wri
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn a_script_that_never_has_all_its_keys_fails_alone() {
     let cluster = crate::shards::builder(1).start().unwrap();
     let proxy = impatient(&cluster, "2s");

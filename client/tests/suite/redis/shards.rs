@@ -77,6 +77,7 @@ fn a_script_counts_every_step_once_while_its_slot_moves() {
 }
 
 #[test]
+#[ignore = "slow: works through failovers"]
 fn a_long_pipeline_counts_each_key_once_while_leaders_are_killed_and_slots_move() {
     let mut shards = builder(3).start_shards(3).unwrap();
     let (proxy, mover) = (Proxy::start(&shards[0], &["--order", "slot"]), connect(&shards[0]));

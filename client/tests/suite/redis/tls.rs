@@ -83,6 +83,7 @@ fn a_client_with_tls_is_served_and_one_without_is_told_why_not() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
 fn new_files_are_used_once_they_belong_together_and_open_connections_stay() {
     let (old, new, cluster) = (Host::new(), Host::new(), crate::shards::builder(1).start().unwrap());
     let mut command = quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]);

@@ -118,6 +118,7 @@ fn what_cannot_be_merged_is_refused_on_shared_keys_only() {
 }
 
 #[test]
+#[ignore = "slow: makes many writes"]
 fn a_new_region_gets_all_keys_and_only_the_first_may_bring_some() {
     let ([first, second, third], [eu, us, asia]) = clusters();
     for at in 0..1500 {

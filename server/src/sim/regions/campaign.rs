@@ -1,7 +1,7 @@
 //! Runs the regions with many seeds, and with known bugs.
 //!
 //! ```text
-//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::regions::campaign::many -- --nocapture
+//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::regions::campaign::many -- --ignored --nocapture
 //! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::regions -- --include-ignored --nocapture
 //! ```
 //!
@@ -95,6 +95,7 @@ const MUTANTS: [(Mutant, u64); 8] = [
 ];
 
 #[test]
+#[ignore = "slow: simulates several clusters"]
 fn many_regions_become_equal_whatever_goes_wrong() {
     CAMPAIGN.run_many();
 }

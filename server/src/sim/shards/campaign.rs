@@ -1,7 +1,7 @@
 //! Runs the shards with many seeds, and with known bugs.
 //!
 //! ```text
-//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::shards::campaign::many -- --nocapture
+//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::shards::campaign::many -- --ignored --nocapture
 //! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::shards -- --include-ignored --nocapture
 //! ```
 //!
@@ -105,11 +105,13 @@ const MUTANTS: [(Mutant, u64); 15] = [
 ];
 
 #[test]
+#[ignore = "slow: simulates several clusters"]
 fn many_sharded_clusters_lose_nothing_whatever_goes_wrong() {
     CAMPAIGN.run_many();
 }
 
 #[test]
+#[ignore = "slow: simulates a seed twice"]
 fn the_same_seed_is_the_same_run() {
     CAMPAIGN.run_twice();
 }

@@ -1,7 +1,7 @@
 //! Runs slow clusters with many seeds, and with known bugs.
 //!
 //! ```text
-//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::slow::campaign::many -- --nocapture
+//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::slow::campaign::many -- --ignored --nocapture
 //! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::slow -- --include-ignored --nocapture
 //! ```
 //!
@@ -73,6 +73,7 @@ fn run_many(shape: Shape, seeds: u64) {
 }
 
 #[test]
+#[ignore = "slow: simulates several clusters"]
 fn many_slow_clusters_get_and_keep_a_leader_that_commits_in_time() {
     run_many(short, if is_exhaustive() { 10_000 } else { 8 });
 }

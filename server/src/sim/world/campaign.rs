@@ -47,7 +47,7 @@ impl Campaign {
             format!(
                 "seed {seed}, after {:.6} s: {}\nagain, with every line: \
                  QUORATE_SEED={seed} QUORATE_SIM_SECONDS={seconds} \
-                 cargo test -p quorate-server --lib sim::{}::campaign::many -- --nocapture",
+                 cargo test -p quorate-server --lib sim::{}::campaign::many -- --ignored --nocapture",
                 seed::now() as f64 / SECOND as f64,
                 text.unwrap_or_default(),
                 self.name,

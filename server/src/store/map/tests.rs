@@ -84,6 +84,7 @@ impl Both {
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn the_map_is_what_a_plain_model_says_while_it_grows_and_shrinks() {
     let key = |number: u32| number.to_be_bytes().repeat(if number.is_multiple_of(7) { 6 } else { 1 });
     let mut bytes = [0; 2000];
@@ -127,6 +128,7 @@ fn a_record_of_any_size_and_revision_is_read_as_it_was_written() {
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn records_around_the_size_of_each_wide_class_are_renewed_and_waste_little() {
     let (mut both, mut bytes) = (Both::default(), vec![0; 140 << 10]);
     fastrand::Rng::with_seed(0).fill(&mut bytes);

@@ -14,6 +14,7 @@ use super::site::Cluster;
 use super::unequal::{self, Difference};
 use super::view::KEYS;
 use crate::support::WAIT_MAX;
+use crate::support::sample_or_all;
 
 /// With this many shards, the operator removes one instead of adding one.
 const SHARDS_MAX: usize = 4;
@@ -55,7 +56,10 @@ impl<'a> Operator<'a> {
 
     /// Works on sound shards, has a mishap, and works on.
     pub(super) fn make_mistakes(&mut self) -> Result<()> {
-        if let Some(difference) = self.rng.choice(Difference::ALL).filter(|_| self.rng.u8(..3) == 0) {
+        // The sample needs no root. Another test has the small disk.
+        let differences =
+            [&Difference::UNPRIVILEGED[..], sample_or_all(&[][..], &[Difference::SmallDisk])].concat();
+        if let Some(difference) = self.rng.choice(differences).filter(|_| self.rng.u8(..3) == 0) {
             self.try_out(difference)?;
         }
         (0..self.rng.u8(2..7)).try_for_each(|_| self.work())?;

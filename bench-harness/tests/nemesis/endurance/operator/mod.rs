@@ -47,7 +47,7 @@ struct Runs {
 }
 
 #[test]
-#[ignore = "root: may mount a small disk"]
+#[ignore = "slow: runs many real commands"]
 fn shards_survive_a_careless_operator() {
     run_seeds(&Runs { sample: (2, 15), all: (20, 100), at_once: 4 }, |seed, commands, programs, journal| {
         passes(seed, programs, journal, |operator| work(operator, commands))
@@ -57,7 +57,7 @@ fn shards_survive_a_careless_operator() {
 #[test]
 #[ignore = "slow: starts many nodes, one of them with libfaketime"]
 fn no_slot_moves_to_a_shard_that_is_not_fit() {
-    try_out(&[Difference::Quorum, Difference::DeadNode, Difference::AdvertisesClosedPort, Difference::Clock]);
+    try_out(&Difference::UNPRIVILEGED);
 }
 
 #[test]

@@ -20,8 +20,8 @@ pub(super) enum Difference {
 }
 
 impl Difference {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Quorum, Self::DeadNode, Self::AdvertisesClosedPort, Self::Clock, Self::SmallDisk];
+    pub(super) const UNPRIVILEGED: [Self; 4] =
+        [Self::Quorum, Self::DeadNode, Self::AdvertisesClosedPort, Self::Clock];
 
     pub(super) fn nodes(self) -> u8 {
         match self {

@@ -32,6 +32,7 @@ fn remove(map: &mut Map, key: u64) -> bool {
 }
 
 #[test]
+#[ignore = "slow: needs many keys"]
 fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
     let (mut map, mut model) = (Map::default(), BTreeMap::new());
     let mut random = 1;
@@ -55,6 +56,7 @@ fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
 
 /// A write may move all keys of one part, so the size of a part limits the cost of a write.
 #[test]
+#[ignore = "slow: needs many keys"]
 fn no_part_is_larger_than_others_however_many_keys_there_are() {
     let mut map = Map::default();
     for key in 0..200_000 {
