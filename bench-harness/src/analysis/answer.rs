@@ -17,12 +17,12 @@ use super::question::Question;
 use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
-use crate::model::figures::{Better, LAG_P99, Limit, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::figures::{Better, LAG_P50, LAG_P99, Limit, WRITE_P50, WRITE_P99, WRITES_PER_S};
 use crate::model::plan::{Arrivals, Case, Plan, System, durability_text};
 use crate::model::report::Report;
 use crate::model::slo::Slo;
 use crate::model::statistics::median;
-use crate::model::units::rounded;
+use crate::model::units::{rounded, three_digits};
 
 /// The report compares all quorums under one load. If several numbers of clients were measured, the report
 /// picks the load whose number of calls in flight is nearest to this number.
@@ -51,6 +51,9 @@ pub(crate) struct AnswerRow {
     /// The highest rate of acknowledged writes. None if no load was high enough to show the limit of the
     /// cluster.
     pub(crate) highest_per_second: Option<f64>,
+    /// Median lag of the slowest follower, in microseconds.
+    #[serde(skip)]
+    pub(crate) lag_p50_us: Option<f64>,
     /// 99th percentile of the lag of the slowest follower, in microseconds.
     pub(crate) lag_p99_us: Option<f64>,
     /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
@@ -111,6 +114,7 @@ impl AnswerRow {
             quorum,
             durability: settings.durability,
             section,
+            lag_p50_us: row.and_then(|row| row.figure(&LAG_P50)),
             lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
             node_losses: settings.node_losses(quorum),
             disk_losses: quorum.saturating_sub(1),
@@ -171,6 +175,30 @@ pub(crate) struct Line<'a> {
     pub(crate) row: Row<'a>,
     /// The maximum throughput of its quorum, in each repeat. Empty if that was not measured.
     pub(crate) highest_rates: Vec<f64>,
+    /// The position of its baseline in the group.
+    pub(crate) baseline: Option<usize>,
+    /// The median write minus that of the baseline, as both are printed.
+    pub(crate) added_us: Option<f64>,
+}
+
+impl Line<'_> {
+    /// Whether the confidence interval of what the case adds includes zero.
+    pub(crate) fn is_within_noise(&self) -> bool {
+        self.row.cost.is_some_and(|cost| !cost.p50_us.added.is_shown())
+    }
+}
+
+/// Subtracts two times as a reader does, who sees three digits of each.
+pub(crate) fn printed_difference(us: Option<f64>, baseline_us: Option<f64>) -> Option<f64> {
+    let printed = |us: f64| {
+        let unit = if us.round() < 1e6 { 1e3 } else { 1e6 };
+        if us < 1e3 {
+            Some(us.round())
+        } else {
+            Some(three_digits(us.round() / unit).parse::<f64>().ok()? * unit)
+        }
+    };
+    Some(printed(us?)? - printed(baseline_us?)?).filter(|difference| difference.is_finite())
 }
 
 /// Returns the summary table. Cases that only measure the highest rate or a failover of another case have no
@@ -189,15 +217,22 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
         {
             continue;
         }
+        let position = groups.iter().position(|group| group[0].row.case.is_compared_with(row.case));
+        let earlier = position.map_or(&[][..], |position| &groups[position]);
+        let baseline = report.plan.baseline(row.case_number);
+        let baseline = earlier.iter().position(|line| Some(line.row.case_number) == baseline);
+        let baseline_us = baseline.and_then(|baseline| earlier[baseline].row.figure(&WRITE_P50));
         let line = Line {
+            baseline,
+            added_us: printed_difference(row.figure(&WRITE_P50), baseline_us),
             name: String::new(),
             highest_rates: found
                 .and_then(|(its, usual)| Some(WRITES_PER_S.of_runs(&its.highest(usual)?.runs)))
                 .unwrap_or_default(),
             row,
         };
-        match groups.iter_mut().find(|group| group[0].row.case.is_compared_with(line.row.case)) {
-            Some(group) => group.push(line),
+        match position {
+            Some(position) => groups[position].push(line),
             None => groups.push(vec![line]),
         }
     }

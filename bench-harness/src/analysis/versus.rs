@@ -22,7 +22,7 @@ pub(crate) enum Standing {
     Equal,
     /// It is worse in three of four pairs, and clearly so in the median. So one lucky run hides no loss.
     Behind,
-    /// The pairs disagree, or are too few.
+    /// The pairs disagree or are too few, or the host may have caused the longer tail.
     Unclear,
 }
 
@@ -71,7 +71,11 @@ impl Section<'_> {
             Arrivals::Open { .. } => line.figure.unit != Unit::PerSecond,
         };
         let lost = line.ratios.iter().filter(|ratio| line.lead(**ratio) < 1.0).count();
-        counts.then(|| match line.lead(line.ratio.median) {
+        let lead = line.lead(line.ratio.median);
+        let of_loser: Vec<_> =
+            self.runs.iter().map(|[ours, redis]| if lead < 1.0 { *ours } else { *redis }).collect();
+        counts.then(|| match lead {
+            _ if line.figure.may_be_steal(&of_loser) => Standing::Unclear,
             lead if lead >= DIFFERENT_MIN && line.always(|lead| lead > 1.0) => Standing::Ahead,
             lead if lead.recip() >= DIFFERENT_MIN && 4 * lost >= 3 * line.ratios.len() => Standing::Behind,
             _ if line.always(|lead| lead.max(lead.recip()) < DIFFERENT_MIN) => Standing::Equal,
@@ -158,6 +162,25 @@ pub(crate) mod tests {
         );
         for ratios in [&[2.0, 2.0, 2.0, 2.0, 0.99][..], &[2.0; 4], &[0.5, 1.0, 1.0, 1.0, 2.0]] {
             assert_eq!(standing(ratios), Unclear, "{ratios:?}");
+        }
+    }
+
+    #[test]
+    fn a_tail_is_unclear_if_the_host_stole_from_the_store_that_lost_it() {
+        for (p99_us, steal_shares, expected) in [
+            ([2e4, 1e4], [0.036, 0.0], Unclear),
+            ([1e4, 2e4], [0.0, 0.036], Unclear),
+            ([2e4, 1e4], [0.009, 0.036], Behind),
+            ([1e4, 2e4], [0.036, 0.009], Ahead),
+        ] {
+            let mut report = report();
+            for run in &mut report.runs {
+                let store = usize::from(run.peer.is_some());
+                run.writes.latency_us.p99 = p99_us[store];
+                run.machine.as_mut().unwrap().steal_share = steal_shares[store];
+            }
+            let section = sections(&report).remove(0);
+            assert_eq!([0, 2].map(|line| section.standing(&section.lines[line]).unwrap()), [Ahead, expected]);
         }
     }
 

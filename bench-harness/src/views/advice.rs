@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use quorate_protocol::Durability;
 
 use super::document::Document;
+use super::summary::signed;
 use super::troubles::waited;
 use crate::analysis::answer::{self, AnswerRow, Group, Line, Stop};
-use crate::analysis::costs::REPEATS_MIN;
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::waits::Wait;
+use crate::model::plan::{Arrivals, Case, System};
 use crate::model::report::{Follower, Report, Run};
-use crate::model::statistics::PAIRS_MIN;
+use crate::model::statistics::{PAIRS_MIN, Spread};
 use crate::model::units::{counted, listed, us, without_writes};
 
 /// Returns the sentences that recommend a quorum.
@@ -29,7 +30,7 @@ pub(super) fn choice(report: &Report) -> String {
                     survives(best)
                 )
             }
-            _ => format!("Use {name}: {}. For a latency goal, run quorums --slo.", survives(best)),
+            _ => format!("Use {name}: {}.", survives(best)),
         };
     }
     // Sections with the same verdict share a sentence.
@@ -46,6 +47,45 @@ pub(super) fn choice(report: &Report) -> String {
         _ => format!("With {}, {verdict}", listed(sections)),
     };
     verdicts.iter().map(sentence).collect::<Vec<_>>().join(" ")
+}
+
+/// The write latency and the lag at the recommended quorums, or at all if none is recommended.
+pub(super) fn latency(report: &Report) -> Option<String> {
+    let mut rows = answer::rows(report);
+    if let Some(best) = safest(report, &rows).cloned() {
+        rows.retain(|row| (row.replicas, row.quorum) == (best.replicas, best.quorum));
+    } else if rows.iter().any(|row| row.recommended) {
+        rows.retain(|row| row.recommended);
+    }
+    rows.retain(|row| row.p50_us.is_some());
+    let quorums: BTreeSet<_> = rows.iter().map(|row| row.quorum).collect();
+    let quorums = listed(&Vec::from_iter(quorums.iter().map(u8::to_string)));
+    let median = time_range(rows.iter().filter_map(|row| row.p50_us))?;
+    let lag = time_range(rows.iter().filter_map(|row| row.lag_p50_us));
+    let lag = lag.map(|lag| format!(", and the replication lag is {lag}")).unwrap_or_default();
+    Some(format!("At n = {quorums}, the median write takes {median}{lag}."))
+}
+
+/// What each case adds to the median of its baseline, over all groups.
+pub(super) fn costs(groups: &[Group<'_>]) -> Option<String> {
+    let first = &groups.first()?.lines;
+    let cost = |line: &Line<'_>| {
+        let (name, baseline) = (&line.name, &first[line.baseline?].name);
+        let alike = || lines(groups).filter(|other| other.name == *name && other.baseline == line.baseline);
+        let added = time_range(alike().filter_map(|other| other.added_us))?;
+        Some(match alike().all(Line::is_within_noise) {
+            true => format!("{name} shows no difference from {baseline} ({added} is within noise)"),
+            false => format!("{name} adds {added} to {baseline}"),
+        })
+    };
+    let costs: Vec<_> = first.iter().filter_map(cost).collect();
+    (!costs.is_empty()).then(|| costs.join("; ") + ".")
+}
+
+/// The lowest and the highest of some times, or one time if they look the same.
+fn time_range(times_us: impl Iterator<Item = f64>) -> Option<String> {
+    let [low, high] = Spread::of(&Vec::from_iter(times_us))?.range.map(signed);
+    Some(if low == high { low } else { format!("{low}–{high}") })
 }
 
 /// The quorum that survives most, if that alone decides: there is no goal, and all quorums sustain the load.
@@ -91,19 +131,18 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
     }
 }
 
-/// Says which failures each quorum survives, unless the recommendation has already said so.
+/// Says which failures each quorum survives, and how long a failover takes.
 pub(super) fn survivals(report: &Report) -> Vec<String> {
     let mut rows = answer::rows(report);
     let size = |row: &AnswerRow| (row.replicas, row.quorum);
-    let told = safest(report, &rows).map(size);
     let has_one_size = rows.iter().all(|row| row.replicas == rows[0].replicas);
     rows.sort_by_key(|row| (size(row), Reverse(row.nodes_down)));
     rows.dedup_by_key(|row| size(row));
     let sentence = |row: &AnswerRow| {
         let of = if has_one_size { String::new() } else { format!(" of {}", row.replicas) };
-        format!("At n = {}{of}, {}.", row.quorum, survives(row))
+        format!("At n = {}{of}, {}.{}", row.quorum, survives(row), failover(row).unwrap_or_default())
     };
-    rows.iter().filter(|row| Some(size(row)) != told).map(sentence).collect()
+    rows.iter().map(sentence).collect()
 }
 
 /// Adds a table of what a write costs at each n once the fastest follower is gone.
@@ -141,7 +180,8 @@ pub(super) fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g
     groups.iter().flat_map(|group| &group.lines)
 }
 
-fn survives(row: &AnswerRow) -> String {
+/// Names the section, as a failover takes longer over slower links.
+fn failover(row: &AnswerRow) -> Option<String> {
     let after = |(stop, how): (Option<Stop>, &str)| {
         Some(format!(
             "{} {} if the leader {how}",
@@ -150,7 +190,11 @@ fn survives(row: &AnswerRow) -> String {
         ))
     };
     let stops: Vec<_> = row.stops.into_iter().zip(["is killed", "falls silent"]).filter_map(after).collect();
-    let failover = if stops.is_empty() { String::new() } else { format!(" ({})", stops.join(", ")) };
+    let place = if row.section.is_empty() { "Here".to_owned() } else { format!("With {},", row.section) };
+    (row.node_losses > 0 && !stops.is_empty()).then(|| format!(" {place} writes go on {}.", listed(&stops)))
+}
+
+fn survives(row: &AnswerRow) -> String {
     let writes = match row.node_losses {
         0 if row.quorum == row.replicas => "stop while any node is down".to_owned(),
         0 => "stop while the leader is down or silent".to_owned(),
@@ -158,8 +202,8 @@ fn survives(row: &AnswerRow) -> String {
         nodes if row.nodes_down > 0 => {
             format!("go on with {} down", counted((nodes - row.nodes_down).into(), "more node"))
         }
-        1 => format!("go on when any node fails{failover}"),
-        nodes => format!("go on when any {nodes} nodes fail{failover}"),
+        1 => "go on when any node fails".to_owned(),
+        nodes => format!("go on when any {nodes} nodes fail"),
     };
     match row.disk_losses {
         0 => format!("writes {writes}, and a lost disk can lose data"),
@@ -209,7 +253,7 @@ pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option
 }
 
 /// Says that nothing was lost, if every replica was checked after every run.
-pub(super) fn verified(report: &Report) -> Option<String> {
+fn verified(report: &Report) -> Option<String> {
     let is_whole =
         |run: &Run| run.verified.as_ref().is_some_and(|its| its.is_clean() && its.unchecked.is_empty());
     let mut runs = report.runs.iter().filter(|run| run.is_quorate()).peekable();
@@ -217,15 +261,16 @@ pub(super) fn verified(report: &Report) -> Option<String> {
         .then(|| "Every replica of Quorate had every acknowledged write afterwards.".to_owned())
 }
 
+/// What an acknowledged write survives in each other store.
+pub(super) fn guarantees(report: &Report) -> BTreeSet<String> {
+    let peers = report.runs.iter().filter_map(|run| run.peer.as_ref());
+    peers.map(|peer| format!("{} {}: {}", peer.name, peer.version, peer.acknowledgement)).collect()
+}
+
 /// What a reader needs to judge the table.
-pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
-    let mut notes: Vec<String> = Vec::new();
-    for peer in report.runs.iter().filter_map(|run| run.peer.as_ref()) {
-        let note = format!("{} {}: {}", peer.name, peer.version, peer.acknowledgement);
-        if !notes.contains(&note) {
-            notes.push(note);
-        }
-    }
+pub(super) fn notes(report: &Report) -> Vec<String> {
+    let groups = &answer::groups(report);
+    let mut notes: Vec<_> = guarantees(report).into_iter().filter(|text| text.contains("WEAKER")).collect();
     let is_faster = |line: &Line<'_>| {
         let Some((cost, baseline)) =
             line.row.cost.and_then(|cost| Some((cost, report.plan.cases.get(cost.baseline)?)))
@@ -234,28 +279,19 @@ pub(super) fn notes(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
         };
         cost.p50_us.added.high < 0.0
             && baseline.quorum < line.row.case.quorum
-            && baseline.shares_cluster_with(line.row.case)
+            && Case { quorum: baseline.quorum, ..line.row.case.clone() } == *baseline
     };
-    let lacks_cost =
-        |line: &Line<'_>| line.row.cost.is_none() && report.plan.baseline(line.row.case_number).is_some();
-    let is_of_few_clusters = |line: &Line<'_>| {
-        let is_apart = line
-            .row
-            .cost
-            .is_some_and(|cost| !report.plan.cases[cost.baseline].shares_cluster_with(line.row.case));
-        is_apart && line.row.runs.len() < REPEATS_MIN && !line.row.typical().slices.is_empty()
+    let lacks_cost = |line: &Line<'_>| line.baseline.is_some() && line.row.runs.len() < PAIRS_MIN;
+    let too_few = format!("To tell a difference from noise, use --repeats {PAIRS_MIN} or more.");
+    let is_full_load = |case: &Case| {
+        case.system == System::Quorate && case.load.arrivals == Arrivals::Closed && case.faults.is_empty()
     };
-    let too_few = format!("For confidence intervals, use --repeats {PAIRS_MIN} or more.");
-    let few_clusters = format!(
-        "The confidence intervals hold only for these clusters: --repeats {REPEATS_MIN} covers new ones, too."
-    );
     let conditional = [
         (
-            lines(groups).any(|line| lacks_cost(line) && !line.row.typical().slices.is_empty()),
-            "Where short slices and continuous runs disagree, no difference is shown.",
+            matches!(&report.plan.cases[..], [only] if is_full_load(only)),
+            "To compare quorums at a light load: bench-harness --quorum all --rate 1k",
         ),
         (lines(groups).any(lacks_cost), too_few.as_str()),
-        (lines(groups).any(is_of_few_clusters), few_clusters.as_str()),
         (
             lines(groups).any(is_faster),
             "A larger n waits for more, so a gain comes from how the nodes share this machine.",

@@ -1,7 +1,8 @@
 //! The summary of `compare --against`: a verdict, and a line for each figure that it covers.
 
 use super::document::Document;
-use super::{advice, headline, spread, summary};
+use super::headline;
+use super::spread::{self, Detail};
 use crate::analysis::answer::{self, Group};
 use crate::analysis::builds::{Change, changes};
 use crate::analysis::compare::Verdict;
@@ -9,7 +10,7 @@ use crate::model::report::Report;
 use crate::model::statistics::PAIRS_MIN;
 use crate::model::units::{NOT_MEASURED, counted, listed, three_digits};
 
-pub(super) fn write(document: &mut Document, report: &Report) {
+pub(super) fn table(document: &mut Document, report: &Report, detail: Detail) {
     let (groups, changes) = (answer::groups(report), changes(report));
     let cells = |change: &Change| {
         let verdict = match change.verdict {
@@ -19,8 +20,8 @@ pub(super) fn write(document: &mut Document, report: &Report) {
         };
         vec![
             change.figure.name(),
-            spread::beside(&change.figure, change.pairs.other),
-            spread::beside(&change.figure, change.pairs.ours),
+            detail.cell(Some(change.pairs.other), |value| change.figure.show(value)),
+            detail.cell(Some(change.pairs.ours), |value| change.figure.show(value)),
             three_digits(change.amount()),
             change.ratio.map_or(NOT_MEASURED.to_owned(), |ratio| spread::range([ratio.low, ratio.high])),
             verdict.to_owned(),
@@ -28,13 +29,8 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     };
     let sections =
         groups.iter().map(|group| (group.title.clone(), of_group(&changes, group).map(cells).collect()));
-    let header = ["", "other build", "this build", "ratio", "interval", "verdict"];
-    document.sections(&summary::caption(report, &groups), &header, sections.collect());
-    document.note(
-        "Figures are medians with their standard deviation. The ratio is this ÷ other build in pairs of runs. With 99 % \
-         confidence, all intervals contain their true ratios. Fewer --metric or more --repeats narrow them.",
-    );
-    advice::verified(report).into_iter().for_each(|note| document.note(note));
+    let header = ["", "other build", "this build", "paired ratio", "99 % interval", "verdict"];
+    document.sections("", &header, sections.collect());
 }
 
 /// Names each figure that has changed.

@@ -31,7 +31,6 @@ const DRIFT_SHARE: f64 = 0.05;
 /// The result, and the figures that differ. If `all` is true, the other figures follow, too.
 pub fn of_reports(comparison: &Comparison, all: bool) -> Document {
     let mut document = Document::default();
-    document.text(result(comparison));
     let names = [format!("A: {}", comparison.before), format!("B: {}", comparison.after)];
     let alone = [("A", &comparison.only_before), ("B", &comparison.only_after)];
     let alone = alone
@@ -64,6 +63,7 @@ pub fn of_reports(comparison: &Comparison, all: bool) -> Document {
     if is_judged {
         document.note(method(comparison.alpha));
     }
+    document.text(result(comparison));
     document
 }
 
@@ -120,7 +120,6 @@ fn row(figure: &FigureComparison, tolerance: f64, all: bool) -> [String; 6] {
 /// How much the repeated runs of each case differ.
 pub fn of_equal_runs(equal: &EqualRuns) -> Document {
     let mut document = Document::default();
-    document.text(equal_result(equal));
     let left_out = equal.left_out.iter().map(|case| format!("too few runs: {case}"));
     document.list(
         [format!("{}: groups of {} equal runs", equal.report, equal.group_runs)].into_iter().chain(left_out),
@@ -138,6 +137,7 @@ pub fn of_equal_runs(equal: &EqualRuns) -> Document {
     }
     document.add(Block::Terms(EQUAL_EXPLANATION.into()));
     document.note(method(equal.alpha));
+    document.text(equal_result(equal));
     document
 }
 

@@ -1,7 +1,9 @@
-//! The figures of all cases in two tables, what happened in single runs, and what the words mean.
+//! All that the summary leaves out: figures, spreads, remarks, and what the words mean.
 
 use super::document::{Block, Document};
-use super::remarks;
+use super::spread::Detail;
+use super::{advice, remarks, summary, timeline};
+use crate::analysis::answer;
 use crate::analysis::rows::{Row, sections};
 use crate::model::figures::{self, Figure};
 use crate::model::report::{Goal, Report, Run};
@@ -31,7 +33,7 @@ const LAG_AND_READ_FIGURES: [&Figure; 8] = [
     &figures::READ_MAX,
 ];
 
-const TERMS: [(&str, &str); 15] = [
+const TERMS: [(&str, &str); 16] = [
     ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
     (
         "latency",
@@ -40,16 +42,16 @@ const TERMS: [(&str, &str); 15] = [
     ("p50, p99", "the latency that 50 or 99 of 100 calls did not exceed; p50 is the median"),
     (
         "adds",
-        "to the median of the n before, or else of the first line. It comes from interleaved slices or from pairs of \
-         runs, in which drift cancels, so it need not be the difference of two medians. With 99 % confidence, all \
-         intervals (±) for one load contain their true values",
+        "the median write minus that of the n before, or else of the first line. It is within noise if its 99 % confidence \
+         interval includes zero",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("max writes/s", "the most writes per second under any load that was measured"),
     ("downtime", "the longest time in which writes waited or failed, and none succeeded"),
     ("failover", "the time until a leader took writes again, from probes that try again at once"),
     ("goodput", "the calls per second that succeeded within their timeout"),
-    ("recovered in", "the time from the end of a fault until calls went on, and no new one failed"),
+    ("calls failed until", "the time from the end of a fault until calls went on, and no new one failed"),
+    ("recovered", "no call fails, and the median of a second is at most twice that before the fault"),
     ("in flight", "calls that a client has sent and that are not answered yet"),
     ("unknown", "a call that was not answered in time: it may have happened or not"),
     (
@@ -57,7 +59,11 @@ const TERMS: [(&str, &str); 15] = [
         "the least that a write can take here: the round trips, link delays and the sync that it waits for, each \
          with the 10th percentile that was measured before the runs",
     ),
-    ("repeats", "results are medians over the repeats, but a max is the greatest of any"),
+    (
+        "repeats",
+        "results are medians over the repeats, with their range and standard deviation (σ) in brackets. But a max is \
+         the greatest of any, and failed calls are added up",
+    ),
     (
         "emulated",
         "the harness adds the delay. Nodes that it starts share one machine and one disk with the load",
@@ -75,6 +81,14 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
     let more =
         |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];
     table(document, "Lag and reads", rows, &LAG_AND_READ_FIGURES, ["entries behind"], more);
+    document.add(Block::Folded("All figures".to_owned(), summary::figures(report, Detail::Full)));
+    timeline::write(document, rows);
+    advice::bad_day(document, report);
+    let groups = answer::groups(report);
+    let at_risk = advice::on_one_disk(advice::lines(&groups).map(|line| &line.row));
+    document.list(groups.iter().filter_map(advice::waits).chain(advice::survivals(report)).chain(at_risk));
+    document.list(advice::guarantees(report));
+    document.list(remarks::warnings(report));
     document.list(report.goal.iter().map(tried).chain(remarks::of_rows(rows)));
 }
 

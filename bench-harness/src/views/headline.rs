@@ -1,6 +1,5 @@
-//! The title and the first sentence of each kind of report.
+//! The title and the answer of each kind of report.
 
-use super::summary::added;
 use super::{advice, builds, models, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
@@ -8,12 +7,13 @@ use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::lines;
 use crate::model::figures::{
-    GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERY, STOPPED, WRITE_P50, WRITES_PER_S,
+    CATCH_UP, GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERED, RECOVERY, STOPPED, WRITE_P50,
+    WRITES_PER_S,
 };
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::Report;
 use crate::model::statistics::Spread;
-use crate::model::units::listed;
+use crate::model::units::{listed, show_seconds};
 use crate::run::slo;
 
 pub(super) fn title(question: Question) -> &'static str {
@@ -29,59 +29,80 @@ pub(super) fn title(question: Question) -> &'static str {
     }
 }
 
-/// The answer to the report's question.
-pub(super) fn sentence(report: &Report) -> String {
+/// The answer to the report's question, in parts that each begin a line.
+pub(super) fn sentences(report: &Report) -> Vec<String> {
     let groups = answer::groups(report);
-    let of_each = |sentence: fn(&Group<'_>) -> Option<String>| {
-        groups.iter().filter_map(sentence).collect::<Vec<_>>().join(" ")
-    };
-    match Question::of(report) {
-        _ if groups.is_empty() => "Nothing was measured.".to_owned(),
-        Question::Quorums if !of_each(slowness).is_empty() => {
-            format!("{} {}", of_each(slowness), advice::choice(report))
+    let answer = match Question::of(report) {
+        _ if groups.is_empty() => vec!["Nothing was measured.".to_owned()],
+        Question::Quorums | Question::Receipts => [advice::choice(report)]
+            .into_iter()
+            .chain(advice::latency(report))
+            .chain(advice::costs(&groups))
+            .collect(),
+        Question::Speed | Question::Versus if report.runs.iter().all(|run| run.case.has_slowness()) => {
+            Vec::new()
         }
-        Question::Speed | Question::Versus if !of_each(slowness).is_empty() => of_each(slowness),
-        Question::Quorums | Question::Receipts => advice::choice(report),
-        Question::Speed => of_each(speed),
+        Question::Speed => groups.iter().filter_map(speed).chain(advice::costs(&groups)).collect(),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
-        Question::Versus => versus::sentence(report)
-            .unwrap_or_else(|| of_each(|group| compare_stores(group).or_else(|| speed(group)))),
-        Question::Builds => builds::sentence(report, &groups),
-        Question::Scale => scale::sentence(&lines(report)),
-        Question::Models => models::conclusion(&columns(report)).join(" "),
-    }
-}
-
-/// For the JSON file, which has no table: the worst trouble, the answer, and what the first quorums cost.
-pub(super) fn with_costs(report: &Report) -> String {
-    let groups = answer::groups(report);
-    let lines = groups.iter().take(1).flat_map(|group| &group.lines);
-    let costs: Vec<_> = lines
-        .filter_map(|line| Some(format!("{} adds {}", line.name, added(line.row.cost?.p50_us))))
-        .collect();
-    let has_costs = matches!(Question::of(report), Question::Quorums | Question::Speed) && !costs.is_empty();
-    let costs = has_costs.then(|| format!("To the median write, {}.", listed(&costs)));
-    troubles(report).into_iter().take(1).chain([sentence(report)]).chain(costs).collect::<Vec<_>>().join(" ")
-}
-
-/// Describes the goodput of each case during an overload or a slowdown, and its recovery afterwards.
-fn slowness(group: &Group<'_>) -> Option<String> {
-    let of_line = |Line { row, name, .. }: &Line<'_>| {
-        let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
-        let name = if group.lines.len() > 1 { format!(" ({name})") } else { String::new() };
-        let offered = if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
-        let recovery = match row.figure(&RECOVERY) {
-            None => String::new(),
-            Some(f64::INFINITY) => " The cluster did not recover before the run ended.".to_owned(),
-            Some(0.0) => " All calls after it succeeded.".to_owned(),
-            Some(seconds) => format!(" The cluster recovered {} after it.", RECOVERY.show(seconds)),
-        };
-        Some(format!(
-            "Goodput during the fault{name}{}: {goodput}{offered} calls a second.{recovery}",
-            title_suffix(group)
-        ))
+        Question::Versus => versus::sentences(report).unwrap_or_else(|| {
+            groups.iter().filter_map(|group| compare_stores(group).or_else(|| speed(group))).collect()
+        }),
+        Question::Builds => vec![builds::sentence(report, &groups)],
+        Question::Scale => scale::sentences(&lines(report)),
+        Question::Models => models::conclusion(&columns(report)),
     };
-    group.lines.iter().filter_map(of_line).reduce(|one, other| format!("{one} {other}"))
+    let faults = groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| faults(group, line)));
+    faults.chain(answer).collect()
+}
+
+/// The answer as one text.
+pub(super) fn sentence(report: &Report) -> String {
+    sentences(report).join(" ")
+}
+
+/// For the JSON file: the worst trouble, and the answer.
+pub(super) fn with_trouble(report: &Report) -> String {
+    troubles::unexpected(report).into_iter().take(1).chain([sentence(report)]).collect::<Vec<_>>().join(" ")
+}
+
+/// What the faults of a case did to its calls, and how the cluster recovered.
+fn faults(group: &Group<'_>, Line { row, name, .. }: &Line<'_>) -> Option<String> {
+    if row.case.faults.is_empty() || row.case.is_only_for_its_fault() {
+        return None;
+    }
+    let name = if group.lines.len() > 1 { format!(" ({name})") } else { String::new() };
+    let case = name + &title_suffix(group);
+    let effect = match row.figure(&GOODPUT).filter(|_| row.case.has_slowness()) {
+        Some(goodput) => {
+            let offered =
+                if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
+            Some(format!(
+                "Goodput during the fault{case}: {}{offered} calls a second.",
+                GOODPUT.show(goodput)
+            ))
+        }
+        None => row.figure(&STOPPED).map(|seconds| format!("Downtime{case}: {}.", STOPPED.show(seconds))),
+    };
+    let failed = troubles::failed_calls(row).map(|failed| failed + ".");
+    let recovery = match row.case.has_slowness() {
+        true => recovery(row),
+        false => row
+            .figure(&CATCH_UP)
+            .map(|seconds| format!("Followers caught up within {}.", CATCH_UP.show(seconds))),
+    };
+    [effect, failed, recovery].into_iter().flatten().reduce(|one, other| format!("{one} {other}"))
+}
+
+fn recovery(row: &Row<'_>) -> Option<String> {
+    Some(match (row.figure(&RECOVERY)?, row.figure(&RECOVERED)) {
+        (f64::INFINITY, _) | (_, Some(f64::INFINITY)) => {
+            "The cluster did not recover before the run ended.".to_owned()
+        }
+        (_, Some(seconds)) => {
+            format!("Latency recovered within {} of the fault's end.", show_seconds(seconds))
+        }
+        (seconds, None) => format!("Calls failed until {} after the fault.", RECOVERY.show(seconds)),
+    })
 }
 
 /// The main figures of one case, or the range of several.
@@ -103,15 +124,10 @@ fn speed(group: &Group<'_>) -> Option<String> {
             [lines.first()?, lines.last()?].map(|(us, name)| format!("{} ({name})", latency.show(*us)));
         return Some(format!("The median {call} takes from {least} to {most}{}.", title_suffix(group)));
     }
-    let stop = first
-        .figure(&STOPPED)
-        .filter(|_| !first.typical().effects.is_empty())
-        .map(|seconds| format!("Downtime: {}. ", STOPPED.show(seconds)));
-    let lag =
-        first.figure(&LAG_P50).map(|us| format!(", and the slowest follower lags by {}", LAG_P50.show(us)));
-    let [stop, lag] = [stop, lag].map(Option::unwrap_or_default);
+    let lag = first.figure(&LAG_P50).map(|us| format!(", and the replication lag is {}", LAG_P50.show(us)));
+    let lag = lag.unwrap_or_default();
     Some(format!(
-        "{stop}At {} {call}s a second{}, the median {call} takes {}{lag}.",
+        "At {} {call}s a second{}, the median {call} takes {}{lag}.",
         first.shown(rate),
         title_suffix(group),
         latency.show(first.figure(latency)?)
@@ -132,11 +148,8 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
             });
             let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
             let ratio = Spread::of(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?;
-            let range = if ratio.count > 1 {
-                format!(" ({} in {} pairs of runs)", spread::range(ratio.range), ratio.count)
-            } else {
-                String::new()
-            };
+            let range =
+                if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
             Some(format!("{:.2} × that of {name}{range}", ratio.median))
         };
         let ratios: Vec<_> =

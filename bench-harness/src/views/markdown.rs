@@ -25,12 +25,7 @@ pub fn render(document: &Document) -> String {
 }
 
 fn table(table: &Table) -> String {
-    let cell = |cell: &String| match cell.split_once('\n') {
-        Some((figure, spread)) => {
-            format!("| {}<br><sub>{}</sub> ", Plain(figure), Plain(&spread.replace('\n', ", ")))
-        }
-        None => format!("| {} ", Plain(cell)),
-    };
+    let cell = |cell: &String| format!("| {} ", Plain(cell));
     let line = |cells: &[String]| cells.iter().map(cell).collect::<String>() + "|\n";
     let others = table.header.len() - 1;
     let mut text =

@@ -16,6 +16,7 @@ mod headline;
 mod html;
 pub mod markdown;
 mod models;
+mod overview;
 pub(crate) mod prediction;
 mod receipts;
 mod remarks;
@@ -127,7 +128,7 @@ pub fn report_json(report: &Report) -> String {
     let costs = rows(report).iter().filter_map(|row| row.cost).collect();
     json(&Saved {
         answer: Answer {
-            sentence: headline::with_costs(report),
+            sentence: headline::with_trouble(report),
             quorums: answer::rows(report),
             costs,
             question: Question::of(report),

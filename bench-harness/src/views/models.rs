@@ -1,11 +1,13 @@
-//! The summary of `models`: one chart, one table, and which model suits what.
+//! The summary of `models`: its tables, and which model suits what.
 
-use super::document::{Block, Document};
-use super::{charts, remarks, spread};
+use super::document::Document;
+use super::remarks;
+use super::spread::Detail;
 use crate::analysis::models::{ALL, CONNECTED, Column};
 use crate::model::floor::link_between;
 use crate::model::plan::{Arrivals, Case, ReplicationModel};
 use crate::model::report::{Percentile, Report};
+use crate::model::statistics::Spread;
 use crate::model::units::{
     NOT_MEASURED, count, counted, format_duration, listed, show_share, us, without_writes,
 };
@@ -13,14 +15,39 @@ use crate::model::units::{
 /// Writes go on during a cut if at least this share of them is acknowledged.
 const AVAILABLE_SHARE_MIN: f64 = 0.99;
 
-pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
-    document.add(Block::Lead("Choose a replication model by what you need most.".to_owned()));
-    document.list(conclusion(columns));
-    document.add(Block::Picture(vec![charts::models::svg(columns)], charts::models::legend()));
+/// A line for each model.
+pub(super) fn brief(document: &mut Document, columns: &[Column<'_>]) {
+    let line = |model: &Column<'_>| {
+        let writes = spread(model, Column::slowest_us).zip(model.slowest_us());
+        let writes = writes.map(|(spread, median)| Spread { median, ..spread });
+        [
+            model.replication.name.to_string(),
+            Detail::Brief.main_cell(writes, |time| us(Some(time))),
+            us(model.visible_us()),
+            show_share(model.stale_share()),
+            show_share(model.lost_share()),
+            show_share(model.conflict_share()),
+        ]
+    };
+    let header = [
+        "",
+        "median write in the slowest site",
+        "visible everywhere",
+        "stale reads",
+        "lost writes",
+        "conflicts",
+    ];
+    document.table("", header, columns.iter().map(line));
+}
+
+fn spread<'a>(column: &Column<'a>, of: impl Fn(&Column<'a>) -> Option<f64>) -> Option<Spread> {
+    Spread::of(&Vec::from_iter(column.repeats().filter_map(|repeat| of(&repeat))))
+}
+
+/// A line for each figure.
+pub(super) fn full(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
     let line = |name: &str, show: fn(Option<f64>) -> String, of: &dyn Fn(&Column<'_>) -> Option<f64>| {
-        let cell = |column: &Column<'_>| {
-            spread::of_values(&Vec::from_iter(column.repeats().filter_map(|its| of(&its))), show)
-        };
+        let cell = |column: &Column<'_>| Detail::Full.cell(spread(column, of), |value| show(Some(value)));
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect::<Vec<_>>()
     };
     let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), us, &|its| its.write_us(at)));
@@ -53,14 +80,14 @@ pub(super) fn write(document: &mut Document, report: &Report, columns: &[Column<
     columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
     let skew = format_duration(columns[0].replication.clock_skew);
     document.note(format!(
-        "Times are medians from the start of a call; in brackets are the writes of the slowest site, without a cut. The \
-         one leader is in site 1. The clock of the client in site 3 is {skew} late, and only leaderless writes use it. \
+        "Times are medians from the start of a call. The one leader is in site 1. \
+         The clock of the client in site 3 is {skew} late, and only leaderless writes use it. \
          Multi-leader uses the clocks of the nodes, and none of those is late."
     ));
     document.note(remarks::conditions(report));
 }
 
-fn caption(case: &Case) -> String {
+pub(super) fn caption(case: &Case) -> String {
     let links = [(1, 2), (1, 3), (2, 3)]
         .map(|(one, other)| format!("{} from {one} to {other}", link_between(&case.links, one, other)));
     let rate =

@@ -1,9 +1,10 @@
 //! The summary of `quorums --connect`: a table for the cluster, or for each of its shards.
 
-use super::document::{Block, Document};
+use super::document::Document;
+use super::overview::range_title;
+use super::spread::Detail;
 use super::troubles::waited;
-use super::{advice, charts, spread};
-use crate::analysis::answer;
+use crate::analysis::answer::printed_difference;
 use crate::analysis::receipts::{known_us, missed, of_runs_us, shows};
 use crate::analysis::rows::{Row, rows};
 use crate::analysis::waits::Wait;
@@ -11,61 +12,47 @@ use crate::model::figures::{READ_P50, READ_P99, READS_PER_S, WRITE_P50, WRITES_P
 use crate::model::report::Percentile::{self, Max, P50, P99, P99_9};
 use crate::model::report::{Follower, Report};
 use crate::model::slo::Slo;
+use crate::model::statistics::Spread;
 use crate::model::units::{NOT_MEASURED, show_count, us};
 
-pub(super) fn write(document: &mut Document, report: &Report) {
-    let charts = charts::costs::of_answers(&answer::rows(report));
-    document.add(Block::Picture(charts::costs::svgs(&charts), charts::costs::legend(&charts)));
-    let rows = rows(report);
-    rows.iter().for_each(|row| table(document, row, report.plan.slo.as_ref()));
-    advice::bad_day(document, report);
-    advice::survivals(report)
-        .into_iter()
-        .chain(advice::on_one_disk(rows.iter()))
-        .for_each(|text| document.text(text));
-    advice::verified(report).into_iter().for_each(|note| document.note(note));
+pub(super) fn tables(document: &mut Document, report: &Report, detail: Detail) {
+    rows(report).iter().for_each(|row| table(document, row, report.plan.slo.as_ref(), detail));
 }
 
-fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>) {
+fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>, detail: Detail) {
     let (run, quorums) = (row.typical(), 1..=row.case.replicas);
-    let usual = [P50, P99, P99_9, Max];
+    let usual: &[_] = if detail == Detail::Full { &[P50, P99, P99_9, Max] } else { &[P50, P99] };
+    let if_full = |cell| if detail == Detail::Full { cell } else { NOT_MEASURED.to_owned() };
     let of_goal =
         goal.and_then(|goal| goal.latency()?.figure.write_percentile()).filter(|at| !usual.contains(at));
     let line = |quorum: u8| {
         let [median, before] = [quorum, quorum - 1].map(|copies| known_us(row, copies, P50));
-        let added = median.zip(before).map(|(its, before)| its - before).filter(|added| added.is_finite());
         let missed: u64 = row.runs.iter().map(|run| missed(run, quorum)).sum();
         let wait = Wait::at(quorum, run);
-        let (maxima, show) = (of_runs_us(row, quorum, Max), |us| WRITE_P50.show(us));
-        let time = |at| spread::of_values(&of_runs_us(row, quorum, at), show);
+        let show = |us| WRITE_P50.show(us);
+        let spread = |at| {
+            let spread = Spread::of(&of_runs_us(row, quorum, at))?;
+            Some(if at == Max { Spread { median: spread.range[1], ..spread } } else { spread })
+        };
+        let time = |at| detail.cell(spread(at), show);
         [
             format!("n = {quorum}"),
-            time(P50),
-            added.map_or(NOT_MEASURED.to_owned(), super::summary::signed),
+            detail.main_cell(spread(P50), show),
+            printed_difference(median, before).map_or(NOT_MEASURED.to_owned(), super::summary::signed),
             of_goal.map_or(NOT_MEASURED.to_owned(), time),
             time(P99),
-            time(P99_9),
-            spread::below(show(maxima.iter().copied().reduce(f64::max)), &maxima, show),
+            if_full(time(P99_9)),
+            if_full(time(Max)),
             if missed > 0 && shows(row, quorum) { show_count(missed) } else { NOT_MEASURED.to_owned() },
             wait.as_ref().map_or(NOT_MEASURED.to_owned(), waited),
             lag(wait.and_then(|wait| wait.follower), P50),
-            lag(wait.and_then(|wait| wait.follower), P99),
+            if_full(lag(wait.and_then(|wait| wait.follower), P99)),
         ]
     };
     let of_goal = of_goal.map(|at| at.to_string()).unwrap_or_default();
-    let header = [
-        "",
-        "median",
-        "adds",
-        &of_goal,
-        "p99",
-        "p99.9",
-        "max",
-        "missed",
-        "waits for",
-        "its lag",
-        "its lag p99",
-    ];
+    let median = range_title("median write", row);
+    let header =
+        ["", &median, "adds", &of_goal, "p99", "p99.9", "max", "missed", "waits for", "its lag", "lag p99"];
     document.table(&caption(row), header, quorums.clone().map(line));
     let shown: Vec<_> = quorums.filter_map(|quorum| Some(Wait::at(quorum, run)?.node)).collect();
     for follower in run.followers.iter().filter(|follower| !follower.down && !shown.contains(&follower.node))
@@ -90,10 +77,7 @@ fn caption(row: &Row<'_>) -> String {
     let leader =
         row.typical().leader().map_or("no node".to_owned(), |leader| format!("node {}", leader.node));
     let rate = row.shown(&WRITES_PER_S);
-    format!(
-        "{shard}{leader} leads at n = {}, {}, {rate} writes/s of {}",
-        case.quorum, case.durability, case.load.value_bytes
-    )
+    format!("{shard}{leader} leads at n = {}, with {rate} writes/s", case.quorum)
 }
 
 fn lag(follower: Option<&Follower>, percentile: Percentile) -> String {

@@ -5,6 +5,7 @@ use super::charts::fault_in_words;
 use super::troubles;
 use crate::analysis::answer;
 use crate::analysis::rows::Row;
+use crate::model::figures::{READ_P99, WRITE_P99};
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
 use crate::model::units::{counted, named_nodes, percent, show_bytes, show_count, show_seconds, show_us, us};
 
@@ -15,8 +16,28 @@ const BUSY_SHARE: f64 = 0.1;
 /// If a fault stopped writes for more than this many seconds, the remark on the fault says for how long.
 const STOPPED_MIN_S: f64 = 0.05;
 
-/// What a reader must know before any result. The worst comes first.
+/// A reason to doubt the figures: in a few words, and as a sentence.
+type Doubt = (&'static str, String);
+
+/// All troubles and doubts as sentences. The worst comes first.
 pub(super) fn warnings(report: &Report) -> Vec<String> {
+    let doubts = all_doubts(report).into_iter().map(|(_, sentence)| sentence);
+    troubles(report).into_iter().chain(unfinished(report)).chain(doubts).collect()
+}
+
+/// What a reader must know before the answer. The worst comes first.
+pub(super) fn alarms(report: &Report) -> Vec<String> {
+    troubles::unexpected(report).into_iter().chain(unfinished(report)).collect()
+}
+
+/// All doubts in one line.
+pub(super) fn doubts(report: &Report) -> Option<String> {
+    let mut words: Vec<_> = all_doubts(report).into_iter().map(|(words, _)| words).collect();
+    words.dedup();
+    (!words.is_empty()).then(|| format!("Doubts: {}.", words.join(", ")))
+}
+
+fn all_doubts(report: &Report) -> Vec<Doubt> {
     let rows: Vec<_> =
         answer::groups(report).into_iter().flat_map(|group| group.lines).map(|line| line.row).collect();
     let runs = || rows.iter().flat_map(|row| &row.runs);
@@ -29,13 +50,12 @@ pub(super) fn warnings(report: &Report) -> Vec<String> {
     let few = limits.filter(|limit| runs().any(|run| limit.lacks_calls(run)));
     let few = few
         .map(|limit| format!("So few calls leave {} to chance: choose a longer --duration.", limit.words[0]));
-    troubles(report)
-        .into_iter()
-        .chain(of_report(report))
-        .chain(busy_warning(&rows))
-        .chain(late)
-        .chain(few)
-        .collect()
+    let mut doubts = of_environment(report);
+    doubts.extend(busy_warning(&rows).map(|sentence| ("busy CPUs", sentence)));
+    doubts.extend(steal_warning(&rows).map(|sentence| ("tails unclear (CPU steal)", sentence)));
+    doubts.extend(late.map(|sentence| ("calls sent late", sentence)));
+    doubts.extend(few.map(|sentence| ("too few calls for the goal", sentence)));
+    doubts
 }
 
 /// Formats a ratio, such as `1.50 ×`.
@@ -72,31 +92,40 @@ fn busy_warning(rows: &[Row<'_>]) -> Option<String> {
     (!causes.is_empty()).then(|| format!("The machine was busy: {}.", causes.join(", and ")))
 }
 
-/// Warnings about the state of the report, the build and the disk.
-fn of_report(report: &Report) -> Vec<String> {
+fn steal_warning(rows: &[Row<'_>]) -> Option<String> {
+    let unclear =
+        rows.iter().filter(|row| [WRITE_P99, READ_P99].iter().any(|tail| tail.may_be_steal(&row.runs)));
+    let shares = unclear.filter_map(|row| row.median(|run| Some(run.machine?.steal_share)));
+    let share = percent(shares.reduce(f64::max)?);
+    Some(format!("The host stole up to {share} % of the CPU time, so latencies from p99 on are unclear."))
+}
+
+fn unfinished(report: &Report) -> Option<String> {
+    let why = match (report.state, &report.error) {
+        (State::Complete, _) => return None,
+        (State::Running, _) => " yet: the harness still runs, or was killed.".to_owned(),
+        (State::Failed, Some(error)) => format!(". The measurement failed: {error}"),
+        _ => ".".to_owned(),
+    };
+    Some(format!("Not all that was asked for was measured{why}"))
+}
+
+/// Doubts about the build and the disk.
+fn of_environment(report: &Report) -> Vec<Doubt> {
     let environment = &report.environment;
     let mut remarks = Vec::new();
-    match report.state {
-        State::Complete => {}
-        State::Running => remarks.push(
-            "Not all that was asked for was measured yet: the harness still runs, or was killed.".to_owned(),
-        ),
-        State::Interrupted | State::Failed => {
-            remarks.push("Not all that was asked for was measured.".to_owned())
-        }
-    }
-    if let Some(error) = report.error.as_ref().filter(|_| report.state == State::Failed) {
-        remarks.push(format!("The measurement failed: {error}"));
-    }
     if environment.profile == "debug" {
-        remarks.push("This is a debug build: for results that count, build with --release.".to_owned());
+        remarks.push((
+            "debug build",
+            "This is a debug build: for results that count, build with --release.".to_owned(),
+        ));
     } else if let Some(level) = environment.opt_level.as_ref().filter(|level| *level != "3")
         && report.runs.iter().any(|run| !run.is_quorate())
     {
-        remarks.push(format!(
+        remarks.push(("this build favours Quorate", format!(
             "This build optimises the load on other stores less than that on Quorate (opt-level {level}). For a fair \
              comparison, run ./install --profile dist."
-        ));
+        )));
     }
     if report.plan.nodes_max() == 0 {
         // The remaining remarks are about this machine's disk. They are skipped because the harness did not
@@ -104,19 +133,19 @@ fn of_report(report: &Report) -> Vec<String> {
         return remarks;
     }
     if environment.data_is_in_memory() {
-        remarks.push(format!(
+        remarks.push(("data on a RAM disk", format!(
             "The nodes' data was in memory ({}), where a sync costs nothing: choose a --data-dir on a disk.",
             environment.file_system
-        ));
+        )));
     }
     if !environment.fsync.settled {
-        remarks.push(format!(
+        remarks.push(("busy disk", format!(
             "The disk was not at rest when the harness started: its syncs took from {} (10th percentile) over {} \
              (median) to {} (99th).",
             show_us(environment.fsync.p10_us),
             show_us(environment.fsync.p50_us),
             show_us(environment.fsync.p99_us)
-        ));
+        )));
     }
     remarks
 }
@@ -230,14 +259,11 @@ fn fault(run: &Run, event: &Event) -> String {
 
 /// Describes how many calls were not acknowledged, and why.
 fn describe_failed_calls(calls: &Calls, kind: &str) -> Option<String> {
-    let mut outcomes = Vec::new();
-    if calls.refused > 0 {
-        outcomes.push(format!("{} {kind}{} refused", show_count(calls.refused), plural(calls.refused)));
-    }
-    if calls.unknown > 0 {
-        let unknown = calls.unknown;
-        outcomes.push(format!("{} {kind}{} with an unknown outcome", show_count(unknown), plural(unknown)));
-    }
+    let outcomes = [(calls.refused, "refused"), (calls.unknown, "with an unknown outcome")];
+    let outcomes = outcomes.into_iter().filter(|(count, _)| *count > 0);
+    let outcomes: Vec<_> = outcomes
+        .map(|(count, outcome)| format!("{} {kind}{} {outcome}", show_count(count), plural(count)))
+        .collect();
     if outcomes.is_empty() {
         return None;
     }
@@ -316,7 +342,7 @@ mod tests {
     #[test]
     fn a_good_run_needs_no_remark() {
         assert_eq!(remarks(|_| ()), "");
-        assert_eq!(of_report(&crate::model::report::sample::whole()), [""; 0]);
+        assert_eq!(warnings(&crate::model::report::sample::whole()), [""; 0]);
     }
 
     #[test]
@@ -406,7 +432,7 @@ mod tests {
         report.environment.file_system = "tmpfs".to_owned();
         report.environment.fsync.settled = false;
         report.close(Err(&Failure::Lost("3 keys".to_owned())));
-        let said = of_report(&report).join("\n");
+        let said = warnings(&report).join("\n");
         for phrase in
             ["Not all", "The measurement failed: 3 keys", "debug build", "in memory (tmpfs)", "not at rest"]
         {
@@ -414,7 +440,7 @@ mod tests {
         }
         let connected = System::Connected(vec!["10.0.0.1:7401".to_owned()]);
         report.plan.cases.iter_mut().for_each(|case| case.system = connected.clone());
-        let said = of_report(&report).join("\n");
+        let said = warnings(&report).join("\n");
         assert!(said.contains("debug build") && !said.contains("memory") && !said.contains("disk"), "{said}");
     }
 }

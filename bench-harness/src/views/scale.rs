@@ -1,37 +1,33 @@
 //! Both ways to scale: the summary of `scale`, and the result of the fault `add-shard`.
 
-use super::document::{Block, Document};
-use super::{charts, remarks, spread};
+use super::document::Document;
+use super::overview::range_title;
+use super::remarks;
+use super::spread::Detail;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::{Line, cores, harness_cores, resident_bytes, store_bytes};
 use crate::model::plan::ReadFrom;
 use crate::model::report::{Report, Run};
-use crate::model::units::{
-    NOT_MEASURED, count, counted, percent, show_bytes, show_count, show_seconds, show_us,
-};
+use crate::model::statistics::Spread;
+use crate::model::units::{count, counted, percent, show_bytes, show_count, show_seconds, show_us};
 
 /// The processors may have limited a rate if they worked for more than this part of the time.
 const BUSY_SHARE: f64 = 0.8;
 
-/// The chart, the table and its conclusion.
-pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]) {
-    document.add(Block::Picture(vec![charts::scale::svg(lines)], charts::scale::legend()));
-
-    let share = |run: &Run| Some(cores(run)? / report.environment.cores as f64);
+pub(super) fn table(document: &mut Document, report: &Report, lines: &[Line<'_>], detail: Detail) {
     let cells = |line: &Line<'_>| {
-        let cell = |values: Vec<f64>, show: fn(f64) -> String| {
-            spread::of_values(&values, |value| value.map_or(NOT_MEASURED.to_owned(), show))
-        };
+        let cell = |values: Vec<f64>, show: fn(f64) -> String| detail.cell(Spread::of(&values), show);
+        let rates = line.row.values(|run| Some(run.calls().per_second));
         let memory = |of: fn(&Run) -> Option<f64>| {
             cell(line.row.values(|run| of(run).filter(|_| !line.reads())), |bytes| show_bytes(bytes as u64))
         };
         vec![
             line.size(line.row.case),
-            spread::of_values(&line.row.values(|run| Some(run.calls().per_second)), count),
+            detail.main_cell(Spread::of(&rates), |rate| count(Some(rate))),
             cell(line.ratios(), remarks::times),
             memory(store_bytes),
             memory(resident_bytes),
-            cell(line.row.values(share), |share| format!("{} %", percent(share))),
+            cell(line.row.values(|run| cpu_share(report, run)), |share| format!("{} %", percent(share))),
         ]
     };
     let section = |lines: &[Line<'_>]| {
@@ -46,36 +42,46 @@ pub(super) fn write(document: &mut Document, report: &Report, lines: &[Line<'_>]
         let title = format!("{calls}: {} keys of {}", show_count(load.keys), load.value_bytes);
         (title, lines.iter().map(cells).collect())
     };
-    let header = ["", "calls/s", "ratio", "store of a node", "resident in a node", "CPUs used"];
+    let header = [
+        "",
+        &range_title("calls/s", &lines[0].row),
+        "ratio",
+        "store of a node",
+        "resident in a node",
+        "CPUs used",
+    ];
     document.sections("", &header, groups(lines).map(section).collect());
-    if let Some(capacity) = lines[0].row.case.capacity {
-        document.text(format!(
-            "The capacity is emulated: each node exchanges at most {capacity} with its clients, each way. So the \
-             ratios show how evenly the work is divided, and not what this many machines reach."
-        ));
+}
+
+fn cpu_share(report: &Report, run: &Run) -> Option<f64> {
+    Some(cores(run)? / report.environment.cores as f64)
+}
+
+/// What has limited the rates, and whether all writes were found.
+pub(super) fn notes(report: &Report, lines: &[Line<'_>]) -> Vec<String> {
+    let mut notes = Vec::new();
+    if lines[0].row.case.capacity.is_some() {
+        notes
+            .push("The capacity is emulated, so ratios only show how evenly the work is divided.".to_owned());
     }
     let most = |figure: &dyn Fn(&Run) -> Option<f64>| {
         lines.iter().filter_map(|line| line.row.median(figure)).reduce(f64::max)
     };
-    if let Some((all, harness)) = most(&share).zip(most(&harness_cores)) {
+    if let Some((all, harness)) = most(&|run| cpu_share(report, run)).zip(most(&harness_cores)) {
         let verdict = match all.max(harness) > BUSY_SHARE {
             true => "The CPUs may have been the limit, so choose a lower --capacity",
             false => "The CPUs were not the limit",
         };
         let (cores, all, harness) =
             (counted(report.environment.cores as u64, "core"), percent(all), percent(harness));
-        document.text(format!(
+        notes.push(format!(
             "{verdict}: nodes and harness used up to {all} % of {cores}, the harness {harness} % of one."
         ));
     }
-    document.note(
-        "A ratio is that of two continuous runs. Memory is that of the largest node: its store's own estimate, and \
-         what is resident with all buffers.",
-    );
     if report.runs.iter().all(|run| run.verified.is_some() && !run.has_lost()) {
-        document
-            .note("Every replica had every acknowledged write of its shard afterwards, and no other key.");
+        notes.push("Every replica had every acknowledged write of its shard, and no other key.".to_owned());
     }
+    notes
 }
 
 /// The lines that are compared with each other.
@@ -84,7 +90,7 @@ fn groups<'l, 'a>(lines: &'l [Line<'a>]) -> impl Iterator<Item = &'l [Line<'a>]>
 }
 
 /// Says how the last cluster size of each group compares with the first, in rate and memory.
-pub(super) fn sentence(lines: &[Line<'_>]) -> String {
+pub(super) fn sentences(lines: &[Line<'_>]) -> Vec<String> {
     let of_group = |lines: &[Line<'_>]| {
         let line = lines.last().filter(|_| lines.len() > 1)?;
         let (size, first) = (line.size(line.row.case), line.size(line.first.case));
@@ -99,7 +105,7 @@ pub(super) fn sentence(lines: &[Line<'_>]) -> String {
         let (calls, times) = (if line.reads() { "reads" } else { "writes" }, remarks::times(line.ratio()?));
         Some(format!("With {size}, the rate of {calls} is {times} that with {first}{memory}."))
     };
-    groups(lines).filter_map(of_group).collect::<Vec<_>>().join(" ")
+    groups(lines).filter_map(of_group).collect()
 }
 
 /// What the fault `add-shard` did in a case: medians of its repeats, but the longest pause of any.

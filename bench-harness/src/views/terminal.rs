@@ -12,6 +12,9 @@ pub const WIDTH: usize = 80;
 /// Highest number of characters per line, even if the terminal is wider.
 pub const WIDTH_MAX: usize = 120;
 
+/// The space between two columns.
+const GAP: &str = "  ";
+
 /// Characters per line of standard output.
 pub fn width() -> usize {
     Term::stdout().size_checked().map_or(WIDTH, |(_, columns)| usize::from(columns).min(WIDTH_MAX))
@@ -37,7 +40,8 @@ pub fn render(document: &Document, width: usize) -> String {
             Block::Picture(..) | Block::Charts(_) => continue,
         };
         let is_prose = matches!(block, Block::Lead(_) | Block::Text(_) | Block::Note(_) | Block::Warnings(_));
-        if !(text.is_empty() || (is_prose && follows_prose)) {
+        let continues_prose = is_prose || matches!(block, Block::Table(table) if table.caption.is_empty());
+        if !(text.is_empty() || (continues_prose && follows_prose)) {
             text.push('\n');
         }
         text += &written;
@@ -46,36 +50,47 @@ pub fn render(document: &Document, width: usize) -> String {
     text
 }
 
-/// Draws a table. If it is too wide, its columns are divided among several tables.
+/// The table without those of its last columns that do not fit the usual width.
+pub(super) fn narrowed(table: &Table) -> Table {
+    table.with_columns(&Vec::from_iter(1..fitting_columns(table, WIDTH)))
+}
+
+/// How many columns fit the width. The names and one column of figures always count.
+fn fitting_columns(table: &Table, width: usize) -> usize {
+    let widths = widths(table);
+    let fits = |count: &usize| widths[..*count].iter().sum::<usize>() + GAP.len() * (count - 1) <= width;
+    (2..=widths.len()).rfind(fits).unwrap_or(2)
+}
+
+/// Draws a table. Columns that do not fit follow in another table.
 fn fit_table(table: &Table, width: usize) -> String {
     let columns: Vec<_> = (1..table.header.len()).collect();
-    let widths = widths(table);
-    let total = widths.iter().sum::<usize>() + columns.len();
-    if total <= width || columns.len() < 2 {
-        return draw_table(table, &widths, if total + columns.len() <= width { "  " } else { " " }, width);
+    let (left, right) = columns.split_at(fitting_columns(table, width) - 1);
+    let text = draw_table(&table.with_columns(left), width);
+    if right.is_empty() {
+        return text;
     }
-    let (left, right) = columns.split_at(columns.len().div_ceil(2));
-    let right = Table { caption: String::new(), ..table.with_columns(right) };
-    fit_table(&table.with_columns(left), width) + "\n" + &fit_table(&right, width)
+    text + "\n" + &fit_table(&Table { caption: String::new(), ..table.with_columns(right) }, width)
 }
 
 /// The width of each column: enough for its cells, and for its title in two lines.
 fn widths(table: &Table) -> Vec<usize> {
     let width = |(column, title): (usize, &String)| {
-        let cells = table.lines().flat_map(|line| line[column].lines()).chain(title.split(' '));
+        let cells = table.lines().map(|line| line[column].as_str()).chain(title.split(' '));
         let least = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
         (least..).find(|width| wrapped(title, *width, 0).lines().count() <= 2).expect("some width is enough")
     };
     table.header.iter().enumerate().map(width).collect()
 }
 
-fn draw_table(table: &Table, widths: &[usize], space: &str, width: usize) -> String {
+fn draw_table(table: &Table, width: usize) -> String {
+    let widths = &widths(table);
     let line = |cells: Vec<&str>| {
         let aligned = cells.iter().zip(widths).enumerate().map(|(column, (cell, &width))| match column {
             0 => format!("{cell:<width$}"),
             _ => format!("{cell:>width$}"),
         });
-        aligned.collect::<Vec<_>>().join(space).trim_end().to_owned() + "\n"
+        aligned.collect::<Vec<_>>().join(GAP).trim_end().to_owned() + "\n"
     };
     let title = |title: &str| if title.is_empty() { String::new() } else { wrapped(title, width, 2) };
     let titles: Vec<_> =
@@ -87,11 +102,7 @@ fn draw_table(table: &Table, widths: &[usize], space: &str, width: usize) -> Str
     }
     for (section, lines) in &table.sections {
         text += &title(section);
-        for cells in lines {
-            for below in 0..cells.iter().map(|cell| cell.lines().count()).max().unwrap_or(0) {
-                text += &line(cells.iter().map(|cell| cell.lines().nth(below).unwrap_or("")).collect());
-            }
-        }
+        text.extend(lines.iter().map(|cells| line(cells.iter().map(String::as_str).collect())));
     }
     text
 }

@@ -54,43 +54,22 @@ fn printed(report: &Report) -> String {
     terminal::render(&brief(report, false), WIDTH)
 }
 
+fn verbose(report: &Report) -> String {
+    terminal::render(&brief(report, true), usize::MAX)
+}
+
 /// What is printed, with single spaces between all words.
 fn words(report: &Report) -> String {
     printed(report).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn each_quorum_has_an_amount_with_its_interval_in_each_place_and_all_fits_a_screen() {
-    let text = printed(&places());
-    let of_quorum = |start: &str| text.lines().filter(|line| line.starts_with(start)).collect::<Vec<_>>();
-    let (two, three) = (of_quorum("n = 2 "), of_quorum("n = 3 "));
-    assert_eq!((two.len(), three.len()), (4, 4), "{text}");
-    assert!(two.iter().chain(&three).all(|line| line.contains("s ± ")), "{text}");
-    assert!(two.iter().all(|line| line.ends_with("250,000")), "{text}");
-    assert!(text.contains("three regions (emulated 5ms and 35ms each way; round trip "), "{text}");
-    assert!(text.starts_with("Use n = 2") && text.lines().count() <= 45, "{text}");
-}
-
-#[test]
 fn a_load_without_writes_waits_for_no_replica() {
     let mut run = run(2);
     run.followers.iter_mut().for_each(|follower| follower.stages = None);
-    assert!(words(&of_runs(vec![run.clone()])).contains("(silent)"));
+    assert!(verbose(&of_runs(vec![run.clone()])).contains("(silent)"));
     run.case.load.reads = 1.0;
-    assert!(!words(&of_runs(vec![run])).contains("waits for"));
-}
-
-#[test]
-fn the_conclusion_says_which_quorum_to_take_and_what_it_pays_for() {
-    let text = words(&places());
-    for sentence in [
-        "Use n = 2 of 3: writes go on when any node fails (after 500 ms if the leader is killed, after 800 ms if the leader falls silent), and a lost disk loses no data.",
-        "With three regions, n = 2 waits for the disk, n = 3 for the disk.",
-        "At n = 3, writes stop while any node is down, and 2 lost disks lose no data.",
-        "would have lost up to 512 acknowledged writes",
-    ] {
-        assert!(text.contains(sentence), "{sentence}: {text}");
-    }
+    assert!(!verbose(&of_runs(vec![run])).contains("n = 2 waits for"));
 }
 
 #[test]
@@ -100,11 +79,12 @@ fn without_its_fastest_follower_a_quorum_costs_what_the_next_one_does() {
         case.load.arrivals = Arrivals::Open { per_second: 39_000.0, spacing: Spacing::Poisson };
     });
     report.plan.slo = "p50=60ms".parse().ok();
-    let (rows, text) = (answer::rows(&report), words(&report));
+    let (rows, text) = (answer::rows(&report), verbose(&report));
     let degraded: Vec<_> = rows.iter().map(|row| (row.degraded_p50_us, row.degraded_keeps_goal)).collect();
     assert_eq!(degraded, [(rows[0].p50_us, Some(true)), (rows[2].p50_us, Some(false)), (None, None)]);
     assert!(
-        text.contains("Without its fastest follower, it may miss the goal.") && text.contains("ms no writes"),
+        text.contains("Without its fastest follower, it may miss the goal.")
+            && text.contains("ms  no writes"),
         "{text}"
     );
 }
@@ -133,7 +113,7 @@ fn each_percentile_of_a_goal_has_one_column() {
     let mut report = whole();
     report.plan.slo = Some("p50=2ms,p95=5ms,p99=9ms,lag=1s".parse().unwrap());
     let text = markdown::render(&brief(&report, false));
-    assert!(text.contains("/ write | write p95 |\n"), "{text}");
+    assert!(text.contains("| write p99 | median lag | write p95 | lag p99 |"), "{text}");
 }
 
 #[test]
@@ -145,7 +125,7 @@ fn a_goal_decides_which_quorum_to_take() {
     ] {
         let mut report = whole();
         report.plan.slo = goal.parse().ok();
-        assert!(words(&report).starts_with(sentence), "{}", printed(&report));
+        assert!(headline::sentence(&report).starts_with(sentence), "{}", printed(&report));
         assert_eq!(
             answer::rows(&report).iter().find(|row| row.recommended).map(|row| row.quorum),
             recommended
@@ -156,39 +136,10 @@ fn a_goal_decides_which_quorum_to_take() {
 #[test]
 fn a_backlog_comes_first_and_rules_out_the_quorums_that_need_its_follower() {
     let report = of_runs([1, 2, 3].map(run_with_a_backlog).into());
-    for text in [words(&report), headline::with_costs(&report)] {
-        assert!(text.starts_with("A backlog grows: node 3 (disk) cannot sustain 39,000 writes/s"), "{text}");
-        assert!(text.contains("Use n = 2: n = 1 and 2 sustain this load, and"), "{text}");
-    }
-}
-
-#[test]
-fn each_kind_of_report_has_its_own_title_and_first_sentence() {
-    let reports = ["quorums", "versus", "styles", "catch-up"].map(|name| {
-        Report::load(format!("{}/tests/stored/kinds/{name}.json", env!("CARGO_MANIFEST_DIR")).as_ref())
-            .unwrap()
-    });
-    let titles: BTreeSet<_> = reports.iter().map(|report| headline::title(Question::of(report))).collect();
-    assert_eq!(titles.len(), 4);
-    for (report, words) in reports.iter().zip(["Use n = 2", "× that of Redis", "For the fastest", "Downtime"])
-    {
-        assert!(headline::sentence(report).contains(words), "{}", headline::sentence(report));
-        let page = page(report);
-        assert!(page.find("class=\"lead\"").unwrap() < page.find("<svg").unwrap());
-    }
-}
-
-#[test]
-fn a_single_case_begins_with_its_figures_and_has_legends_only_on_request() {
-    let report = of_runs(vec![run(2)]);
-    let text = printed(&report);
-    assert!(text.lines().count() <= 15 && text.starts_with("At 39,000 writes a second"), "{text}");
-    let verbose = terminal::render(&brief(&report, true), WIDTH);
-    assert!(
-        verbose.contains("What each node used")
-            && verbose.contains("in flight  ")
-            && verbose.ends_with(&text)
-    );
+    let text = headline::with_trouble(&report);
+    assert!(text.starts_with("A backlog grows: node 3 (disk) cannot sustain 39,000 writes/s"), "{text}");
+    assert!(text.contains("Use n = 2: n = 1 and 2 sustain this load, and"), "{text}");
+    assert!(words(&report).ends_with(&text), "{}", printed(&report));
 }
 
 #[test]
@@ -200,13 +151,15 @@ fn no_line_is_too_long_for_a_terminal() {
 }
 
 #[test]
-fn lost_writes_come_first_and_then_what_makes_figures_doubtful() {
+fn lost_writes_stand_between_the_doubts_and_the_answer() {
     let mut report = whole();
     assert!(words(&report).contains("had every acknowledged write"));
     report.runs[0].verified = Some(Verified { lost: 1, ..Verified::default() });
     (report.runs[1].others_share, report.runs[2].generator.fell_behind) = (Some(0.4), true);
     let text = words(&report);
-    assert!(text.starts_with("ACKNOWLEDGED WRITES WERE LOST") && !text.contains("had every"), "{text}");
+    assert!(text.contains("Doubts: busy CPUs, calls sent late. ACKNOWLEDGED WRITES WERE LOST"), "{text}");
+    assert!(text.contains("(quorum 1). Use n = 2") && !text.contains("had every"), "{text}");
+    let text = verbose(&report);
     assert!(
         text.contains("other programs used up to 40 %") && text.contains("late in 1 of 3 runs"),
         "{text}"
@@ -214,19 +167,11 @@ fn lost_writes_come_first_and_then_what_makes_figures_doubtful() {
 }
 
 #[test]
-fn failed_calls_and_stops_are_columns_if_there_were_any() {
+fn failed_calls_and_stops_are_in_the_answer_if_there_were_any() {
     let mut killed = run_with_a_kill(2, 0.66);
     killed.writes.unknown = 4_711;
     let text = words(&of_runs(vec![killed]));
     assert!(text.contains("660 ms") && text.contains("4,711") && !text.contains("refused"), "{text}");
-}
-
-#[test]
-fn single_runs_have_no_cost_and_a_faster_larger_quorum_has_another_cause() {
-    let text = words(&whole());
-    assert!(!text.contains("adds") && text.contains("--repeats 3"), "{text}");
-    let text = words(&in_slices("", [400.0, 380.0]));
-    assert!(text.contains(" -") && text.contains("how the nodes share this machine"), "{text}");
 }
 
 #[test]
@@ -243,7 +188,7 @@ fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
     ] {
         let report = crate::analysis::builds::tests::report(1, 16, |run| run.writes.latency_us.p50 *= factor);
         assert!(
-            words(&report).starts_with(verdict) && answer::rows(&report).len() == 1,
+            headline::sentence(&report).starts_with(verdict) && answer::rows(&report).len() == 1,
             "{}",
             printed(&report)
         );
@@ -260,7 +205,7 @@ fn the_proxy_is_compared_with_redis_and_not_with_quorate() {
         (run.case.system, run.case.quorum) = (system, 2);
         run.writes.per_second = per_second;
     }
-    let text = words(&of_runs(runs));
+    let text = headline::sentence(&of_runs(runs));
     assert!(text.starts_with("The Redis proxy's throughput is 1.50 × that of redis."), "{text}");
 }
 

@@ -1,7 +1,7 @@
-//! The timeline with which a report of faults opens.
+//! The calls of each second around a fault.
 
-use super::charts::{self, fault_in_words};
-use super::document::{Block, Document};
+use super::charts::fault_in_words;
+use super::document::Document;
 use crate::analysis::rows::Row;
 use crate::model::report::{Run, Second};
 use crate::model::statistics::median;
@@ -10,9 +10,8 @@ use crate::model::units::{show_count, us};
 /// The number of timeline rows to aim for. In a longer run, each row covers several seconds.
 const LINES_MAX: usize = 20;
 
-/// Adds the charts over time, and a table of calls per second for each case with an overload or a slowdown.
+/// Adds a table of calls per second for each case with an overload or a slowdown.
 pub(super) fn write(document: &mut Document, rows: &[Row<'_>]) {
-    document.add(Block::Charts(charts::timeline(rows)));
     for row in rows.iter().filter(|row| row.case.has_slowness()) {
         let caption = format!("Calls per second, by when they were due: {}", row.name);
         let header = ["second", "offered", "succeeded", "refused", "unknown", "median"];

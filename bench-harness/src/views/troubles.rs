@@ -1,4 +1,4 @@
-//! What went wrong with the measured system. A report says this before any figure.
+//! What went wrong with the measured system. A report says this directly before its answer.
 //!
 //! Each kind of trouble gets one sentence, about the first case that has it.
 
@@ -13,23 +13,41 @@ use crate::model::units::{count, counted, named_nodes, show_count, show_us, us};
 const STALL_MIN_US: f64 = 500_000.0;
 const STALL_FACTOR: f64 = 4.0;
 
-/// The checks for problems in a run, the most serious first. Each returns a warning if it finds its problem.
-const TROUBLE_CHECKS: [fn(&Run) -> Option<String>; 11] = [
-    lost,
-    no_leader,
-    call_backlog,
-    follower_backlog,
+/// Returns a warning if it finds its problem in a case.
+type Check = fn(&Row<'_>) -> Option<String>;
+
+/// All checks, the most serious first.
+const CHECKS: [Check; 11] = [
+    |row| in_any_run(row, lost),
+    |row| in_any_run(row, no_leader),
+    |row| in_any_run(row, call_backlog),
+    |row| in_any_run(row, follower_backlog),
     failed,
-    held_back,
-    unchecked,
-    stuck,
-    stall,
-    new_leader,
-    missed,
+    |row| in_any_run(row, held_back),
+    |row| in_any_run(row, unchecked),
+    |row| in_any_run(row, stuck),
+    |row| in_any_run(row, stall),
+    |row| in_any_run(row, new_leader),
+    |row| in_any_run(row, missed),
 ];
 
 /// The troubles of all runs.
 pub fn troubles(report: &Report) -> Vec<String> {
+    find(report, &CHECKS)
+}
+
+/// The troubles without the calls that failed in an overload that was asked for. The answer counts those.
+pub(super) fn unexpected(report: &Report) -> Vec<String> {
+    let is_asked_for = report.runs.iter().all(|run| run.case.has_slowness());
+    let expected = if is_asked_for { find(report, &[failed]) } else { Vec::new() };
+    troubles(report).into_iter().filter(|trouble| !expected.contains(trouble)).collect()
+}
+
+fn in_any_run(row: &Row<'_>, check: fn(&Run) -> Option<String>) -> Option<String> {
+    row.runs.iter().copied().find_map(check)
+}
+
+fn find(report: &Report, checks: &[Check]) -> Vec<String> {
     let mut rows = rows(report);
     rows.sort_by_key(|row| row.case_number);
     let is_judged = |row: &Row<'_>| match (&report.goal, row.case.load.arrivals) {
@@ -40,8 +58,8 @@ pub fn troubles(report: &Report) -> Vec<String> {
         }
         _ => !row.case.is_only_for_its_fault(),
     };
-    let of_kind = |kind: fn(&Run) -> Option<String>| {
-        let of_row = |row: &Row<'_>| Some((row.name.clone(), row.runs.iter().find_map(|run| kind(run))?));
+    let of_kind = |check: &Check| {
+        let of_row = |row: &Row<'_>| Some((row.name.clone(), check(row)?));
         let mut found = rows.iter().filter(|row| is_judged(row)).filter_map(of_row);
         let (name, trouble) = found.next()?;
         Some(match found.count() {
@@ -50,7 +68,7 @@ pub fn troubles(report: &Report) -> Vec<String> {
             more => format!("{trouble} ({name}; and {}).", counted(more as u64, "more case")),
         })
     };
-    TROUBLE_CHECKS.into_iter().filter_map(of_kind).collect()
+    checks.iter().filter_map(of_kind).collect()
 }
 
 /// The troubles of one run that its figures do not show.
@@ -151,13 +169,21 @@ fn describe_growth(Growth { from_us, to_us }: Growth) -> String {
     format!("rose from {} to {}", us(Some(from_us)), us(Some(to_us)))
 }
 
-fn failed(run: &Run) -> Option<String> {
-    let why = run.main_failure().map(|why| format!(". The main reason: {why}")).unwrap_or_default();
-    let [failed, due] = [run.failed(), run.generator.scheduled].map(show_count);
+fn failed(row: &Row<'_>) -> Option<String> {
     // Failed calls are expected during a fault, so they then cause a warning only if there are many.
-    let is_trouble =
-        run.has_many_failures() || (run.failed() > 0 && run.case.faults.is_empty() && !run.interrupted);
-    is_trouble.then(|| format!("{failed} of {due} due calls were not acknowledged{why}"))
+    let run = row.runs.iter().find(|run| {
+        run.has_many_failures() || (run.failed() > 0 && run.case.faults.is_empty() && !run.interrupted)
+    })?;
+    let why = run.main_failure().map(|why| format!(". The main reason: {why}")).unwrap_or_default();
+    Some(failed_calls(row)? + &why)
+}
+
+/// Counts the failed calls of all repeats, as the tables do. None if there are none.
+pub(super) fn failed_calls(row: &Row<'_>) -> Option<String> {
+    let failed: u64 = row.runs.iter().map(|run| run.failed()).sum();
+    let due = show_count(row.runs.iter().map(|run| run.generator.scheduled).sum());
+    let runs = if row.runs.len() > 1 { format!(" in {} runs", row.runs.len()) } else { String::new() };
+    (failed > 0).then(|| format!("{} of {due} due calls{runs} were not acknowledged", show_count(failed)))
 }
 
 fn unchecked(run: &Run) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use super::document::{Block, Document};
 use super::remarks::{conditions, times, warnings};
-use super::spread;
+use super::spread::{self, Detail};
 use crate::analysis::pairs::Pairs;
 use crate::analysis::versus::{Section, Standing, sections};
 use crate::model::figures::{DISK_BYTES, WRITE_P50, WRITES_PER_S};
@@ -17,21 +17,39 @@ use crate::systems::peers::survives;
 /// the rate.
 const GENERATOR_BUSY: f64 = 0.9;
 
-/// The headline has the rates of the first loads only.
-const HEADLINE_RATES: usize = 2;
-
 /// The table, with each store's guarantee and the conditions. None if the report has no such figures.
 pub fn table(report: &Report) -> Option<Document> {
-    let sections = sections(report);
-    let first = sections.first()?;
+    let mut document = opening(report)?;
+    figures(&mut document, report, Detail::Full);
+    Some(document)
+}
+
+fn opening(report: &Report) -> Option<Document> {
     let mut document = Document::default();
     document.add(Block::Warnings(warnings(report)));
-    document.add(Block::Lead(sentence(report)?));
+    document.add(Block::Lead(sentences(report)?.join(" ")));
+    Some(document)
+}
+
+/// Adds the table. The brief one has the first figure that counts for each load.
+pub(super) fn figures(document: &mut Document, report: &Report, detail: Detail) {
+    let sections = sections(report);
+    let header = ["", "Quorate", "Redis", "paired ratio (range)", "Quorate is"];
+    if detail == Detail::Brief {
+        let lines = sections.iter().filter_map(|section| {
+            let line = section.lines.iter().find(|line| section.standing(line).is_some())?;
+            Some(cells(format!("{} at {}", name(line), load(section)), section, line, detail))
+        });
+        return document.table("16 × 64 means 16 clients with 64 calls in flight each.", header, lines);
+    }
     let section = |section: &Section<'_>| {
-        (title(section), section.lines.iter().map(|line| cells(section, line)).collect())
+        (
+            title(section),
+            section.lines.iter().map(|line| cells(name(line), section, line, detail).into()).collect(),
+        )
     };
-    let header = ["", "Quorate", "Redis", "paired ratio", "range", "Quorate is"];
     document.sections("", &header, sections.iter().map(section).collect());
+    let first = &sections[0];
     document.list(guarantees(first).into_iter().chain([
         "Reads: those of Quorate's cluster are linearizable. A single Redis answers GET, and has no server that \
          could take over."
@@ -43,40 +61,38 @@ pub fn table(report: &Report) -> Option<Document> {
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
-         the leader sends its disk for each write. Figures are medians with their standard deviation. The \
+         the leader sends its disk for each write. Figures are medians with range and standard deviation. The \
          ratio is Quorate ÷ Redis in pairs of runs.",
     );
     document.note(
         "Ahead means by 5 % in the median, and in each of at least five pairs. For behind, three of four pairs are \
-         enough. Equal means within 5 % in each pair. A median at full load only repeats the rate, and does not count.",
+         enough. Equal means within 5 % in each pair. A median at full load only repeats the rate, and does not count. \
+         A tail is unclear if the host stole enough CPU time from the slower store to explain it.",
     );
     sections.iter().filter_map(floor).chain(generator_limits(&sections)).for_each(|note| document.note(note));
     document.note(conditions(report));
-    Some(document)
 }
 
-/// The rates of writes, where Quorate is behind, and each store's guarantee. None if the report has no such
+/// The first rate of writes, where Quorate is behind, and each store's guarantee. None if the report has no such
 /// figures.
 pub fn headline(report: &Report) -> Option<Document> {
     let sections = sections(report);
     let first = sections.first().filter(|its| its.lines[0].figure == WRITES_PER_S)?;
-    let mut document = Document::default();
-    document.add(Block::Warnings(warnings(report)));
-    document.add(Block::Lead(sentence(report)?));
+    let mut document = opening(report)?;
     document.list(guarantees(first));
     document.note(conditions(report));
     Some(document)
 }
 
-/// The rates of writes, and where Quorate is behind. None if the report has no such figures.
-pub(super) fn sentence(report: &Report) -> Option<String> {
+/// The first rate of writes, and where Quorate is behind. None if the report has no such figures.
+pub(super) fn sentences(report: &Report) -> Option<Vec<String>> {
     let sections = sections(report);
     let rate = |Section { case, lines, .. }: &Section<'_>| {
         let line = lines
             .iter()
             .find(|line| line.figure == WRITES_PER_S && case.load.arrivals == Arrivals::Closed)?;
         Some(format!(
-            "With {} × {} in flight, Quorate acknowledges {} writes a second, {} as many as Redis ({}). ",
+            "With {} × {} in flight, Quorate acknowledges {} writes a second, {} as many as Redis ({}).",
             counted(case.load.clients.into(), "client"),
             counted(case.load.in_flight.into(), "write"),
             count(Some(line.ours.median)),
@@ -84,8 +100,8 @@ pub(super) fn sentence(report: &Report) -> Option<String> {
             spread::range(line.ratio.range)
         ))
     };
-    let rates: String = sections.iter().filter_map(rate).take(HEADLINE_RATES).collect();
-    (!sections.is_empty()).then(|| rates + &standings(&sections))
+    (!sections.is_empty())
+        .then(|| sections.iter().find_map(rate).into_iter().chain([standings(&sections)]).collect())
 }
 
 /// Counts the lines of each standing, and names all in which Quorate is behind.
@@ -107,7 +123,7 @@ fn standings(sections: &[Section<'_>]) -> String {
     )
 }
 
-fn cells(section: &Section<'_>, line: &Pairs) -> Vec<String> {
+fn cells(name: String, section: &Section<'_>, line: &Pairs, detail: Detail) -> [String; 5] {
     let standing = match section.standing(line) {
         Some(Standing::Ahead) => "ahead",
         Some(Standing::Equal) => "equal",
@@ -115,12 +131,9 @@ fn cells(section: &Section<'_>, line: &Pairs) -> Vec<String> {
         Some(Standing::Unclear) => "unclear",
         None => NOT_MEASURED,
     };
-    let (ratio, range) = match line.ratio {
-        only if only.count == 1 => (three_digits(only.median), NOT_MEASURED.to_owned()),
-        ratio => ([ratio.median, ratio.deviation].map(three_digits).join(" ± "), spread::range(ratio.range)),
-    };
-    let [quorate, redis] = [line.ours, line.other].map(|its| spread::beside(&line.figure, its));
-    vec![name(line), quorate, redis, ratio, range, standing.to_owned()]
+    let [quorate, redis] =
+        [line.ours, line.other].map(|store| detail.cell(Some(store), |value| line.figure.show(value)));
+    [name, quorate, redis, detail.main_cell(Some(line.ratio), three_digits), standing.to_owned()]
 }
 
 fn name(line: &Pairs) -> String {
@@ -187,7 +200,7 @@ fn floor(Section { case, runs, lines }: &Section<'_>) -> Option<String> {
 }
 
 /// Says which rates may be those of the load generator, and not those of a store.
-fn generator_limits(sections: &[Section<'_>]) -> Vec<String> {
+pub(super) fn generator_limits(sections: &[Section<'_>]) -> Vec<String> {
     let is_busy =
         |run: &Run| run.harness.as_ref().is_some_and(|its| its.cpu_s() > GENERATOR_BUSY * run.duration_s);
     let of_store = |(side, store): (usize, &str)| {
@@ -209,7 +222,7 @@ mod tests {
     use super::*;
     use crate::analysis::versus::tests::report;
     use crate::model::report::sample;
-    use crate::views::{markdown, terminal};
+    use crate::views::markdown;
 
     const BEHIND: &str = "Of 40 results, 0 are unclear. Quorate is ahead in 6, equal in 31, and behind in 3: reads/s at 64 × 1 \
                           (0.80 ×), reads/s at 16 × 64 (0.80 ×) and memory per key at 2,000,000 keys (1.50 ×).";
@@ -226,9 +239,9 @@ mod tests {
             "**writes at 16 × 64, for 20s, with a checkpoint in 0 of 5 runs**",
             "**writes at 4,000 a second, for 10s**",
             "**writes at 64 × 1 of 4KiB, for 10s**",
-            "| writes/s | 30,000 ± 0 % | 15,000 ± 0 % | 2.00 ± 0.00 | 2.00–2.00 | ahead |",
-            "| disk/write | 212 B ± 0 % | 212 B ± 0 % | 1.00 ± 0.00 | 1.00–1.00 | equal |",
-            "| memory per key | 240 B ± 0 % | 160 B ± 0 % | 1.50 ± 0.00 | 1.50–1.50 | behind |",
+            "| writes/s | 30,000 | 15,000 | 2.00 | ahead |",
+            "| disk/write | 212 B | 212 B | 1.00 | equal |",
+            "| memory per key | 240 B | 160 B | 1.50 | behind |",
         ] {
             assert!(table.contains(line), "{table}");
         }
@@ -236,13 +249,6 @@ mod tests {
             headline.contains("Quorate acknowledges 30,000 writes a second, 2.00 × as many"),
             "{headline}"
         );
-    }
-
-    #[test]
-    fn the_table_stays_in_one_piece_on_a_terminal() {
-        let text = terminal::render(&table(&report()).unwrap(), terminal::WIDTH);
-        assert_eq!(text.matches("one server with").count(), 1, "{text}");
-        assert!(text.lines().all(|line| line.chars().count() <= terminal::WIDTH), "{text}");
     }
 
     #[test]
@@ -267,7 +273,7 @@ mod tests {
         for text in texts(&report) {
             let (before, _) = text.split_once(BEHIND).unwrap();
             assert!(
-                before.contains("This is a debug build") && before.contains("2 of 390,000 due calls"),
+                before.contains("This is a debug build") && before.contains("2 of 1,950,000 due calls"),
                 "{text}"
             );
         }

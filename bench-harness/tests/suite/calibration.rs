@@ -24,7 +24,7 @@ fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
         "--quorum 2,3 --link 3=50kB/s --rate 120 --clients 4 --value-size 1000B --duration 2s --fail-if p90>1s",
     );
     let [two, three] = &runs[..] else { panic!("{said}") };
-    assert!(code == 3 && said.starts_with("A backlog grows") && said.contains("node 3 (network)"), "{said}");
+    assert!(code == 3 && said.contains("A backlog grows") && said.contains("node 3 (network)"), "{said}");
     assert!(three.writes.per_second <= FIT && three.call_backlog().is_some(), "{said}");
     assert!(two.backlog_of(&two.followers[1]).is_some(), "{said}");
     assert!(runs.iter().all(|run| run.slices.is_empty()));
@@ -45,13 +45,13 @@ fn many_calls_in_flight_get_no_more_through_a_narrow_link_or_a_capacity() {
 #[ignore = "slow: measures real nodes"]
 fn the_data_at_risk_is_all_that_the_link_has_not_carried() {
     let (code, said, runs) = measure(
-        "--replicas 2 --quorum 1 --link 2=20kB/s --rate 100 --clients 4 --value-size 1000B --duration 2s --fail-if lag>1s",
+        "--replicas 2 --quorum 1 --link 2=20kB/s --rate 100 --clients 4 --value-size 1000B --duration 2s --fail-if lag>1s --verbose",
     );
     let at_risk = runs[0].followers[0].entries_behind_max;
     assert!(at_risk >= runs[0].writes.acknowledged / 2, "{said}");
     assert!(
         code == 3
-            && said.starts_with("A backlog grows")
+            && said.contains("A backlog grows")
             && said.contains(&format!("up to {at_risk} acknowledged writes")),
         "{said}"
     );
@@ -63,7 +63,7 @@ fn a_volume_carries_no_more_than_its_bytes_and_its_syncs() {
     let one = "--replicas 1 --duration 2s --timeout 60s";
     let (_, said, runs) = measure(&format!("{one} --volume 4MB/s --rate 80 --clients 4 --value-size 100kB"));
     assert!(runs[0].writes.per_second <= 40.0, "{said}");
-    assert!(said.starts_with("A backlog grows") && said.contains("node 1 (disk)"), "{said}");
+    assert!(said.contains("A backlog grows") && said.contains("node 1 (disk)"), "{said}");
     let (_, said, runs) = measure(&format!("{one} --volume 20ms --clients 1"));
     assert!(runs[0].writes.per_second <= 50.0 && runs[0].nodes[0].syncs_per_write > Some(0.9), "{said}");
 }

@@ -154,7 +154,7 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
     let (code, table, errors) = outcome(directory.path(), "compare a same");
     assert_eq!((code, errors.as_str()), (0, ""), "{table}");
     let result = "no difference could be shown in 7 metrics\n";
-    assert!(table.starts_with(result) && !table.contains("writes/s"), "{table}");
+    assert!(table.ends_with(result) && !table.contains("writes/s"), "{table}");
     let (code, table, _) = outcome(directory.path(), "compare a same --all");
     assert_eq!(code, 0);
     assert!(table.contains("writes/s") && table.contains("may be chance"), "{table}");
@@ -162,12 +162,12 @@ fn a_fifth_less_fails_and_what_is_equal_passes() {
     let (code, table, errors) = outcome(directory.path(), "compare a slow");
     assert_eq!(code, 1, "{table}");
     assert!(errors.starts_with("bench-harness: 6 metrics got worse: writes/s at n = 2 fell by "), "{errors}");
-    assert!(table.starts_with("6 of 7 metrics differ: all got worse\n"), "{table}");
+    assert!(table.ends_with("6 of 7 metrics differ: all got worse\n"), "{table}");
     assert!(table.contains("WORSE"), "{table}");
 
     let (code, table, _) = outcome(directory.path(), "compare slow a/report.json");
     assert_eq!(code, 0);
-    assert!(table.starts_with("6 of 7 metrics differ: all got better\n"), "{table}");
+    assert!(table.ends_with("6 of 7 metrics differ: all got better\n"), "{table}");
     let (code, ..) = outcome(directory.path(), "compare a slow --tolerance 50% --metric writes_per_s");
     assert_eq!(code, 0);
     save(directory.path(), "many", &report(&case(2), 10, 50_000.0, 4));
@@ -213,7 +213,11 @@ fn single_runs_get_no_verdict_and_are_told_how_to_get_one() {
     save(directory.path(), "b", &report(&case(2), 1, 5_000.0, 2));
     let (code, table, errors) = outcome(directory.path(), "compare a b");
     assert_eq!(code, 0);
-    assert!(table.starts_with("no verdict: too few runs") && table.contains("writes/s"), "{table}");
+    assert!(
+        table.ends_with("no verdict: too few runs to tell a change from chance\n")
+            && table.contains("writes/s"),
+        "{table}"
+    );
     assert!(errors.starts_with("warning: no verdict") && errors.contains("--repeats 5"), "{errors}");
 }
 
@@ -266,7 +270,7 @@ fn forty_equal_runs_are_seldom_called_different_among_themselves() {
         assert!(figure["called"].as_u64().unwrap() <= 3, "{figure}");
     }
     let (_, table, _) = outcome(directory.path(), "compare a");
-    let result = table.lines().next().unwrap();
+    let result = table.lines().last().unwrap();
     assert!(result.ends_with(" of 700 metrics of equal runs differ"), "{table}");
     assert!(table.contains("of 28"), "{table}");
 }

@@ -147,7 +147,11 @@ fn every_quorum_is_a_row_of_the_table() {
     let quorums: Vec<_> = saved(directory.path()).runs.iter().map(|run| run.case.quorum).collect();
     assert_eq!(quorums, [1, 2, 3]);
     let table = text(&output.stdout);
-    assert_eq!(table.lines().filter(|line| line.starts_with("n = ")).count(), 3, "{table}");
+    assert_eq!(
+        table.lines().filter(|line| line.starts_with("n = ") && line.contains("  ")).count(),
+        3,
+        "{table}"
+    );
     assert!(table.lines().all(|line| line.trim_end().chars().count() <= 80), "{table}");
 }
 

@@ -21,6 +21,7 @@ mod peers;
 #[cfg(any(feature = "redis", feature = "postgres", feature = "etcd"))]
 mod running_peers;
 mod runs;
+mod screens;
 mod shards;
 mod slicing;
 mod stored;

@@ -67,9 +67,7 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     }
 
     let printed = text(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
-    for words in ["For writes in a site that is cut off:", "The clock of the client in site 3 is"] {
-        assert!(printed.contains(words), "{words}: {printed}");
-    }
+    assert!(printed.contains("For writes in a site that is cut off:"), "{printed}");
     let safe = printed
         .split("For no stale read, lost write or conflict:")
         .nth(1)

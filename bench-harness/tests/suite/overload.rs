@@ -26,7 +26,7 @@ fn the_lag_of_a_stuck_follower_grows() {
 
 #[test]
 #[ignore = "slow: measures real nodes"]
-fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
+fn the_calls_of_a_surge_count_and_the_report_ends_with_their_goodput() {
     let (code, said, runs) = measure(
         "--scenario overload --rate 20 --arrivals constant --duration 8s --timeout 10s --fail-if goodput<1000",
     );
@@ -36,8 +36,8 @@ fn the_calls_of_a_surge_count_and_the_report_opens_with_their_timeline() {
     assert_eq!(run.seconds.iter().map(|second| second.writes).sum::<u64>(), run.writes.acknowledged);
     assert_eq!(run.seconds.iter().map(|second| second.writes).max(), Some(100), "{said}");
     assert!(RECOVERY.known(run).is_some_and(f64::is_finite), "{said}");
-    let places =
-        ["Goodput during the fault", "load at 5 times its rate", "writes/s"].map(|words| said.rfind(words));
+    let places = ["load at 5 times its rate", "write latency", "Goodput during the fault"]
+        .map(|words| said.find(words));
     assert!(places[0].is_some() && places.is_sorted(), "{said}");
 }
 

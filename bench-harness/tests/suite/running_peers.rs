@@ -94,7 +94,7 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
                      --format markdown --output out --data-dir data --update page.md";
     let output = Command::new(PROGRAM).args(arguments.split(' ')).current_dir(&directory).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let table = text(&output.stdout);
+    let table = fs::read_to_string(page).unwrap();
     // The other lines depend on the file system, and on how many calls the machine has made.
     let names = ["writes/s", "write max", "reads/s", "read max", "memory per key", "restart"];
     assert_eq!(
@@ -102,7 +102,7 @@ fn the_figures_have_every_line_and_are_written_into_a_page() {
         [6, 6, 2, 2, 1, 1],
         "{table}"
     );
-    assert!(fs::read_to_string(page).unwrap().contains(&table), "{table}");
+    assert!(text(&output.stdout).contains("| writes/s at 64 × 1 |"), "{}", text(&output.stdout));
     // Only the preparation writes the keys that are read.
     let runs = saved(directory.path()).runs;
     let read = runs.iter().filter(|run| run.reads.is_some()).filter_map(|run| run.verified.as_ref());

@@ -81,11 +81,11 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     let text = |before: &Report, after: &Report| compared(before, after).text(false, WIDTH_MAX);
     let equal = text(&before, &repeated(5, 2));
     let result = "no difference could be shown in 42 metrics\n";
-    assert!(equal.starts_with(result) && !equal.contains("write p50"), "{equal}");
-    assert!(equal.lines().last().unwrap().starts_with("Method: "), "{equal}");
+    assert!(equal.ends_with(result) && !equal.contains("write p50"), "{equal}");
+    assert!(equal.lines().nth_back(1).unwrap().starts_with("Method: "), "{equal}");
 
     let several = text(&before, &after);
-    assert!(several.starts_with("2 of 42 metrics differ: all got worse\n"), "{several}");
+    assert!(several.ends_with("2 of 42 metrics differ: all got worse\n"), "{several}");
     assert!(several.contains("write p50") && several.contains("quorum 2 of 3"), "{several}");
     assert!(!several.contains("write p99") && !several.contains("quorum 1 of 3"), "{several}");
 
@@ -94,7 +94,7 @@ fn the_first_line_is_the_result_and_only_what_differs_follows() {
     nodes.for_each(|node| node.disk_bytes_per_write = node.disk_bytes_per_write.map(|bytes| bytes * 1.13));
     let one = text(&before, &larger);
     let result = "1 of 42 metrics differs: disk bytes per write at n = 2 rose by 13 %\n";
-    assert!(one.starts_with(result), "{one}");
+    assert!(one.ends_with(result), "{one}");
     let row = one.lines().find(|line| line.starts_with("disk bytes")).unwrap();
     let row: Vec<_> = row.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect();
     assert_eq!(row, ["disk bytes per write", "212 B", "240 B", "+13 %", "WORSE"]);
@@ -150,7 +150,7 @@ fn single_runs_get_no_verdict_however_much_they_differ() {
     assert!(comparison.end().is_ok());
     assert!(comparison.warning().unwrap().contains("--repeats 5"));
     let text = comparison.text(false, WIDTH_MAX);
-    assert!(text.starts_with("no verdict: too few runs"), "{text}");
+    assert!(text.lines().last().unwrap().starts_with("no verdict: too few runs"), "{text}");
     assert!(text.contains("writes/s") && text.contains("1 run of A, 1 run of B"), "{text}");
 }
 

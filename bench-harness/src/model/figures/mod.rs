@@ -55,7 +55,9 @@ pub const GOODPUT: Figure =
     Figure::new("fault_goodput_per_second", "goodput/s in fault", Unit::PerSecond, |run| {
         run.worst_fault()?.goodput_per_second
     });
-pub const RECOVERY: Figure = Figure::new("recovery_s", "recovered in", Unit::Seconds, Run::recovery_max_s);
+pub const RECOVERY: Figure =
+    Figure::new("recovery_s", "calls failed until", Unit::Seconds, Run::recovery_max_s);
+pub const RECOVERED: Figure = Figure::new("recovered_s", "recovered within", Unit::Seconds, Run::recovered_s);
 pub const REFUSED: Figure =
     Figure::failures("refused", "refused", |run| run.all_calls().map(|its| its.refused).sum());
 pub const UNKNOWN: Figure =
@@ -111,6 +113,9 @@ pub const COMPARED: [Figure; 21] = [
 
 /// A wait that did not end. It exceeds every limit.
 const ENDLESS: f64 = f64::INFINITY;
+
+/// A host that steals more than this share of the time can delay all calls beyond the 99th percentile.
+const STEAL_SHARE_MAX: f64 = 0.01;
 
 /// A value that is measured in each run.
 #[derive(Clone, Copy, Debug)]
@@ -225,6 +230,15 @@ impl Figure {
     /// The value in a run. None if it was not measured, or if it is a percentile that depends on chance.
     pub fn known(&self, run: &Run) -> Option<f64> {
         self.of_at_least(self.percentile().map_or(1, Percentile::values_needed), run)
+    }
+
+    /// Whether the figure is a tail, and in most runs the host of this virtual machine stole enough time to explain it.
+    pub fn may_be_steal(&self, runs: &[&Run]) -> bool {
+        let tails = runs.iter().filter_map(|run| run.machine.zip(self.of_at_least(1, run)));
+        let explained = tails.filter(|(machine, tail_us)| {
+            machine.steal_share > STEAL_SHARE_MAX && machine.steal_share * machine.core_s * 1e6 >= *tail_us
+        });
+        matches!(self.percentile(), Some(P99 | P99_9 | Max)) && 2 * explained.count() > runs.len()
     }
 
     /// The value in each run that has measured it.

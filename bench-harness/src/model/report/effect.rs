@@ -4,6 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Run;
 use crate::model::plan::Fault;
+use crate::model::statistics::median;
+
+/// Latency is back when the median of a second is at most this many times that before the first fault.
+const RECOVERED_FACTOR: f64 = 2.0;
 
 /// A stop that the run's end cuts short counts as endless from this many seconds on. Most runs end while calls wait.
 const ENDLESS_MIN_S: f64 = 1.0;
@@ -85,11 +89,27 @@ impl Run {
         )
     }
 
-    /// The longest recovery after the end of a fault. Of several ends in a row, the last counts. Infinite if calls
-    /// did not recover.
+    /// The longest time for which calls failed after the end of a fault. Infinite if they kept failing.
     pub fn recovery_max_s(&self) -> Option<f64> {
+        self.fault_ends().map(|end| end.recovery_s.unwrap_or(f64::INFINITY)).reduce(f64::max)
+    }
+
+    /// The longest time from the end of a fault until no call failed and latency was back, in whole seconds. Infinite if
+    /// the run ended first. None without a whole second before the first fault.
+    pub fn recovered_s(&self) -> Option<f64> {
+        let medians: Vec<_> = self.seconds.iter().map(|second| second.p50_us as f64).collect();
+        let usual_us = median(medians.get(..self.effects.first()?.t_s as usize)?).filter(|us| *us > 0.0)?;
+        let slow_s = |end: &FaultEffect| {
+            let mut after = medians.iter().skip(end.t_s.round() as usize);
+            let slow = after.position(|us| *us > 0.0 && *us <= RECOVERED_FACTOR * usual_us);
+            slow.map_or(f64::INFINITY, |seconds| seconds.max(1) as f64)
+        };
+        Some(self.fault_ends().map(slow_s).fold(self.recovery_max_s()?.ceil(), f64::max))
+    }
+
+    /// The ends of faults after which calls were measured. Of several ends in a row, the last counts.
+    fn fault_ends(&self) -> impl Iterator<Item = &FaultEffect> {
         let ends = self.effects.split(|effect| !effect.is_end()).filter_map(<[_]>::last);
-        let measured = ends.filter(|end| end.goodput_per_second.is_some());
-        measured.map(|end| end.recovery_s.unwrap_or(f64::INFINITY)).reduce(f64::max)
+        ends.filter(|end| end.goodput_per_second.is_some())
     }
 }
