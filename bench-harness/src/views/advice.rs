@@ -63,7 +63,10 @@ pub(super) fn latency(report: &Report) -> Option<String> {
     let median = time_range(rows.iter().filter_map(|row| row.p50_us))?;
     let lag = time_range(rows.iter().filter_map(|row| row.lag_p50_us));
     let lag = lag.map(|lag| format!(", and the replication lag is {lag}")).unwrap_or_default();
-    Some(format!("At n = {quorums}, the median write takes {median}{lag}."))
+    let degraded_us = rows[0].degraded_p50_us.filter(|us| rows.len() == 1 && Some(*us) > rows[0].p50_us);
+    let degraded = degraded_us
+        .map(|us| format!(" Without the fastest follower, that write takes up to {}.", signed(us)));
+    Some(format!("At n = {quorums}, the median write takes {median}{lag}.{}", degraded.unwrap_or_default()))
 }
 
 /// What each case adds to the median of its baseline, over all groups.

@@ -12,6 +12,8 @@ pub const WIDTH: usize = 80;
 /// Highest number of characters per line, even if the terminal is wider.
 pub const WIDTH_MAX: usize = 120;
 
+const NO_BREAK: &str = "\u{a0}";
+
 /// The space between two columns.
 const GAP: &str = "  ";
 
@@ -112,7 +114,11 @@ fn draw_table(table: &Table, width: usize) -> String {
 fn wrapped(text: &str, width: usize, indent: usize) -> String {
     let mut lines = String::new();
     let mut letters = 0;
-    for word in text.split_whitespace() {
+    // No line ends between a number and its unit, or within "n = 2".
+    let bound = [" µs", " ms", " s ", " %", " ×", " = "]
+        .iter()
+        .fold(text.to_owned(), |text, part| text.replace(part, &part.replace(' ', NO_BREAK)));
+    for word in bound.split_ascii_whitespace() {
         let more = word.chars().count();
         if letters > 0 && letters + 1 + more > width {
             let _ = write!(lines, "\n{:indent$}", ""); // writing to a String cannot fail
@@ -124,8 +130,7 @@ fn wrapped(text: &str, width: usize, indent: usize) -> String {
         lines.push_str(word);
         letters += more;
     }
-    lines.push('\n');
-    lines
+    lines.replace(NO_BREAK, " ") + "\n"
 }
 
 /// A list of terms with their explanations beside them.

@@ -31,14 +31,17 @@ fn opening(report: &Report) -> Option<Document> {
     Some(document)
 }
 
-/// Adds the table. The brief one has the first figure that counts for each load.
+/// Adds the table. The brief one has the first figure that counts for each load, and all of the restart.
 pub(super) fn figures(document: &mut Document, report: &Report, detail: Detail) {
     let sections = sections(report);
     let header = ["", "Quorate", "Redis", "paired ratio (range)", "Quorate is"];
     if detail == Detail::Brief {
-        let lines = sections.iter().filter_map(|section| {
-            let line = section.lines.iter().find(|line| section.standing(line).is_some())?;
-            Some(cells(format!("{} at {}", name(line), load(section)), section, line, detail))
+        let lines = sections.iter().flat_map(|section| {
+            let shown =
+                if section.case.preparation == Some(Preparation::Restart) { section.lines.len() } else { 1 };
+            let lines = section.lines.iter().filter(|line| section.standing(line).is_some()).take(shown);
+            lines
+                .map(move |line| cells(format!("{} at {}", name(line), load(section)), section, line, detail))
         });
         return document.table("16 × 64 means 16 clients with 64 calls in flight each.", header, lines);
     }

@@ -33,6 +33,18 @@ fn busy(mut report: Report) -> Report {
     report
 }
 
+/// The report with a latency that grows each second at n = 3.
+fn overloaded(mut report: Report) -> Report {
+    for run in report.runs.iter_mut().filter(|run| run.case.quorum == 3) {
+        run.writes.per_second = 600.0;
+        run.writes.latency_us.p50 *= 1e3;
+        run.writes.latency_us.p99 *= 1e3;
+        run.writes.service_us.p90 = 1e6;
+        run.seconds.iter_mut().zip([400_000, 1_400_000]).for_each(|(second, us)| second.p50_us = us);
+    }
+    report
+}
+
 /// Two quorums in five repeats. In each, the second quorum adds one of these times to a median of 2.094 ms.
 fn compared(quorums: [u8; 2], added_us: [f64; 5]) -> Report {
     let mut report = stored("single");
@@ -54,8 +66,9 @@ fn each_kind_of_report_fits_its_screen() {
     for (name, report, lines_max) in [
         ("single", stored("single"), 20),
         ("single-busy", busy(stored("single")), 20),
-        ("quorum-all", stored("links"), 20),
-        ("quorum-all-busy", busy(stored("links")), 20),
+        ("quorum-all", stored("quorum-all"), 20),
+        ("quorum-all-busy", busy(stored("quorum-all")), 20),
+        ("quorum-all-overloaded", overloaded(stored("quorum-all")), 20),
         ("quorums", stored("quorums"), 30),
         ("quorums-busy", busy(stored("quorums")), 30),
         ("connect", stored("connect"), 20),
