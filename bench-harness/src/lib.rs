@@ -6,7 +6,7 @@
 //! - [`cli`] reads the command line, makes a plan, has it measured, and saves the report.
 //! - [`views`] writes reports for people, as text, Markdown and a page, and for programs, as JSON and CSV.
 //! - [`analysis`] says what follows from reports: costs, comparisons, predictions and conditions.
-//! - [`run`] measures cases: it lets them run in slices, injects faults, and observes the nodes.
+//! - [`run`] measures cases: it puts their load on them, injects faults, and observes the nodes.
 //! - [`systems`] starts, loads and verifies what is measured: Quorate and other stores.
 //! - [`model`] has plans, the data of reports, their figures, and statistics.
 //!

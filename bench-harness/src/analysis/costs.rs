@@ -1,26 +1,15 @@
-//! What a case costs, compared with its baseline: the difference between measurements that were made side by
-//! side.
+//! What a case costs, compared with its baseline: the difference of the two medians that a report shows.
 //!
-//! For the latency, a pair consists of the slices that the two cases had in one round, or else of their runs in
-//! one repeat. Each slice begins with an empty queue, so near capacity slices are too quick. They count only if they
-//! agree with the continuous runs. For the rate, continuous runs come first.
+//! The interval comes from pairs of runs. Each pair has the runs of the two cases in one repeat.
 
 use serde::Serialize;
 
 use super::pairs::by_repeat;
 use super::rows::Row;
 use crate::model::plan::Plan;
-use crate::model::report::{Percentile, Run, Slice};
-use crate::model::statistics::{Estimate, median};
+use crate::model::report::{Percentile, Run};
+use crate::model::statistics::Estimate;
 use crate::model::units::rounded;
-
-/// Two clusters can differ by chance for as long as they run, for example in where their files lie. Slices
-/// cannot tell that from a real difference, but new clusters can. So from this many repeats on, each repeat
-/// counts as one pair, unless both cases ran on the same cluster.
-pub(crate) const REPEATS_MIN: usize = 5;
-
-/// The machine's drift may move the median of a continuous run by this share.
-const DRIFT_SHARE: f64 = 0.25;
 
 /// The differences between a case and its baseline.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -49,36 +38,24 @@ pub(crate) struct Difference {
 impl Cost {
     /// Estimates how `row` differs from `baseline`. None if there are too few pairs of measurements.
     pub(super) fn of<'a>(row: &Row<'a>, baseline: &Row<'a>, plan: &Plan) -> Option<Self> {
-        let repeats = by_repeat(&row.runs, &baseline.runs);
-        let by_repeat = repeats.len() >= REPEATS_MIN && !row.case.shares_cluster_with(baseline.case);
+        let pairs = by_repeat(&row.runs, &baseline.runs);
         let alpha = plan.alpha(&plan.cases[row.case_number]);
-        let difference = |parts: fn(&Run) -> Vec<Slice>, figure: fn(&Slice) -> Option<f64>| {
-            let (mut differences, mut bases) = (Vec::new(), Vec::new());
-            for [slices, others] in repeats.iter().map(|runs| runs.map(parts)) {
-                let pairs =
-                    slices.iter().zip(&others).filter_map(|(its, other)| figure(its).zip(figure(other)));
-                let (more, their_bases): (Vec<_>, Vec<_>) =
-                    pairs.map(|(its, base)| (its - base, base)).unzip();
-                differences.extend(if by_repeat { Vec::from_iter(median(&more)) } else { more });
-                bases.extend(their_bases);
-            }
-            let (pairs, base) = (differences.len(), rounded(median(&bases).filter(|base| *base > 0.0)?));
-            Some(Difference { added: Estimate::of(differences, alpha)?.map(rounded), base, pairs })
-        };
-        let [its_us, base_us] = [row, baseline].map(|row| row.median(|run| Some(run.calls().latency_us.p50)));
-        let (continuous_us, drift_us) = (its_us? - base_us?, DRIFT_SHARE * its_us?.max(base_us?));
-        let agrees = |Difference { added, .. }: &Difference| {
-            (continuous_us - added.amount).abs() <= drift_us.max(added.high - added.amount)
+        let difference = |figure: fn(&Run) -> Option<f64>| {
+            let base = baseline.median(figure).filter(|base| *base > 0.0)?;
+            let amount = row.median(figure)? - base;
+            let differences: Vec<_> =
+                pairs.iter().filter_map(|[run, other]| Some(figure(run)? - figure(other)?)).collect();
+            let pairs = differences.len();
+            // The two medians may be of different repeats, so their difference can lie outside that of the pairs.
+            let Estimate { low, high, .. } = Estimate::of(differences, alpha)?;
+            let added = Estimate { amount, low: low.min(amount), high: high.max(amount) };
+            Some(Difference { added: added.map(rounded), base: rounded(base), pairs })
         };
         Some(Self {
             case_number: row.case_number,
             baseline: baseline.case_number,
-            p50_us: difference(slices, |slice| slice.p50_us)
-                .filter(agrees)
-                .or_else(|| difference(as_one_slice, |slice| slice.p50_us))?,
-            per_second: [as_one_slice, slices]
-                .into_iter()
-                .find_map(|parts| difference(parts, |slice| Some(slice.per_second)))?,
+            p50_us: difference(|run| run.calls().latency_us.known(Percentile::P50))?,
+            per_second: difference(|run| Some(run.calls().per_second))?,
         })
     }
 }
@@ -90,21 +67,11 @@ impl Difference {
     }
 }
 
-/// The slices of a run, or the whole run if it has none.
-fn slices(run: &Run) -> Vec<Slice> {
-    if run.slices.is_empty() { as_one_slice(run) } else { run.slices.clone() }
-}
-
-fn as_one_slice(run: &Run) -> Vec<Slice> {
-    let calls = run.calls();
-    let [p50_us, p99_us] = [Percentile::P50, Percentile::P99].map(|at| calls.latency_us.known(at));
-    vec![Slice { per_second: calls.per_second, p50_us, p99_us }]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::analysis::rows::rows;
+    use crate::model::figures::WRITE_P50;
     use crate::model::report::Report;
     use crate::model::report::sample::{in_slices, whole};
 
@@ -122,36 +89,10 @@ mod tests {
     }
 
     #[test]
-    fn slices_that_contradict_the_continuous_runs_give_no_cost() {
-        let mut report = in_slices("", [24_000.0, 106_000.0]);
-        assert!(added(&report)[1].is_some());
-        report.runs[1].writes.latency_us.p50 = 178_000.0;
-        assert_eq!(added(&report)[1], None);
-    }
-
-    #[test]
-    fn runs_without_turns_are_paired_by_their_repeats() {
-        let mut report = whole();
-        assert_eq!(added(&report), [None; 3]);
-        let once = report.runs.clone();
-        report
-            .runs
-            .extend((2..=3).flat_map(|repeat| once.iter().map(move |run| Run { repeat, ..run.clone() })));
-        let two = added(&report)[1].unwrap();
-        let medians = [0, 1].map(|run| once[run].writes.latency_us.p50);
-        assert_eq!((two.pairs, two.added.amount), (3, rounded(medians[1] - medians[0])));
-    }
-
-    #[test]
-    fn clusters_that_differ_by_chance_in_each_repeat_are_not_called_different() {
-        let mut report = in_slices("", [400.0, 400.0]);
-        report.plan.cases[1].tls = true;
-        report.runs.clear();
-        for (repeat, luck) in (1..).zip([440.0, 390.0, 430.0, 380.0, 420.0]) {
-            let runs = in_slices("", [400.0, luck]).runs.into_iter().zip(report.plan.cases.clone());
-            report.runs.extend(runs.map(|(run, case)| Run { repeat, case, ..run }));
-        }
-        let found = added(&report)[1].unwrap();
-        assert!(found.pairs == 5 && !found.added.is_shown(), "{found:?}");
+    fn what_a_case_adds_is_the_difference_of_the_medians_and_needs_repeats_for_its_interval() {
+        assert_eq!(added(&whole()), [None; 3]);
+        let report = in_slices("", [775.0, 16_600.0]);
+        let medians: Vec<_> = rows(&report).iter().map(|row| row.figure(&WRITE_P50).unwrap()).collect();
+        assert_eq!(added(&report)[1].unwrap().added.amount, rounded(medians[1] - medians[0]));
     }
 }

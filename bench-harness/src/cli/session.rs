@@ -69,7 +69,7 @@ impl Session<'_> {
             if steps.iter().all(|step| self.report.has(*step)) {
                 continue;
             }
-            // Cases with slices can only be measured together.
+            // Cases that share a cluster are verified together, so they are measured again together.
             self.report
                 .runs
                 .retain(|run| !steps.contains(&Step { case: run.case_number, repeat: run.repeat }));
@@ -80,7 +80,7 @@ impl Session<'_> {
                 }
                 1 if case.receipts => format!("every quorum {}", case.place).trim_end().to_owned(),
                 1 => case.to_string(),
-                cases if case.place.is_empty() => format!("{} side by side", counted(cases as u64, "case")),
+                cases if case.place.is_empty() => format!("{} in turn", counted(cases as u64, "case")),
                 _ => case.place.clone(),
             };
             let name = if all.len() == 1 { name } else { format!("[{}/{}] {name}", position + 1, all.len()) };
@@ -115,7 +115,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Measures cases that are up together, in a new directory. If that fails or loses writes, the directory is kept
+    /// Measures cases that share a cluster, in a new directory. If that fails or loses writes, the directory is kept
     /// for analysis.
     async fn measure_together(&mut self, steps: &[Step], name: String) -> Result<(), Failure> {
         let (work_dir, plan) = (WorkDir::new(self.data_dir)?, &self.report.plan);
@@ -123,6 +123,7 @@ impl Session<'_> {
         let progress = Progress::new(name, run::load_time(plan, steps), self.live);
         let context = RunContext {
             plan,
+            seed: plan.seed_of_repeat(steps[0].repeat),
             directory: work_dir.path(),
             environment: &self.report.environment,
             interrupt: self.interrupt,

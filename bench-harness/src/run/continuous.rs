@@ -45,26 +45,28 @@ impl Stage {
         self.settle(case, context).await?;
         self.system.limit(case.capacity)?;
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.set_up(case, cluster))?;
-        let journal = || Journal::new(&case.load, Instant::now());
+        let journal = || Journal::new(case, Instant::now());
         let notes = (!case.faults.is_empty()).then(|| self.generator.note(Notes::new(journal())));
+        self.generator.prepare(&case.load).await;
+        if let Some(notes) = &notes {
+            self.surge_clients = Surge::prepare_all(&*self.system, case, notes).await?;
+        }
         if !case.load.warmup.is_zero() {
-            let (control, since) = self.begin_load(case, case.load.warmup, context).await;
+            let (control, since) = self.begin_load(case, case.load.warmup, context.seed).await;
             self.observe(&control, since, case.load.warmup, None, context).await?;
             self.record = Some(self.finish_load(context).await?.record);
         }
         context.interrupt.check()?;
 
-        // The extra writes that time a failover would burden a slow link or disk, so only other faults get them.
-        let can_fail_over =
-            case.faults.iter().any(|fault| !fault.action.is_end() && !fault.action.is_slowness());
-        let nodes = self.system.nodes().filter(|_| can_fail_over);
+        // The extra writes that time a failover would only burden a run that has none.
+        let nodes = self.system.nodes().filter(|_| case.can_fail_over());
         let pulse = nodes.map(|nodes| pulse::start(nodes, self.orders.clone())).transpose()?;
         self.system.take_receipts();
         let mut tally = Tally::new(step, case, self.system.nodes(), self.system_state().await, notes.clone());
         // A new journal replaces the one that has recorded the calls of the warm-up.
         notes.iter().for_each(|notes| *notes.journal() = journal());
-        self.orders.give(Order::Measure(step.case));
-        let (control, since) = self.begin_load(case, case.load.duration, context).await;
+        let (control, since) = self.begin_load(case, case.load.duration, context.seed).await;
+        self.orders.give(Order::Measure(step.case, control.clone()));
         let mut observed = self.observe(&control, since, case.load.duration, Some(&mut tally), context).await;
         tally.surges.iter().for_each(|surge| surge.generator.stop());
         self.orders.give(if case.faults.is_empty() { Order::Wait } else { Order::Stop });
@@ -97,13 +99,8 @@ impl Stage {
     }
 
     /// Begins a load. Returns its handle, and when it began.
-    async fn begin_load(
-        &mut self,
-        case: &Case,
-        length: Duration,
-        context: &RunContext<'_>,
-    ) -> (Control, Instant) {
-        let control = self.generator.begin(&case.load, length, context.plan.seed, self.record.take());
+    async fn begin_load(&mut self, case: &Case, length: Duration, seed: u64) -> (Control, Instant) {
+        let control = self.generator.begin(&case.load, length, seed, self.record.take());
         while control.measuring_since().is_none() && !self.generator.is_idle() {
             Timer::after(Duration::from_millis(1)).await;
         }
@@ -126,7 +123,7 @@ impl Stage {
             let mut wake = end.min(Instant::now() + POLL_INTERVAL);
             if let Some(tally) = &mut tally {
                 tally.sampler.sample_if_due(since).await;
-                self.inject_due_faults(tally, control, since, context.plan.seed).await?;
+                self.inject_due_faults(tally, control, since, context.seed).await?;
                 wake = self.faults.next_at().map_or(wake, |at| wake.min(since + at)).min(tally.sampler.next);
             }
             Timer::at(wake).await;
@@ -174,7 +171,8 @@ impl Stage {
                     tally.surges.iter().for_each(|surge| surge.generator.stop());
                     if let Some(more) = tally.case.load.added_by_surge(*times) {
                         let seed = seed.wrapping_add(1 + tally.surges.len() as u64);
-                        tally.surges.push(Surge::begin(&*self.system, &more, began, seed, notes)?);
+                        let clients = self.surge_clients.pop_front().expect("each surge was prepared");
+                        tally.surges.push(Surge::begin(clients, &more, began, seed));
                     }
                 }
                 (Some(cluster), _) => self.faults.carry_out(&action, cluster)?,

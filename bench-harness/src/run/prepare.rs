@@ -41,9 +41,9 @@ impl Stage {
             self.generator = self.system.generator(&case.load)?;
         } else if case.is_filled() {
             self.write_all_keys(case, context).await?;
-            self.rest(BACKGROUND_TIME_MAX).await?;
+            self.rest().await?;
         }
-        self.start_probes(case)
+        self.start_probes(case, context.plan).await
     }
 
     /// Writes every key of a load. A single client takes the keys in their order, so none is missing when as
@@ -81,17 +81,17 @@ impl Stage {
         let busy = || {
             format!("the servers were still busy after {} without load", format_duration(BACKGROUND_TIME_MAX))
         };
-        self.rest(BACKGROUND_TIME_MAX).await?.with_context(busy)
+        self.rest().await?.with_context(busy)
     }
 
     /// Waits until the system has ended its background work, such as a checkpoint. Returns the resident memory
-    /// of its largest process. None if it is still busy after `time`, or runs elsewhere.
-    pub(super) async fn rest(&mut self, time: Duration) -> anyhow::Result<Option<u64>> {
+    /// of its largest process. None if it stays busy, or runs elsewhere.
+    async fn rest(&mut self) -> anyhow::Result<Option<u64>> {
         let rests = |usage: &Usage| {
             usage.cpu_s() < REST_CPU_SHARE * REST_TIME.as_secs_f64()
                 && usage.storage_write_bytes.is_none_or(|bytes| bytes < REST_WRITE_BYTES)
         };
-        let deadline = Instant::now() + time;
+        let deadline = Instant::now() + BACKGROUND_TIME_MAX;
         while Instant::now() < deadline && !self.system.processes().is_empty() {
             let processes = self.system.processes();
             let begin = Snapshot::take(processes.clone());

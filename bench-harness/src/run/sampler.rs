@@ -21,6 +21,10 @@ use crate::systems::quorate::nodes::Nodes;
 /// Time between two samples of the followers' lag.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The interval right after the end of a fault. It grows by a tenth with each sample, so that the time of a short
+/// catch-up is as exact as that of a long one.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(2);
+
 /// How long the leader may take to answer before a sample is left out.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(200);
 
@@ -32,6 +36,7 @@ pub(super) struct Sampler {
     /// Whether the node in `asked` has reported that it leads. False again once it was killed or paused.
     leads: bool,
     term: Term,
+    interval: Duration,
     pub(super) next: Instant,
     pub(super) samples: BTreeMap<u8, Vec<LagSample>>,
     pub(super) leaders: Vec<LeaderSeen>,
@@ -47,6 +52,7 @@ impl Sampler {
             asked: nodes.map(|nodes| nodes.leader),
             leads: false,
             term: 0,
+            interval: SAMPLE_INTERVAL,
             next: Instant::now(),
             samples: BTreeMap::new(),
             leaders: Vec::new(),
@@ -70,6 +76,10 @@ impl Sampler {
     /// Takes note of an action that was carried out. If it killed or paused the leader, the next status
     /// request goes to another node, as the leadership will change.
     pub(super) fn done(&mut self, action: &Action) {
+        if action.is_end() {
+            self.interval = CATCH_UP_INTERVAL;
+            self.next = Instant::now();
+        }
         if stopped_node(action).is_some_and(|node| self.asked == Some(node)) {
             self.choose_next_node(None);
         }
@@ -95,7 +105,8 @@ impl Sampler {
             Some(view) => self.choose_next_node(view.leader.as_ref().map(|hint| hint.node.get())),
             None => self.choose_next_node(None),
         }
-        self.next = (self.next + SAMPLE_INTERVAL).max(asked);
+        self.next = (self.next + self.interval).max(asked);
+        self.interval = SAMPLE_INTERVAL.min(self.interval * 11 / 10);
     }
 
     fn record_lag(&mut self, since: Instant, followers: &[FollowerStatus<'_>]) {

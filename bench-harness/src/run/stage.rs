@@ -1,6 +1,6 @@
 //! A stage: one running system with its clients and probes, from its start to its end.
 
-use std::path::Path;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use quorate_client::load::{self, Record};
@@ -8,9 +8,9 @@ use smol::Timer;
 
 use super::RunContext;
 use super::faults::Faults;
-use super::probes::{Order, Orders, ProbeThread, copies, visible};
+use super::probes::{Budget, Order, Orders, ProbeThread, copies, visible};
 use crate::model::failure::Failure;
-use crate::model::plan::{Case, Step};
+use crate::model::plan::{Case, Plan, Step};
 use crate::model::report::{Distribution, Restart, Run};
 use crate::systems::generator::Generator;
 use crate::systems::{self, RunningSystem};
@@ -22,12 +22,14 @@ const INTERRUPTED_MAX: Duration = Duration::from_secs(5);
 /// How often to check whether the last calls have ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(4);
 
-/// With the pauses between their slices, distant clusters take up to this many times as long as their load.
-const SLICES_SLOWDOWN: u32 = 10;
+/// With the changes of the quorum between them, several runs take up to this many times as long as their load.
+const ROTATION_SLOWDOWN: u32 = 10;
 
 pub(super) struct Stage {
     pub(super) system: Box<dyn RunningSystem>,
     pub(super) generator: Generator,
+    /// The clients of the surges that have not begun yet.
+    pub(super) surge_clients: VecDeque<Generator>,
     pub(super) faults: Faults,
     /// The record of all writes so far. None during a load, when the load generator owns the record.
     pub(super) record: Option<Record>,
@@ -43,14 +45,14 @@ impl Stage {
     pub(super) async fn start(
         case: &Case,
         steps: &[Step],
-        directory: &Path,
         context: &RunContext<'_>,
     ) -> Result<Self, Failure> {
         let plan = context.plan;
-        let lifetime = super::load_time(plan, steps) * if steps.len() > 1 { SLICES_SLOWDOWN } else { 1 };
-        let system = systems::start(case, directory, plan.seed, lifetime, context.access).await?;
+        let lifetime = super::load_time(plan, steps) * if steps.len() > 1 { ROTATION_SLOWDOWN } else { 1 };
+        let system = systems::start(case, context.directory, context.seed, lifetime, context.access).await?;
         Ok(Self {
             generator: system.generator(&case.load)?,
+            surge_clients: VecDeque::new(),
             system,
             faults: Faults::of(case),
             record: None,
@@ -61,10 +63,15 @@ impl Stage {
         })
     }
 
-    pub(super) fn start_probes(&mut self, case: &Case) -> anyhow::Result<()> {
+    pub(super) async fn start_probes(&mut self, case: &Case, plan: &Plan) -> anyhow::Result<()> {
         if let (Some(nodes), per_second @ 1..) = (self.system.nodes(), case.probes_per_second) {
-            let visible = visible::start(nodes, per_second, self.orders.clone())?;
-            self.probes = Some((visible, copies::start(nodes, per_second, self.orders.clone())?));
+            // Each follower has a writer, and one more measures the copies.
+            let budget = Budget::new(
+                self.orders.clone(),
+                u64::from(plan.calls_per_probe.unwrap_or(0)) * nodes.clients.len() as u64,
+            );
+            let visible = visible::start(nodes, per_second, budget.clone()).await?;
+            self.probes = Some((visible, copies::start(nodes, per_second, budget).await?));
         }
         Ok(())
     }

@@ -1,13 +1,13 @@
 //! A surge: further clients that add to the load of a case for a time.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_client::load::{self, FailedWrites};
 
-use crate::model::plan::Load;
+use crate::model::plan::{Action, Case, Load};
 use crate::systems::RunningSystem;
 use crate::systems::generator::{Generator, Notes};
-use crate::systems::quorate::keys::Keys;
 
 pub(super) struct Surge {
     pub(super) generator: Generator,
@@ -16,20 +16,32 @@ pub(super) struct Surge {
 }
 
 impl Surge {
-    /// Begins a load that lasts until it is stopped, or the run ends.
-    pub(super) fn begin(
+    /// Connects the clients of each surge of a case, in the order of its faults.
+    pub(super) async fn prepare_all(
         system: &dyn RunningSystem,
-        load: &Load,
-        began: Duration,
-        seed: u64,
+        case: &Case,
         notes: &Notes,
-    ) -> anyhow::Result<Self> {
-        let mut generator = system.generator(load)?;
-        generator
-            .note(notes.beside(system.nodes().map_or(&Keys::default(), |nodes| &nodes.keys).of_probe("")));
+    ) -> anyhow::Result<VecDeque<Generator>> {
+        let prefix = system.nodes().map(|nodes| nodes.keys).unwrap_or_default().of_probe("");
+        let mut generators = VecDeque::new();
+        for fault in &case.faults {
+            if let Action::Surge(times) = fault.action
+                && let Some(load) = case.load.added_by_surge(times)
+            {
+                let generator = system.generator(&load)?;
+                generator.note(notes.beside(prefix.clone()));
+                generator.prepare(&load).await;
+                generators.push_back(generator);
+            }
+        }
+        Ok(generators)
+    }
+
+    /// Begins a load that lasts until it is stopped, or the run ends.
+    pub(super) fn begin(mut generator: Generator, load: &Load, began: Duration, seed: u64) -> Self {
         let left = load.duration.saturating_sub(began).max(Duration::from_millis(1));
         generator.begin(load, left, seed, None);
-        Ok(Self { generator, began })
+        Self { generator, began }
     }
 
     /// Waits for the open calls, and adds all calls to those of the case's own load.
@@ -64,7 +76,7 @@ impl Surge {
             sum.reads += more.reads;
             sum.refused += more.refused;
             sum.unknown += more.unknown;
-            // Percentiles cannot be added. The case's own calls are a fair sample for them.
+            // Percentiles cannot be added. They come from the journal.
             sum.max_us = sum.max_us.max(more.max_us);
         }
         Ok(())

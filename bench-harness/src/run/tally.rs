@@ -16,7 +16,7 @@ use super::surge::Surge;
 use super::{catch_up, effects, stops};
 use crate::model::plan::{Action, Case, Step, System};
 use crate::model::report::{Calls, Distribution, Event, Follower, Generator, Node, Run, Second, tenths};
-use crate::systems::generator::Notes;
+use crate::systems::generator::{Journal, Notes};
 use crate::systems::quorate::lag;
 use crate::systems::quorate::members::leader_of;
 use crate::systems::quorate::nodes::Nodes;
@@ -98,7 +98,6 @@ impl<'a> Tally<'a> {
         let has_writes = self.case.load.reads < 1.0;
         let stall = stops.iter().map(|stop| stops::length(stop, load.elapsed)).max().filter(|_| has_writes);
         let has_surge = self.injected.iter().any(|fault| matches!(fault.action, Action::Surge(_)));
-        let answered = journal.as_ref().filter(|_| has_surge).map_or(&load.answered, |its| &its.answered);
         Ok(Run {
             case_number: self.step.case,
             repeat: self.step.repeat,
@@ -109,7 +108,7 @@ impl<'a> Tally<'a> {
             writes: summarize_calls(&load.writes, load.taken),
             reads: (self.case.load.reads > 0.0).then(|| summarize_calls(&load.reads, load.taken)),
             generator: summarize_generator(load),
-            seconds: summarize_seconds(load, answered),
+            seconds: summarize_seconds(load, journal.as_deref().filter(|_| has_surge)),
             followers,
             nodes: self.nodes(load.writes.acknowledged, &resources, &end)?,
             harness: resources.harness,
@@ -223,10 +222,17 @@ fn summarize_generator(load: &load::Report) -> Generator {
     }
 }
 
-fn summarize_seconds(load: &load::Report, answered: &[u64]) -> Vec<Second> {
-    let second = |(second, answered): (&load::Second, &u64)| {
-        let load::Second { writes, reads, refused, unknown, p50_us, p99_us, max_us } = *second;
-        Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered: *answered }
+/// `journal` is that of a run with several loads.
+fn summarize_seconds(load: &load::Report, journal: Option<&Journal>) -> Vec<Second> {
+    let answered = journal.map_or(&load.answered, |journal| &journal.answered);
+    let second = |(number, second): (u64, &load::Second)| {
+        let load::Second { writes, reads, refused, unknown, mut p50_us, mut p99_us, max_us } = *second;
+        if let Some(latencies_us) = journal.and_then(|journal| journal.latencies_us_by_second.get(&number)) {
+            p50_us = latencies_us.value_at_quantile(0.5);
+            p99_us = latencies_us.value_at_quantile(0.99);
+        }
+        let answered = answered.get(number as usize).copied().unwrap_or(0);
+        Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered }
     };
-    load.seconds.iter().zip(answered.iter().chain(std::iter::repeat(&0))).map(second).collect()
+    (0..).zip(&load.seconds).map(second).collect()
 }

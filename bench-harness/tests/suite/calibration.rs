@@ -19,7 +19,7 @@ const FIT: f64 = 50.0;
 
 #[test]
 #[ignore = "slow: measures real nodes"]
-fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
+fn an_open_loop_over_a_narrow_link_has_a_backlog() {
     let (code, said, runs) = measure(
         "--quorum 2,3 --link 3=50kB/s --rate 120 --clients 4 --value-size 1000B --duration 2s --fail-if p90>1s",
     );
@@ -27,7 +27,6 @@ fn an_open_loop_over_a_narrow_link_has_a_backlog_and_gets_no_slices() {
     assert!(code == 3 && said.starts_with("A backlog grows") && said.contains("node 3 (network)"), "{said}");
     assert!(three.writes.per_second <= FIT && three.call_backlog().is_some(), "{said}");
     assert!(two.backlog_of(&two.followers[1]).is_some(), "{said}");
-    assert!(runs.iter().all(|run| run.slices.is_empty()));
 }
 
 #[test]

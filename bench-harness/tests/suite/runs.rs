@@ -75,6 +75,27 @@ fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
     });
 }
 
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn no_session_opens_in_the_measured_time_and_probes_add_2_percent_unless_they_are_asked_for() {
+    let entries_beside_the_load = |options: &str| {
+        let run = run_of(&format!(
+            "--leader 1 --warmup 0s --duration 2s --arrivals constant --timeout 60s {options}"
+        ));
+        run.leader().unwrap().log.as_ref().unwrap().entries.saturating_sub(run.writes.acknowledged)
+    };
+    let variants = [
+        ("--rate 10", 0..=0),
+        ("--rate 10 --fault 1s_pause_follower", 0..=0),
+        ("--rate 200 --clients 4", 0..=8),
+        ("--rate 10 --probes 50", 1..=u64::MAX),
+    ];
+    side_by_side(variants, |(options, expected)| {
+        let entries = entries_beside_the_load(options);
+        assert!(expected.contains(&entries), "{options}: {entries}");
+    });
+}
+
 /// How many writes reached each number of copies.
 fn copies_of(run: &Run) -> BTreeMap<u8, u64> {
     run.receipts.iter().flatten().map(|copies| (copies.copies, copies.latency_us.count)).collect()

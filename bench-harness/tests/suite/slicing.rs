@@ -50,28 +50,26 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
 
 #[test]
 #[ignore = "slow: measures real nodes"]
-fn quorums_that_sustain_their_load_are_compared_in_slices() {
+fn each_repeat_has_its_own_arrivals_which_are_the_same_for_all_cases() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments = "--replicas 2 --quorum all --link 2=10ms --clients 1 --keys 10 --duration 1s --repeats 3 --warmup 0s --durability os";
+    let arguments = "--replicas 2 --quorum all --rate 200 --clients 2 --duration 500ms --repeats 3 --warmup 0s --timeout 60s";
     let output = subcommand(directory.path(), arguments);
     assert!(output.status.success(), "{}", text(&output.stderr));
-    let runs = saved(directory.path()).runs;
-    for repeat in runs.chunks(2) {
-        let is_sustained = repeat.iter().all(|run| run.is_sustained());
-        assert!(repeat.iter().all(|run| (run.slices.len() >= 5) == is_sustained));
-    }
-    assert!(runs[1].slices.iter().filter_map(|slice| slice.p50_us).all(|median| median >= 19_900.0));
+    let calls: Vec<_> = saved(directory.path()).runs.iter().map(|run| run.generator.scheduled).collect();
+    assert!(calls.chunks(2).all(|repeat| repeat[0] == repeat[1]), "{calls:?}");
+    assert!(calls[0] != calls[2] && calls[2] != calls[4], "{calls:?}");
+    let rows = answer(directory.path())["quorums"].take();
+    assert!(rows[0]["adds_us"].is_null() && rows[1]["adds_high_us"].is_f64(), "{rows}");
 }
 
 #[test]
 #[ignore = "slow: measures real nodes"]
 fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_together() {
     let directory = tempfile::tempdir().unwrap();
-    let arguments =
-        "--leader 1 --quorum 2,3 --durability os --duration 2s --warmup 0s --clients 2 --keys 100";
+    let arguments = "--quorum 2,3 --durability os --duration 2s --warmup 0s --clients 2 --keys 100";
     let mut child = harness(directory.path(), arguments).spawn().unwrap();
-    wait_for_progress(&mut child, "2 cases side by side: measuring");
-    assert_eq!(nodes_of(directory.path()).len(), 6, "both clusters stay up");
+    wait_for_progress(&mut child, "2 cases in turn: measuring");
+    assert_eq!(nodes_of(directory.path()).len(), 3, "both cases share a cluster");
     signal(&child, Signal::INT);
     assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
     let runs = saved(directory.path()).runs;
@@ -99,9 +97,8 @@ fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
         "{table}{}",
         text(&output.stderr)
     );
-    let order: Vec<_> =
-        saved(directory.path()).runs.iter().map(|run| (run.case_number, run.slices.len())).collect();
-    assert_eq!(order, [0, 1, 1, 0, 0, 1].map(|case| (case, 0)));
+    let order: Vec<_> = saved(directory.path()).runs.iter().map(|run| run.case_number).collect();
+    assert_eq!(order, [0, 1, 1, 0, 0, 1]);
     assert_eq!(answer(directory.path())["costs"][0]["baseline"], 0);
     for (arguments, advice) in [
         ("--plan out/plan.json", "a plan cannot start the build"),

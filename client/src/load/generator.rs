@@ -74,6 +74,16 @@ pub trait Connection {
         async { self.read(key).await.map(|()| true) }
     }
 
+    /// Like [`find`](Self::find), for a connection that measures times of its own. They count from `due`.
+    fn find_due(&self, key: &[u8], _due: Instant) -> impl Future<Output = Result<bool, CallError>> {
+        self.find(key)
+    }
+
+    /// Does what the first call of `workload` would otherwise wait for, such as opening a session. Changes no key.
+    fn prepare(&self, _workload: &Workload) -> impl Future<Output = Result<(), CallError>> {
+        future::ready(Ok(()))
+    }
+
     /// Waits for what the calls of a load test have left running in the background.
     fn finish(&self) -> impl Future<Output = ()> {
         future::ready(())
@@ -120,6 +130,26 @@ impl<'a, T: Target> Clients<'a, T> {
     /// Clients of this target. They connect when a load test needs them.
     pub fn new(target: &'a T) -> Self {
         Self { target, callers: Vec::new(), executor: Rc::new(LocalExecutor::new()), origin: None }
+    }
+
+    /// Opens and [prepares](Connection::prepare) the connections of `workload`, so that its first calls take no longer
+    /// than later ones. After an error, a load test can still run.
+    pub fn prepare(&mut self, workload: &Workload) -> Result<(), WorkloadError> {
+        workload.check()?;
+        let executor = self.executor.clone();
+        smol::block_on(executor.run(async {
+            self.connect(workload.clients).await?;
+            let prepare = |caller: &Rc<Caller<T::Connection>>| {
+                let caller = caller.clone();
+                let workload = workload.clone();
+                executor.spawn(async move { caller.connection.prepare(&workload).await })
+            };
+            let tasks: Vec<_> = self.callers.iter().map(prepare).collect();
+            for (client, task) in (0..).zip(tasks) {
+                task.await.map_err(|error| WorkloadError::Connect { client, error })?;
+            }
+            Ok(())
+        }))
     }
 
     /// Runs a load test like [`run`]. Sequential keys go on where the previous test has ended.
@@ -355,7 +385,7 @@ async fn call<C: Connection>(callers: Callers<C>, run: Rc<Run>, pacer: Option<Rc
         let key = key(&run.prefix, content.number);
         let result = match content.kind {
             Kind::Write(length) => caller.connection.write_due(&key, &value[..length], intended).await,
-            Kind::Read => caller.connection.find(&key).await.map(|is_found| {
+            Kind::Read => caller.connection.find_due(&key, intended).await.map(|is_found| {
                 if !is_found {
                     run.control.miss();
                 }

@@ -7,9 +7,13 @@ use std::time::Duration;
 use smol::LocalExecutor;
 
 use super::generator::{Connection, LoadTest, Target};
+use super::keys::key;
 use super::report::{CallError, Failed, Report};
-use super::workload::OPEN_CALLS_MAX;
-use crate::{Appended, Builder, Client, Consistency, Error, ErrorKind, Unknown};
+use super::workload::{OPEN_CALLS_MAX, Workload};
+use crate::{Appended, Builder, Client, Consistency, Error, ErrorKind, Unknown, internal};
+
+/// A client needs a session in each shard. This many keys of a workload are very likely to reach them all.
+const PREPARED_KEYS: u64 = 256;
 
 /// A Quorate cluster as the target of a load test. Each client has its own connection, and a second one for
 /// reads at followers.
@@ -177,6 +181,22 @@ impl Connection for QuorateConnection {
             // never sent.
             Err(error) => Err(failed(&error, error == Error::Deadline || is_unknown(&error))),
         }
+    }
+
+    async fn prepare(&self, workload: &Workload) -> Result<(), CallError> {
+        let prepared = async {
+            self.reader.ping().await?;
+            if workload.read_share < 1.0 {
+                let write = |number| self.writer.set(key(&workload.key_prefix, number).to_vec(), b"");
+                // This fetches the map of the shards.
+                internal::find_owner(write(0)).await?;
+                for number in 0..workload.keys.min(PREPARED_KEYS) {
+                    internal::open_session(write(number)).await?;
+                }
+            }
+            Ok(())
+        };
+        prepared.await.map_err(|error| failed(&error, false))
     }
 
     fn make_calls(test: LoadTest<'_, Self>) -> Report {

@@ -10,11 +10,14 @@ use crate::model::units::{parse_bytes, parse_duration, parse_number, parse_perce
 pub(super) const CLIENTS: u32 = 64;
 
 /// Default number of probes per second and follower. A probe measures how soon an acknowledged write can be
-/// read from the follower. The number is low enough that the probes do not affect other results.
+/// read from the follower.
 pub(super) const PROBES_PER_SECOND: u32 = 10;
 
-/// The warm-up of runs that the harness has shortened.
+/// The longest warm-up of runs that the harness has shortened.
 const SHORT_WARMUP: Duration = Duration::from_millis(500);
+
+/// Unless the user asks for probes, they add at most 2 % to a load.
+pub(super) const CALLS_PER_PROBE: u32 = 50;
 
 /// The load on the measured system.
 #[derive(clap::Args, Clone, Debug)]
@@ -84,7 +87,7 @@ pub struct LoadOptions {
     pub seed: u64,
 
     /// Measurements per second, at each follower, of the delay until an acknowledged write can be read there;
-    /// 0: none
+    /// 0: none. Without this option, they add at most 2 % to the load
     #[arg(long, value_name = "N", default_value_t = PROBES_PER_SECOND, help_heading = "Load")]
     pub probes: u32,
 }
@@ -93,7 +96,7 @@ impl LoadOptions {
     /// Shortens a run and its warm-up, so that the run can be repeated often. A given --duration or --warmup is kept.
     pub(super) fn shorten(&self, load: &mut Load, duration: Duration) {
         load.duration = if self.has("--duration") { load.duration } else { duration };
-        load.warmup = if self.has("--warmup") { load.warmup } else { SHORT_WARMUP };
+        load.warmup = if self.has("--warmup") { load.warmup } else { SHORT_WARMUP.min(duration / 5) };
     }
 
     /// Makes one load for each combination of rate, number of clients and value size. `clients` has the

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use quorate_protocol::{Durability, limits};
 
-use super::load::{CLIENTS, LoadOptions};
+use super::load::{CALLS_PER_PROBE, CLIENTS, LoadOptions};
 use super::words::{List, Quorum};
 use super::{Format, plan_file};
 use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
+use crate::model::figures::Limit;
 use crate::model::plan::{
     Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, Slicing,
     System, Volume, durability_text,
@@ -18,11 +19,11 @@ use crate::model::slo::Slo;
 use crate::model::units::{parse_bytes, parse_duration};
 use crate::systems::access::Access;
 
-/// Default number of runs of each case if a plan has several. `compare` needs as many for a verdict.
-const REPEATS: u32 = 5;
+/// The default number and length of the runs if a plan has several cases. `compare` needs five runs for a verdict.
+const RUNS: (u32, Duration) = (5, Duration::from_secs(3));
 
-/// The measured time of each run if the harness chooses the number of repeats.
-const SHORT_DURATION: Duration = Duration::from_secs(3);
+/// The same for cases that [need no longer runs](Case::suits_brief_runs). More runs show smaller differences.
+const BRIEF_RUNS: (u32, Duration) = (9, Duration::from_secs(1));
 
 /// The value of `--tls`.
 #[derive(Clone, PartialEq, Debug)]
@@ -135,7 +136,7 @@ pub struct Measure {
     pub backlog: u64,
 
     /// How often each case is measured, each time on new clusters [default: 1; without --duration and faults,
-    /// several cases are measured 5 times each, for 3s after a warm-up of 500ms]
+    /// several cases are measured 9 times each for 1s, or 5 times for 3s]
     #[arg(long, value_name = "R", default_value_t = 1, hide_default_value = true, help_heading = "Plan")]
     pub repeats: u32,
 
@@ -263,16 +264,26 @@ impl Measure {
         cases = cases.into_iter().flat_map(|case| self.with_shards(case)).collect();
         let mut repeats = self.repeats;
         if cases.len() > 1 && self.can_choose_repeats() {
-            repeats = REPEATS;
-            cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, SHORT_DURATION));
+            // A condition may need the calls of a longer run.
+            let is_brief = self.output_options.fail_if.is_empty() && cases.iter().all(Case::suits_brief_runs);
+            let (count, duration) = if is_brief { BRIEF_RUNS } else { RUNS };
+            repeats = count;
+            cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, duration));
         }
         let slicing = (cases.len() > 1 && !self.in_order).then_some(Slicing::USUAL);
         Ok(Plan {
             repeats,
             shuffle: repeats > 1 && !self.in_order,
             slicing,
+            calls_per_probe: (!self.asks_for_probes()).then_some(CALLS_PER_PROBE),
             ..Plan::new(self.load.seed, cases)
         })
+    }
+
+    fn asks_for_probes(&self) -> bool {
+        let conditions = self.output_options.fail_if.iter().map(|condition| &condition.limit);
+        self.load.has("--probes")
+            || conditions.chain(self.slo.iter().flat_map(|goal| &goal.0)).any(Limit::needs_probes)
     }
 
     /// Whether the harness may choose how often and how long it measures. If the plan has faults, this choice

@@ -13,8 +13,7 @@ use crate::model::plan::{
 };
 use crate::model::units::{parse_duration, parse_number};
 
-/// The length of a time slice. It spans many round trips, as conflicts and stale reads need overlapping calls.
-const SLICE: Duration = Duration::from_millis(500);
+const WARMUP: Duration = Duration::from_millis(500);
 
 const HELP: &str = "\
 Each model has a node and a client in each of three sites, and all traffic between sites is delayed. Half of the \
@@ -83,7 +82,7 @@ impl Models {
             distribution: Distribution::Uniform,
             deadline: slowest_call.max(Duration::from_secs(10)),
             duration: self.duration,
-            warmup: SLICE.min(self.duration / 4),
+            warmup: WARMUP.min(self.duration / 4),
         };
         let deadline = slowest_call.max(Duration::from_secs(1));
         let cut = Load { deadline, in_flight: in_flight(deadline), duration: self.cut, ..load.clone() };
@@ -105,11 +104,7 @@ impl Models {
                 models[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
             );
         }
-        let plan = Plan {
-            repeats: self.repeats,
-            slicing: Some(Slicing { length: SLICE, precision: None }),
-            ..Plan::new(1, cases)
-        };
+        let plan = Plan { repeats: self.repeats, slicing: Some(Slicing::USUAL), ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -45,6 +45,11 @@ impl Limit {
         Ok(Self { figure, value, words: [name.trim().to_owned(), text] })
     }
 
+    /// Whether probes measure the figure.
+    pub fn needs_probes(&self) -> bool {
+        matches!(self.figure.source, Source::Percentile(Series::Visible, _))
+    }
+
     /// Whether the figure says what a fault has done.
     pub fn is_of_faults(&self) -> bool {
         [STOPPED, FAILOVER, GOODPUT, RECOVERY, CATCH_UP].contains(&self.figure)

@@ -8,8 +8,8 @@ use quorate_protocol::{Quorums, limits};
 use quorate_server::server::BUSY_POLL_MAX;
 
 use super::{
-    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, ReadFrom, Slicing, System,
-    Trigger, VERSION,
+    Action, Arrivals, Case, Fault, FaultTarget, Load, PeerKind, Plan, Preparation, ReadFrom, System, Trigger,
+    VERSION,
 };
 use crate::model::units::{counted, format_duration};
 
@@ -75,15 +75,6 @@ impl Plan {
                  case, or leave it out",
                 self.repeats
             ));
-        }
-        let is_possible = |slicing: Slicing| {
-            (Duration::from_millis(1)..=Slicing::LENGTH_MAX).contains(&slicing.length)
-                && slicing.precision.is_none_or(|precision| (0.0..=1.0).contains(&precision))
-        };
-        if !self.slicing.is_none_or(is_possible) {
-            return Err("the field \"turns\" of the plan is wrong: write a length from 1ms to 1s, and a \
-                        precision from 0 to 1"
-                .to_owned());
         }
         self.cases.iter().try_for_each(Case::check)
     }

@@ -1,8 +1,8 @@
 //! The plan: everything that the harness will measure, fixed before anything starts.
 //!
 //! A plan is a list of [`Case`]s. Each repeat measures all of them on new clusters, in continuous runs. Cases that
-//! are compared may then run in slices ([`Slicing`]). The seed determines the order. A plan can be saved, edited and run again. Every report
-//! contains its plan, so that the measurement can be repeated.
+//! are compared run in rotation. The seed determines the order. A plan can be saved, edited and run again.
+//! Every report contains its plan, so that the measurement can be repeated.
 //!
 //! Invariants: a plan that [`Plan::check`] accepts can be run, and the order of its runs depends on the plan
 //! alone.
@@ -68,9 +68,12 @@ pub struct Plan {
     /// Whether the cases are shuffled in each round of repeats. A machine that gets slower over time, for
     /// example because its disk fills up, then slows all cases alike, on average.
     pub shuffle: bool,
-    /// The slices of cases that are compared. None if each case is measured by itself.
+    /// Whether compared cases run in rotation. None if each case is measured by itself.
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "turns")]
     pub slicing: Option<Slicing>,
+    /// The load makes at least this many calls for each probe. None if probes keep their rate at any load.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub calls_per_probe: Option<u32>,
     /// The goal by which the report judges each quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slo: Option<Slo>,
@@ -204,39 +207,11 @@ impl Plan {
             case_repeats: Vec::new(),
             shuffle: false,
             slicing: None,
+            calls_per_probe: None,
             slo: None,
             metrics: Vec::new(),
             cases,
         }
-    }
-
-    /// Returns all planned runs in their order. The clusters of each inner list are up together. Every case is
-    /// measured once before any is repeated. Cases that are compared follow each other, in alternating order.
-    pub fn steps(&self) -> Vec<Vec<Step>> {
-        let mut random = fastrand::Rng::with_seed(self.seed);
-        let groups = self.groups();
-        let mut steps = Vec::new();
-        for repeat in 1..=self.repeats {
-            let of_group = |group: &Vec<usize>| {
-                let cases = group.iter().filter(|case| repeat <= self.repeats_of(**case));
-                Some(cases.map(|&case| Step { case, repeat }).collect())
-                    .filter(|its: &Vec<_>| !its.is_empty())
-            };
-            let mut of_repeat: Vec<_> = groups.iter().filter_map(of_group).collect();
-            if self.shuffle {
-                random.shuffle(&mut of_repeat);
-            }
-            for mut group in of_repeat {
-                if repeat % 2 == 0 {
-                    group.reverse();
-                }
-                match self.has_slices(group.iter().map(|step| step.case)) {
-                    true => steps.push(group),
-                    false => steps.extend(group.into_iter().map(|step| vec![step])),
-                }
-            }
-        }
-        steps
     }
 
     /// How often a case is measured. `case` is its position in the plan, from 0.
@@ -263,6 +238,20 @@ impl Plan {
 }
 
 impl Case {
+    /// Whether a fault may stop the leader, or cut it off.
+    pub fn can_fail_over(&self) -> bool {
+        let stops = self
+            .faults
+            .iter()
+            .map(|fault| &fault.action)
+            .filter(|action| !action.is_end() && !action.is_slowness());
+        stops.flat_map(Action::nodes).any(|target| match target {
+            FaultTarget::Leader => true,
+            FaultTarget::Follower => false,
+            FaultTarget::Node(node) => self.leadership.leader.is_none_or(|leader| leader == node),
+        })
+    }
+
     /// A case of Quorate with the server's defaults, and without probes, faults and slow links.
     pub fn new(replicas: u8, quorum: u8, durability: Durability, load: Load) -> Self {
         Self {

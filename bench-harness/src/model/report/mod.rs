@@ -134,7 +134,7 @@ pub struct Run {
     /// What each fault did to the writes, in the order of the faults.
     #[serde(default)]
     pub effects: Vec<FaultEffect>,
-    /// The slices that followed the run, one for each round. Before release 0.1.3 the run consisted of them.
+    /// The short slices of load that releases up to 0.1.4 have measured. No figure depends on them.
     #[serde(default, rename = "turns")]
     pub slices: Vec<Slice>,
     /// The memory that the keys took, and the restart time. None unless the case's preparation is a restart.
@@ -174,7 +174,7 @@ pub struct Restart {
     pub restart_us: u64,
 }
 
-/// A short slice of load. The slices that cases had in one round are compared with each other.
+/// A short slice of load.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Slice {
     /// Acknowledged writes per second. If the load has only reads, these count instead.

@@ -350,25 +350,25 @@ pub(crate) fn environment() -> Environment {
     }
 }
 
-/// A report in which the quorums from 1 on took 60 slices in `place`, with about these median latencies. The
-/// machine's speed drifts by ±25 % from round to round.
+/// A report in which the quorums from 1 on have nine runs in `place`, with about these median latencies. The
+/// machine's speed drifts by ±25 % from repeat to repeat.
 pub(crate) fn in_slices<const N: usize>(place: &str, medians_us: [f64; N]) -> Report {
     let mut random = fastrand::Rng::with_seed(1);
-    let speeds: Vec<_> = (0..60).map(|_| 0.75 + 0.5 * random.f64()).collect();
     let mut report = report();
+    report.plan.cases.clear();
+    report.plan.repeats = 9;
     for (quorum, median_us) in (1..).zip(medians_us) {
         let mut run = Run { writes: calls(median_us as u64 * 1_000), ..run(quorum) };
         run.case.replicas = run.case.replicas.max(N as u8);
         if !place.is_empty() {
             run.case = place.parse::<Topology>().unwrap().of(&run.case).unwrap();
         }
-        for speed in &speeds {
-            let p50_us = median_us * speed + 16.0 * (random.f64() - 0.5);
-            run.slices.push(Slice { per_second: 64e6 / p50_us, p50_us: Some(p50_us), p99_us: None });
+        for (repeat, speed) in (1..).zip([1.0, 0.8, 1.25, 0.9, 1.1, 0.75, 1.2, 0.95, 1.05]) {
+            run.writes.latency_us.p50 = median_us * speed + 4.0 * (random.f64() - 0.5);
+            report.runs.push(Run { repeat, ..run.clone() });
         }
-        report.runs.push(run);
+        report.plan.cases.push(run.case);
     }
-    report.plan.cases = report.runs.iter().map(|run| run.case.clone()).collect();
     report.close(Ok(()));
     report
 }

@@ -1,4 +1,4 @@
-//! Estimates a difference from pairs of measurements that were made side by side, in random order.
+//! Estimates a difference from pairs of measurements that were made side by side, in rotating order.
 //!
 //! The estimate is a trimmed mean: the lowest and the highest fifth of the differences are left out, so that
 //! a stall of the machine has no effect. Its interval is that of Tukey and McLaughlin, which uses Student's t
@@ -74,13 +74,13 @@ fn student_t(alpha: f64, freedom: usize) -> f64 {
 mod tests {
     use super::*;
 
-    /// Differences between two slices on a machine whose speed drifts, and which stalls in every tenth slice.
+    /// Differences between two runs on a machine whose speed drifts, and which stalls in every tenth run.
     fn differences(random: &mut fastrand::Rng, pairs: usize, added: f64) -> Vec<f64> {
         let mut pair = || {
             let speed = 300.0 + 200.0 * random.f64();
-            let mut slice =
+            let mut run =
                 || speed * (1.0 + 0.1 * random.f64()) * if random.u8(..10) == 0 { 8.0 } else { 1.0 };
-            slice() + added - slice()
+            run() + added - run()
         };
         (0..pairs).map(|_| pair()).collect()
     }

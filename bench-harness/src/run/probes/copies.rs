@@ -18,7 +18,7 @@ use quorate_client::Client;
 
 use smol::{LocalExecutor, Task};
 
-use super::{Orders, ProbeThread};
+use super::{Budget, Orders, ProbeThread, connect_writer};
 use crate::model::report::Copies;
 use crate::systems::quorate::copies::Times;
 use crate::systems::quorate::keys::Keys;
@@ -32,19 +32,17 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 pub(in crate::run) type Results = BTreeMap<usize, Vec<Copies>>;
 
 /// Starts a thread that makes `per_second` writes per second, and measures how soon replicas hold them.
-pub(in crate::run) fn start(
+pub(in crate::run) async fn start(
     nodes: &Nodes,
     per_second: u32,
-    orders: Orders,
+    budget: Budget,
 ) -> anyhow::Result<ProbeThread<Results>> {
-    let (client, keys) = (nodes.members.client_of_all()?.with_deadline(WRITE_TIME_MAX), nodes.keys);
+    let client = connect_writer(nodes, WRITE_TIME_MAX).await?;
+    let writes =
+        Writes { client, keys: nodes.keys, orders: budget.orders.clone(), times: RefCell::default() };
     ProbeThread::start("copies", move || {
-        // The first write opens a connection and a session, so it takes longer than the others and is not
-        // measured. If it fails, the next write opens them.
-        let _ = smol::block_on(keys.set(&client, keys.of_probe("copies"), b"").progress().next());
-        let writes = Writes { client, keys, orders, times: RefCell::default() };
         let executor = LocalExecutor::new();
-        smol::block_on(executor.run(writes.repeat(per_second, &executor)));
+        smol::block_on(executor.run(writes.repeat(per_second, budget, &executor)));
         Ok(writes.times.take().into_iter().map(|(case, times)| (case, times.into_copies())).collect())
     })
 }
@@ -59,7 +57,7 @@ struct Writes {
 
 impl Writes {
     /// Makes writes until the probes are stopped, and then waits for the writes that are still unfinished.
-    async fn repeat<'w>(&'w self, per_second: u32, executor: &LocalExecutor<'w>) {
+    async fn repeat<'w>(&'w self, per_second: u32, mut budget: Budget, executor: &LocalExecutor<'w>) {
         let mut open: VecDeque<Task<()>> = VecDeque::new();
         for number in 1_u64.. {
             if !self.orders.wait_until(Instant::now() + random_pause(per_second)).await {
@@ -68,7 +66,7 @@ impl Writes {
             while open.front().is_some_and(Task::is_finished) {
                 open.pop_front();
             }
-            open.extend(self.orders.case().map(|case| executor.spawn(self.write(case, number))));
+            open.extend(budget.take().map(|case| executor.spawn(self.write(case, number))));
         }
         // Wait for the unfinished writes. They must not change the data while the harness verifies it.
         for write in open {

@@ -5,13 +5,18 @@ pub(super) mod copies;
 pub(super) mod pulse;
 pub(super) mod visible;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use hdrhistogram::Histogram;
+use quorate_client::load::Control;
+use quorate_client::{Client, internal};
 use smol::Timer;
+
+use crate::systems::quorate::nodes::Nodes;
 
 /// How often an idle thread checks whether to stop.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -20,12 +25,12 @@ const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Orders(Arc<Mutex<Order>>);
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) enum Order {
     #[default]
     Wait,
-    /// The case at this position of the plan is measured.
-    Measure(usize),
+    /// The case at this position of the plan is measured with this load.
+    Measure(usize, Control),
     Stop,
 }
 
@@ -36,12 +41,12 @@ impl Orders {
 
     /// The position of the case that is measured.
     fn case(&self) -> Option<usize> {
-        let Order::Measure(case) = *self.order() else { return None };
+        let Order::Measure(case, _) = *self.order() else { return None };
         Some(case)
     }
 
     fn is_stopped(&self) -> bool {
-        *self.order() == Order::Stop
+        matches!(*self.order(), Order::Stop)
     }
 
     fn order(&self) -> MutexGuard<'_, Order> {
@@ -59,6 +64,39 @@ impl Orders {
         }
         false
     }
+}
+
+/// Keeps the probes of one writer to a small share of the load. On an idle cluster, a call of the load would otherwise
+/// often wait for the sync of a probe.
+#[derive(Clone)]
+pub(super) struct Budget {
+    orders: Orders,
+    calls_per_probe: u64,
+    probes_by_case: BTreeMap<usize, u64>,
+}
+
+impl Budget {
+    pub(super) fn new(orders: Orders, calls_per_probe: u64) -> Self {
+        Self { orders, calls_per_probe, probes_by_case: BTreeMap::new() }
+    }
+
+    /// Returns the position of the case that is measured, if its load has made enough calls for another probe.
+    fn take(&mut self) -> Option<usize> {
+        let Order::Measure(case, load) = self.orders.order().clone() else { return None };
+        let probes = self.probes_by_case.entry(case).or_default();
+        (load.acknowledged() >= (*probes + 1) * self.calls_per_probe).then(|| {
+            *probes += 1;
+            case
+        })
+    }
+}
+
+/// Returns a client whose session is open, so that its first write takes no longer than the others.
+async fn connect_writer(nodes: &Nodes, timeout: Duration) -> anyhow::Result<Client> {
+    let client = nodes.members.client_of_all()?.with_deadline(timeout);
+    // After an error, the first write opens the session.
+    let _ = internal::open_session(client.set(nodes.keys.of_probe(""), b"")).await;
+    Ok(client)
 }
 
 /// The thread of one kind of probes.

@@ -12,7 +12,7 @@ use hdrhistogram::Histogram;
 use quorate_client::Client;
 use smol::Timer;
 
-use super::{Orders, ProbeThread, histogram_ns};
+use super::{Budget, Orders, ProbeThread, connect_writer, histogram_ns};
 use crate::systems::quorate::keys::Keys;
 use crate::systems::quorate::nodes::Nodes;
 
@@ -40,12 +40,12 @@ pub(in crate::run) type Results = BTreeMap<(usize, u8), Seen>;
 
 /// Starts to measure, at every node except the current leader, how soon an acknowledged write can be read
 /// there. Each node is measured `per_second` times per second.
-pub(in crate::run) fn start(
+pub(in crate::run) async fn start(
     nodes: &Nodes,
     per_second: u32,
-    orders: Orders,
+    budget: Budget,
 ) -> anyhow::Result<ProbeThread<Results>> {
-    let writer = nodes.members.client_of_all()?.with_deadline(CALL_TIME_MAX);
+    let writer = connect_writer(nodes, CALL_TIME_MAX).await?;
     let probe = |follower| {
         let reader = nodes.members.client(follower)?.with_deadline(CALL_TIME_MAX);
         Ok(Probe {
@@ -63,7 +63,7 @@ pub(in crate::run) fn start(
         // The probes of the followers are spread over the interval.
         let offsets = (0..).map(|position| interval * position / probes.len() as u32);
         let repeated =
-            probes.iter().zip(offsets).map(|(probe, offset)| probe.repeat(offset, interval, &orders));
+            probes.iter().zip(offsets).map(|(probe, offset)| probe.repeat(offset, interval, budget.clone()));
         let tasks: Vec<_> = repeated.map(|probe| executor.spawn(probe)).collect();
         Ok(tasks.into_iter().flat_map(|task| smol::block_on(executor.run(task))).collect())
     })
@@ -79,12 +79,13 @@ struct Probe {
 }
 
 impl Probe {
-    async fn repeat(&self, offset: Duration, interval: Duration, orders: &Orders) -> Results {
+    async fn repeat(&self, offset: Duration, interval: Duration, mut budget: Budget) -> Results {
+        let orders = &budget.orders.clone();
         let mut results = Results::new();
         let mut next = Instant::now() + offset;
         while orders.wait_until(next).await {
             // A failed write says nothing about the follower, so it is ignored.
-            if let Some(case) = orders.case()
+            if let Some(case) = budget.take()
                 && let Ok(written) = self.keys.set(&self.writer, self.key.clone(), b"").await
             {
                 let nothing = || Seen { times_ns: histogram_ns(VISIBLE_TIME_MAX + CALL_TIME_MAX), failed: 0 };

@@ -3,12 +3,14 @@
 //! All loads of a run share one journal. It reads no clock.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use quorate_client::load::{GAP_MIN, GAPS_MAX, Gap};
+use hdrhistogram::Histogram;
+use quorate_client::load::{Failed, GAP_MIN, GAPS_MAX, Gap};
 
-use crate::model::plan::Load;
+use crate::model::plan::{Action, Case};
 
 /// A system counts as recovered only if calls have succeeded for this long after the last failed call.
 const RECOVERED_TIME_MIN: Duration = Duration::from_secs(1);
@@ -23,11 +25,15 @@ pub(crate) struct Journal {
     /// Whether the load has writes. If so, only writes count for outages, which reads at a follower would hide.
     has_writes: bool,
     open: u64,
+    has_surge: bool,
     /// Since when calls have waited or failed, and none has succeeded.
     stopped: Option<Instant>,
     stops: Vec<Range<Instant>>,
     /// The writes that were acknowledged in each second.
     pub(crate) answered: Vec<u64>,
+    /// The latencies of the calls that were due in each second, if the run has a surge. It then has several loads,
+    /// whose percentiles cannot be added.
+    pub(crate) latencies_us_by_second: BTreeMap<u64, Histogram<u32>>,
     pub(crate) phases: Vec<Phase>,
 }
 
@@ -46,15 +52,18 @@ pub(crate) struct Phase {
 }
 
 impl Journal {
-    pub(crate) fn new(load: &Load, start: Instant) -> Self {
+    pub(crate) fn new(case: &Case, start: Instant) -> Self {
+        let load = &case.load;
         Self {
             start,
             timeout: load.deadline,
             has_writes: load.reads < 1.0,
             open: 0,
+            has_surge: case.faults.iter().any(|fault| matches!(fault.action, Action::Surge(_))),
             stopped: None,
             stops: Vec::new(),
             answered: Vec::new(),
+            latencies_us_by_second: BTreeMap::new(),
             phases: Vec::new(),
         }
     }
@@ -81,7 +90,14 @@ impl Journal {
         }
     }
 
-    pub(super) fn end_call(&mut self, is_write: bool, due: Instant, has_succeeded: bool, now: Instant) {
+    pub(super) fn end_call(&mut self, is_write: bool, due: Instant, failure: Option<Failed>, now: Instant) {
+        let has_succeeded = failure.is_none();
+        let due_second = (due - self.start).as_secs();
+        if failure != Some(Failed::Refused) && self.has_surge {
+            let empty = || Histogram::new(2).expect("a histogram can have two digits");
+            *self.latencies_us_by_second.entry(due_second).or_insert_with(empty) +=
+                (now - due).as_micros() as u64;
+        }
         if is_write == self.has_writes {
             self.open -= 1;
             if has_succeeded {
@@ -165,7 +181,10 @@ mod tests {
     /// when the call ends, and whether it succeeds.
     fn run(is_write: bool, call: impl Fn(u32) -> (u32, bool)) -> Journal {
         let start = Instant::now();
-        let mut journal = Journal::new(&Load { reads: f64::from(!is_write), ..case(2).load }, start);
+        let mut case = case(2);
+        case.load.reads = f64::from(!is_write);
+        case.faults = ["4s surge 5x", "8s surge 1x"].map(|fault| fault.parse().unwrap()).into();
+        let mut journal = Journal::new(&case, start);
         let calls: Vec<_> = (0..20_000).step_by(100).map(|due| (due, call(due))).collect();
         for ms in 0..30_000 {
             let now = start + ms * MS;
@@ -178,7 +197,12 @@ mod tests {
                 if ms == due {
                     journal.begin_call(is_write, now);
                 } else if ms == end {
-                    journal.end_call(is_write, start + due * MS, has_succeeded, now);
+                    journal.end_call(
+                        is_write,
+                        start + due * MS,
+                        (!has_succeeded).then_some(Failed::Refused),
+                        now,
+                    );
                 }
             }
         }
@@ -192,6 +216,13 @@ mod tests {
 
     fn recovery_ms(journal: &Journal) -> Option<u128> {
         journal.recovery(&journal.phases[1]).map(|time| time.as_millis())
+    }
+
+    #[test]
+    fn a_second_has_the_latency_of_each_call_that_was_due_in_it_and_not_refused() {
+        let journal = run(true, |due| (due + if due == 5_900 { 1_600 } else { 10 }, due != 5_000));
+        let second = &journal.latencies_us_by_second[&5];
+        assert!(second.len() == 9 && second.equivalent(second.value_at_quantile(0.99), 1_600_000));
     }
 
     #[test]

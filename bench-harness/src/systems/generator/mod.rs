@@ -24,31 +24,54 @@ pub struct Generator {
     /// The handle of the running load. None between two loads.
     control: Option<Control>,
     notes: Arc<OnceLock<Notes>>,
-    orders: Sender<(Workload, Control, Option<Record>)>,
+    orders: Sender<Order>,
     reports: Receiver<Result<load::Report, WorkloadError>>,
+}
+
+/// What the thread of the clients is to do.
+enum Order {
+    /// The thread drops the sender when it is done.
+    Prepare(Workload, Sender<()>),
+    Run(Workload, Control, Option<Record>),
+}
+
+impl Order {
+    fn carry_out(
+        self,
+        clients: &mut Clients<'_, impl Target>,
+    ) -> Option<Result<load::Report, WorkloadError>> {
+        match self {
+            Self::Prepare(workload, _done) => {
+                // The load meets the cause of an error again, and counts it.
+                let _ = clients.prepare(&workload);
+                None
+            }
+            Self::Run(workload, control, record) => Some(clients.run(&workload, &control, record)),
+        }
+    }
 }
 
 impl Generator {
     /// Starts the thread. All keys that it writes begin with `prefix`.
     pub fn start(target: impl Target + Send + 'static, prefix: KeyPrefix) -> anyhow::Result<Self> {
-        let ((orders, ordered), (report, reports)) = (channel::bounded(1), channel::bounded(1));
+        let (orders, ordered) = channel::bounded::<Order>(1);
+        let (report, reports) = channel::bounded(1);
         let notes = Arc::new(OnceLock::<Notes>::new());
         let given = notes.clone();
         let serve = move || {
             let noted = OnceLock::new();
             let mut noted_clients = None;
             let mut clients = Clients::new(&target);
-            while let Ok((workload, control, record)) = ordered.recv_blocking() {
+            while let Ok(order) = ordered.recv_blocking() {
                 let ended = match given.get() {
-                    None => clients.run(&workload, &control, record),
-                    Some(notes) => noted_clients
-                        .get_or_insert_with(|| {
-                            Clients::new(noted.get_or_init(|| Noted(&target, notes.clone())))
-                        })
-                        .run(&workload, &control, record),
+                    None => order.carry_out(&mut clients),
+                    Some(notes) => {
+                        let noted = noted.get_or_init(|| Noted(&target, notes.clone()));
+                        order.carry_out(noted_clients.get_or_insert_with(|| Clients::new(noted)))
+                    }
                 };
                 // Sending fails only if the `Generator` was dropped, which also ends this loop.
-                let _ = report.send_blocking(ended);
+                let _ = ended.map(|ended| report.send_blocking(ended));
             }
         };
         let thread = thread::Builder::new().name("load".to_owned()).spawn(serve);
@@ -61,11 +84,19 @@ impl Generator {
         self.notes.get_or_init(|| notes).clone()
     }
 
+    /// Connects the clients of a load, and opens their sessions.
+    pub async fn prepare(&self, load: &Load) {
+        let (working, done) = channel::bounded(1);
+        let _ = self.orders.try_send(Order::Prepare(workload(load, load.duration, 0, self.prefix), working));
+        let _ = done.recv().await;
+    }
+
     /// Begins a load that lasts for `duration`. `record` has the writes of all earlier ones.
     pub fn begin(&mut self, load: &Load, duration: Duration, seed: u64, record: Option<Record>) -> Control {
         let control = self.control.insert(Control::default()).clone();
+        let workload = workload(load, duration, seed, self.prefix);
         // If the thread has ended, `finish` says so.
-        let _ = self.orders.try_send((workload(load, duration, seed, self.prefix), control.clone(), record));
+        let _ = self.orders.try_send(Order::Run(workload, control.clone(), record));
         control
     }
 

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use quorate_client::load::{CallError, Connection, Target};
+use quorate_client::load::{CallError, Connection, Target, Workload};
 use smol::LocalExecutor;
 
 use super::Journal;
@@ -55,20 +55,33 @@ impl<C: Connection> Connection for Noted<C> {
     async fn write_due(&self, key: &[u8], value: &[u8], due: Instant) -> Result<Option<u64>, CallError> {
         self.1.journal().begin_call(true, Instant::now());
         let result = self.0.write_due(&[&self.1.write_prefix, key].concat(), value, due).await;
-        self.1.journal().end_call(true, due, result.is_ok(), Instant::now());
+        self.1.journal().end_call(
+            true,
+            due,
+            result.as_ref().err().map(|error| error.outcome),
+            Instant::now(),
+        );
         result
     }
 
     async fn read(&self, key: &[u8]) -> Result<(), CallError> {
-        self.find(key).await.map(drop)
+        self.find_due(key, Instant::now()).await.map(drop)
     }
 
-    async fn find(&self, key: &[u8]) -> Result<bool, CallError> {
-        let sent = Instant::now();
-        self.1.journal().begin_call(false, sent);
+    async fn find_due(&self, key: &[u8], due: Instant) -> Result<bool, CallError> {
+        self.1.journal().begin_call(false, Instant::now());
         let result = self.0.find(key).await;
-        self.1.journal().end_call(false, sent, result.is_ok(), Instant::now());
+        self.1.journal().end_call(
+            false,
+            due,
+            result.as_ref().err().map(|error| error.outcome),
+            Instant::now(),
+        );
         result
+    }
+
+    async fn prepare(&self, workload: &Workload) -> Result<(), CallError> {
+        self.0.prepare(workload).await
     }
 
     async fn finish(&self) {

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use quorate_client::leaderless::{Leaderless, Mode};
-use quorate_client::load::{CallError, Connection, Failed, Target};
-use quorate_client::{Client, Error, ErrorKind};
+use quorate_client::load::{self, CallError, Connection, Failed, Target, Workload};
+use quorate_client::{Client, Error, ErrorKind, internal};
 use smol::LocalExecutor;
 
 use super::history::{Acknowledged, Call, write_id};
@@ -74,6 +74,17 @@ impl SiteClient {
 }
 
 impl Connection for SiteClient {
+    async fn prepare(&self, workload: &Workload) -> Result<(), CallError> {
+        let key = load::key(&workload.key_prefix, 0);
+        let prepared = match &self.store {
+            Store::Cluster(client) | Store::Local(client) => {
+                internal::open_session(client.set(&*key, b"")).await
+            }
+            Store::Leaderless(store) => store.get(&*key).await.map(drop),
+        };
+        prepared.map_err(failed)
+    }
+
     async fn write(&self, key: &[u8], value: &[u8]) -> Result<Option<u64>, CallError> {
         let (began, id) = (Instant::now(), write_id(value));
         let result = match &self.store {

@@ -1,5 +1,5 @@
 //! The nodes of a cluster that is being measured. The connections to them stay open, as they are used between
-//! any two slices.
+//! any two runs.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Instant;
 
-use quorate_client::load::{CallError, Connection, QuorateConnection, Target};
+use quorate_client::load::{CallError, Connection, QuorateConnection, Target, Workload};
 use quorate_client::{Error, Progress, Refusal};
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Index, NodeSet};
@@ -144,6 +144,10 @@ impl Connection for GuestConnection {
             }
             CallError::of_write(&error)
         })
+    }
+
+    async fn prepare(&self, workload: &Workload) -> Result<(), CallError> {
+        self.plain.prepare(workload).await
     }
 
     async fn read(&self, key: &[u8]) -> Result<(), CallError> {
