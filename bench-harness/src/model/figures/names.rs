@@ -8,10 +8,11 @@ use super::{Figure, Series, Unit};
 use crate::model::units::{listed, text};
 
 /// The short names, apart from those of percentiles.
-const SHORT_NAMES: [(&str, Figure); 16] = [
+const SHORT_NAMES: [(&str, Figure); 17] = [
     ("writes/s", super::WRITES_PER_S),
     ("reads/s", super::READS_PER_S),
     ("lag", super::LAG_P99),
+    ("downtime", super::STOPPED),
     ("stopped", super::STOPPED),
     ("failover", super::FAILOVER),
     ("goodput", super::GOODPUT),
@@ -70,7 +71,7 @@ impl FromStr for Figure {
     fn from_str(name: &str) -> Result<Self, String> {
         Self::named(name.trim()).ok_or_else(|| {
             format!(
-                "{name:?} is no metric. The metrics are percentiles such as p95, p99.9, max, read-p99 or lag-p50, and {}",
+                "{name:?} is no metric. The metrics are percentiles such as median, p95, p99.9, max, read-p99 or lag-p50, and {}",
                 listed(&SHORT_NAMES.map(|(short, _)| short))
             )
         })
@@ -100,6 +101,8 @@ mod tests {
             assert_eq!(figure.key().parse(), Ok(figure));
         }
         for (short, key) in [
+            ("median", "write_p50_us"),
+            ("downtime", "stopped_s"),
             ("p95", "write_p95_us"),
             ("p99.90", "write_p99_9_us"),
             ("read-p99.99", "read_p99_99_us"),

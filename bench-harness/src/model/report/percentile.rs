@@ -51,12 +51,16 @@ impl Percentile {
     }
 }
 
-/// Parses `max`, or a name such as `p95` or `p99.99`, with up to four decimals.
+/// Parses `median`, `max`, or a name such as `p95` or `p99.99`, with up to four decimals.
 impl FromStr for Percentile {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
-        let number = if text == "max" { "100" } else { text.strip_prefix('p').ok_or(())? };
+        let number = match text {
+            "median" => "50",
+            "max" => "100",
+            _ => text.strip_prefix('p').ok_or(())?,
+        };
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         let millionths = format!("{whole}{decimals:0<4}").parse().map_err(drop)?;
         if decimals.len() > 4 || !(1..=MILLION).contains(&millionths) {
