@@ -12,42 +12,32 @@ struct OverridingOption {
     option: &'static str,
     /// What the option does, in words for error messages.
     says: &'static str,
-    /// Options that can be combined with this option.
+    /// Options that can be combined with this option, besides [`ALWAYS_COMPATIBLE`].
     compatible: &'static [&'static str],
 }
+
+/// Options that do not change what is measured.
+const ALWAYS_COMPATIBLE: [&str; 8] = [
+    "--data-dir",
+    "--format",
+    "--live",
+    "--fail-if",
+    "--verbose",
+    "--token-file",
+    "--tls",
+    "--change-quorum",
+];
 
 const PLAN: OverridingOption = OverridingOption {
     option: "--plan",
     says: "decides everything that is measured",
-    compatible: &[
-        "--plan",
-        "--dry-run",
-        "--output",
-        "--data-dir",
-        "--format",
-        "--live",
-        "--fail-if",
-        "--verbose",
-        "--token-file",
-        "--tls",
-        "--change-quorum",
-    ],
+    compatible: &["--plan", "--dry-run", "--output"],
 };
 
 const RESUME: OverridingOption = OverridingOption {
     option: "--resume",
     says: "continues a report with the plan stored in it",
-    compatible: &[
-        "--resume",
-        "--data-dir",
-        "--format",
-        "--live",
-        "--fail-if",
-        "--verbose",
-        "--token-file",
-        "--tls",
-        "--change-quorum",
-    ],
+    compatible: &["--resume"],
 };
 
 impl Measure {
@@ -65,6 +55,7 @@ impl Measure {
         let Some(OverridingOption { option, says, compatible }) = self.overriding_option() else {
             return self.check_connect();
         };
+        let compatible = [*compatible, &ALWAYS_COMPATIBLE].concat();
         let switches_tls = |given: &str| given == "--tls" && matches!(self.tls, Tls::Switches(_));
         let others = self.load.given(|given| !compatible.contains(&given) || switches_tls(given));
         if others.is_empty() {
