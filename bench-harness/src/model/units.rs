@@ -5,6 +5,7 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_client::load::GAP_MIN;
@@ -93,6 +94,12 @@ pub fn parse_number(text: &str) -> Result<f64, String> {
     let scaled = |(suffix, exponent)| format!("{}{exponent}", text.trim().strip_suffix(suffix)?).parse().ok();
     let number = [("", ""), ("k", "e3"), ("K", "e3"), ("M", "e6")].into_iter().find_map(scaled);
     number.ok_or_else(|| format!("{text:?} is not a number: write for example 2500 or 2.5k"))
+}
+
+/// Parses a whole number such as `2500` or `100k`.
+pub fn parse_count<T: FromStr>(text: &str) -> Result<T, String> {
+    let count = text.parse().ok().or_else(|| parse_number(text).ok()?.to_string().parse().ok());
+    count.ok_or_else(|| format!("{text:?} is not a count, or too large: write for example 2500 or 100k"))
 }
 
 /// Parses a fraction, written as `50%` or `0.5`.

@@ -5,6 +5,7 @@
 mod build_script;
 mod calibration;
 mod catch_up;
+mod command_line;
 mod compare;
 mod connected;
 mod elections;

@@ -27,7 +27,7 @@ const DURATION: Duration = Duration::from_secs(3);
 /// Two builds or two reports to compare.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = COMPARE_HELP)]
-#[command(mut_args = usual(&["all", "tolerance", "metric", "format", "against", "repeats"]))]
+#[command(mut_args = usual(&["tolerance", "metric", "format", "against", "repeats"]))]
 pub struct Compare {
     /// The earlier report: a report.json, or its directory
     #[arg(value_name = "A", required_unless_present = "against", conflicts_with = "against")]
@@ -58,7 +58,7 @@ pub struct Compare {
 }
 
 const COMPARE_HELP: &str = "\
-With --against, this build and the other one get continuous runs in alternating order, each on a new cluster. \
+With --against, this build and the other one run in alternating order, each on a new cluster. \
 This takes about three minutes; more --repeats show smaller changes. Build both in the same way.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::words::List;
 use crate::model::plan::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
-use crate::model::units::{parse_bytes, parse_duration, parse_number, parse_percent};
+use crate::model::units::{parse_bytes, parse_count, parse_duration, parse_number, parse_percent};
 
 /// Default number of clients.
 pub(super) const CLIENTS: u32 = 64;
@@ -28,11 +28,12 @@ pub struct LoadOptions {
 
     /// Clients, each with a connection of its own [default: 64; with versus, 1 and 64]
     #[arg(long, alias = "connections", value_name = "C[,C…]", help_heading = "Load")]
+    #[arg(value_parser = |text: &str| List::parse(text, parse_count::<u32>))]
     pub clients: Option<List<u32>>,
 
     /// How many calls each client may have unanswered at once [default: 1, or 64 with --rate or --slo; with
     /// --rate and an emulated bandwidth or slowness, all that are due within --timeout]
-    #[arg(long, alias = "pipeline", value_name = "K", help_heading = "Load")]
+    #[arg(long, alias = "pipeline", value_name = "K", value_parser = parse_count::<u32>, help_heading = "Load")]
     pub in_flight: Option<u32>,
 
     /// Calls per second of all clients together, such as 2k, sent whether or not earlier ones are answered (open loop);
@@ -58,7 +59,7 @@ pub struct LoadOptions {
     pub value_size: List<ValueBytes>,
 
     /// Number of different keys
-    #[arg(long, value_name = "N", default_value_t = 100_000, help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = parse_count::<u64>, help_heading = "Load")]
     pub keys: u64,
 
     /// Size of each key, up to 256B [default and least: 16B, or 32B with --connect]
@@ -74,7 +75,7 @@ pub struct LoadOptions {
     #[arg( value_name = "T", default_value = "5s", value_parser = parse_duration, help_heading = "Load")]
     pub deadline: Duration,
 
-    /// How long the continuous run of each case lasts: 10s, 500ms, 1m30s
+    /// How long each run lasts: 10s, 500ms, 1m30s
     #[arg(long, value_name = "T", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Duration,
 
@@ -89,6 +90,7 @@ pub struct LoadOptions {
     /// Measurements per second, at each follower, of the delay until an acknowledged write can be read there;
     /// 0: none. Without this option, they add at most 2 % to the load
     #[arg(long, value_name = "N", default_value_t = PROBES_PER_SECOND, help_heading = "Load")]
+    #[arg(value_parser = parse_count::<u32>)]
     pub probes: u32,
 }
 

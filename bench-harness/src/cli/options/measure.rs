@@ -54,7 +54,7 @@ pub struct Measure {
     pub volume: Option<Volume>,
 
     /// Replicas that must hold a write before it is acknowledged, the leader included: a number, a list (1,3), or
-    /// "all". Each is compared with the one before [default: 2, or 1 with one replica]
+    /// "all". Each is compared with the one before [default: 2, even where that is no majority; 1 with one replica]
     #[arg(long, value_name = "N[,N…]|all", help_heading = "Cluster")]
     pub quorum: Option<Quorum>,
 
@@ -140,7 +140,7 @@ pub struct Measure {
     #[arg(long, value_name = "R", default_value_t = 1, hide_default_value = true, help_heading = "Plan")]
     pub repeats: u32,
 
-    /// Measure each case on a cluster of its own, in the given order, and without interleaved slices
+    /// Measure each case on its own cluster, one after the other, instead of in short runs in rotation
     #[arg(long, help_heading = "Plan")]
     pub in_order: bool,
 

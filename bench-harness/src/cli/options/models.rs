@@ -11,7 +11,7 @@ use crate::model::plan::{
     Arrivals, Case, Distribution, Fault, Load, NodeLink, Plan, ReadFrom, Replication, ReplicationModel,
     SITES, Slicing, Spacing, System, ValueBytes,
 };
-use crate::model::units::{parse_duration, parse_number};
+use crate::model::units::{parse_count, parse_duration, parse_number};
 
 const WARMUP: Duration = Duration::from_millis(500);
 
@@ -34,7 +34,7 @@ pub struct Models {
     pub clock_skew: Duration,
 
     /// The keys that all sites write; fewer have more conflicts
-    #[arg(long, value_name = "N", default_value_t = 100, help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = parse_count::<u64>, help_heading = "Load")]
     pub keys: u64,
 
     /// Calls per second of all sites together

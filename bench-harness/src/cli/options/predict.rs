@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use quorate_command_line::help::usual;
 use quorate_protocol::Quorums;
 
 use super::{List, Quorum};
@@ -19,6 +20,7 @@ const REPLICAS: u8 = 3;
 /// What to predict.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = HELP)]
+#[command(mut_args = usual(&["replicas", "quorum", "link", "sync", "from"]))]
 pub struct Predict {
     /// Replicas of the cluster, the leader included; a list predicts several clusters [default: 3, or those
     /// of --from]

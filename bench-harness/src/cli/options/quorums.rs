@@ -17,7 +17,7 @@ use crate::model::plan::{
     Slicing, Spacing, System, Topology, Trigger, ValueBytes, Volume, durability_text,
 };
 use crate::model::slo::Slo;
-use crate::model::units::{parse_bytes, parse_duration, parse_number, parse_percent};
+use crate::model::units::{parse_bytes, parse_count, parse_duration, parse_number, parse_percent};
 use crate::run::slo::RunLength;
 use crate::systems::access::Access;
 
@@ -56,7 +56,7 @@ const WARMUP: Duration = Duration::from_millis(300);
 /// A measurement of every quorum of a cluster.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_long_help = HELP)]
-#[command(mut_args = usual(&["connect", "tls", "token-file", "replicas", "topology", "rate", "slo", "output"]))]
+#[command(mut_args = usual(&["connect", "replicas", "topology", "rate", "slo"]))]
 pub struct QuorumSweep {
     /// Measure the running cluster that has a node at one of these client addresses. No setting is changed
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = parse_server, help_heading = "Running cluster",
@@ -114,7 +114,7 @@ pub struct QuorumSweep {
     pub read_from: ReadFrom,
 
     /// Number of different keys [default: 100000, or 1000 with --connect]
-    #[arg(long, value_name = "N", help_heading = "Load")]
+    #[arg(long, value_name = "N", value_parser = parse_count::<u64>, help_heading = "Load")]
     pub keys: Option<u64>,
 
     /// Size of each key, up to 256B [default and least: 16B, or 32B with --connect]
@@ -129,7 +129,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "B", default_value = "100B", help_heading = "Load")]
     pub value_size: ValueBytes,
 
-    /// How long each continuous run lasts [default: 3s; with --connect 12s, or less for each shard]
+    /// How long each run lasts [default: 3s; with --connect 12s, or less for each shard]
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
@@ -161,8 +161,8 @@ Without it, topologies are emulated on this machine:
   regions    the followers are 5 and 35 ms away, each way
   slow-disk  each sync of one follower takes 10 ms longer
 
-In each topology, each quorum gets a continuous run at --rate for latency and lag, and one with 4,096 calls in flight for \
-the maximum throughput. Interleaved slices show what each n adds. In the first topology, a leader is also killed at each \
+In each topology, each quorum gets a run at --rate for latency and lag, and one with 4,096 calls in flight for \
+the maximum throughput. In the first topology, a leader is also killed at each \
 quorum, and paused at those that can replace it. With 3 replicas all this takes under three minutes.";
 
 impl QuorumSweep {

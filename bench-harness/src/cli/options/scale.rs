@@ -11,7 +11,7 @@ use crate::model::failure::Failure;
 use crate::model::plan::{
     Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Slicing, ValueBytes,
 };
-use crate::model::units::parse_duration;
+use crate::model::units::{parse_count, parse_duration};
 
 /// Large values fill a link with few calls, so that the processors have time to spare.
 const VALUE_BYTES: u64 = 4 << 10;
@@ -46,7 +46,7 @@ pub struct Scale {
     pub capacity: Capacity,
 
     /// Keys of all shards together
-    #[arg(long, value_name = "N", default_value_t = 60_000, help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 60_000, value_parser = parse_count::<u64>, help_heading = "Load")]
     pub keys: u64,
 
     /// How long each case is measured
