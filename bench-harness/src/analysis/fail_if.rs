@@ -14,7 +14,7 @@ use std::str::FromStr;
 use crate::model::failure::Failure;
 use crate::model::figures::{Limit, WRITE_P99_9};
 use crate::model::plan::{Arrivals, Case, Plan};
-use crate::model::report::Report;
+use crate::model::report::{Report, Run};
 
 /// A condition under which a measurement counts as failed.
 #[derive(Clone, Debug)]
@@ -52,19 +52,21 @@ pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> 
 }
 
 /// Checks every case. Fails if a condition is true, or if what it limits was not measured. The error names
-/// the cases.
-pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
+/// the cases. Otherwise returns a line for each limit that a case passes although the report has a value beyond it.
+pub fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, Failure> {
     if conditions.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let mut failures = Vec::new();
+    let mut notes = Vec::new();
     for (number, case) in cases(report)? {
         let name = name(case, &report.plan.cases);
+        let runs: Vec<_> = report.repeats_of(number).collect();
         for condition in conditions.iter().filter(|its| its.applies_to(case, &report.plan)) {
             let limit = &condition.limit;
             let known =
                 |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
-            let values: Option<Vec<_>> = report.repeats_of(number).map(known).collect();
+            let values: Option<Vec<_>> = runs.iter().copied().map(known).collect();
             let Some(value) = values.and_then(|values| limit.figure.of_repeats(&values)) else {
                 return Err(Failure::WrongUse(format!(
                     "--fail-if {condition}: {} is not known for \"{name}\", as {}",
@@ -74,10 +76,12 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<(), Failure> {
             };
             if condition.is_true(value) {
                 failures.push(format!("{condition}: {} with {name}", limit.show(value)));
+            } else if let Some(reason) = condition.why_passed(&runs) {
+                notes.push(format!("{condition} passes at {} with {name}: {reason}", limit.show(value)));
             }
         }
     }
-    if failures.is_empty() { Ok(()) } else { Err(Failure::Condition(failures.join("; "))) }
+    if failures.is_empty() { Ok(notes) } else { Err(Failure::Condition(failures.join("; "))) }
 }
 
 /// The cases to check, with their positions in the plan. After a search for the highest rate (--slo), these
@@ -125,6 +129,23 @@ impl Condition {
         per_second * load.duration.as_secs_f64() >= self.limit.calls_needed(load).round()
     }
 
+    /// Why a value of these runs that is beyond the limit does not count. None if they have no such value.
+    fn why_passed(&self, runs: &[&Run]) -> Option<String> {
+        let limit = &self.limit;
+        let excess = |value: &f64| (value - limit.value).abs();
+        let worst = |value_of: fn(&Limit, &Run) -> Option<f64>| {
+            let beyond =
+                runs.iter().filter_map(|run| value_of(limit, run)).filter(|value| self.is_true(*value));
+            beyond.max_by(|one, other| excess(one).total_cmp(&excess(other))).map(|value| limit.show(value))
+        };
+        if let Some(value) = worst(Limit::measured) {
+            let judged = if limit.figure.counts_failures() { "total" } else { "median" };
+            return Some(format!("one run had {value}, but the {judged} of {} runs counts", runs.len()));
+        }
+        let lag = worst(Limit::lag_before_election)?;
+        Some(format!("the lag reached {lag}, but counts only since the last election"))
+    }
+
     fn is_true(&self, value: f64) -> bool {
         match self.bound {
             Bound::Above => value > self.limit.value,
@@ -156,11 +177,10 @@ mod tests {
     use super::*;
     use crate::model::figures;
     use crate::model::plan::Spacing;
-    use crate::model::report::Run;
     use crate::model::report::{FaultEffect, Goal, sample};
 
     /// Checks the conditions against a report of three quorums, after `change` was made to its second run.
-    fn checked(conditions: &[&str], change: impl Fn(&mut Run)) -> Result<(), Failure> {
+    fn checked(conditions: &[&str], change: impl Fn(&mut Run)) -> Result<Vec<String>, Failure> {
         let mut report = sample::whole();
         change(&mut report.runs[1]);
         let conditions: Vec<Condition> = conditions.iter().map(|text| text.parse().unwrap()).collect();

@@ -353,7 +353,7 @@ fn measure_and_report(
         message::say("To go on", format!("bench-harness --resume {}", directory.display()));
     }
     end?;
-    fail_if::check(&output_options.fail_if, report)
+    fail_if::check(&output_options.fail_if, report).map(warn)
 }
 
 /// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.

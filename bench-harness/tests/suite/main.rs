@@ -9,6 +9,7 @@ mod command_line;
 mod compare;
 mod connected;
 mod elections;
+mod fail_if;
 mod failures;
 mod harness;
 mod hung_disk;

@@ -137,7 +137,17 @@ impl Limit {
     pub fn lacks_calls(&self, run: &Run) -> bool {
         let needed =
             self.figure.percentile().map_or(0, Percentile::values_needed).max(Percentile::BEYOND_MIN);
+        let needed = if self.figure.has_planned_calls(run) { 1 } else { needed };
         self.calls(run).is_some_and(|calls| run.due(calls) < needed)
+    }
+
+    /// The greatest lag that was sampled before the last election, which [`measured`](Self::measured) leaves out.
+    /// None if the figure is no lag.
+    pub fn lag_before_election(&self, run: &Run) -> Option<f64> {
+        let Source::Percentile(Series::Lag, _) = self.figure.source else { return None };
+        let elected_s = run.leaders.last()?.t_s;
+        let samples = run.followers.iter().flat_map(|follower| &follower.samples);
+        samples.filter(|sample| sample.t_s < elected_s).map(|sample| sample.lag_us as f64).reduce(f64::max)
     }
 
     /// Formats a value of [`measured`](Self::measured).
@@ -157,6 +167,22 @@ impl Limit {
             Source::Percentile(Series::Reads, _) => run.reads.as_ref(),
             _ => None,
         }
+    }
+}
+
+impl Figure {
+    /// Whether the rate and duration of a complete run give enough calls for this percentile. Random arrivals bring
+    /// slightly fewer in half of all runs, which must not decide whether the percentile is known.
+    pub(super) fn has_planned_calls(&self, run: &Run) -> bool {
+        let load = &run.case.load;
+        let Arrivals::Open { per_second, .. } = load.arrivals else { return false };
+        let (share, at) = match self.source {
+            Source::Percentile(Series::Writes | Series::Lag, at) => (1.0 - load.reads, at),
+            Source::Percentile(Series::Reads, at) => (load.reads, at),
+            _ => return false,
+        };
+        let planned = share * per_second * load.duration.as_secs_f64();
+        !run.interrupted && planned.round() as u64 >= at.values_needed()
     }
 }
 

@@ -224,7 +224,9 @@ impl Figure {
 
     /// The value in a run. None if it was not measured, or if it is a percentile that depends on chance.
     pub fn known(&self, run: &Run) -> Option<f64> {
-        self.of_at_least(self.percentile().map_or(1, Percentile::values_needed), run)
+        let needed = self.percentile().map_or(1, Percentile::values_needed);
+        // Chance hardly takes half of the planned values, but refused calls or a late election can.
+        self.of_at_least(if self.has_planned_calls(run) { needed.div_ceil(2) } else { needed }, run)
     }
 
     /// The value in each run that has measured it.
