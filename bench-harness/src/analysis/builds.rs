@@ -6,7 +6,7 @@ use super::compare::Verdict;
 use super::pairs::{Pairs, RATIO_MAX, by_repeat, is_known, ratio};
 use super::rows::rows;
 use crate::model::failure::Failure;
-use crate::model::figures::{COMPARED, Figure};
+use crate::model::figures::{COMPARED, Figure, MEMORY_PEAK};
 use crate::model::plan::System;
 use crate::model::report::Report;
 use crate::model::statistics::Estimate;
@@ -32,7 +32,10 @@ pub(crate) struct Change {
 /// The changes in all figures that both builds have. Empty unless the report compares builds.
 pub(crate) fn changes(report: &Report) -> Vec<Change> {
     let (rows, plan) = (rows(report), &report.plan);
-    let figures = if plan.metrics.is_empty() { &COMPARED[..] } else { &plan.metrics };
+    // The nodes of this build run the harness's executable, which takes some MiB more than that of a server.
+    let usual: Vec<_> =
+        COMPARED.into_iter().filter(|figure| !plan.against_server || *figure != MEMORY_PEAK).collect();
+    let figures = if plan.metrics.is_empty() { &usual } else { &plan.metrics };
     let mut all = Vec::new();
     for other in rows.iter().filter(|row| matches!(row.case.system, System::Build(_))) {
         for ours in rows.iter().filter(|row| plan.baseline(row.case_number) == Some(other.case_number)) {
@@ -164,6 +167,16 @@ pub(crate) mod tests {
         };
         assert_eq!([0.97, 1.0, 1.03].map(|factor| fails(factor, WRITES_PER_S, 0.0)), [true, false, false]);
         assert!(!fails(0.97, WRITES_PER_S, 0.05) && !fails(0.5, WRITE_P99, 0.0));
+    }
+
+    #[test]
+    fn more_memory_fails_against_a_harness_but_against_a_server_only_if_it_is_named() {
+        let mut report = report(1, 16, |run| run.nodes[0].usage.as_mut().unwrap().rss_peak_bytes += 3 << 20);
+        assert!(check(&report, 0.0).unwrap_err().to_string().contains("worse in memory peak"));
+        report.plan.against_server = true;
+        check(&report, 0.0).unwrap();
+        report.plan.metrics = vec![MEMORY_PEAK];
+        assert!(check(&report, 0.0).unwrap_err().to_string().contains("worse in memory peak"));
     }
 
     #[test]

@@ -202,10 +202,12 @@ fn compare(options: &Compare) -> Result<(), Failure> {
 fn compare_builds(options: &Compare) -> Result<(), Failure> {
     let path = options.builds.against.as_deref().expect("it is required if there is no report");
     warn(options.builds.load.without_effect(false));
-    let plan = Plan { metrics: options.figure.clone(), ..options.builds.plan(path)? };
+    let plan = options.builds.plan(path)?;
     let build = Program::other_build(path).with_context(|| format!("--against {}", path.display()));
-    let build = Some(build.map_err(|error| Failure::WrongUse(format!("{error:#}")))?);
-    let report = run(plan, &options.output_options(), None, &Access { build, ..Access::default() })?;
+    let build = build.map_err(|error| Failure::WrongUse(format!("{error:#}")))?;
+    let plan = Plan { metrics: options.figure.clone(), against_server: !build.is_harness, ..plan };
+    let report =
+        run(plan, &options.output_options(), None, &Access { build: Some(build), ..Access::default() })?;
     builds::check(&report, options.tolerance)
 }
 

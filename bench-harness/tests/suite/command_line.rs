@@ -92,3 +92,21 @@ fn a_count_takes_a_prefix_and_must_be_whole() {
         }
     }
 }
+
+#[test]
+fn runs_are_brief_and_probes_rare_only_if_no_figure_needs_more() {
+    for (options, repeats, has_rare_probes) in [
+        ("--rate 1k", 9, true),
+        ("--rate 400", 5, true),
+        ("--rate 1k --link 3=1MB/s", 5, true),
+        ("--rate 4k --fail-if p99.9>1s", 5, true),
+        ("--rate 1k --probes 10", 9, false),
+        ("--rate 10 --fail-if visible-max>1s", 5, false),
+    ] {
+        let mut command = Command::new(PROGRAM);
+        let output =
+            command.args(["--quorum", "all", "--dry-run"]).args(options.split(' ')).output().unwrap();
+        let plan: Plan = serde_json::from_slice(&output.stdout).unwrap();
+        assert_eq!((plan.repeats, plan.calls_per_probe.is_some()), (repeats, has_rare_probes), "{options}");
+    }
+}

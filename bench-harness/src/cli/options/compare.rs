@@ -59,7 +59,8 @@ pub struct Compare {
 
 const COMPARE_HELP: &str = "\
 With --against, this build and the other one run in alternating order, each on a new cluster. \
-This takes about three minutes; more --repeats show smaller changes. Build both in the same way.
+This takes about three minutes; more --repeats show smaller changes. Build both in the same way. Against a \
+quorate-server, memory counts only if --metric names it, as the nodes of this build run the larger bench-harness.
 
 A verdict on two reports needs repeats: with the default --alpha, at least five of each case in both reports (--repeats 5). Single \
 runs get none. Cases are compared if cluster, load and faults are the same, whatever their duration. The more metrics \

@@ -421,7 +421,8 @@ mod tests {
 
     #[test]
     fn without_options_it_is_the_case_of_the_readme() {
-        assert_eq!(plan_of("").unwrap(), Plan::new(1, vec![crate::model::plan::tests::case(2)]));
+        let plan = Plan::new(1, vec![crate::model::plan::tests::case(2)]);
+        assert_eq!(plan_of("").unwrap(), Plan { calls_per_probe: Some(50), ..plan });
     }
 
     #[test]

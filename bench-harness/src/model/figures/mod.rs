@@ -73,7 +73,7 @@ const CPU_TIME: Figure =
     Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
         run.leader()?.cpu_us_per_write
     });
-const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
+pub const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
     greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
 });
 pub const MEMORY_PER_KEY: Figure =

@@ -80,6 +80,9 @@ pub struct Plan {
     /// The figures in which two builds are compared. Empty for the usual ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub metrics: Vec<Figure>,
+    /// Whether the other build is a `quorate-server`, and no harness.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub against_server: bool,
     /// The cases to measure.
     pub cases: Vec<Case>,
 }
@@ -210,6 +213,7 @@ impl Plan {
             calls_per_probe: None,
             slo: None,
             metrics: Vec::new(),
+            against_server: false,
             cases,
         }
     }

@@ -20,7 +20,7 @@ const VERSION_TIME_MAX: Duration = Duration::from_secs(10);
 pub struct Program {
     path: PathBuf,
     /// Whether the executable is a harness, and not `quorate-server`.
-    pub(super) is_harness: bool,
+    pub(crate) is_harness: bool,
     /// The harness that starts `quorate-server`, so that it ends with the harness.
     launcher: Option<PathBuf>,
     options: Vec<OsString>,
