@@ -5,9 +5,11 @@
 mod build_script;
 mod calibration;
 mod catch_up;
+mod command_line;
 mod compare;
 mod connected;
 mod elections;
+mod fail_if;
 mod failures;
 mod harness;
 mod hung_disk;

@@ -75,7 +75,7 @@ const CPU_TIME: Figure =
     Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
         run.leader()?.cpu_us_per_write
     });
-const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
+pub const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
     greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
 });
 pub const MEMORY_PER_KEY: Figure =
@@ -229,7 +229,9 @@ impl Figure {
 
     /// The value in a run. None if it was not measured, or if it is a percentile that depends on chance.
     pub fn known(&self, run: &Run) -> Option<f64> {
-        self.of_at_least(self.percentile().map_or(1, Percentile::values_needed), run)
+        let needed = self.percentile().map_or(1, Percentile::values_needed);
+        // Chance hardly takes half of the planned values, but refused calls or a late election can.
+        self.of_at_least(if self.has_planned_calls(run) { needed.div_ceil(2) } else { needed }, run)
     }
 
     /// Whether the figure is a tail, and in most runs the host of this virtual machine stole enough time to explain it.
