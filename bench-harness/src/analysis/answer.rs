@@ -12,6 +12,7 @@
 use quorate_protocol::Durability;
 use serde::Serialize;
 
+use super::costs::Cost;
 use super::names::settings_of;
 use super::question::Question;
 use super::receipts;
@@ -245,6 +246,14 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
 }
 
 impl<'a> Group<'a> {
+    /// What the last line adds to the first, if that is more than noise although a step between them is not.
+    pub(crate) fn total_added_us(&self, plan: &Plan) -> Option<f64> {
+        let [first, .., last] = &self.lines[..] else { return None };
+        let is_hidden = last.baseline > Some(0) && self.lines.iter().any(Line::is_within_noise);
+        let is_shown = is_hidden && Cost::of(&last.row, &first.row, plan)?.p50_us.added.is_shown();
+        printed_difference(last.row.figure(&WRITE_P50), first.row.figure(&WRITE_P50)).filter(|_| is_shown)
+    }
+
     fn named(title: String, mut lines: Vec<Line<'a>>) -> Self {
         let cases: Vec<_> = lines.iter().map(|line| line.row.case).collect();
         let has_builds = cases.iter().any(|case| matches!(case.system, System::Build(_)));

@@ -70,7 +70,7 @@ pub(super) fn latency(report: &Report) -> Option<String> {
 }
 
 /// What each case adds to the median of its baseline, over all groups.
-pub(super) fn costs(groups: &[Group<'_>]) -> Option<String> {
+pub(super) fn costs(report: &Report, groups: &[Group<'_>]) -> Option<String> {
     let first = &groups.first()?.lines;
     let cost = |line: &Line<'_>| {
         let (name, baseline) = (&line.name, &first[line.baseline?].name);
@@ -81,7 +81,11 @@ pub(super) fn costs(groups: &[Group<'_>]) -> Option<String> {
             false => format!("{name} adds {added} to {baseline}"),
         })
     };
-    let costs: Vec<_> = first.iter().filter_map(cost).collect();
+    let total_us = groups[0].total_added_us(&report.plan).filter(|_| groups.len() == 1);
+    let total = total_us
+        .zip(first.last())
+        .map(|(us, last)| format!("{} adds {} to {}", last.name, signed(us), first[0].name));
+    let costs: Vec<_> = first.iter().filter_map(cost).chain(total).collect();
     (!costs.is_empty()).then(|| costs.join("; ") + ".")
 }
 

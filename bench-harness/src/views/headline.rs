@@ -37,12 +37,12 @@ pub(super) fn sentences(report: &Report) -> Vec<String> {
         Question::Quorums | Question::Receipts => [advice::choice(report)]
             .into_iter()
             .chain(advice::latency(report))
-            .chain(advice::costs(&groups))
+            .chain(advice::costs(report, &groups))
             .collect(),
         Question::Speed | Question::Versus if report.runs.iter().all(|run| run.case.has_slowness()) => {
             Vec::new()
         }
-        Question::Speed => groups.iter().filter_map(speed).chain(advice::costs(&groups)).collect(),
+        Question::Speed => groups.iter().filter_map(speed).chain(advice::costs(report, &groups)).collect(),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
         Question::Versus => versus::sentences(report).unwrap_or_else(|| {
             groups.iter().filter_map(|group| compare_stores(group).or_else(|| speed(group))).collect()

@@ -36,6 +36,7 @@ fn busy(mut report: Report) -> Report {
 /// The report with a latency that grows each second at n = 3.
 fn overloaded(mut report: Report) -> Report {
     for run in report.runs.iter_mut().filter(|run| run.case.quorum == 3) {
+        run.duration_s += 1.4;
         run.writes.per_second = 600.0;
         run.writes.latency_us.p50 *= 1e3;
         run.writes.latency_us.p99 *= 1e3;
@@ -132,8 +133,18 @@ fn an_interval_that_includes_zero_is_no_difference() {
 }
 
 #[test]
+fn steps_within_noise_can_add_up_to_a_difference() {
+    let mut report = stored("quorum-all");
+    for run in &mut report.runs {
+        run.writes.latency_us.p50 = [700.0, 500.0 + 100.0 * f64::from(run.repeat), 900.0][run.case_number];
+    }
+    let text = words(&report, false);
+    assert!(text.ends_with("(100 µs is within noise); n = 3 adds 200 µs to n = 1.\n"), "{text}");
+}
+
+#[test]
 fn a_larger_quorum_that_is_faster_has_another_cause() {
-    let text = screen(&compared([2, 3], [-100.0; 5]));
+    let text = words(&compared([2, 3], [-100.0; 5]), false);
     assert!(text.contains("-100 µs") && text.contains("how the nodes share this machine"), "{text}");
 }
 
