@@ -176,11 +176,6 @@ fn failed_calls_and_stops_are_in_the_answer_if_there_were_any() {
 
 #[test]
 fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
-    let against = |system: System, medians_us| {
-        let mut runs = in_slices("", medians_us).runs;
-        (runs[0].case.system, runs[0].case.quorum) = (system, 2);
-        of_runs(runs)
-    };
     for (factor, verdict) in [
         (1.1, "This build is worse in write p50 (+"),
         (0.9, "This build is better in write p50 (-"),
@@ -193,16 +188,18 @@ fn another_build_or_store_is_a_line_of_the_table_and_no_quorum_of_the_answer() {
             printed(&report)
         );
     }
-    let text = printed(&against(System::Peer(PeerKind::Redis), [400.0, 300.0]));
+    let mut runs = vec![run(2); 2];
+    runs[0].case.system = System::Peer(PeerKind::Redis);
+    let text = printed(&of_runs(runs));
     assert!(text.contains("\nredis ") && text.contains("\nquorate "), "{text}");
 }
 
 #[test]
 fn the_proxy_is_compared_with_redis_and_not_with_quorate() {
-    let mut runs = in_slices("", [300.0, 800.0, 400.0]).runs;
+    let mut runs = vec![run(2); 3];
     let systems = [System::Quorate, System::Peer(PeerKind::Redis), System::Peer(PeerKind::Proxy)];
     for ((run, system), per_second) in runs.iter_mut().zip(systems).zip([4_000.0, 2_000.0, 3_000.0]) {
-        (run.case.system, run.case.quorum) = (system, 2);
+        run.case.system = system;
         run.writes.per_second = per_second;
     }
     let text = headline::sentence(&of_runs(runs));
