@@ -1,9 +1,13 @@
 //! The help, and what the harness makes of its arguments. Nothing is measured.
 
 use std::ffi::OsString;
+use std::process::Command;
 
 use bench_harness::cli::options::{Options, ParsedCommandLine};
+use bench_harness::model::plan::Plan;
 use clap::CommandFactory;
+
+use crate::support::PROGRAM;
 
 fn read(line: &str) -> Result<ParsedCommandLine, String> {
     let arguments = std::iter::once("bench-harness").chain(line.split_whitespace());
