@@ -16,18 +16,12 @@ pub(super) fn write_all(document: &mut Document, rows: &[Row<'_>]) {
         document.add(Block::Heading("Single cases".to_owned()));
     }
     for row in rows {
-        let mut details = Document::default();
-        write_case(&mut details, row);
-        document.add(Block::Folded(row.name.clone(), details));
+        document.fold(&row.name, |part| write_case(part, row));
     }
 }
 
 fn write_case(document: &mut Document, row: &Row<'_>) {
     document.text(format!("{}; {}.", row.case, row.case.load));
-    if let slices @ 1.. = row.typical().slices.len() {
-        document
-            .text(format!("Compared in {}, between those of other cases.", counted(slices as u64, "slice")));
-    }
     write_faults(document, row);
     if row.runs.len() > 1 {
         write_repeats(document, row);
@@ -94,7 +88,7 @@ fn write_faults(document: &mut Document, row: &Row<'_>) {
         "outcome unknown",
         "new leader",
         "failover",
-        "recovered in",
+        "calls failed until",
         "from the fault until followers caught up",
     ];
     document.table("Injected faults, and what each did to the writes", header, lines);

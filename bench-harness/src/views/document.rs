@@ -20,9 +20,7 @@ pub(super) enum Block {
     Table(Table),
     /// Words with their meanings.
     Terms(Vec<(&'static str, &'static str)>),
-    /// Small charts that are read together, and their legend. Only a page shows them.
-    Picture(Vec<String>, String),
-    /// Charts with their explanations. Only the HTML page shows them.
+    /// Charts with their captions. Only the HTML page shows them.
     Charts(Vec<Figure>),
     /// A part that a page shows only on request, with its title.
     Folded(String, Document),
@@ -30,8 +28,7 @@ pub(super) enum Block {
     Verbatim(String),
 }
 
-/// A table. The first cell of each line names the line, and the others are figures. A figure may have
-/// its spread below it, after a newline.
+/// A table. The first cell of each line names the line, and the others are figures.
 pub(super) struct Table {
     pub(super) caption: String,
     pub(super) header: Vec<String>,
@@ -43,7 +40,9 @@ impl Document {
     /// Adds a block, unless it is empty.
     pub(super) fn add(&mut self, block: Block) {
         match &block {
-            Block::Warnings(items) | Block::List(items) | Block::Picture(items, _) if items.is_empty() => {}
+            Block::Warnings(items) | Block::List(items) if items.is_empty() => {}
+            Block::Charts(figures) if figures.is_empty() => {}
+            Block::Folded(_, inner) if inner.0.is_empty() => {}
             Block::Lead(text) if text.is_empty() => {}
             Block::Table(table) if table.lines().next().is_none() || table.header.len() < 2 => {}
             _ => self.0.push(block),
@@ -60,6 +59,16 @@ impl Document {
 
     pub(super) fn list(&mut self, items: impl IntoIterator<Item = String>) {
         self.add(Block::List(items.into_iter().collect()));
+    }
+
+    /// Adds a folded part with what `write` adds. The title replaces the heading with which the part begins.
+    pub(super) fn fold(&mut self, title: &str, write: impl FnOnce(&mut Self)) {
+        let mut part = Self::default();
+        write(&mut part);
+        if let Some(Block::Heading(_)) = part.0.first() {
+            part.0.remove(0);
+        }
+        self.add(Block::Folded(title.to_owned(), part));
     }
 
     /// Adds a table without sections.

@@ -46,6 +46,7 @@ fn with_non_breaking_spaces(text: &str) -> String {
 
 /// Writes a document as a page.
 pub(super) fn render(title: &str, document: &Document) -> String {
+    let title = Escaped(with_non_breaking_spaces(title));
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
@@ -81,9 +82,6 @@ fn blocks(document: &Document) -> String {
                 |(word, meaning): &_| format!("<dt>{}</dt><dd>{}</dd>\n", Escaped(word), Escaped(meaning));
             format!("<dl>\n{}</dl>\n", terms.iter().map(term).collect::<String>())
         }
-        Block::Picture(charts, legend) => {
-            format!("<figure class=\"picture\">\n<div>{}</div>\n{legend}</figure>\n", charts.join("\n"))
-        }
         Block::Charts(figures) => {
             format!("<div class=\"figures\">\n{}</div>\n", figures.iter().map(figure).collect::<String>())
         }
@@ -95,9 +93,9 @@ fn blocks(document: &Document) -> String {
     document.0.iter().map(block).collect()
 }
 
-fn figure(Figure { title, svg, legend, explanation }: &Figure) -> String {
-    let (title, explanation) = (Escaped(title), Escaped(explanation));
-    format!("<figure>\n<h3>{title}</h3>\n{svg}{legend}<figcaption>{explanation}</figcaption>\n</figure>\n")
+fn figure(Figure { title, svg, caption }: &Figure) -> String {
+    let (title, caption) = (Escaped(title), Escaped(caption));
+    format!("<figure>\n<h3>{title}</h3>\n{svg}<figcaption>{caption}</figcaption>\n</figure>\n")
 }
 
 /// If the table is wider than the page, only the table scrolls sideways.
@@ -119,17 +117,10 @@ fn table(table: &Table) -> String {
                 &format!("<tr><th colspan=\"{columns}\" scope=\"rowgroup\">{}</th></tr>\n", Escaped(title));
         }
         for line in lines {
-            let cells: String = line[1..].iter().map(|text| cell(text)).collect();
+            let cells: String = line[1..].iter().map(|text| format!("<td>{}</td>", Escaped(text))).collect();
             html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", Escaped(&line[0]));
         }
         html += "</tbody>\n";
     }
     html + "</table></div>\n"
-}
-
-fn cell(text: &str) -> String {
-    match text.split_once('\n') {
-        Some((figure, spread)) => format!("<td>{}<small>{}</small></td>", Escaped(figure), Escaped(spread)),
-        None => format!("<td>{}</td>", Escaped(text)),
-    }
 }

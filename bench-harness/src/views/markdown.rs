@@ -18,7 +18,7 @@ pub fn render(document: &Document) -> String {
             }
             Block::Folded(title, inner) => format!("#### {}\n\n{}", Plain(title), render(inner)),
             Block::Verbatim(text) => text.lines().map(|line| format!("    {line}\n")).collect(),
-            Block::Picture(..) | Block::Charts(_) => return None,
+            Block::Charts(_) => return None,
         })
     });
     blocks.collect::<Vec<_>>().join("\n")

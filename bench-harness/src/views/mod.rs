@@ -16,6 +16,7 @@ mod headline;
 mod html;
 pub mod markdown;
 mod models;
+mod page;
 pub(crate) mod prediction;
 mod receipts;
 mod remarks;
@@ -32,15 +33,14 @@ pub mod versus;
 use serde::Serialize;
 
 pub use document::Document;
+pub use page::{page, picture};
 pub use troubles::troubles;
 
 use crate::analysis::answer::{self, AnswerRow};
 use crate::analysis::builds::{Change, changes};
 use crate::analysis::costs::Cost;
-use crate::analysis::models::columns;
 use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
-use crate::analysis::scale::lines;
 use crate::model::report::Report;
 use document::Block;
 
@@ -68,42 +68,6 @@ pub fn article(report: &Report) -> Document {
     details::write(&mut document, report, &rows(report));
     details::glossary(&mut document);
     document
-}
-
-/// Everything, as one HTML page. It opens with the advice and its picture.
-pub fn page(report: &Report) -> String {
-    let (mut document, rows) = (Document::default(), rows(report));
-    summary::write(&mut document, report);
-    details::write(&mut document, report, &rows);
-    if !rows.is_empty() {
-        document.add(Block::Heading("Charts".to_owned()));
-        document.note(
-            "Most charts show one run of each case: of several repeats, the one whose rate is in the middle.",
-        );
-        document.add(Block::Charts(charts::figures(&rows)));
-        details::glossary(&mut document);
-    }
-    case::write_all(&mut document, &rows);
-    conditions::write(&mut document, report);
-    let plan = Document(vec![Block::Verbatim(report.plan.json())]);
-    document.add(Block::Folded("plan.json".to_owned(), plan));
-    html::render(headline::title(Question::of(report)), &document)
-}
-
-/// The picture with which a page without faults opens, as an SVG file.
-pub fn picture(report: &Report) -> String {
-    let groups = answer::groups(report);
-    let caption = summary::caption(report, &groups);
-    html::svg_file(&match Question::of(report) {
-        Question::Models => charts::models::svg(&columns(report)),
-        Question::Scale => charts::scale::svg(&lines(report)),
-        Question::Receipts => {
-            charts::costs::side_by_side(&charts::costs::of_answers(&answer::rows(report)), &caption)
-        }
-        Question::Quorums | Question::Speed | Question::Search | Question::Versus | Question::Builds => {
-            charts::costs::side_by_side(&charts::costs::of_groups(&groups), &caption)
-        }
-    })
 }
 
 /// The report as it is saved. It begins with the field `answer`, which a harness ignores when it reads a

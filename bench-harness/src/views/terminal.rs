@@ -34,7 +34,7 @@ pub fn render(document: &Document, width: usize) -> String {
             Block::Terms(terms) => glossary(terms.iter().copied(), width),
             Block::Folded(title, inner) => wrapped(&format!("{title}:"), width, 2) + &render(inner, width),
             Block::Verbatim(lines) => lines.clone(),
-            Block::Picture(..) | Block::Charts(_) => continue,
+            Block::Charts(_) => continue,
         };
         let is_prose = matches!(block, Block::Lead(_) | Block::Text(_) | Block::Note(_) | Block::Warnings(_));
         if !(text.is_empty() || (is_prose && follows_prose)) {

@@ -1,5 +1,7 @@
 //! An axis of a chart. It converts numbers to positions, and chooses the numbers that are written beside it.
 
+use std::ops::Range;
+
 /// How numbers are spaced along an axis.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scale {
@@ -19,7 +21,7 @@ pub(super) enum Scale {
 /// An axis with its range, which encloses all data.
 #[derive(Clone, Debug)]
 pub(super) struct Axis {
-    /// What the axis shows, with the unit if the ticks have none.
+    /// What a horizontal axis shows. Empty if its ticks or the chart's title say that.
     pub(super) label: &'static str,
     scale: Scale,
     min: f64,
@@ -80,8 +82,13 @@ impl Axis {
         Self { label, scale, min, max, ticks }
     }
 
+    /// Returns the coordinate of a number, if the axis runs between these `edges`.
+    pub(super) fn place(&self, number: f64, edges: &Range<f64>) -> f64 {
+        edges.start + self.position(number) * (edges.end - edges.start)
+    }
+
     /// Returns the position of a number: 0 at the beginning of the axis, 1 at its end.
-    pub(super) fn position(&self, number: f64) -> f64 {
+    fn position(&self, number: f64) -> f64 {
         let position = match self.scale {
             Scale::Linear | Scale::Time => number / self.max,
             Scale::Log => (number.max(self.min) / self.min).log10() / (self.max / self.min).log10(),

@@ -1,41 +1,15 @@
-//! Says in plain words which faults happened at which quorum, and marks them in charts over time.
-//!
-//! A chart marks each fault with a line and a letter, as it has no room for more. A list below the chart says
-//! what each letter means.
+//! Says in plain words which faults happened, and how long each lasted.
 
-use std::iter;
+use std::ops::Range;
 
-use super::names;
+use super::chart::Periods;
 use crate::analysis::rows::Row;
-use crate::model::plan::{Fault, FaultTarget};
+use crate::model::plan::{Action, Fault, FaultTarget};
 use crate::model::report::{FaultEffect, Run};
 use crate::model::units::{listed, show_seconds};
 
-/// Faults that are closer together than this fraction of the run share a letter in the chart, as their
-/// letters would overlap.
-const SAME_MARK_SHARE: f64 = 0.05;
-
-/// If the same fault happened at several quorums, and its times differ by at most this many seconds, the list
-/// below the chart describes it once.
+/// An event and an effect belong to the same fault if their times differ by at most this many seconds.
 const SAME_FAULT_S: f64 = 0.05;
-
-/// Faults that happened at about the same time, and share a letter in the chart.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) struct Mark {
-    pub(super) letter: char,
-    /// For each fault, the position of its case in the chart and its time in seconds. The earliest fault
-    /// comes first.
-    pub(super) lines: Vec<(usize, f64)>,
-    /// The faults in words.
-    pub(super) text: String,
-}
-
-/// A fault of one of the cases in a chart.
-struct CaseFault {
-    case: usize,
-    t_s: f64,
-    what: String,
-}
 
 /// Describes a fault and its time, such as `leader (node 3) killed at 1.52 s`.
 pub(in crate::views) fn fault_in_words(run: &Run, t_s: f64, what: &str) -> String {
@@ -44,79 +18,67 @@ pub(in crate::views) fn fault_in_words(run: &Run, t_s: f64, what: &str) -> Strin
 
 /// Describes an event of a run, such as `kill 3`, in words. Text that is not a fault stays as it is.
 fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
-    let Ok(fault) = format!("0s {what}").parse::<Fault>() else { return what.to_owned() };
+    let Some(action) = action(what) else { return what.to_owned() };
     let is_this = |effect: &FaultEffect| effect.what == what && (effect.t_s - t_s).abs() <= SAME_FAULT_S;
     let hit_leader = run.effects.iter().any(|effect| effect.hit_leader && is_this(effect));
-    fault.action.in_words(|target| match target {
+    action.in_words(|target| match target {
         FaultTarget::Node(number) if hit_leader => format!("leader (node {number})"),
         other => other.in_words(),
     })
 }
 
-/// Returns the marks for the faults of all cases in a chart, in order of time.
-pub(super) fn marks(rows: &[Row<'_>]) -> Vec<Mark> {
-    let mut faults = Vec::new();
-    for (case, row) in rows.iter().enumerate() {
-        let run = row.typical();
-        let of_run = run.events.iter();
-        faults.extend(of_run.map(|event| CaseFault {
-            case,
-            t_s: event.t_s,
-            what: action_in_words(run, event.t_s, &event.what),
-        }));
-    }
-    faults.sort_by(|one, other| one.t_s.total_cmp(&other.t_s));
-    let near_s = SAME_MARK_SHARE * rows.iter().map(|row| row.typical().duration_s).fold(0.0, f64::max);
-    let names = names_of_faults(rows);
-    let mut marks = Vec::new();
-    let mut left = &faults[..];
-    for letter in 'A'..='Z' {
-        let Some(first) = left.first() else { break };
-        let (together, later) = left.split_at(left.partition_point(|fault| fault.t_s <= first.t_s + near_s));
-        let lines = together.iter().map(|fault| (fault.case, fault.t_s)).collect();
-        marks.push(Mark { letter, lines, text: sentence(together, &names) });
-        left = later;
-    }
-    marks
+fn action(what: &str) -> Option<Action> {
+    format!("0s {what}").parse().ok().map(|fault: Fault| fault.action)
 }
 
-/// Returns for each row its name in the list of faults below the chart. The name is only the quorum, such as
-/// `n = 2`, unless another row with faults has the same quorum.
-fn names_of_faults(rows: &[Row<'_>]) -> Vec<String> {
-    let has_faults = |row: &&Row<'_>| !row.typical().events.is_empty();
-    let alike = |row: &Row<'_>| {
-        rows.iter().filter(has_faults).filter(|other| other.case.quorum == row.case.quorum).count()
-    };
-    let named = rows.iter().zip(names(rows));
-    named.map(|(row, name)| if alike(row) > 1 { name } else { format!("n = {}", row.case.quorum) }).collect()
-}
-
-/// Describes faults that happened together: `node 3 paused at 2.5 s, n = 1 and 2`.
-fn sentence(faults: &[CaseFault], names: &[String]) -> String {
-    let mut alike: Vec<(&CaseFault, Vec<usize>)> = Vec::new();
-    for fault in faults {
-        let is_same = |first: &CaseFault| first.what == fault.what && fault.t_s - first.t_s <= SAME_FAULT_S;
-        match alike.iter_mut().find(|(first, _)| is_same(first)) {
-            Some((_, cases)) => cases.push(fault.case),
-            None => alike.push((fault, vec![fault.case])),
-        }
+/// The faults of the cases in a chart. A fault that only some of them had names these cases.
+pub(super) fn periods(rows: &[Row<'_>]) -> Vec<Periods> {
+    let mut faults: Vec<_> = rows
+        .iter()
+        .enumerate()
+        .flat_map(|(case, row)| of_run(row.typical()).map(move |(words, time)| (words, case, time)))
+        .collect();
+    faults.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+    let mut periods = Vec::new();
+    for alike in faults.chunk_by(|(one, ..), (next, ..)| one == next) {
+        let mut cases: Vec<_> = alike.iter().map(|(_, case, _)| *case).collect();
+        cases.dedup();
+        let names: Vec<_> = cases.iter().map(|case| rows[*case].name.as_str()).collect();
+        let (words, ..) = &alike[0];
+        let name =
+            if cases.len() == rows.len() { words.clone() } else { format!("{}: {words}", listed(&names)) };
+        periods.push(Periods { name, times_s: alike.iter().map(|(.., time)| time.clone()).collect() });
     }
-    let parts = alike.into_iter().map(|(fault, mut cases)| {
-        cases.sort_unstable();
-        let names: Vec<_> = cases.into_iter().map(|case| &*names[case]).collect();
-        format!("{} at {}, {}", fault.what, show_seconds(fault.t_s), joined(&names))
-    });
-    parts.collect::<Vec<_>>().join("; ")
+    periods.sort_by(|one, other| one.times_s[0].start.total_cmp(&other.times_s[0].start));
+    periods
 }
 
-/// Joins the names of cases: `n = 1, 2 and 3`.
-fn joined(names: &[&str]) -> String {
-    match names {
-        [first, others @ ..] if names.iter().all(|name| !name.contains(',')) => {
-            let numbers = others.iter().map(|name| name.trim_start_matches("n = "));
-            listed(&iter::once(*first).chain(numbers).collect::<Vec<_>>())
-        }
-        _ => names.join("; "),
+/// Each fault of a run in words, and the time until it or the run ended.
+fn of_run(run: &Run) -> impl Iterator<Item = (String, Range<f64>)> {
+    run.events.iter().enumerate().filter_map(|(position, event)| {
+        let end_s = match action(&event.what) {
+            Some(action) if action.is_end() => return None,
+            None | Some(Action::AddShard) => event.t_s,
+            Some(fault) => run.events[position + 1..]
+                .iter()
+                .find(|later| action(&later.what).is_some_and(|later| is_ended_by(&fault, &later)))
+                .map_or(run.duration_s, |end| end.t_s),
+        };
+        Some((action_in_words(run, event.t_s, &event.what), event.t_s..end_s))
+    })
+}
+
+/// Whether a later action undoes or replaces a fault.
+fn is_ended_by(fault: &Action, later: &Action) -> bool {
+    use Action::{Cut, Heal, Isolate, Kill, Link, Pause, Restart, Resume, SlowSync, Surge, Volume};
+    match (fault, later) {
+        (Pause(node), Resume(other) | Kill(other))
+        | (Kill(node) | Pause(node), Restart(other))
+        | (SlowSync(node, _), SlowSync(other, _))
+        | (Volume(node, _), Volume(other, _))
+        | (Link(node, _), Link(other, _)) => node == other,
+        (Link(..) | Cut { .. } | Isolate(_), Heal) | (Surge(_), Surge(_)) => true,
+        _ => false,
     }
 }
 
@@ -124,59 +86,30 @@ fn joined(names: &[&str]) -> String {
 mod tests {
     use super::*;
     use crate::analysis::rows::rows;
-    use crate::model::report::sample::{report, run};
-    use crate::model::report::{Event, Report};
+    use crate::model::report::Event;
+    use crate::model::report::sample::{report, run, run_with_a_kill};
 
-    fn event(t_s: f64, what: &str) -> Event {
-        Event { t_s, what: what.to_owned() }
-    }
-
-    /// A report with these faults at the quorums 1, 2 and 3.
-    fn with_faults(faults: [Vec<Event>; 3]) -> Report {
-        let mut report = report();
-        report.runs = vec![run(1), run(2), run(3)];
-        for (run, events) in report.runs.iter_mut().zip(faults) {
-            run.events = events;
-        }
-        report
+    fn run_with(quorum: u8, events: &[(f64, &str)]) -> Run {
+        let events = events.iter().map(|(t_s, what)| Event { t_s: *t_s, what: (*what).to_owned() });
+        Run { events: events.collect(), duration_s: 9.0, ..run(quorum) }
     }
 
     #[test]
-    fn a_fault_names_its_node_its_time_and_its_quorum() {
-        let mut report = with_faults([Vec::new(), vec![event(1.52, "kill 3")], Vec::new()]);
-        assert_eq!(marks(&rows(&report))[0].text, "node 3 killed at 1.52 s, n = 2");
-        report.runs[1].effects = vec![FaultEffect {
-            t_s: 1.52,
-            what: "kill 3".to_owned(),
-            hit_leader: true,
-            without_writes_s: Some(0.66),
-            refused: 0,
-            unknown: 0,
-            new_leader: Some(1),
-            ..FaultEffect::default()
-        }];
-        let marks = marks(&rows(&report));
-        assert_eq!(marks.len(), 1);
-        assert_eq!((marks[0].letter, &*marks[0].lines), ('A', &[(1, 1.52)][..]));
-        assert_eq!(marks[0].text, "leader (node 3) killed at 1.52 s, n = 2");
-    }
-
-    #[test]
-    fn equal_faults_are_described_once_and_others_beside_them() {
-        let report = with_faults([
-            vec![event(2.51, "pause 3"), event(5.0, "resume 3")],
-            vec![event(2.5, "pause 3"), event(5.0, "resume 3")],
-            vec![event(2.6, "pause 2"), event(5.0, "resume 2")],
-        ]);
-        let marks = marks(&rows(&report));
-        let texts: Vec<_> = marks.iter().map(|mark| (mark.letter, &*mark.text)).collect();
-        assert_eq!(
-            texts,
-            [
-                ('A', "node 3 paused at 2.5 s, n = 1 and 2; node 2 paused at 2.6 s, n = 3"),
-                ('B', "node 3 resumed at 5 s, n = 1 and 2; node 2 resumed at 5 s, n = 3"),
-            ]
+    fn a_fault_lasts_until_its_own_end_or_that_of_the_run() {
+        let run = run_with(
+            2,
+            &[(1.0, "pause 2"), (2.0, "pause 3"), (3.0, "cut 1>2"), (4.0, "resume 3"), (5.0, "heal")],
         );
+        assert_eq!(of_run(&run).map(|(_, time)| time).collect::<Vec<_>>(), [1.0..9.0, 2.0..4.0, 3.0..5.0]);
+    }
+
+    #[test]
+    fn a_fault_names_its_cases_unless_all_had_it() {
+        let mut report = report();
+        report.runs = vec![run_with(1, &[(1.0, "pause 3")]), run_with_a_kill(2, 0.5)];
+        report.runs[1].events.insert(0, Event { t_s: 1.1, what: "pause 3".to_owned() });
+        let names: Vec<_> = periods(&rows(&report)).into_iter().map(|fault| fault.name).collect();
+        assert_eq!(names, ["node 3 paused", "quorum 2: leader (node 1) killed"]);
     }
 
     #[test]
@@ -193,15 +126,5 @@ mod tests {
         ] {
             assert_eq!(fault_in_words(&run(2), 1.0, what), words);
         }
-    }
-
-    #[test]
-    fn faults_whose_letters_would_overlap_share_a_letter() {
-        let events = [1.0, 1.2, 1.4, 1.6, 1.8].map(|t_s| event(t_s, "pause 3")).into();
-        let mut report = with_faults([events, Vec::new(), Vec::new()]);
-        report.runs.iter_mut().for_each(|run| run.duration_s = 10.0);
-        let marks = marks(&rows(&report));
-        let lines: Vec<_> = marks.iter().map(|mark| (mark.letter, mark.lines.len())).collect();
-        assert_eq!(lines, [('A', 3), ('B', 2)]);
     }
 }

@@ -1,21 +1,20 @@
 //! The chart of `models`: how long the calls of each replication model take, under a line that says what they get wrong.
 
-use super::bars::{self, Bar, BarChart, Group};
-use super::described;
+use super::bars::{Bar, BarChart, Group};
+use super::{Figure, short_us};
 use crate::analysis::models::{ALL, Column};
 use crate::model::plan::ReplicationModel;
-use crate::model::units::{show_share, us};
+use crate::model::units::show_share;
 
 /// The kinds of bars, each with its CSS class.
 const PARTS: [(&str, &str); 3] =
     [("write in site 1, 2, 3", "b2"), ("read in site 1, 2, 3", "b1"), ("until visible everywhere", "b0")];
 
-pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
+pub(super) fn figure(columns: &[Column<'_>]) -> Figure {
     let [(_, write), (_, read), (_, visible)] = PARTS;
     let group = |its: &Column<'_>| {
         let times = ALL.map(|at| (its.write_us(at), write)).chain(ALL.map(|at| (its.read_us(at), read)));
-        let bar =
-            |(us, class): (Option<f64>, _)| Bar { parts: vec![(us.unwrap_or(0.0), class)], ..Bar::default() };
+        let bar = |(us, class): (Option<f64>, _)| Bar { parts: vec![(us.unwrap_or(0.0), class)] };
         let shares =
             [(its.stale_share(), "stale"), (its.lost_share(), "lost"), (its.conflict_share(), "conflicts")];
         let known = shares.iter().filter(|(share, _)| share.is_some());
@@ -28,17 +27,14 @@ pub(in crate::views) fn svg(columns: &[Column<'_>]) -> String {
     let groups: Vec<_> =
         columns.iter().filter(|its| its.replication.name != ReplicationModel::Unshared).map(group).collect();
     let chart = BarChart {
-        title: "Time to write, to read, and until visible".to_owned(),
-        description: described(groups.iter().map(|group| group.text.clone())),
         label: "median, with emulated links",
-        unit: |micros| us(Some(micros)),
+        unit: short_us,
         thickness: 4.0,
-        has_heading: true,
+        legend: &PARTS,
         groups,
     };
-    chart.svg("styles")
-}
-
-pub(in crate::views) fn legend() -> String {
-    bars::legend(&PARTS)
+    chart.figure(
+        "Time to write, to read, and until visible".to_owned(),
+        "Shorter is faster. Above the bars is what each model gets wrong.",
+    )
 }

@@ -1,4 +1,4 @@
-//! Charts over time: throughput, latency and lag, with the times of faults.
+//! Charts over time: throughput, latency and lag, with the faults shaded. They show the typical run of each case.
 //!
 //! If nothing was measured in a second, the lines have a gap there. Runs under three seconds are shown only
 //! if they had faults, as their lines would have only one or two points.
@@ -6,10 +6,9 @@
 use std::ops::Range;
 
 use super::axis::{Axis, Scale};
-use super::bands::{BandChart, Lane, Span};
-use super::chart::{Chart, Kind, Series, Stops};
-use super::faults::{Mark, marks};
-use super::{Figures, names, short_count, short_us, titled};
+use super::chart::{Chart, Kind, Periods, Series};
+use super::panel::{Panel, has_writes};
+use super::{Figure, described, faults, short_count, short_us};
 use crate::analysis::rows::Row;
 use crate::model::report::{Run, Second};
 use crate::model::units::without_writes;
@@ -34,134 +33,88 @@ const GAP_S: f64 = 0.3;
 /// Charts mark a time without successful calls if it lasts at least this many seconds.
 const STOP_MIN_S: f64 = 0.1;
 
-impl Figures {
-    /// Adds the charts over time for rows that share a chart.
-    pub(super) fn over_time(&mut self, rows: &[Row<'_>]) {
-        self.throughput(rows);
-        self.latency(rows);
-        self.lag(rows);
-    }
+/// The lowest and the highest lag between two points in time.
+struct Span {
+    from: f64,
+    to: f64,
+    lowest: f64,
+    highest: f64,
+}
 
-    pub(super) fn throughput(&mut self, rows: &[Row<'_>]) {
-        let names = names(rows);
-        let series = shown(rows).map(|(style, row)| {
-            let run = row.typical();
-            let is_old = lacks_answered(run);
-            let writes = |second: &Second| if is_old { second.writes } else { second.answered };
-            let lines = stepped_if_faults(rows, lines(run, |second| Some(writes(second) as f64)));
-            // A slow cluster answers in batches, and the stops between them would hide its rate.
-            let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
-            let lines = lines.into_iter().map(|line| stops.iter().fold(line, with_stop)).collect();
-            Series { name: Some(names[style].clone()), style, kind: Kind::Line, lines }
-        });
-        let due =
-            shown(rows).filter(|(_, row)| row.case.has_slowness() && !row.is_closed()).map(|(style, row)| {
-                let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
-                let writes = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
-                let name = Some(format!("{}, offered", names[style]));
-                Series {
-                    name,
-                    style,
-                    kind: Kind::Dashed,
-                    lines: stepped_if_faults(rows, lines(row.typical(), writes)),
-                }
-            });
-        let when = match rows.iter().all(|row| lacks_answered(row.typical())) {
-            true => "was due (this report does not have when it was answered)",
-            false => "was answered",
-        };
-        self.add_over_time(
-            "Throughput over time",
-            "writes per second",
-            Scale::Linear,
-            rows,
-            series.chain(due).collect(),
-            format!(
-                "Acknowledged writes, each in the second in which it {when}. The runs were made one after another, so a dip \
-                 in a single curve may come from another program on the machine. Each level counts a whole second, so it \
-                 is lower if writes stopped for a part of that second."
-            ),
-        );
-    }
-
-    pub(super) fn latency(&mut self, rows: &[Row<'_>]) {
-        let names = names(rows);
-        let of = |figure: fn(&Second) -> u64, kind, named: bool| {
-            shown(rows).map(move |(style, row)| {
-                let latency = |second: &Second| (second.writes > 0).then(|| figure(second) as f64);
-                (style, kind, named, stepped_if_faults(rows, lines(row.typical(), latency)))
-            })
-        };
-        let p99 = of(|second| second.p99_us, Kind::Line, true);
-        let p50 = of(|second| second.p50_us, Kind::Dashed, false);
-        let series = p99.chain(p50).map(|(style, kind, named, lines)| Series {
-            name: named.then(|| names[style].clone()),
-            style,
-            kind,
-            lines,
-        });
-        self.add_over_time(
-            "Latency over time",
-            "latency",
-            Scale::Log,
-            rows,
-            series.collect(),
-            "Of the calls that were due in each second, whenever they were answered: the 99th percentile as the thick line, \
-             the median thin and dotted in the same colour. A gap is a second in which no acknowledged write was due."
-                .to_owned(),
-        );
-    }
-
-    fn add_over_time(
-        &mut self,
-        title: &str,
-        label: &'static str,
-        scale: Scale,
-        rows: &[Row<'_>],
-        series: Vec<Series>,
-        mut explanation: String,
-    ) {
-        let written: fn(f64) -> String = if scale == Scale::Log { short_us } else { short_count };
-        let points = series.iter().flat_map(Series::points);
-        let y = Axis::fitted(label, scale, written, points.map(|(_, y)| *y));
-        let marks = marks(rows);
-        let (title, description) = (titled(title, rows), described(label, &marks));
-        let stops: Vec<_> = shown(rows).filter_map(|(style, row)| stops(style, row)).collect();
-        if !stops.is_empty() {
-            explanation += &format!(
-                " A bar is a time of at least {} in which calls waited or failed, and none succeeded.",
-                short_us(STOP_MIN_S * 1e6)
-            );
+pub(super) fn throughput(panel: &Panel<'_>) -> Option<Figure> {
+    let (rows, mut series) = (&panel.rows, Vec::new());
+    for (style, row) in shown(rows) {
+        let run = row.typical();
+        let is_old = lacks_answered(run);
+        let writes = |second: &Second| Some(if is_old { second.writes } else { second.answered } as f64);
+        // A slow cluster answers in batches, and the stops between them would hide its rate.
+        let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
+        let answered = stepped_if_faults(rows, lines(run, writes)).into_iter();
+        let answered = answered.map(|line| stops.iter().fold(line, with_stop)).collect();
+        let name = if rows.len() == 1 { "succeeded" } else { &row.name };
+        series.push(Series { name: name.to_owned(), style, kind: Kind::Solid, lines: answered });
+        if row.case.has_slowness() && !row.is_closed() {
+            let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
+            let offered = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
+            let lines = stepped_if_faults(rows, lines(run, offered));
+            series.push(Series { name: panel.label(row, "offered"), style, kind: Kind::Dashed, lines });
         }
-        self.add(Chart { title, description, x: time_axis(rows), y, series, marks, stops }, explanation);
     }
+    let when = if rows.iter().all(|row| lacks_answered(row.typical())) { "due" } else { "answered" };
+    figure(
+        panel,
+        "Writes per second",
+        Scale::Linear,
+        series,
+        &format!("Each counts in the second in which it was {when}."),
+    )
+}
 
-    pub(super) fn lag(&mut self, rows: &[Row<'_>]) {
-        let names = names(rows);
-        let lanes = shown(rows).map(|(case, row)| (case, names[case].clone(), lag_band(row.typical())));
-        let lanes = lanes.map(|(case, name, band)| Lane { name, case, band });
-        let lanes: Vec<_> = lanes.filter(|lane| !lane.band.is_empty()).collect();
-        if lanes.is_empty() {
-            return;
-        }
-        let numbers = lanes.iter().flat_map(|lane| &lane.band).flat_map(|span| [span.lowest, span.highest]);
-        let label = "age of the oldest missing write";
-        let y = Axis::fitted(label, Scale::Log, short_us, numbers);
-        let marks = marks(rows);
-        let (title, description) = (titled("Lag over time", rows), described(label, &marks));
-        let chart = BandChart { title, description, x: time_axis(rows), y, lanes, marks };
-        self.push(
-            &chart.title,
-            |id| chart.svg(id),
-            chart.legend(),
-            "From the lowest to the highest sample of all followers in each second. At the bottom of a lane a follower \
-             lacked nothing. There is a gap where nothing could be sampled. The table's greatest lag can be higher, as \
-             samples miss short peaks. It can also be far lower, as the table has only the writes that the last leader \
-             took. The chart also has earlier leaders, and the time in which a new leader's first entry, which is \
-             no write, waits for a node that is down."
-                .to_owned(),
-        );
-    }
+pub(super) fn latency(panel: &Panel<'_>) -> Option<Figure> {
+    let series = shown(&panel.rows).flat_map(|(style, row)| {
+        let of = |name, kind, time_us: fn(&Second) -> u64| {
+            let lines = lines(row.typical(), |second| (second.writes > 0).then(|| time_us(second) as f64));
+            Series { name: panel.label(row, name), style, kind, lines: stepped_if_faults(&panel.rows, lines) }
+        };
+        [of("p99", Kind::Dashed, |second| second.p99_us), of("median", Kind::Solid, |second| second.p50_us)]
+    });
+    let caption = "Of the calls that were due in each second. In a gap, no write succeeded.";
+    figure(panel, "Latency", Scale::Log, series.collect(), caption)
+}
+
+pub(super) fn lag(panel: &Panel<'_>) -> Option<Figure> {
+    let series = shown(&panel.rows).flat_map(|(style, row)| {
+        let band = lag_band(row.typical());
+        let of = |name, kind, lag_us: fn(&Span) -> f64| {
+            let level = |span: &Span| [(span.from, lag_us(span)), (span.to, lag_us(span))];
+            let unbroken = band.chunk_by(|one, next| one.to >= next.from);
+            let lines = unbroken.map(|spans| spans.iter().flat_map(level).collect()).collect();
+            Series { name: panel.label(row, name), style, kind, lines }
+        };
+        [of("highest", Kind::Solid, |span| span.highest), of("lowest", Kind::Dashed, |span| span.lowest)]
+    });
+    let caption = "Samples under all leaders. The table has every write of the last leader.";
+    figure(panel, "Age of the oldest write that a follower lacks", Scale::Log, series.collect(), caption)
+}
+
+fn figure(
+    panel: &Panel<'_>,
+    title: &str,
+    scale: Scale,
+    series: Vec<Series>,
+    caption: &str,
+) -> Option<Figure> {
+    let unit = if scale == Scale::Log { short_us } else { short_count };
+    let y = Axis::fitted("", scale, unit, series.iter().flat_map(Series::points).map(|(_, y)| *y));
+    let faults = faults::periods(&panel.rows);
+    let stops: Vec<_> = shown(&panel.rows).filter_map(|(_, row)| stops(panel, row)).collect();
+    let events = faults.iter().chain(&stops).map(|periods| periods.name.clone());
+    let description = described([format!("{title} over time")].into_iter().chain(events));
+    Chart { x: time_axis(&panel.rows), y, series, faults, stops }.figure(
+        panel.titled(title),
+        &description,
+        caption,
+    )
 }
 
 /// Returns the rows that charts over time show. The position that comes with each row determines its line
@@ -181,15 +134,9 @@ fn lacks_answered(run: &Run) -> bool {
 
 fn time_axis(rows: &[Row<'_>]) -> Axis {
     let ends = shown(rows).map(|(_, row)| (row.typical().duration_s - END_TOLERANCE_S).ceil().max(1.0));
-    Axis::fitted("seconds since measuring began", Scale::Time, short_count, ends)
-}
-
-fn described(label: &str, marks: &[Mark]) -> String {
-    let faults: Vec<_> = marks.iter().map(|mark| &*mark.text).collect();
-    match faults.is_empty() {
-        true => format!("{label} over time"),
-        false => format!("{label} over time, with faults: {}", faults.join("; ")),
-    }
+    let has_repeats = rows.iter().any(|row| row.runs.len() > 1);
+    let label = if has_repeats { "seconds of the run with the median rate" } else { "seconds" };
+    Axis::fitted(label, Scale::Time, short_count, ends)
 }
 
 /// Returns lines with a point in the middle of each second of a run. A line ends where `figure` returns None.
@@ -236,7 +183,7 @@ fn stop_times(run: &Run) -> Vec<Range<f64>> {
 
 /// Returns the bars that show when the writes of a case stopped, with their label. None if the writes never
 /// stopped.
-fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
+fn stops(panel: &Panel<'_>, row: &Row<'_>) -> Option<Periods> {
     let (run, times_s) = (row.typical(), stop_times(row.typical()));
     let longest = without_writes(times_s.iter().map(|time| time.end - time.start).reduce(f64::max)?);
     let length = match times_s.len() {
@@ -244,8 +191,8 @@ fn stops(style: usize, row: &Row<'_>) -> Option<Stops> {
         1 => format!("for {longest}"),
         _ => format!("for up to {longest}"),
     };
-    let call = if run.case.load.reads < 1.0 { "write" } else { "read" };
-    Some(Stops { text: format!("n = {}: no {call} {length}", row.case.quorum), style, times_s })
+    let call = if has_writes(row) { "write" } else { "read" };
+    Some(Periods { name: panel.label(row, &format!("no {call} {length}")), times_s })
 }
 
 /// Lowers a line of the throughput chart to 0 for the period `stop`, in which no write was acknowledged. The
@@ -295,6 +242,13 @@ mod tests {
 
     fn run_with(seconds: &[Second]) -> Run {
         Run { seconds: seconds.to_vec(), duration_s: seconds.len() as f64, ..run(2) }
+    }
+
+    /// The charts over time, with all runs in one panel.
+    fn svgs(report: &Report) -> Vec<String> {
+        let rows = Panel::of_sections(&rows(report)).into_iter().flat_map(|panel| panel.rows).collect();
+        let panel = Panel { title: String::new(), rows };
+        [throughput, latency, lag].iter().filter_map(|chart| Some(chart(&panel)?.svg)).collect()
     }
 
     fn second(writes: u64, answered: u64) -> Second {
@@ -354,11 +308,9 @@ mod tests {
     fn throughput_and_latency_have_a_labelled_bar_for_each_stop() {
         let mut report = report();
         report.runs = vec![run(1), run_with_a_kill(2, 0.5)];
-        let mut figures = Figures::default();
-        figures.over_time(&rows(&report));
-        for svg in figures.0[..2].iter().map(|figure| &figure.svg) {
-            assert!(svg.contains(">n = 2: no write for 500 ms</text><rect class=\"d1\""), "{svg}");
-            assert_eq!(svg.matches("<rect").count(), 1, "{svg}");
+        for svg in &svgs(&report)[..2] {
+            assert!(svg.contains(">n = 2: no write for 500 ms</text>"), "{svg}");
+            assert_eq!(svg.matches("class=\"stop\"").count(), 1, "{svg}");
         }
     }
 
@@ -391,17 +343,12 @@ mod tests {
         let mut report = report();
         report.runs = vec![run(1), run_with_a_kill(2, 0.5), run(3)];
         report.runs.iter_mut().take(2).for_each(|run| run.duration_s = 2.0);
-        let of = |report: &Report| {
-            let mut figures = Figures::default();
-            figures.over_time(&rows(report));
-            figures.0.into_iter().map(|figure| figure.svg + &figure.legend).collect::<Vec<_>>()
-        };
-        let shown = of(&report);
+        let shown = svgs(&report);
         assert_eq!(shown.len(), 3);
         for text in &shown {
             assert_eq!([1, 2, 3].map(|n| text.contains(&format!("n = {n}"))), [false, true, true], "{text}");
         }
         report.runs.truncate(1);
-        assert_eq!(of(&report), [""; 0]);
+        assert_eq!(svgs(&report), [""; 0]);
     }
 }

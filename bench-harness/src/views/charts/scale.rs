@@ -1,18 +1,18 @@
 //! The chart of `scale`: rates and memory as multiples of those of the smallest cluster, on one axis.
 
-use super::bars::{self, Bar, BarChart, Group};
-use super::{described, significant};
+use super::bars::{Bar, BarChart, Group};
+use super::{Figure, significant};
 use crate::analysis::scale::{Line, resident_bytes, store_bytes};
 
 /// The kinds of bars, each with its CSS class.
 const PARTS: [(&str, &str); 4] =
     [("writes/s", "b2"), ("store of a node", "b0"), ("resident in a node", "b3"), ("reads/s", "b1")];
 
-pub(in crate::views) fn svg(lines: &[Line<'_>]) -> String {
+pub(super) fn figure(lines: &[Line<'_>]) -> Figure {
     let [(_, writes), (_, store), (_, resident), (_, reads)] = PARTS;
     let group = |line: &Line<'_>| {
         let (size, ratio) = (line.size(line.row.case), line.ratio()?);
-        let bar = |length, class| Bar { parts: vec![(length, class)], ..Bar::default() };
+        let bar = |length, class| Bar { parts: vec![(length, class)] };
         if line.reads() {
             return Some(Group {
                 text: format!("{size}: reads {ratio:.2} ×"),
@@ -29,17 +29,11 @@ pub(in crate::views) fn svg(lines: &[Line<'_>]) -> String {
     };
     let groups: Vec<_> = lines.iter().filter_map(group).collect();
     let chart = BarChart {
-        title: "Shards and replicas, with an emulated capacity".to_owned(),
-        description: described(groups.iter().map(|group| group.text.clone())),
         label: "multiple of the first line of its kind",
         unit: |ratio| format!("{} ×", significant(ratio)),
         thickness: 7.0,
-        has_heading: true,
+        legend: &PARTS,
         groups,
     };
-    chart.svg("scale")
-}
-
-pub(in crate::views) fn legend() -> String {
-    bars::legend(&PARTS)
+    chart.figure("Shards and replicas".to_owned(), "Each node has an emulated capacity.")
 }

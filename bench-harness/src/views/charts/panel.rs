@@ -1,0 +1,89 @@
+//! Decides which cases share a chart, and what they are called in it.
+
+use super::chart::STYLES;
+use crate::analysis::answer::{Group, Line};
+use crate::analysis::receipts;
+use crate::analysis::rows::{Row, sections};
+use crate::model::figures::{Figure, Series};
+use crate::model::report::Percentile;
+use crate::views::summary;
+
+/// Cases that share a chart. Their names leave out what the title says.
+pub(super) struct Panel<'a> {
+    pub(super) title: String,
+    pub(super) rows: Vec<Row<'a>>,
+}
+
+/// The calls of a case. A run with receipts has them once for each number of copies.
+pub(super) struct Calls<'a> {
+    pub(super) name: String,
+    pub(super) row: &'a Row<'a>,
+    copies: Option<u8>,
+}
+
+impl<'a> Panel<'a> {
+    /// A section of the summary table.
+    pub(super) fn of_group(group: &Group<'a>) -> Self {
+        let named = |line: &Line<'a>| Row { name: line.name.clone(), ..line.row.clone() };
+        Self { title: summary::title(group), rows: group.lines.iter().map(named).collect() }
+    }
+
+    /// A panel for each section of rows that differ only in their quorum.
+    pub(super) fn of_sections(rows: &[Row<'a>]) -> Vec<Self> {
+        let named = |row: &Row<'a>| Row { name: format!("n = {}", row.case.quorum), ..row.clone() };
+        sections(rows)
+            .map(|rows| Self { title: rows[0].section.clone(), rows: rows.iter().map(named).collect() })
+            .collect()
+    }
+
+    /// Divides the panel so that no two curves have the same colour.
+    pub(super) fn divided(&self) -> impl Iterator<Item = Self> {
+        self.rows.chunks(STYLES).map(|rows| Self { title: self.title.clone(), rows: rows.to_vec() })
+    }
+
+    /// The title of a chart of this panel.
+    pub(super) fn titled(&self, subject: &str) -> String {
+        if self.title.is_empty() { subject.to_owned() } else { format!("{subject}, {}", self.title) }
+    }
+
+    /// The label of one of several curves of a row. The only row of a panel needs no name.
+    pub(super) fn label(&self, row: &Row<'_>, curve: &str) -> String {
+        if self.rows.len() == 1 { curve.to_owned() } else { format!("{}: {curve}", row.name) }
+    }
+
+    pub(super) fn calls(&self) -> Vec<Calls<'_>> {
+        let mut calls = Vec::new();
+        for row in &self.rows {
+            let with_copies = |n| Calls { name: self.label(row, &format!("n = {n}")), row, copies: Some(n) };
+            match row.case.receipts {
+                true => calls.extend((1..=row.case.replicas).map(with_copies)),
+                false => calls.push(Calls { name: row.name.clone(), row, copies: None }),
+            }
+        }
+        calls
+    }
+}
+
+impl Calls<'_> {
+    /// The latency as the table has it: of writes, or of reads in a load without writes.
+    pub(super) fn latency_us(&self, percentile: Percentile) -> Option<f64> {
+        match self.copies {
+            Some(copies) => receipts::known_us(self.row, copies, percentile).filter(|us| us.is_finite()),
+            None if has_writes(self.row) => self.row.figure(&Figure::time(Series::Writes, percentile)),
+            None => self.row.figure(&Figure::time(Series::Reads, percentile)),
+        }
+    }
+}
+
+pub(super) fn lag_us(row: &Row<'_>, percentile: Percentile) -> Option<f64> {
+    row.figure(&Figure::time(Series::Lag, percentile))
+}
+
+/// What [`Calls::latency_us`] is called in a chart of these panels.
+pub(super) fn latency_title(panels: &[Panel<'_>]) -> &'static str {
+    if panels.iter().flat_map(|panel| &panel.rows).all(has_writes) { "Write latency" } else { "Latency" }
+}
+
+pub(super) fn has_writes(row: &Row<'_>) -> bool {
+    row.case.load.reads < 1.0
+}

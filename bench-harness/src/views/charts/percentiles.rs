@@ -1,0 +1,82 @@
+//! Charts of times by percentile, with a curve for each case.
+//!
+//! Each point of latency and lag is computed as the table computes its percentiles. A curve of pooled histograms would
+//! miss the table's figures, as one bad repeat would decide its tail.
+
+use std::slice;
+
+use super::axis::{Axis, Scale};
+use super::chart::{Chart, Kind, Series};
+use super::panel::{Panel, lag_us, latency_title};
+use super::{Figure, described, short_us};
+use crate::analysis::rows::Row;
+use crate::model::report::Percentile;
+use crate::model::units::us;
+
+/// The points of a curve. They are about evenly spaced on its axis.
+const PERCENTS: [f64; 13] = [10.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.95, 99.98, 99.99];
+
+/// A name, and the time in microseconds at each quantile for which there are enough values.
+type Curve = (String, Vec<(f64, f64)>);
+
+/// Latency and lag. They have the same axes, as they stand side by side.
+pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
+    let latency: Vec<_> =
+        panel.calls().iter().map(|calls| curve(&calls.name, |at| calls.latency_us(at))).collect();
+    let lag: Vec<_> = panel.rows.iter().map(|row| curve(&row.name, |at| lag_us(row, at))).collect();
+    let both = [latency.as_slice(), &lag].concat();
+    let title = panel.titled(latency_title(slice::from_ref(panel)));
+    [
+        figure(title, &latency, &both, "From a call to its answer. At p99, one call in 100 took longer."),
+        figure(panel.titled("Replication lag"), &lag, &both, "Until the slowest follower holds a write."),
+    ]
+}
+
+/// The latency without the wait for a free client. Only an open loop has such a wait.
+pub(super) fn service_time(panel: &Panel<'_>) -> Option<Figure> {
+    let of_row = |row: &Row<'_>| curve(&row.name, |at| row.median(|run| run.writes.service_us.known(at)));
+    let curves: Vec<_> = panel.rows.iter().filter(|row| !row.is_closed()).map(of_row).collect();
+    figure(
+        panel.titled("Service time"),
+        &curves,
+        &curves,
+        "From when a write was sent, not from when it was due.",
+    )
+}
+
+/// The time until a follower returns a write. Probes are few, so those of all followers and repeats are pooled.
+pub(super) fn visibility(panel: &Panel<'_>) -> Option<Figure> {
+    let of_row = |row: &Row<'_>| {
+        let times =
+            row.runs.iter().flat_map(|run| &run.followers).filter_map(|follower| follower.visible_us.clone());
+        let pooled = times.reduce(|one, other| one.merged(&other).unwrap_or(one));
+        curve(&row.name, |at| pooled.as_ref()?.known(at))
+    };
+    let curves: Vec<_> = panel.rows.iter().map(of_row).collect();
+    let caption = "From the acknowledgement until a read of a follower finds the write.";
+    figure(panel.titled("Time until visible"), &curves, &curves, caption)
+}
+
+fn curve(name: &str, time_us: impl Fn(Percentile) -> Option<f64>) -> Curve {
+    let point = |percent: f64| Some((percent / 100.0, time_us(format!("p{percent}").parse().ok()?)?));
+    (name.to_owned(), PERCENTS.into_iter().filter_map(point).collect())
+}
+
+/// Draws `curves` on axes that have room for all of `fitted`.
+fn figure(title: String, curves: &[Curve], fitted: &[Curve], caption: &str) -> Option<Figure> {
+    let points = || fitted.iter().flat_map(|(_, points)| points);
+    let x = Axis::fitted("", Scale::Quantile, quantile_name, points().map(|(x, _)| *x));
+    let y = Axis::fitted("", Scale::Log, short_us, points().map(|(_, y)| *y));
+    let series = curves.iter().cloned().enumerate();
+    let series =
+        series.map(|(style, (name, points))| Series { name, style, kind: Kind::Solid, lines: vec![points] });
+    let description = described(curves.iter().map(|(name, points)| {
+        let at = |quantile| us(points.iter().find(|(x, _)| *x == quantile).map(|(_, y)| *y));
+        format!("{name}: median {}, p99 {}", at(0.5), at(0.99))
+    }));
+    Chart::new(x, y, series.collect()).figure(title, &description, caption)
+}
+
+fn quantile_name(quantile: f64) -> String {
+    if quantile == 0.5 { "median".to_owned() } else { format!("p{}", (quantile * 1e4).round() / 100.0) }
+}
