@@ -13,8 +13,8 @@ pub(super) enum Scale {
     /// A logarithmic axis between two round numbers. Numbers below the lower one, zero included, are drawn at
     /// the beginning of the axis.
     Log,
-    /// An axis for quantiles from 0 to the highest that is known, but at least to 0.9. The ranges from 0 % to
-    /// 90 %, from 90 % to 99 %, from 99 % to 99.9 % and so on all have the same width.
+    /// An axis for quantiles from the median to the highest that is known, but at least to 0.9. The ranges
+    /// from 90 % to 99 %, from 99 % to 99.9 % and so on all have the same width.
     Quantile,
 }
 
@@ -75,11 +75,19 @@ impl Axis {
             Scale::Linear => evenly_spaced_ticks(if is_empty { 1.0 } else { most }),
             Scale::Time => time_ticks(if is_empty { 1.0 } else { most }),
         };
-        let min = if scale == Scale::Log { ticks[0] } else { 0.0 };
+        let min = ticks[0];
         let last = ticks[ticks.len() - 1];
         let max = if scale == Scale::Quantile { most.clamp(last, QUANTILE_MAX) } else { last };
         let ticks = ticks.into_iter().map(|number| (number, shown(number))).collect();
         Self { label, scale, min, max, ticks }
+    }
+
+    /// Keeps only the powers of ten on a logarithmic axis whose ticks would not fit side by side.
+    pub(super) fn thinned(mut self) -> Self {
+        if self.ticks.len() as f64 > STEPS_MAX {
+            self.ticks.retain(|(number, _)| *number == power_of_ten(number.log10().round() as i32));
+        }
+        self
     }
 
     /// Returns the coordinate of a number, if the axis runs between these `edges`.
@@ -92,7 +100,7 @@ impl Axis {
         let position = match self.scale {
             Scale::Linear | Scale::Time => number / self.max,
             Scale::Log => (number.max(self.min) / self.min).log10() / (self.max / self.min).log10(),
-            Scale::Quantile => nines(number) / nines(self.max),
+            Scale::Quantile => (nines(number) - nines(self.min)) / (nines(self.max) - nines(self.min)),
         };
         position.clamp(0.0, 1.0)
     }
@@ -222,9 +230,10 @@ mod tests {
     #[test]
     fn each_nine_takes_as_much_room() {
         let axis = axis(Scale::Quantile, &[QUANTILE_MAX]);
-        let positions: Vec<_> = [0.9, 0.99, 0.999, 0.9999].map(|quantile| axis.position(quantile)).into();
-        for (position, expected) in positions.iter().zip([0.25, 0.5, 0.75, 1.0]) {
-            assert!((position - expected).abs() < 1e-6, "{positions:?}");
+        let [median, p90, p99, p99_9] = [0.5, 0.9, 0.99, 0.999].map(|quantile| axis.position(quantile));
+        assert_eq!(median, 0.0);
+        for room in [p99_9 - p99, 1.0 - p99_9] {
+            assert!((room - (p99 - p90)).abs() < 1e-6, "{room}");
         }
     }
 }

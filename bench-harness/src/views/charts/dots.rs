@@ -33,11 +33,7 @@ pub(super) fn latency_and_lag(panels: &[Panel<'_>]) -> [Option<Figure>; 2] {
         Some(Figure::new(svg.finish(height, title, &description(panels, time)), title.to_owned(), caption))
     };
     [
-        figure(
-            latency_title(panels),
-            LATENCY,
-            "The number and the dot are the median. The line ends at p99.",
-        ),
+        figure(latency_title(panels), LATENCY, "The median, with a line to p99."),
         figure("Replication lag", LAG, "Until the slowest follower holds a write."),
     ]
 }
@@ -63,12 +59,12 @@ pub(super) fn combined(panels: &[Panel<'_>], caption: &str) -> String {
 fn draw_rows(svg: &mut Svg, panels: &[Panel<'_>], top: f64, time: Time, ring: Option<Time>) -> f64 {
     let all: Vec<_> = panels.iter().flat_map(Panel::calls).collect();
     let times = all.iter().flat_map(|calls| [P50, P99].map(|at| [LATENCY(calls, at), LAG(calls, at)]));
-    let axis = Axis::fitted("", Scale::Log, short_us, times.flatten().flatten());
+    let axis = Axis::fitted("", Scale::Log, short_us, times.flatten().flatten()).thinned();
     let numbers_end = GAP + column_width(all.iter().map(|calls| &calls.name), NAME_WIDTH_MAX) + NUMBER_WIDTH;
     let across = numbers_end + 3.0 * GAP..svg.width - 6.0 * GAP;
     let mut y = top;
     for panel in panels {
-        y = svg.paragraph("strong outlined", (GAP, y + GAP), svg.width, &panel.title) + 1.0;
+        y = svg.paragraph("strong outlined", (GAP, y + 1.5 * GAP), svg.width, &panel.title) + 1.0;
         for (style, calls) in panel.calls().iter().enumerate() {
             let (middle, colour) = (y + LINE_HEIGHT / 2.0, format!("s{}", style % STYLES));
             let point = |time: Time, at| Some((axis.place(time(calls, at)?, &across), middle));

@@ -108,6 +108,7 @@ mod tests {
         let mut report = report();
         report.runs = vec![run_with(1, &[(1.0, "pause 3")]), run_with_a_kill(2, 0.5)];
         report.runs[1].events.insert(0, Event { t_s: 1.1, what: "pause 3".to_owned() });
+        report.runs[1].case.faults.clear();
         let names: Vec<_> = periods(&rows(&report)).into_iter().map(|fault| fault.name).collect();
         assert_eq!(names, ["node 3 paused", "quorum 2: leader (node 1) killed"]);
     }

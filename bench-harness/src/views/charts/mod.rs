@@ -124,7 +124,7 @@ fn latency_against_throughput(rows: &[Row<'_>]) -> Option<Figure> {
     let description = described(rows.iter().map(|row| {
         format!("{}: {}/s at a median of {}", row.name, row.shown(&WRITES_PER_S), row.shown(&WRITE_P50))
     }));
-    let caption = "The median, with a dot for each run. Rings and dashed lines are p99.";
+    let caption = "Dots are medians. Rings and dashes are p99.";
     Chart::new(x, y, series).figure("Write latency".to_owned(), &description, caption)
 }
 

@@ -35,6 +35,6 @@ pub(super) fn figure(columns: &[Column<'_>]) -> Figure {
     };
     chart.figure(
         "Time to write, to read, and until visible".to_owned(),
-        "Shorter is faster. Above the bars is what each model gets wrong.",
+        "Above its bars is what a model gets wrong.",
     )
 }

@@ -51,34 +51,31 @@ pub(super) fn throughput(panel: &Panel<'_>) -> Option<Figure> {
         let stops = if row.case.has_slowness() { Vec::new() } else { stop_times(run) };
         let answered = stepped_if_faults(rows, lines(run, writes)).into_iter();
         let answered = answered.map(|line| stops.iter().fold(line, with_stop)).collect();
-        let name = if rows.len() == 1 { "succeeded" } else { &row.name };
-        series.push(Series { name: name.to_owned(), style, kind: Kind::Solid, lines: answered });
+        let [solid, dashed] = panel.labels(row, ["succeeded", "offered"]);
+        series.push(Series { name: solid, style, kind: Kind::Solid, lines: answered });
         if row.case.has_slowness() && !row.is_closed() {
             let calls = |second: &Second| second.writes + second.reads + second.refused + second.unknown;
             let offered = |second: &Second| Some(calls(second) as f64 * (1.0 - row.case.load.reads));
             let lines = stepped_if_faults(rows, lines(run, offered));
-            series.push(Series { name: panel.label(row, "offered"), style, kind: Kind::Dashed, lines });
+            series.push(Series { name: dashed, style, kind: Kind::Dashed, lines });
         }
     }
+    let has_dashes = series.iter().any(|series| matches!(series.kind, Kind::Dashed));
+    let dashes = if has_dashes { " Dashed: offered." } else { "" };
     let when = if rows.iter().all(|row| lacks_answered(row.typical())) { "due" } else { "answered" };
-    figure(
-        panel,
-        "Writes per second",
-        Scale::Linear,
-        series,
-        &format!("Each counts in the second in which it was {when}."),
-    )
+    figure(panel, "Writes per second", Scale::Linear, series, &format!("By when they were {when}.{dashes}"))
 }
 
 pub(super) fn latency(panel: &Panel<'_>) -> Option<Figure> {
     let series = shown(&panel.rows).flat_map(|(style, row)| {
         let of = |name, kind, time_us: fn(&Second) -> u64| {
             let lines = lines(row.typical(), |second| (second.writes > 0).then(|| time_us(second) as f64));
-            Series { name: panel.label(row, name), style, kind, lines: stepped_if_faults(&panel.rows, lines) }
+            Series { name, style, kind, lines: stepped_if_faults(&panel.rows, lines) }
         };
-        [of("p99", Kind::Dashed, |second| second.p99_us), of("median", Kind::Solid, |second| second.p50_us)]
+        let [median, p99] = panel.labels(row, ["median", "p99"]);
+        [of(p99, Kind::Dashed, |second| second.p99_us), of(median, Kind::Solid, |second| second.p50_us)]
     });
-    let caption = "Of the calls that were due in each second. In a gap, no write succeeded.";
+    let caption = "Median of the calls due in each second. Dashed: p99.";
     figure(panel, "Latency", Scale::Log, series.collect(), caption)
 }
 
@@ -89,11 +86,12 @@ pub(super) fn lag(panel: &Panel<'_>) -> Option<Figure> {
             let level = |span: &Span| [(span.from, lag_us(span)), (span.to, lag_us(span))];
             let unbroken = band.chunk_by(|one, next| one.to >= next.from);
             let lines = unbroken.map(|spans| spans.iter().flat_map(level).collect()).collect();
-            Series { name: panel.label(row, name), style, kind, lines }
+            Series { name, style, kind, lines }
         };
-        [of("highest", Kind::Solid, |span| span.highest), of("lowest", Kind::Dashed, |span| span.lowest)]
+        let [highest, lowest] = panel.labels(row, ["highest", "lowest"]);
+        [of(highest, Kind::Solid, |span| span.highest), of(lowest, Kind::Dashed, |span| span.lowest)]
     });
-    let caption = "Samples under all leaders. The table has every write of the last leader.";
+    let caption = "Highest and lowest sample in a second, under any leader.";
     figure(panel, "Age of the oldest write that a follower lacks", Scale::Log, series.collect(), caption)
 }
 
@@ -163,8 +161,11 @@ fn stepped_if_faults(rows: &[Row<'_>], lines: Vec<Vec<(f64, f64)>>) -> Vec<Vec<(
 /// Returns the periods in which the calls of a run stopped.
 fn stop_times(run: &Run) -> Vec<Range<f64>> {
     if let Some(stops) = &run.stops {
+        // The stop after a leader's failure is what such a run is about, however short it is.
+        let failovers = run.effects.iter().filter(|effect| effect.hit_leader);
+        let least_s = failovers.filter_map(|effect| effect.without_writes_s).fold(STOP_MIN_S, f64::min);
         // The normal wait for one call to distant replicas must not be drawn as an outage.
-        let least_s = STOP_MIN_S.max(2.0 * run.calls().service_us.min / 1e6);
+        let least_s = least_s.max(2.0 * run.calls().service_us.min / 1e6);
         let long = stops.iter().filter(|stop| stop.duration_s >= least_s);
         return long.map(|stop| stop.t_s..stop.t_s + stop.duration_s).collect();
     }

@@ -25,7 +25,9 @@ impl<'a> Panel<'a> {
     /// A section of the summary table.
     pub(super) fn of_group(group: &Group<'a>) -> Self {
         let named = |line: &Line<'a>| Row { name: line.name.clone(), ..line.row.clone() };
-        Self { title: summary::title(group), rows: group.lines.iter().map(named).collect() }
+        // A group without a title is the only one, and the report's caption has its settings.
+        let title = if group.title.is_empty() { String::new() } else { summary::title(group) };
+        Self { title, rows: group.lines.iter().map(named).collect() }
     }
 
     /// A panel for each section of rows that differ only in their quorum.
@@ -46,9 +48,14 @@ impl<'a> Panel<'a> {
         if self.title.is_empty() { subject.to_owned() } else { format!("{subject}, {}", self.title) }
     }
 
-    /// The label of one of several curves of a row. The only row of a panel needs no name.
-    pub(super) fn label(&self, row: &Row<'_>, curve: &str) -> String {
-        if self.rows.len() == 1 { curve.to_owned() } else { format!("{}: {curve}", row.name) }
+    /// The labels of a row's solid and dashed curve. Of several rows, only the solid curves have labels, which name the rows.
+    pub(super) fn labels(&self, row: &Row<'_>, curves: [&str; 2]) -> [String; 2] {
+        if self.rows.len() == 1 { curves.map(str::to_owned) } else { [row.name.clone(), String::new()] }
+    }
+
+    /// A text about a row, with the row's name unless it is the only one.
+    pub(super) fn label(&self, row: &Row<'_>, text: &str) -> String {
+        if self.rows.len() == 1 { text.to_owned() } else { format!("{}: {text}", row.name) }
     }
 
     pub(super) fn calls(&self) -> Vec<Calls<'_>> {

@@ -13,8 +13,8 @@ use crate::analysis::rows::Row;
 use crate::model::report::Percentile;
 use crate::model::units::us;
 
-/// The points of a curve. They are about evenly spaced on its axis.
-const PERCENTS: [f64; 13] = [10.0, 50.0, 75.0, 90.0, 95.0, 98.0, 99.0, 99.5, 99.8, 99.9, 99.95, 99.98, 99.99];
+/// The points of a curve. They are few, as each one that a report does not store takes decoding a histogram.
+const PERCENTS: [f64; 8] = [50.0, 75.0, 90.0, 97.0, 99.0, 99.7, 99.9, 99.99];
 
 /// A name, and the time in microseconds at each quantile for which there are enough values.
 type Curve = (String, Vec<(f64, f64)>);
@@ -27,7 +27,7 @@ pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
     let both = [latency.as_slice(), &lag].concat();
     let title = panel.titled(latency_title(slice::from_ref(panel)));
     [
-        figure(title, &latency, &both, "From a call to its answer. At p99, one call in 100 took longer."),
+        figure(title, &latency, &both, "At p99, one call in 100 took longer."),
         figure(panel.titled("Replication lag"), &lag, &both, "Until the slowest follower holds a write."),
     ]
 }
@@ -36,12 +36,7 @@ pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
 pub(super) fn service_time(panel: &Panel<'_>) -> Option<Figure> {
     let of_row = |row: &Row<'_>| curve(&row.name, |at| row.median(|run| run.writes.service_us.known(at)));
     let curves: Vec<_> = panel.rows.iter().filter(|row| !row.is_closed()).map(of_row).collect();
-    figure(
-        panel.titled("Service time"),
-        &curves,
-        &curves,
-        "From when a write was sent, not from when it was due.",
-    )
+    figure(panel.titled("Service time"), &curves, &curves, "From when a write was sent rather than due.")
 }
 
 /// The time until a follower returns a write. Probes are few, so those of all followers and repeats are pooled.
@@ -53,13 +48,16 @@ pub(super) fn visibility(panel: &Panel<'_>) -> Option<Figure> {
         curve(&row.name, |at| pooled.as_ref()?.known(at))
     };
     let curves: Vec<_> = panel.rows.iter().map(of_row).collect();
-    let caption = "From the acknowledgement until a read of a follower finds the write.";
+    let caption = "From the acknowledgement until a follower returns it.";
     figure(panel.titled("Time until visible"), &curves, &curves, caption)
 }
 
 fn curve(name: &str, time_us: impl Fn(Percentile) -> Option<f64>) -> Curve {
     let point = |percent: f64| Some((percent / 100.0, time_us(format!("p{percent}").parse().ok()?)?));
-    (name.to_owned(), PERCENTS.into_iter().filter_map(point).collect())
+    let mut points: Vec<_> = PERCENTS.into_iter().filter_map(point).collect();
+    // A percentile for which only the fastest repeats have enough values can be lower than the one before.
+    points.dedup_by(|(_, time), (_, before)| time < before);
+    (name.to_owned(), points)
 }
 
 /// Draws `curves` on axes that have room for all of `fitted`.
