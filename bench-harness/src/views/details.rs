@@ -1,5 +1,6 @@
 //! All that the summary leaves out: figures, spreads, remarks, and what the words mean.
 
+use super::charts::STOP_MIN_S;
 use super::document::{Block, Document};
 use super::spread::Detail;
 use super::{advice, remarks, summary, timeline};
@@ -108,7 +109,11 @@ fn table<const N: usize>(
     let names: Vec<_> = figures.iter().map(|figure| figure.name()).collect();
     let header: Vec<_> = [""].into_iter().chain(names.iter().map(String::as_str)).chain(titles).collect();
     let cells = |row: &Row<'_>| {
-        let figures = figures.iter().map(|figure| row.shown(figure));
+        // Without a fault, a short stop is only a slow call.
+        let has_downtime = !row.case.faults.is_empty() || row.figure(&figures::STOPPED) >= Some(STOP_MIN_S);
+        let value =
+            |figure: &Figure| row.figure(figure).filter(|_| has_downtime || *figure != figures::STOPPED);
+        let figures = figures.iter().map(|figure| figure.show(value(figure)));
         [format!("n = {}", row.case.quorum)].into_iter().chain(figures).chain(more(row)).collect()
     };
     let sections = sections(rows).map(|rows| (rows[0].section.clone(), rows.iter().map(cells).collect()));

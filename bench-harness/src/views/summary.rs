@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::charts::as_it_ran;
 use super::document::{Block, Document};
 use super::spread::Detail;
 use super::{advice, builds, headline, models, overview, receipts, remarks, scale, terminal, versus};
@@ -68,8 +69,8 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
 /// What all lines of the table have in common.
 pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> String {
     let lines = || groups.iter().flat_map(|group| &group.lines);
-    let cases: Vec<_> = lines().map(|line| line.row.case).collect();
-    let mut words = common_settings(&cases);
+    let cases: Vec<_> = lines().map(|line| as_it_ran(&line.row)).collect();
+    let mut words = common_settings(&Vec::from_iter(&cases));
     if let Some(column) = columns(report).first() {
         words = vec![models::caption(column.row.case)];
     } else if !cases.is_empty() && cases.iter().all(|case| case.quorum == cases[0].quorum) {

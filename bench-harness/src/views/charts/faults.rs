@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::chart::Periods;
 use crate::analysis::rows::Row;
-use crate::model::plan::{Action, Fault, FaultTarget};
+use crate::model::plan::{Action, Case, Fault, FaultTarget};
 use crate::model::report::{FaultEffect, Run};
 use crate::model::units::{listed, show_seconds};
 
@@ -29,6 +29,17 @@ fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
 
 fn action(what: &str) -> Option<Action> {
     format!("0s {what}").parse().ok().map(|fault: Fault| fault.action)
+}
+
+/// The case of a row without the planned faults that happened in none of its runs.
+pub(in crate::views) fn as_it_ran(row: &Row<'_>) -> Case {
+    // A plan may name a node by its role, but an event has its number.
+    let of_any_node = |action: &Action| action.of_nodes(|_| FaultTarget::Leader);
+    let actions = row.runs.iter().flat_map(|run| &run.events).filter_map(|event| action(&event.what));
+    let happened: Vec<_> = actions.map(|action| of_any_node(&action)).collect();
+    let mut case = row.case.clone();
+    case.faults.retain(|fault| happened.contains(&of_any_node(&fault.action)));
+    case
 }
 
 /// The faults of the cases in a chart. A fault that only some of them had names these cases.

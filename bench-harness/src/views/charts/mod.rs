@@ -30,7 +30,8 @@ use axis::{Axis, Scale};
 use chart::{Chart, Kind, STYLES, Series};
 use panel::Panel;
 
-pub(super) use faults::fault_in_words;
+pub(super) use faults::{as_it_ran, fault_in_words};
+pub(super) use over_time::STOP_MIN_S;
 
 /// A chart with the texts around it.
 #[derive(PartialEq)]

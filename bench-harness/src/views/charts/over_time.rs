@@ -30,8 +30,8 @@ const SHOWN_RUN_MIN_S: f64 = 3.0;
 const SAMPLED_S: f64 = 0.1;
 const GAP_S: f64 = 0.3;
 
-/// Charts mark a time without successful calls if it lasts at least this many seconds.
-const STOP_MIN_S: f64 = 0.1;
+/// A time without successful calls is an outage if it lasts at least this many seconds.
+pub(in crate::views) const STOP_MIN_S: f64 = 0.1;
 
 /// The lowest and the highest lag between two points in time.
 struct Span {

@@ -4,20 +4,20 @@
 mod tests;
 
 use super::document::{Block, Document};
-use super::{case, charts, conditions, details, headline, html, remarks, summary};
+use super::{advice, case, charts, conditions, details, headline, html, remarks, summary};
 use crate::analysis::answer;
+use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::model::report::Report;
 
 /// Everything, as one HTML page. The answer, its charts and the terminal's table are open, and the rest is folded.
 pub fn page(report: &Report) -> String {
     let (mut document, rows) = (Document::default(), rows(report));
-    let answer = headline::sentence(report);
-    let (title, reasons) = answer.split_at(answer.find(". ").map_or(answer.len(), |stop| stop + 1));
-    document.add(Block::Lead(reasons.trim_start().to_owned()));
-    document
-        .note([caption(report)].into_iter().chain(remarks::doubts(report)).collect::<Vec<_>>().join(". "));
+    let (title, rest) = title_and_rest(report);
     document.add(Block::Warnings(remarks::alarms(report)));
+    rest.into_iter().for_each(|text| document.add(Block::Lead(text)));
+    let conditions = [caption(report)].into_iter().chain(remarks::doubts(report));
+    document.note(conditions.collect::<Vec<_>>().join(". "));
     let opening = charts::opening(report);
     let mut topics = charts::by_topic(report);
     for (_, figures) in &mut topics {
@@ -27,7 +27,7 @@ pub fn page(report: &Report) -> String {
     summary::table(&mut document, report);
     summary::notes(report).into_iter().for_each(|note| document.note(note));
 
-    document.fold("All figures", |part| details::write(part, report, &rows));
+    document.fold("All cases", |part| details::write(part, report, &rows));
     for (topic, figures) in topics {
         document.fold(topic, |part| part.add(Block::Charts(figures)));
     }
@@ -35,12 +35,30 @@ pub fn page(report: &Report) -> String {
     document.fold("Machine and plan", |part| conditions::write(part, report));
     document.fold("Glossary", details::glossary);
     document.fold("plan.json", |part| part.add(Block::Verbatim(report.plan.json())));
-    html::render(title, &document)
+    html::render(&title, &document)
 }
 
 /// All cases in one chart, as an SVG file.
 pub fn picture(report: &Report) -> String {
     html::svg_file(&charts::picture(report, &caption(report)))
+}
+
+/// Divides the answer. The title has the first sentence of each of its main parts.
+fn title_and_rest(report: &Report) -> (String, Vec<String>) {
+    let (question, mut parts) = (Question::of(report), headline::sentences(report));
+    let main_parts = match question {
+        Question::Quorums | Question::Receipts => [Some(advice::choice(report)), advice::latency(report)],
+        // Each need has its own best model, and a title would favour one.
+        Question::Models => [None, None],
+        _ => [parts.first().cloned(), None],
+    };
+    let mut title = Vec::new();
+    for part in parts.iter_mut().filter(|part| main_parts.iter().flatten().any(|main| main == *part)) {
+        let (first, rest) = part.split_at(part.find(". ").map_or(part.len(), |stop| stop + 1));
+        title.push(first.to_owned());
+        *part = rest.trim_start().to_owned();
+    }
+    (if title.is_empty() { headline::title(question).to_owned() } else { title.join(" ") }, parts)
 }
 
 fn caption(report: &Report) -> String {

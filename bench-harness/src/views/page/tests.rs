@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use crate::analysis::rows::rows;
 use crate::model::figures::{LAG_P50, LAG_P99, WRITE_P50, WRITE_P99};
 use crate::model::report::sample::{large, report, run, run_with_a_pause, whole};
-use crate::model::report::{CatchUp, Event, Report, State, Verified};
+use crate::model::report::{CatchUp, Event, Report, State, Stop, Verified};
 use crate::views::html::Escaped;
 use crate::views::tests::places;
 use crate::views::{article, charts, markdown};
@@ -39,10 +39,29 @@ fn opening(report: &Report) -> [String; 2] {
 fn only_the_answer_two_charts_and_one_table_are_not_folded() {
     let page = super::page(&whole());
     let (top, _) = page.split_once("<details>").unwrap();
-    let parts = ["<h1>Use n = 2", "<h3>Write latency<", "<h3>Replication lag<", "<table>"];
+    let (_, top) = top.split_once("<main>").unwrap();
+    let parts =
+        ["<h1>Use n = 2", "\u{a0}ms", "</h1>", "<h3>Write latency<", "<h3>Replication lag<", "<table>"];
     assert!(parts.map(|part| top.find(part).expect(part)).is_sorted(), "{top}");
     assert_eq!(["<svg", ">n = 3</text>", "<table>"].map(|part| count_of(top, part)), [2, 2, 1]);
-    assert!(!page.contains(">downtime</th>"), "there was no fault");
+}
+
+#[test]
+fn without_faults_only_a_long_stop_is_downtime() {
+    let mut report = reference("readme");
+    for (duration_s, is_downtime) in [(0.016, false), (2.0, true)] {
+        report.runs[0].stops = Some(vec![Stop { t_s: 1.0, duration_s, ended: true }]);
+        assert_eq!(super::page(&report).contains(">downtime</th>"), is_downtime);
+    }
+}
+
+#[test]
+fn the_caption_names_only_faults_that_happened() {
+    let mut report = reference("catch-up");
+    assert!(super::caption(&report).contains("follower resumed"));
+    report.runs.iter_mut().for_each(|run| run.events.truncate(1));
+    let caption = super::caption(&report);
+    assert!(caption.contains("follower paused") && !caption.contains("resumed"), "{caption}");
 }
 
 #[test]
