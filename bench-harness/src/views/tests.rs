@@ -11,7 +11,7 @@ use crate::model::report::sample::{
 use crate::model::report::{Distribution, Follower, Run, Verified};
 
 /// A report as `quorums` makes it.
-pub(super) fn places() -> Report {
+fn places() -> Report {
     let mut report = report();
     for (place, medians_us) in [
         ("machine", [400.0, 430.0, 430.0]),

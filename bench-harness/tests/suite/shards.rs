@@ -60,7 +60,7 @@ fn scale_divides_the_keys_among_shards_and_no_node_exceeds_its_capacity() {
         assert!(printed.contains(words), "{words}: {printed}");
     }
     let page = std::fs::read_to_string(directory.path().join("out/report.html")).unwrap();
-    assert!(page.contains("<h1>With ") && page.contains("2 replicas: reads"));
+    assert!(page.contains("<h1>With 2 shards") && page.contains("2 replicas: reads"));
 }
 
 #[test]

@@ -23,7 +23,12 @@ type Curve = (String, Vec<(f64, f64)>);
 pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
     let latency: Vec<_> =
         panel.calls().iter().map(|calls| curve(&calls.name, |at| calls.latency_us(at))).collect();
-    let lag: Vec<_> = panel.rows.iter().map(|row| curve(&row.name, |at| lag_us(row, at))).collect();
+    let lag_curve = |row: &Row<'_>| {
+        // All quorums of a run with receipts have the same lag.
+        let name = if row.case.receipts { panel.label(row, "lag") } else { row.name.clone() };
+        curve(&name, |at| lag_us(row, at))
+    };
+    let lag: Vec<_> = panel.rows.iter().map(lag_curve).collect();
     let both = [latency.as_slice(), &lag].concat();
     let title = panel.titled(latency_title(slice::from_ref(panel)));
     [

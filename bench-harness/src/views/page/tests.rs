@@ -11,7 +11,6 @@ use crate::model::figures::{LAG_P50, LAG_P99, WRITE_P50, WRITE_P99};
 use crate::model::report::sample::{large, report, run, run_with_a_pause, whole};
 use crate::model::report::{CatchUp, Event, Report, State, Stop, Verified};
 use crate::views::html::Escaped;
-use crate::views::tests::places;
 use crate::views::{article, charts, markdown};
 
 /// Width and height of a phone and of a laptop, in pixels.
@@ -97,7 +96,7 @@ fn a_fault_is_shaded_and_named_in_both_opening_charts() {
 
 #[test]
 fn all_topologies_share_one_axis_on_the_page_and_in_the_file() {
-    let report = places();
+    let report = reference("quorums");
     let file = super::picture(&report);
     for svg in opening(&report).iter().chain([&file]) {
         assert_eq!(["class=\"dot s", ">1 ms<"].map(|part| count_of(svg, part)), [12, 1], "{svg}");
@@ -288,7 +287,7 @@ fn on_paper_no_table_is_cut_and_all_details_are_open() {
 #[test]
 #[ignore = "slow: starts Chromium"]
 fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
-    for (report, is_small) in [(places(), true), (large(), false)] {
+    for (report, is_small) in [(reference("quorums"), true), (large(), false)] {
         let page = super::page(&report).replace("<details>", "<details open>");
         let seen = seen(SCREENS.map(|screen| (page.as_str(), screen)));
         for (seen, (_, height)) in seen.iter().zip(SCREENS) {
