@@ -394,7 +394,7 @@ impl<'a> Quorum<'a> {
             writes_went_on: stop.map(|stop| stop.has_ended),
             until_back: stop.map(|_| base.node_losses == 0),
             silent_leader_s: paused.map(|stop| stop.seconds),
-            adds_us: added.map(|added| added.amount),
+            adds_us: added.map(|added| added.amount).or_else(|| row?.added_us.map(rounded)),
             adds_low_us: added.map(|added| added.low),
             adds_high_us: added.map(|added| added.high),
             sustained,

@@ -73,7 +73,7 @@ mod tests {
     use crate::analysis::rows::rows;
     use crate::model::figures::WRITE_P50;
     use crate::model::report::Report;
-    use crate::model::report::sample::{in_slices, whole};
+    use crate::model::report::sample::{in_rotation, whole};
 
     fn added(report: &Report) -> Vec<Option<Difference>> {
         rows(report).iter().map(|row| Some(row.cost?.p50_us)).collect()
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_few_percent_are_found_although_the_machine_drifts_by_far_more() {
-        let [None, Some(two), Some(three)] = added(&in_slices("", [400.0, 412.0, 412.0]))[..] else {
+        let [None, Some(two), Some(three)] = added(&in_rotation("", [400.0, 412.0, 412.0]))[..] else {
             panic!()
         };
         assert!(two.added.low > 0.0 && (two.added.low..two.added.high).contains(&12.0), "{two:?}");
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn what_a_case_adds_is_the_difference_of_the_medians_and_needs_repeats_for_its_interval() {
         assert_eq!(added(&whole()), [None; 3]);
-        let report = in_slices("", [775.0, 16_600.0]);
+        let report = in_rotation("", [775.0, 16_600.0]);
         let medians: Vec<_> = rows(&report).iter().map(|row| row.figure(&WRITE_P50).unwrap()).collect();
         assert_eq!(added(&report)[1].unwrap().added.amount, rounded(medians[1] - medians[0]));
     }

@@ -1,4 +1,4 @@
-//! The figures of `models`: one column for each replication model, from its slices and from its cut.
+//! The figures of `models`: one column for each replication model, from its runs and from its cut.
 
 use std::ops::Range;
 

@@ -5,7 +5,7 @@
 
 use super::costs::Cost;
 use super::names::settings_and_loads;
-use crate::model::figures::{Figure, Limit};
+use crate::model::figures::{Figure, Limit, WRITE_P50};
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::median;
@@ -28,6 +28,8 @@ pub(crate) struct Row<'a> {
     pub(crate) curve: String,
     /// Position of the case in the plan.
     pub(crate) case_number: usize,
+    /// The median write minus that of the case's baseline, in microseconds.
+    pub(crate) added_us: Option<f64>,
     /// What the case costs. None if it has no baseline, or too few pairs of measurements.
     pub(crate) cost: Option<Cost>,
 }
@@ -53,7 +55,10 @@ pub(crate) fn rows(report: &Report) -> Vec<Row<'_>> {
         let row = &rows[position];
         let baseline = report.plan.baseline(row.case_number);
         let baseline = rows.iter().find(|other| Some(other.case_number) == baseline);
+        let added_us =
+            baseline.and_then(|baseline| Some(row.figure(&WRITE_P50)? - baseline.figure(&WRITE_P50)?));
         rows[position].cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
+        rows[position].added_us = added_us;
     }
     assign_names(&mut rows);
     by_section(rows)
@@ -109,6 +114,7 @@ impl<'a> Row<'a> {
             name: String::new(),
             curve: String::new(),
             case_number: run.case_number,
+            added_us: None,
             cost: None,
         }
     }
@@ -184,7 +190,7 @@ impl<'a> Row<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::figures::{LAG_MAX, READ_MAX, WRITE_MAX, WRITE_P50, WRITES_PER_S};
+    use crate::model::figures::{LAG_MAX, READ_MAX, WRITE_MAX, WRITES_PER_S};
     use crate::model::plan::NodeLink;
     use crate::model::plan::System;
     use crate::model::report::Distribution;

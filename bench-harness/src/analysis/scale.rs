@@ -28,7 +28,7 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
             && case.faults.is_empty()
             && earlier.all(differs_in_size)
     };
-    if report.plan.slicing.is_none() || !cases.iter().enumerate().all(is_of_size) {
+    if report.plan.rotation.is_none() || !cases.iter().enumerate().all(is_of_size) {
         return Vec::new();
     }
     let line = |row: &Row<'_>| rows.iter().find(|first| first.case.is_compared_with(row.case)).cloned();

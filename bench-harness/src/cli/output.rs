@@ -372,8 +372,8 @@ pub(crate) mod tests {
     fn every_field_and_column_is_explained() {
         let page = include_str!("../../../docs/report-format.md");
         let mut names = BTreeSet::new();
-        for mut report in [sample::large(), sample::in_slices("slow-disk", [400.0, 420.0])] {
-            report.plan.slicing = Some(crate::model::plan::Slicing::USUAL);
+        for mut report in [sample::large(), sample::in_rotation("slow-disk", [400.0, 420.0])] {
+            report.plan.rotation = Some(crate::model::plan::Rotation::USUAL);
             let trial = Trial { asked_per_second: 1.0, per_second: 1.0, latency_us: 1.0, kept: true };
             report.goal =
                 Some(Goal { goal: "p99=5ms".to_owned(), per_second: Some(1.0), trials: vec![trial] });

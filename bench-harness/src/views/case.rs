@@ -5,6 +5,7 @@ use super::charts::fault_in_words;
 use super::document::{Block, Document};
 use super::remarks::catch_up;
 use crate::analysis::rows::Row;
+use crate::model::figures::{WRITE_P50, WRITE_P99, WRITES_PER_S};
 use crate::model::report::Percentile::{self, Max, P50, P99};
 use crate::model::report::{Calls, Distribution, Node, Run};
 use crate::model::units::{
@@ -99,13 +100,9 @@ fn write_faults(document: &mut Document, row: &Row<'_>) {
 
 fn write_repeats(document: &mut Document, row: &Row<'_>) {
     let lines = row.runs.iter().map(|run| {
-        let latency = &run.writes.latency_us;
-        [
-            run.repeat.to_string(),
-            count(Some(run.writes.per_second)),
-            show_percentile(latency, P50),
-            show_percentile(latency, P99),
-        ]
+        let [rate, p50, p99] =
+            [WRITES_PER_S, WRITE_P50, WRITE_P99].map(|figure| figure.show(figure.known(run)));
+        [run.repeat.to_string(), rate, p50, p99]
     });
     document.table("Repeats", ["repeat", "writes/s", "p50", "p99"], lines);
 }

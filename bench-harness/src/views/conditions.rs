@@ -73,7 +73,7 @@ fn write_environment(document: &mut Document, report: &Report) {
 
 fn write_plan(document: &mut Document, report: &Report) {
     let plan = &report.plan;
-    let how = match (&report.goal, plan.slicing, plan.shuffle) {
+    let how = match (&report.goal, plan.rotation, plan.shuffle) {
         (Some(goal), ..) => format!("the rates that a search for {} has tried", goal.goal),
         (None, Some(_), _) => {
             format!("each measured {}, beside those that it is compared with", plan.times())

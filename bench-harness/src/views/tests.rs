@@ -6,7 +6,7 @@ use super::terminal::WIDTH;
 use super::*;
 use crate::model::plan::{Arrivals, PeerKind, Spacing, System};
 use crate::model::report::sample::{
-    in_slices, large, report, run, run_with_a_backlog, run_with_a_kill, whole,
+    in_rotation, large, report, run, run_with_a_backlog, run_with_a_kill, whole,
 };
 use crate::model::report::{Distribution, Follower, Run, Verified};
 
@@ -19,7 +19,7 @@ fn places() -> Report {
         ("regions", [400.0, 10_500.0, 70_500.0]),
         ("slow-disk", [400.0, 430.0, 15_000.0]),
     ] {
-        for mut run in in_slices(place, medians_us).runs {
+        for mut run in in_rotation(place, medians_us).runs {
             let mut highest = run.clone();
             (highest.case.load.in_flight, highest.writes.per_second) = (64, 250_000.0);
             run.case.load.arrivals = Arrivals::Open { per_second: 1_000.0, spacing: Spacing::Poisson };
@@ -69,7 +69,7 @@ fn a_load_without_writes_waits_for_no_replica() {
 
 #[test]
 fn without_its_fastest_follower_a_quorum_costs_what_the_next_one_does() {
-    let mut report = in_slices("regions", [400.0, 10_500.0, 70_500.0]);
+    let mut report = in_rotation("regions", [400.0, 10_500.0, 70_500.0]);
     report.plan.cases.iter_mut().chain(report.runs.iter_mut().map(|run| &mut run.case)).for_each(|case| {
         case.load.arrivals = Arrivals::Open { per_second: 39_000.0, spacing: Spacing::Poisson };
     });

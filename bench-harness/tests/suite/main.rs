@@ -20,12 +20,12 @@ mod models;
 mod nohup;
 mod overload;
 mod peers;
+mod rotation;
 #[cfg(any(feature = "redis", feature = "postgres", feature = "etcd"))]
 mod running_peers;
 mod runs;
 mod screens;
 mod shards;
-mod slicing;
 mod stored;
 #[path = "../support/mod.rs"]
 mod support;

@@ -11,7 +11,7 @@ use super::versus::ClusterOptions;
 use super::{Format, OutputOptions};
 use crate::model::failure::Failure;
 use crate::model::figures::{COMPARED, Figure};
-use crate::model::plan::{Plan, Slicing, System, Volume};
+use crate::model::plan::{Plan, Rotation, System, Volume};
 use crate::model::units::{listed, parse_percent};
 
 /// Lowest allowed significance level. At this level, only reports with 12 or more runs of a case can show a
@@ -174,7 +174,7 @@ impl Builds {
         loads.iter_mut().for_each(|load| self.load.shorten(load, DURATION));
         let mut plan = Plan::new(self.load.seed, self.cluster.cases(&systems, &loads));
         plan.cases.iter_mut().for_each(|case| case.volume = self.volume);
-        let plan = Plan { repeats: self.repeats, shuffle: true, slicing: Some(Slicing::USUAL), ..plan };
+        let plan = Plan { repeats: self.repeats, shuffle: true, rotation: Some(Rotation::USUAL), ..plan };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

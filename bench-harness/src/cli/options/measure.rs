@@ -12,7 +12,7 @@ use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Scenario, Slicing,
+    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Rotation, Scenario,
     System, Volume, durability_text,
 };
 use crate::model::slo::Slo;
@@ -270,11 +270,11 @@ impl Measure {
             repeats = count;
             cases.iter_mut().for_each(|case| self.load.shorten(&mut case.load, duration));
         }
-        let slicing = (cases.len() > 1 && !self.in_order).then_some(Slicing::USUAL);
+        let rotation = (cases.len() > 1 && !self.in_order).then_some(Rotation::USUAL);
         Ok(Plan {
             repeats,
             shuffle: repeats > 1 && !self.in_order,
-            slicing,
+            rotation,
             calls_per_probe: (!self.asks_for_probes()).then_some(CALLS_PER_PROBE),
             ..Plan::new(self.load.seed, cases)
         })

@@ -9,7 +9,7 @@ use super::OutputOptions;
 use crate::model::failure::Failure;
 use crate::model::plan::{
     Arrivals, Case, Distribution, Fault, Load, NodeLink, Plan, ReadFrom, Replication, ReplicationModel,
-    SITES, Slicing, Spacing, System, ValueBytes,
+    Rotation, SITES, Spacing, System, ValueBytes,
 };
 use crate::model::units::{parse_count, parse_duration, parse_number};
 
@@ -63,11 +63,11 @@ pub struct Models {
 }
 
 impl Models {
-    /// Makes a plan that measures the replication models in interleaved slices, and then with one site cut off.
+    /// Makes a plan that measures the replication models in rotation, and then with one site cut off.
     pub fn plan(&self) -> Result<Plan, Failure> {
         // With ABD a call crosses a link four times, and the first one has to connect, too.
         let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();
-        // No call should wait for another, but each open call needs a task, which every slice has to start.
+        // No call should wait for another, but each open call needs a task.
         let in_flight =
             |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(SITES)).clamp(16, 4_096);
         let load = Load {
@@ -104,7 +104,7 @@ impl Models {
                 models[1..].iter().map(|name| Case { faults: vec![Fault::CUT_OFF], ..case(*name, &cut) }),
             );
         }
-        let plan = Plan { repeats: self.repeats, slicing: Some(Slicing::USUAL), ..Plan::new(1, cases) };
+        let plan = Plan { repeats: self.repeats, rotation: Some(Rotation::USUAL), ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -13,8 +13,8 @@ use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Action, Arrivals, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Plan, ReadFrom, Scenario,
-    Slicing, Spacing, System, Topology, Trigger, ValueBytes, Volume, durability_text,
+    Action, Arrivals, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Plan, ReadFrom, Rotation,
+    Scenario, Spacing, System, Topology, Trigger, ValueBytes, Volume, durability_text,
 };
 use crate::model::slo::Slo;
 use crate::model::units::{parse_bytes, parse_count, parse_duration, parse_number, parse_percent};
@@ -173,11 +173,11 @@ impl QuorumSweep {
                 "quorums differ in their writes: choose --reads below 100%".to_owned(),
             ));
         }
-        let (cases, slicing) = match self.connect.is_empty() {
-            true => (self.emulated_cases().map_err(Failure::WrongUse)?, Some(Slicing::USUAL)),
+        let (cases, rotation) = match self.connect.is_empty() {
+            true => (self.emulated_cases().map_err(Failure::WrongUse)?, Some(Rotation::USUAL)),
             false => (self.connected_cases(shards), None),
         };
-        let mut plan = Plan { repeats: self.repeats, slicing, slo: self.slo.clone(), ..Plan::new(1, cases) };
+        let mut plan = Plan { repeats: self.repeats, rotation, slo: self.slo.clone(), ..Plan::new(1, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         self.slo.iter().try_for_each(|goal| goal.check(&plan)).map_err(Failure::WrongUse)?;
         for Case { load, .. } in plan.cases.iter_mut().filter(|case| case.faults.is_empty()) {
@@ -333,7 +333,7 @@ mod tests {
         sweep.plan(&[]).unwrap()
     }
 
-    /// The place of each group of cases that run in slices, with its links, slow disks and faults.
+    /// The place of each group of cases that share a cluster, with its links, slow disks and faults.
     fn groups(line: &str) -> Vec<String> {
         let plan = plan_of(line);
         let words = |steps: &Vec<Step>| {

@@ -9,7 +9,7 @@ use super::measure::parse_replicas;
 use super::{List, OutputOptions};
 use crate::model::failure::Failure;
 use crate::model::plan::{
-    Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Slicing, ValueBytes,
+    Arrivals, Capacity, Case, Distribution, Load, Plan, Preparation, ReadFrom, Rotation, ValueBytes,
 };
 use crate::model::units::{parse_count, parse_duration};
 
@@ -95,8 +95,8 @@ impl Scale {
         };
         let cases = self.shards.0.iter().map(|shards| case(*shards, 3, &writes));
         let cases = cases.chain(self.replicas.0.iter().map(|replicas| case(1, *replicas, &reads)));
-        let slicing = Some(Slicing::USUAL);
-        let plan = Plan { repeats: self.repeats, slicing, ..Plan::new(1, cases.collect()) };
+        let rotation = Some(Rotation::USUAL);
+        let plan = Plan { repeats: self.repeats, rotation, ..Plan::new(1, cases.collect()) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok(plan)
     }

@@ -9,7 +9,7 @@ use super::OutputOptions;
 use super::load::{CLIENTS, LoadOptions};
 use crate::cli::pages::Pages;
 use crate::model::failure::Failure;
-use crate::model::plan::{Case, Fault, Load, PeerKind, Plan, Slicing, System, durability_text};
+use crate::model::plan::{Case, Fault, Load, PeerKind, Plan, Rotation, System, durability_text};
 use crate::model::units::listed;
 
 /// How long each system is measured under each load in one repeat, unless --duration is given.
@@ -142,8 +142,9 @@ impl Versus {
                 case.load.make_room();
             }
         }
-        let slicing = Some(Slicing::USUAL);
-        let plan = Plan { repeats: self.repeats, shuffle: true, slicing, ..Plan::new(self.load.seed, cases) };
+        let rotation = Some(Rotation::USUAL);
+        let plan =
+            Plan { repeats: self.repeats, shuffle: true, rotation, ..Plan::new(self.load.seed, cases) };
         plan.check().map_err(Failure::WrongUse)?;
         Ok((plan, left_out))
     }

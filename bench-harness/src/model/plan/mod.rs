@@ -14,9 +14,9 @@ mod link;
 mod load;
 mod peer;
 mod replication_model;
+mod rotation;
 mod scenario;
 mod shards;
-mod slicing;
 mod topology;
 mod versus;
 mod volume;
@@ -35,8 +35,8 @@ pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
 pub use peer::PeerKind;
 pub use replication_model::{Replication, ReplicationModel, SITES};
+pub use rotation::Rotation;
 pub use scenario::Scenario;
-pub use slicing::Slicing;
 pub use topology::{SlowDisk, Topology};
 pub use volume::Volume;
 
@@ -70,7 +70,7 @@ pub struct Plan {
     pub shuffle: bool,
     /// Whether compared cases run in rotation. None if each case is measured by itself.
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "turns")]
-    pub slicing: Option<Slicing>,
+    pub rotation: Option<Rotation>,
     /// The load makes at least this many calls for each probe. None if probes keep their rate at any load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_per_probe: Option<u32>,
@@ -209,7 +209,7 @@ impl Plan {
             repeats: 1,
             case_repeats: Vec::new(),
             shuffle: false,
-            slicing: None,
+            rotation: None,
             calls_per_probe: None,
             slo: None,
             metrics: Vec::new(),

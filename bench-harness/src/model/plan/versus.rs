@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_protocol::Durability;
 
 use super::check::TIME_MAX;
-use super::{Arrivals, Case, Load, PeerKind, Plan, Preparation, Slicing, Spacing, System, ValueBytes};
+use super::{Arrivals, Case, Load, PeerKind, Plan, Preparation, Rotation, Spacing, System, ValueBytes};
 
 /// Highest number of keys for the rates and latencies.
 const LOAD_KEYS_MAX: u64 = 100_000;
@@ -60,7 +60,7 @@ impl Plan {
             [case, if redis.load.reads > 0.0 { alone(redis) } else { redis }]
         };
         let cases = writes.into_iter().chain([cluster(64, 1, 1.0), cluster(16, 64, 1.0), restarted]);
-        let slicing = Some(Slicing::USUAL);
-        Self { repeats, shuffle: true, slicing, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
+        let rotation = Some(Rotation::USUAL);
+        Self { repeats, shuffle: true, rotation, ..Self::new(seed, cases.flat_map(with_redis).collect()) }
     }
 }

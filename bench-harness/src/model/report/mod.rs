@@ -136,7 +136,7 @@ pub struct Run {
     pub effects: Vec<FaultEffect>,
     /// The short slices of load that releases up to 0.1.4 have measured. No figure depends on them.
     #[serde(default, rename = "turns")]
-    pub slices: Vec<Slice>,
+    pub slices: Vec<serde_json::Value>,
     /// The memory that the keys took, and the restart time. None unless the case's preparation is a restart.
     #[serde(default)]
     pub restart: Option<Restart>,
@@ -172,18 +172,6 @@ pub struct Restart {
     pub rss_filled_bytes: u64,
     /// Time from the start of the killed servers until they answered a read, in microseconds.
     pub restart_us: u64,
-}
-
-/// A short slice of load.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Slice {
-    /// Acknowledged writes per second. If the load has only reads, these count instead.
-    pub per_second: f64,
-    /// Median latency of the slice's calls in microseconds. None if there were no calls.
-    pub p50_us: Option<f64>,
-    /// 99th percentile of the latency of the slice's calls in microseconds. None if there were no calls.
-    #[serde(default)]
-    pub p99_us: Option<f64>,
 }
 
 /// How long writes took until a number of replicas held them durably.

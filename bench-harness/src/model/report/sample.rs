@@ -352,7 +352,7 @@ pub(crate) fn environment() -> Environment {
 
 /// A report in which the quorums from 1 on have nine runs in `place`, with about these median latencies. The
 /// machine's speed drifts by ±25 % from repeat to repeat.
-pub(crate) fn in_slices<const N: usize>(place: &str, medians_us: [f64; N]) -> Report {
+pub(crate) fn in_rotation<const N: usize>(place: &str, medians_us: [f64; N]) -> Report {
     let mut random = fastrand::Rng::with_seed(1);
     let mut report = report();
     report.plan.cases.clear();

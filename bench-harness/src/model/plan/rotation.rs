@@ -17,13 +17,13 @@ const ALPHA: f64 = 0.01;
 /// Marks a plan whose compared cases run in rotation. Its fields have no effect: releases up to 0.1.4 need them.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Slicing {
+pub struct Rotation {
     #[serde(with = "duration_text")]
     length: Duration,
     precision: Option<f64>,
 }
 
-impl Slicing {
+impl Rotation {
     /// The value that new plans have.
     pub const USUAL: Self = Self { length: Duration::from_millis(50), precision: None };
 }
@@ -42,7 +42,7 @@ impl Case {
     }
 
     /// Whether the two cases can run on one cluster, whose quorum is changed between them.
-    pub fn shares_cluster_with(&self, other: &Self) -> bool {
+    fn shares_cluster_with(&self, other: &Self) -> bool {
         // Each of these has to pay for its own background work.
         let runs_alone = self.load.saturates() || matches!(self.system, System::Peer(_) | System::Build(_));
         // A cluster with a configured leader refuses a quorum change. After such a change, the proxy could no longer
@@ -59,7 +59,7 @@ impl Plan {
     pub fn steps(&self) -> Vec<Vec<Step>> {
         let mut random = fastrand::Rng::with_seed(self.seed);
         let rotate_together = |case: &Case, other: &Case| {
-            self.slicing.is_some() && case.faults.is_empty() && case.is_compared_with(other)
+            self.rotation.is_some() && case.faults.is_empty() && case.is_compared_with(other)
         };
         let mut steps = Vec::new();
         for repeat in 1..=self.repeats {
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn in_rotation(cases: Vec<Case>) -> Plan {
-        Plan { slicing: Some(Slicing::USUAL), ..Plan::new(1, cases) }
+        Plan { rotation: Some(Rotation::USUAL), ..Plan::new(1, cases) }
     }
 
     fn order(plan: &Plan) -> String {
@@ -157,7 +157,7 @@ mod tests {
         let plan = in_rotation(cases.into());
         assert_eq!(order(&plan), "[[0, 1], [6], [2, 3], [4], [5]]");
         assert_eq!(plan.alpha(&plan.cases[1]), 0.01 / 4.0);
-        assert_eq!(Plan { slicing: None, ..plan }.steps().len(), 7);
+        assert_eq!(Plan { rotation: None, ..plan }.steps().len(), 7);
         let repeated = Plan { repeats: 3, ..in_rotation([1, 2, 3].map(case).into()) };
         assert_eq!(order(&repeated), "[[0, 1, 2], [1, 2, 0], [2, 0, 1]]");
     }
