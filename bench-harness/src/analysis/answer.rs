@@ -9,7 +9,6 @@
 //!
 //! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
 
-use quorate_protocol::Durability;
 use serde::Serialize;
 
 use super::costs::Cost;
@@ -19,7 +18,8 @@ use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
 use crate::model::figures::{Better, LAG_P50, LAG_P99, Limit, WRITE_P50, WRITE_P99, WRITES_PER_S};
-use crate::model::plan::{Arrivals, Case, Plan, System, durability_text};
+use crate::model::grouping::group_by;
+use crate::model::plan::{Arrivals, Case, Plan, System};
 use crate::model::report::Report;
 use crate::model::slo::Slo;
 use crate::model::statistics::median;
@@ -30,15 +30,14 @@ use crate::model::units::{rounded, three_digits};
 const USUAL_CALLS: u64 = 64;
 
 /// What one quorum costs and survives: a row of the report's summary table.
-#[derive(Clone, PartialEq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize)]
 pub(crate) struct AnswerRow {
     /// Number of replicas (m).
     pub(crate) replicas: u8,
     /// Number of replicas that must hold a write durably before it is acknowledged (n).
     pub(crate) quorum: u8,
     /// What a replica must do with a write before it counts as durable.
-    #[serde(with = "durability_text")]
-    pub(crate) durability: Durability,
+    pub(crate) durability: String,
     /// The settings, apart from the quorum, in which this row differs from others. Rows with the same
     /// settings form a section of the table. Empty if there are no such settings.
     pub(crate) section: String,
@@ -71,10 +70,9 @@ pub(crate) struct AnswerRow {
     pub(crate) disk_losses: u8,
     /// Whether writes resumed only after the failed leader had come back. None if the leader never failed.
     pub(crate) until_back: Option<bool>,
-    /// What this quorum adds to the median latency of its baseline, in microseconds. None if it has none, or if
-    /// there are too few pairs of measurements.
+    /// What this quorum adds to the median latency of its baseline, in microseconds. None if it has none.
     pub(crate) adds_us: Option<f64>,
-    /// The lower end of the interval of `adds_us`.
+    /// The lower end of the interval of `adds_us`. None if there are too few pairs of runs.
     pub(crate) adds_low_us: Option<f64>,
     /// The upper end of the interval of `adds_us`.
     pub(crate) adds_high_us: Option<f64>,
@@ -113,7 +111,7 @@ impl AnswerRow {
         Self {
             replicas: settings.replicas,
             quorum,
-            durability: settings.durability,
+            durability: settings.durability.to_string(),
             section,
             lag_p50_us: row.and_then(|row| row.figure(&LAG_P50)),
             lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
@@ -123,24 +121,7 @@ impl AnswerRow {
             waits_for_node: wait.filter(|wait| wait.is_clear).map(|wait| wait.node),
             waits_for_stage: wait.and_then(|wait| wait.stage),
             nodes_down: followers.filter(|follower| follower.down && !follower.learner).count() as u8,
-            writes_per_second: None,
-            p50_us: None,
-            p99_us: None,
-            highest_per_second: None,
-            writes_stopped_s: None,
-            stops: [None; 2],
-            silent_leader_s: None,
-            degraded_p50_us: None,
-            degraded_keeps_goal: None,
-            writes_went_on: None,
-            until_back: None,
-            adds_us: None,
-            adds_low_us: None,
-            adds_high_us: None,
-            sustained: None,
-            keeps_goal: None,
-            keeps_goal_without_faults: None,
-            recommended: false,
+            ..Self::default()
         }
     }
 
@@ -176,13 +157,14 @@ pub(crate) struct Line<'a> {
     pub(crate) row: Row<'a>,
     /// The maximum throughput of its quorum, in each repeat. Empty if that was not measured.
     pub(crate) highest_rates: Vec<f64>,
-    /// The position of its baseline in the group.
-    pub(crate) baseline: Option<usize>,
-    /// The median write minus that of the baseline, as both are printed.
-    pub(crate) added_us: Option<f64>,
 }
 
 impl Line<'_> {
+    /// The median write minus that of the baseline, as both are printed.
+    pub(crate) fn added_us(&self) -> Option<f64> {
+        printed_difference(self.row.figure(&WRITE_P50), self.row.baseline_us)
+    }
+
     /// Whether the confidence interval of what the case adds includes zero.
     pub(crate) fn is_within_noise(&self) -> bool {
         self.row.cost.is_some_and(|cost| !cost.p50_us.added.is_shown())
@@ -207,7 +189,7 @@ pub(crate) fn printed_difference(us: Option<f64>, baseline_us: Option<f64>) -> O
 pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
     let quorums = quorums(report);
     let usual = usual(report, &quorums);
-    let mut groups: Vec<Vec<Line<'_>>> = Vec::new();
+    let mut lines = Vec::new();
     let mut rows = cases(report);
     rows.sort_by_key(|row| row.case_number);
     for row in rows {
@@ -218,25 +200,11 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
         {
             continue;
         }
-        let position = groups.iter().position(|group| group[0].row.case.is_compared_with(row.case));
-        let earlier = position.map_or(&[][..], |position| &groups[position]);
-        let baseline = report.plan.baseline(row.case_number);
-        let baseline = earlier.iter().position(|line| Some(line.row.case_number) == baseline);
-        let baseline_us = baseline.and_then(|baseline| earlier[baseline].row.figure(&WRITE_P50));
-        let line = Line {
-            baseline,
-            added_us: printed_difference(row.figure(&WRITE_P50), baseline_us),
-            name: String::new(),
-            highest_rates: found
-                .and_then(|(its, usual)| Some(WRITES_PER_S.of_runs(&its.highest(usual)?.runs)))
-                .unwrap_or_default(),
-            row,
-        };
-        match position {
-            Some(position) => groups[position].push(line),
-            None => groups.push(vec![line]),
-        }
+        let highest = found.and_then(|(quorum, usual)| quorum.highest(usual));
+        let highest_rates = highest.map(|row| WRITES_PER_S.of_runs(&row.runs)).unwrap_or_default();
+        lines.push(Line { name: String::new(), row, highest_rates });
     }
+    let mut groups = group_by(lines, |one, other| one.row.case.is_compared_with(other.row.case));
     // A list of rates, for example, is easier to read as one group.
     if groups.len() > 1 && groups.iter().all(|group| group.len() == 1) {
         groups = vec![groups.into_iter().flatten().collect()];
@@ -246,10 +214,16 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
 }
 
 impl<'a> Group<'a> {
+    /// The position of a line's baseline in the group.
+    pub(crate) fn baseline(&self, line: &Line<'_>, plan: &Plan) -> Option<usize> {
+        let case_number = plan.baseline(line.row.case_number)?;
+        self.lines.iter().position(|other| other.row.case_number == case_number)
+    }
+
     /// What the last line adds to the first, if that is more than noise although a step between them is not.
     pub(crate) fn total_added_us(&self, plan: &Plan) -> Option<f64> {
         let [first, .., last] = &self.lines[..] else { return None };
-        let is_hidden = last.baseline > Some(0) && self.lines.iter().any(Line::is_within_noise);
+        let is_hidden = self.baseline(last, plan) > Some(0) && self.lines.iter().any(Line::is_within_noise);
         let is_shown = is_hidden && Cost::of(&last.row, &first.row, plan)?.p50_us.added.is_shown();
         printed_difference(last.row.figure(&WRITE_P50), first.row.figure(&WRITE_P50)).filter(|_| is_shown)
     }
@@ -311,19 +285,13 @@ struct Quorum<'a> {
 
 /// Groups all cases of Quorate by their quorum and their settings.
 fn quorums(report: &Report) -> Vec<Quorum<'_>> {
-    let mut quorums: Vec<Quorum<'_>> = Vec::new();
     let is_this_quorate = |row: &Row<'_>| matches!(row.case.system, System::Quorate | System::Connected(_));
-    for row in cases(report).into_iter().filter(is_this_quorate) {
-        let settings = without_load(row.case);
-        match quorums.iter_mut().find(|quorum| quorum.settings == settings) {
-            Some(quorum) => quorum.rows.push(row),
-            None => quorums.push(Quorum { settings, section: String::new(), rows: vec![row] }),
-        }
-    }
-    let sections = settings_of(&quorums.iter().map(|quorum| &quorum.settings).collect::<Vec<_>>());
-    for (quorum, section) in quorums.iter_mut().zip(&sections) {
-        quorum.section.clone_from(section);
-    }
+    let rows = cases(report).into_iter().filter(is_this_quorate);
+    let groups = group_by(rows, |one, other| without_load(one.case) == without_load(other.case));
+    let settings: Vec<_> = groups.iter().map(|rows| without_load(rows[0].case)).collect();
+    let sections = settings_of(&Vec::from_iter(&settings));
+    let quorum = |((rows, settings), section)| Quorum { settings, section, rows };
+    let mut quorums: Vec<_> = groups.into_iter().zip(settings).zip(sections.clone()).map(quorum).collect();
     quorums.sort_by_key(|quorum| {
         let section = sections.iter().position(|section| *section == quorum.section);
         (section, quorum.settings.replicas, quorum.settings.quorum)
@@ -384,6 +352,7 @@ impl<'a> Quorum<'a> {
         let stop = killed.or(paused);
         let figure = |figure| row?.figure(figure).map(rounded);
         let added = row.and_then(|row| row.cost).map(|cost| cost.p50_us.added);
+        let difference_us = || Some(row?.figure(&WRITE_P50)? - row?.baseline_us?);
         AnswerRow {
             writes_per_second: figure(&WRITES_PER_S),
             p50_us: figure(&WRITE_P50),
@@ -394,7 +363,7 @@ impl<'a> Quorum<'a> {
             writes_went_on: stop.map(|stop| stop.has_ended),
             until_back: stop.map(|_| base.node_losses == 0),
             silent_leader_s: paused.map(|stop| stop.seconds),
-            adds_us: added.map(|added| added.amount).or_else(|| row?.added_us.map(rounded)),
+            adds_us: added.map(|added| added.amount).or_else(|| difference_us().map(rounded)),
             adds_low_us: added.map(|added| added.low),
             adds_high_us: added.map(|added| added.high),
             sustained,

@@ -6,6 +6,7 @@
 use super::costs::Cost;
 use super::names::settings_and_loads;
 use crate::model::figures::{Figure, Limit, WRITE_P50};
+use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Percentile, Report, Run};
 use crate::model::statistics::median;
@@ -28,40 +29,30 @@ pub(crate) struct Row<'a> {
     pub(crate) curve: String,
     /// Position of the case in the plan.
     pub(crate) case_number: usize,
-    /// The median write minus that of the case's baseline, in microseconds.
-    pub(crate) added_us: Option<f64>,
+    /// The median write of the case's baseline, in microseconds.
+    pub(crate) baseline_us: Option<f64>,
     /// What the case costs. None if it has no baseline, or too few pairs of measurements.
     pub(crate) cost: Option<Cost>,
 }
 
 /// Returns all rows in the order of the plan, but keeps rows together that differ only in their quorum.
 pub(crate) fn rows(report: &Report) -> Vec<Row<'_>> {
-    let mut rows: Vec<Row<'_>> = Vec::new();
-    for run in &report.runs {
-        // Runs with the same case number can have different settings, because a cluster that was already
-        // running may have been changed between two runs.
-        match rows.iter_mut().find(|row| row.case_number == run.case_number && *row.case == run.case) {
-            Some(row) => row.runs.push(run),
-            None => rows.push(Row::of(run)),
-        }
-    }
+    // Runs with the same case number can have different settings, because a cluster that was already
+    // running may have been changed between two runs.
+    let by_case =
+        group_by(&report.runs, |one, other| one.case_number == other.case_number && one.case == other.case);
+    let mut rows: Vec<_> = by_case.into_iter().map(Row::of).collect();
     rows.sort_by_key(|row| row.case_number);
-    for row in &mut rows {
-        if row.runs.iter().any(|run| !run.interrupted) {
-            row.runs.retain(|run| !run.interrupted);
-        }
-    }
     for position in 0..rows.len() {
         let row = &rows[position];
         let baseline = report.plan.baseline(row.case_number);
         let baseline = rows.iter().find(|other| Some(other.case_number) == baseline);
-        let added_us =
-            baseline.and_then(|baseline| Some(row.figure(&WRITE_P50)? - baseline.figure(&WRITE_P50)?));
+        let baseline_us = baseline.and_then(|baseline| baseline.figure(&WRITE_P50));
         rows[position].cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
-        rows[position].added_us = added_us;
+        rows[position].baseline_us = baseline_us;
     }
     assign_names(&mut rows);
-    by_section(rows)
+    group_by(rows, |one, other| one.section == other.section).concat()
 }
 
 /// Divides the rows into sections. The rows of a section differ only in their quorum.
@@ -92,29 +83,19 @@ fn assign_names(rows: &mut [Row<'_>]) {
     }
 }
 
-/// Moves rows with the same `section` next to each other. The sections keep the order of their first rows.
-fn by_section(rows: Vec<Row<'_>>) -> Vec<Row<'_>> {
-    let mut order: Vec<String> = Vec::new();
-    for row in &rows {
-        if !order.contains(&row.section) {
-            order.push(row.section.clone());
-        }
-    }
-    let mut rows = rows;
-    rows.sort_by_key(|row| order.iter().position(|section| *section == row.section));
-    rows
-}
-
 impl<'a> Row<'a> {
-    fn of(run: &'a Run) -> Self {
+    fn of(mut runs: Vec<&'a Run>) -> Self {
+        if runs.iter().any(|run| !run.interrupted) {
+            runs.retain(|run| !run.interrupted);
+        }
         Self {
-            case: &run.case,
-            runs: vec![run],
+            case: &runs[0].case,
+            case_number: runs[0].case_number,
+            runs,
             section: String::new(),
             name: String::new(),
             curve: String::new(),
-            case_number: run.case_number,
-            added_us: None,
+            baseline_us: None,
             cost: None,
         }
     }

@@ -43,11 +43,10 @@ const PROGRAM: &str = "bench-harness";
 /// Runs the program.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    if let Some(arguments) = node::arguments(&arguments) {
-        return node::run(arguments);
-    }
-    if let Some(arguments) = launcher::arguments(&arguments) {
-        return launcher::run(arguments);
+    match &arguments[..] {
+        [_, subcommand, rest @ ..] if subcommand == node::SUBCOMMAND => return node::run(rest),
+        [_, subcommand, rest @ ..] if subcommand == launcher::SUBCOMMAND => return launcher::run(rest),
+        _ => {}
     }
     // A panic in any thread ends the whole harness, and the kernel then ends the nodes. Otherwise the other
     // threads and the nodes could go on running.

@@ -3,6 +3,7 @@
 pub mod failure;
 pub mod figures;
 pub mod floor;
+pub(crate) mod grouping;
 pub mod plan;
 pub mod report;
 pub mod slo;

@@ -45,26 +45,21 @@ pub(super) struct Sampler {
 }
 
 impl Sampler {
-    pub(super) fn new(nodes: Option<&Nodes>) -> Self {
+    /// The node that leads in `statuses`, at the beginning of the run, does not count as a change of leader.
+    pub(super) fn new(nodes: Option<&Nodes>, statuses: &BTreeMap<u8, NodeStatus>) -> Self {
+        let is_member = |node: &u8| nodes.is_some_and(|nodes| nodes.clients.contains_key(node));
+        let leader = members::leader_of(statuses).filter(is_member);
         let clients = nodes.iter().flat_map(|nodes| &nodes.clients);
         Self {
             clients: clients.map(|(node, client)| (*node, client.with_deadline(SAMPLE_TIME_MAX))).collect(),
-            asked: nodes.map(|nodes| nodes.leader),
-            leads: false,
-            term: 0,
+            asked: leader.or(nodes.map(|nodes| nodes.leader)),
+            leads: leader.is_some(),
+            term: leader.map_or(0, |leader| statuses[&leader].view().term),
             interval: SAMPLE_INTERVAL,
             next: Instant::now(),
             samples: BTreeMap::new(),
             leaders: Vec::new(),
             log_ends: Vec::new(),
-        }
-    }
-
-    /// Records which node leads at the beginning of a run, without counting that as a change of leader.
-    pub(super) fn begin(&mut self, statuses: &BTreeMap<u8, NodeStatus>) {
-        if let Some(leader) = members::leader_of(statuses).filter(|leader| self.clients.contains_key(leader))
-        {
-            (self.asked, self.leads, self.term) = (Some(leader), true, statuses[&leader].view().term);
         }
     }
 

@@ -50,8 +50,7 @@ impl<'a> Tally<'a> {
         begin: SystemState,
         notes: Option<Notes>,
     ) -> Self {
-        let mut sampler = Sampler::new(nodes);
-        sampler.begin(&begin.statuses);
+        let sampler = Sampler::new(nodes, &begin.statuses);
         let nodes = nodes.map(|nodes| nodes.members.ids().collect());
         Self {
             step,

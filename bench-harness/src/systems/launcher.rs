@@ -23,15 +23,6 @@ pub const SUBCOMMAND: &str = "peer";
 /// Value of the argument USER for a program that runs as the same user as the harness.
 const SAME_USER: &str = "-";
 
-/// If the command line calls the subcommand `peer`, returns the arguments after the name of the subcommand.
-/// None for other command lines.
-pub fn arguments(arguments: &[OsString]) -> Option<&[OsString]> {
-    match arguments {
-        [_, subcommand, rest @ ..] if subcommand == SUBCOMMAND => Some(rest),
-        _ => None,
-    }
-}
-
 /// Replaces this process with the program that `arguments` name, and returns only if that fails. Call this
 /// before the process starts a second thread, as only the calling thread changes its user.
 pub fn run(arguments: &[OsString]) -> ExitCode {

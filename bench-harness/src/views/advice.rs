@@ -12,6 +12,7 @@ use crate::analysis::answer::{self, AnswerRow, Group, Line, Stop};
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::waits::Wait;
+use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, System};
 use crate::model::report::{Follower, Report, Run};
 use crate::model::statistics::{PAIRS_MIN, Spread};
@@ -34,19 +35,17 @@ pub(super) fn choice(report: &Report) -> String {
         };
     }
     // Sections with the same verdict share a sentence.
-    let mut verdicts: Vec<(String, Vec<&str>)> = Vec::new();
-    for section in rows.chunk_by(|one, next| one.section == next.section) {
-        let verdict = verdict(report, section);
-        match verdicts.iter_mut().find(|(known, _)| *known == verdict) {
-            Some((_, sections)) => sections.push(&section[0].section),
-            None => verdicts.push((verdict, vec![&section[0].section])),
+    let sections = rows.chunk_by(|one, next| one.section == next.section);
+    let groups = group_by(sections, |one, other| verdict(report, one) == verdict(report, other));
+    let sentences = groups.iter().map(|sections| {
+        let verdict = verdict(report, sections[0]);
+        let names: Vec<_> = sections.iter().map(|rows| rows[0].section.as_str()).collect();
+        match groups.len() {
+            1 => verdict[..1].to_uppercase() + &verdict[1..],
+            _ => format!("With {}, {verdict}", listed(&names)),
         }
-    }
-    let sentence = |(verdict, sections): &(String, Vec<&str>)| match verdicts.len() {
-        1 => verdict[..1].to_uppercase() + &verdict[1..],
-        _ => format!("With {}, {verdict}", listed(sections)),
-    };
-    verdicts.iter().map(sentence).collect::<Vec<_>>().join(" ")
+    });
+    sentences.collect::<Vec<_>>().join(" ")
 }
 
 /// The write latency and the lag at the recommended quorums, or at all if none is recommended.
@@ -73,9 +72,12 @@ pub(super) fn latency(report: &Report) -> Option<String> {
 pub(super) fn costs(report: &Report, groups: &[Group<'_>]) -> Option<String> {
     let first = &groups.first()?.lines;
     let cost = |line: &Line<'_>| {
-        let (name, baseline) = (&line.name, &first[line.baseline?].name);
-        let alike = || lines(groups).filter(|other| other.name == *name && other.baseline == line.baseline);
-        let added = time_range(alike().filter_map(|other| other.added_us))?;
+        let position = groups[0].baseline(line, &report.plan);
+        let (name, baseline) = (&line.name, &first[position?].name);
+        let has_same_baseline =
+            |other| groups.iter().any(|group| group.baseline(other, &report.plan) == position);
+        let alike = || lines(groups).filter(|other| other.name == *name && has_same_baseline(*other));
+        let added = time_range(alike().filter_map(Line::added_us))?;
         Some(match alike().all(Line::is_within_noise) {
             true => format!("{name} shows no difference from {baseline} ({added} is within noise)"),
             false => format!("{name} adds {added} to {baseline}"),
@@ -279,16 +281,15 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
     let groups = &answer::groups(report);
     let mut notes: Vec<_> = guarantees(report).into_iter().filter(|text| text.contains("WEAKER")).collect();
     let is_faster = |line: &Line<'_>| {
-        let Some((cost, baseline)) =
-            line.row.cost.and_then(|cost| Some((cost, report.plan.cases.get(cost.baseline)?)))
-        else {
-            return false;
-        };
+        let Some(cost) = line.row.cost else { return false };
+        let baseline = &report.plan.cases[cost.baseline];
         cost.p50_us.added.high < 0.0
             && baseline.quorum < line.row.case.quorum
             && Case { quorum: baseline.quorum, ..line.row.case.clone() } == *baseline
     };
-    let lacks_cost = |line: &Line<'_>| line.baseline.is_some() && line.row.runs.len() < PAIRS_MIN;
+    let lacks_cost = |line: &Line<'_>| {
+        report.plan.baseline(line.row.case_number).is_some() && line.row.runs.len() < PAIRS_MIN
+    };
     let too_few = format!("To tell a difference from noise, use --repeats {PAIRS_MIN} or more.");
     let is_full_load = |case: &Case| {
         case.system == System::Quorate && case.load.arrivals == Arrivals::Closed && case.faults.is_empty()

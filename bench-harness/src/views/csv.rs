@@ -21,7 +21,7 @@ type Column<T> = (&'static str, fn(&T) -> String);
 const QUORUM: [Column<AnswerRow>; 27] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
-    ("durability", |row| row.durability.to_string()),
+    ("durability", |row| row.durability.clone()),
     ("section", |row| row.section.clone()),
     ("writes_per_second", |row| optional(row.writes_per_second)),
     ("p50_us", |row| optional(row.p50_us)),

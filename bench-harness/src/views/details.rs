@@ -1,38 +1,21 @@
 //! All that the summary leaves out: figures, spreads, remarks, and what the words mean.
 
 use super::charts::STOP_MIN_S;
-use super::document::{Block, Document};
+use super::document::{Block, Document, Table};
+use super::overview::{of_goal, with_range};
 use super::spread::Detail;
 use super::{advice, remarks, summary, timeline};
 use crate::analysis::answer;
 use crate::analysis::rows::{Row, sections};
 use crate::model::figures::{self, Figure};
 use crate::model::report::{Goal, Report, Run};
-use crate::model::units::count;
+use crate::model::units::{NOT_MEASURED, count};
 use crate::run::slo;
 
-const WRITE_FIGURES: [&Figure; 9] = [
-    &figures::WRITES_PER_S,
-    &figures::WRITE_P50,
-    &figures::WRITE_P90,
-    &figures::WRITE_P99,
-    &figures::WRITE_P99_9,
-    &figures::WRITE_MAX,
-    &figures::STOPPED,
-    &figures::DISK_BYTES,
-    &figures::SYNCS,
-];
+/// The figures that only a case with faults shows.
+const OF_FAULTS: [Figure; 4] = [figures::FAILOVER, figures::GOODPUT, figures::RECOVERY, figures::RECOVERED];
 
-const LAG_AND_READ_FIGURES: [&Figure; 8] = [
-    &figures::LAG_P50,
-    &figures::LAG_P99,
-    &figures::LAG_MAX,
-    &figures::READS_PER_S,
-    &figures::READ_P50,
-    &figures::READ_P99,
-    &figures::READ_P99_9,
-    &figures::READ_MAX,
-];
+const FAILURES: [Figure; 3] = [figures::REFUSED, figures::UNKNOWN, figures::UNSENT];
 
 const TERMS: [(&str, &str); 16] = [
     ("n", "how many replicas, the leader included, hold a write durably before it is acknowledged"),
@@ -76,13 +59,8 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
         return;
     }
     document.add(Block::Heading("All cases".to_owned()));
-    let more = |row: &Row<'_>| [count(row.times_floor()), row.verified()];
-    table(document, "Writes", rows, &WRITE_FIGURES, ["× lower bound", "keys verified"], more);
-    let behind = |run: &&Run| run.followers.iter().map(|follower| follower.entries_behind_max).max();
-    let more =
-        |row: &Row<'_>| [count(row.runs.iter().filter_map(behind).max().map(|entries| entries as f64))];
-    table(document, "Lag and reads", rows, &LAG_AND_READ_FIGURES, ["entries behind"], more);
-    document.add(Block::Folded("All figures".to_owned(), summary::figures(report, Detail::Full)));
+    sections(rows).for_each(|rows| table(document, report, rows));
+    document.add(Block::Folded("Summary in full".to_owned(), summary::figures(report, Detail::Full)));
     timeline::write(document, rows);
     advice::bad_day(document, report);
     let groups = answer::groups(report);
@@ -97,27 +75,36 @@ pub(super) fn glossary(document: &mut Document) {
     document.add(Block::Terms(TERMS.into()));
 }
 
-/// Adds a table with these figures, and `more` columns after them.
-fn table<const N: usize>(
-    document: &mut Document,
-    caption: &str,
-    rows: &[Row<'_>],
-    figures: &[&Figure],
-    titles: [&str; N],
-    more: impl Fn(&Row<'_>) -> [String; N],
-) {
-    let names: Vec<_> = figures.iter().map(|figure| figure.name()).collect();
-    let header: Vec<_> = [""].into_iter().chain(names.iter().map(String::as_str)).chain(titles).collect();
-    let cells = |row: &Row<'_>| {
-        // Without a fault, a short stop is only a slow call.
-        let has_downtime = !row.case.faults.is_empty() || row.figure(&figures::STOPPED) >= Some(STOP_MIN_S);
-        let value =
-            |figure: &Figure| row.figure(figure).filter(|_| has_downtime || *figure != figures::STOPPED);
-        let figures = figures.iter().map(|figure| figure.show(value(figure)));
-        [format!("n = {}", row.case.quorum)].into_iter().chain(figures).chain(more(row)).collect()
+/// Adds a table with a column for each quorum of a section, and a line for each figure that was measured.
+fn table(document: &mut Document, report: &Report, rows: &[Row<'_>]) {
+    let line = |name: &str, cell: &dyn Fn(&Row<'_>) -> String| -> Vec<String> {
+        [name.to_owned()].into_iter().chain(rows.iter().map(cell)).collect()
     };
-    let sections = sections(rows).map(|rows| (rows[0].section.clone(), rows.iter().map(cells).collect()));
-    document.sections(caption, &header, sections.collect());
+    let reaches = |figure: &Figure, least| rows.iter().any(|row| row.figure(figure) >= Some(least));
+    let has_faults = !rows[0].case.faults.is_empty();
+    let mut shown = [&figures::COMPARED[..], &[figures::LAG_MAX]].concat();
+    shown.extend(of_goal(report, &shown));
+    // Without a fault, a short stop is only a slow call.
+    shown.extend((has_faults || reaches(&figures::STOPPED, STOP_MIN_S)).then_some(figures::STOPPED));
+    shown.extend(OF_FAULTS.into_iter().filter(|_| has_faults));
+    let with_spread = |figure: &Figure| line(&figure.name(), &|row| with_range(row, figure, Detail::Full));
+    let mut lines: Vec<_> = shown.iter().map(with_spread).collect();
+    let failures = FAILURES.iter().filter(|figure| reaches(figure, 1.0));
+    lines.extend(failures.map(|figure| line(&figure.name(), &|row| row.shown(figure))));
+    let adds = |row: &Row<'_>| row.cost.map_or(NOT_MEASURED.to_owned(), |cost| summary::added(cost.p50_us));
+    let behind = |run: &&Run| run.followers.iter().map(|follower| follower.entries_behind_max).max();
+    lines.extend([
+        line("adds (99 % interval)", &adds),
+        line("× lower bound", &|row| count(row.times_floor())),
+        line("entries behind", &|row| {
+            count(row.runs.iter().filter_map(behind).max().map(|most| most as f64))
+        }),
+        line("keys verified", &|row| row.verified()),
+    ]);
+    lines.retain(|line| line[1..].iter().any(|cell| cell != NOT_MEASURED));
+    let header = line("", &|row| format!("n = {}", row.case.quorum));
+    let caption = rows[0].section.clone();
+    document.add(Block::Table(Table { caption, header, sections: vec![(String::new(), lines)] }));
 }
 
 /// Lists the rates that a search has tried, each with the latencies of its runs.

@@ -2,7 +2,7 @@
 
 use super::document::Document;
 use super::spread::Detail;
-use super::summary::{added, signed, title};
+use super::summary::{signed, title};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
@@ -12,14 +12,9 @@ use crate::model::report::Report;
 use crate::model::statistics::Spread;
 use crate::model::units::NOT_MEASURED;
 
-/// The figures that only a case with faults shows.
-const OF_FAULTS: [Figure; 5] =
-    [figures::STOPPED, figures::FAILOVER, figures::GOODPUT, figures::RECOVERY, figures::RECOVERED];
-
-pub(super) fn table(document: &mut Document, report: &Report, detail: Detail) {
+pub(super) fn table(document: &mut Document, report: &Report) {
     let groups = answer::groups(report);
     match &groups[..] {
-        _ if detail == Detail::Full => groups.iter().for_each(|group| all_figures(document, report, group)),
         [group] if group.lines.len() == 1 && report.plan.slo.is_none() => {
             one_case(document, &group.lines[0].row)
         }
@@ -56,11 +51,11 @@ fn several_cases(document: &mut Document, report: &Report, groups: &[Group<'_>])
 
 /// The title and the cell of each column, the most important first.
 fn columns(report: &Report, question: Question, line: &Line<'_>) -> Vec<(String, Option<String>)> {
-    let Line { row, name, highest_rates, .. } = line;
+    let Line { row, name, highest_rates } = line;
     let case = row.case;
     let figure = |figure: Figure, is_shown: bool| (figure.name(), is_shown.then(|| row.shown(&figure)));
     let adds =
-        line.added_us.map(|us| if line.is_within_noise() { "within noise".to_owned() } else { signed(us) });
+        line.added_us().map(|us| if line.is_within_noise() { "within noise".to_owned() } else { signed(us) });
     let mut columns = vec![
         (String::new(), Some(name.clone())),
         (range_title("median write", row), Some(with_range(row, &figures::WRITE_P50, Detail::Brief))),
@@ -74,40 +69,24 @@ fn columns(report: &Report, question: Question, line: &Line<'_>) -> Vec<(String,
     // An open loop that is sustained only repeats the rate that was asked for.
     let has_own_rate = row.is_closed() || row.runs.iter().any(|run| !run.keeps_up());
     let highest = Detail::Brief.cell(Spread::of(highest_rates), |rate| figures::WRITES_PER_S.show(rate));
+    let shows_writes = has_own_rate && case.load.reads < 1.0 && !case.has_slowness();
+    // The rate of an overloaded case is itself the maximum.
+    let is_repeated = shows_writes && highest == row.shown(&figures::WRITES_PER_S) && !row.is_closed();
     let losses = |losses: u8| (question == Question::Quorums).then(|| losses.to_string());
     columns.extend([
         ("median read".to_owned(), Some(row.shown(&figures::READ_P50))),
-        figure(figures::WRITES_PER_S, has_own_rate && case.load.reads < 1.0 && !case.has_slowness()),
+        figure(figures::WRITES_PER_S, shows_writes),
         figure(figures::READS_PER_S, has_own_rate),
         figure(figures::READ_P99, true),
-        ("max writes/s".to_owned(), Some(highest)),
+        ("max writes/s".to_owned(), (!is_repeated).then_some(highest)),
         ("nodes may fail".to_owned(), losses(case.node_losses(case.quorum))),
         ("disks may be lost".to_owned(), losses(case.quorum.saturating_sub(1))),
     ]);
     columns
 }
 
-/// A section for each case, with a line for each figure.
-fn all_figures(document: &mut Document, report: &Report, group: &Group<'_>) {
-    let section = |Line { row, name, highest_rates, .. }: &Line<'_>| {
-        let of_faults = OF_FAULTS.into_iter().filter(|_| !row.case.faults.is_empty());
-        let failures = [figures::REFUSED, figures::UNKNOWN, figures::UNSENT];
-        let failures = failures.iter().filter(|figure| row.figure(figure) > Some(0.0));
-        let all = figures::COMPARED.into_iter().chain(of_goal(report, &figures::COMPARED)).chain(of_faults);
-        let mut lines: Vec<_> =
-            all.map(|figure| vec![figure.name(), with_range(row, &figure, Detail::Full)]).collect();
-        lines.extend(failures.map(|figure| vec![figure.name(), row.shown(figure)]));
-        lines.extend(row.cost.map(|cost| vec!["adds (99 % interval)".to_owned(), added(cost.p50_us)]));
-        let highest = Detail::Full.cell(Spread::of(highest_rates), |rate| figures::WRITES_PER_S.show(rate));
-        lines.push(vec!["max writes/s".to_owned(), highest]);
-        lines.retain(|line| line[1] != NOT_MEASURED);
-        (name.clone(), lines)
-    };
-    document.sections(&title(group), &["", "value"], group.lines.iter().map(section).collect());
-}
-
 /// The percentiles that the goal judges, apart from those that are `shown` anyway.
-fn of_goal(report: &Report, shown: &[Figure]) -> Vec<Figure> {
+pub(super) fn of_goal(report: &Report, shown: &[Figure]) -> Vec<Figure> {
     let limits = report.plan.slo.iter().flat_map(|goal| goal.clone().for_load(&report.runs[0].case.load).0);
     limits
         .map(|limit| limit.figure)
@@ -115,7 +94,7 @@ fn of_goal(report: &Report, shown: &[Figure]) -> Vec<Figure> {
         .collect()
 }
 
-fn with_range(row: &Row<'_>, figure: &Figure, detail: Detail) -> String {
+pub(super) fn with_range(row: &Row<'_>, figure: &Figure, detail: Detail) -> String {
     let spread = Spread::of(&row.values(|run| figure.known(run)));
     let spread = spread.zip(row.figure(figure)).map(|(spread, median)| Spread { median, ..spread });
     detail.main_cell(spread, |value| figure.show(value))

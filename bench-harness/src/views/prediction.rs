@@ -4,6 +4,7 @@ use super::document::{Block, Document};
 use crate::analysis::predict::Prediction;
 use crate::analysis::predict::failures::{Failures, LeaderDeath};
 use crate::analysis::predict::model::{ClusterPrediction, Latency, QuorumPrediction};
+use crate::model::grouping::group_by;
 use crate::model::units::{NOT_MEASURED, counted, listed, show_us};
 
 /// The column of the quickest leaders names at most this many nodes. If there are more, it ends with "…".
@@ -119,18 +120,14 @@ fn sentence(
     rows: &[QuorumPrediction],
     outcome: fn(&QuorumPrediction) -> &'static str,
 ) -> String {
-    let mut groups: Vec<(&str, Vec<String>)> = Vec::new();
-    for row in rows {
-        let (outcome, quorum) = (outcome(row), row.quorum.to_string());
-        match groups.iter_mut().find(|(known, _)| *known == outcome) {
-            Some((_, quorums)) => quorums.push(quorum),
-            None => groups.push((outcome, vec![quorum])),
-        }
+    let groups = group_by(rows, |one, other| outcome(one) == outcome(other));
+    if groups.len() == 1 {
+        return format!("{begin} {}.", outcome(&rows[0]));
     }
-    if let [(outcome, _)] = groups.as_slice() {
-        return format!("{begin} {outcome}.");
-    }
-    let parts = groups.iter().map(|(outcome, quorums)| format!("at n = {} {outcome}", listed(quorums)));
+    let parts = groups.iter().map(|rows| {
+        let quorums: Vec<_> = rows.iter().map(|row| row.quorum.to_string()).collect();
+        format!("at n = {} {}", listed(&quorums), outcome(rows[0]))
+    });
     format!("{begin} {}.", parts.collect::<Vec<_>>().join("; "))
 }
 

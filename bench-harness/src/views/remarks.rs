@@ -6,6 +6,7 @@ use super::troubles;
 use crate::analysis::answer;
 use crate::analysis::rows::Row;
 use crate::model::figures::{READ_P99, WRITE_P99};
+use crate::model::grouping::group_by;
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
 use crate::model::units::{counted, named_nodes, percent, show_bytes, show_count, show_seconds, show_us, us};
 
@@ -153,28 +154,25 @@ fn of_environment(report: &Report) -> Vec<Doubt> {
 /// Returns remarks on single runs. Each line has the names of some runs, followed by the remarks that apply
 /// to exactly these runs. No remark appears twice.
 pub(super) fn of_rows(rows: &[Row<'_>]) -> Vec<String> {
-    let mut grouped: Vec<(String, Vec<(usize, u32)>)> = Vec::new();
+    let mut remarks = Vec::new();
     for (number, row) in rows.iter().enumerate() {
         for run in &row.runs {
             // A fault has different effects in each repeat of a case, so only the faults of one repeat are
             // described.
             let is_told = run.events.is_empty() || std::ptr::eq(*run, row.typical());
             for remark in problems(run).into_iter().chain(if is_told { events(run) } else { Vec::new() }) {
-                match grouped.iter_mut().find(|(text, _)| *text == remark) {
-                    Some((_, runs)) => runs.push((number, run.repeat)),
-                    None => grouped.push((remark, vec![(number, run.repeat)])),
-                }
+                remarks.push((remark, (number, run.repeat)));
             }
         }
     }
-    let mut lines: Vec<(Vec<(usize, u32)>, String)> = Vec::new();
-    for (remark, runs) in grouped {
-        match lines.iter_mut().find(|(others, _)| *others == runs) {
-            Some((_, line)) => line.push_str(&format!("; {remark}")),
-            None => lines.push((runs, remark)),
-        }
-    }
-    lines.into_iter().map(|(runs, line)| format!("{}: {line}", names(rows, &runs))).collect()
+    let by_text = group_by(remarks, |(text, _), (other, _)| text == other);
+    let with_runs =
+        by_text.iter().map(|same| (same[0].0.as_str(), Vec::from_iter(same.iter().map(|(_, run)| *run))));
+    let lines = group_by(with_runs, |(_, runs), (_, others)| runs == others).into_iter().map(|remarks| {
+        let (texts, runs): (Vec<_>, Vec<_>) = remarks.into_iter().unzip();
+        format!("{}: {}", names(rows, &runs[0]), texts.join("; "))
+    });
+    lines.collect()
 }
 
 /// Returns the text that says to which runs a remark applies. `runs` has the row and the repeat number of

@@ -50,8 +50,10 @@ pub(super) fn figures(report: &Report, detail: Detail) -> Document {
         Question::Receipts => receipts::tables(&mut document, report, detail),
         Question::Builds => builds::table(&mut document, report, detail),
         Question::Versus if !sections(report).is_empty() => versus::figures(&mut document, report, detail),
+        // The tables of all cases have the full figures of the overview.
+        _ if detail == Detail::Full => {}
         Question::Quorums | Question::Speed | Question::Search | Question::Versus => {
-            overview::table(&mut document, report, detail)
+            overview::table(&mut document, report)
         }
     }
     document
@@ -68,8 +70,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
 
 /// What all lines of the table have in common.
 pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> String {
-    let lines = || groups.iter().flat_map(|group| &group.lines);
-    let cases: Vec<_> = lines().map(|line| as_it_ran(&line.row)).collect();
+    let cases: Vec<_> = advice::lines(groups).map(|line| as_it_ran(&line.row)).collect();
     let mut words = common_settings(&Vec::from_iter(&cases));
     if let Some(column) = columns(report).first() {
         words = vec![models::caption(column.row.case)];

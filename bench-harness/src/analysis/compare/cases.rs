@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::Remark;
+use crate::model::grouping::group_by;
 use crate::model::plan::{Case, Fault, LeaderSettings, System};
 use crate::model::report::{Report, Run};
 use crate::model::units::{counted, format_duration};
@@ -36,15 +37,8 @@ pub(super) struct Repeats<'a> {
 /// Groups the runs of a report by case. The cases are sorted by replicas and quorum, and then by their order
 /// in the plan.
 pub(super) fn repeats(report: &Report) -> Vec<Repeats<'_>> {
-    let mut all: Vec<Repeats<'_>> = Vec::new();
-    for run in &report.runs {
-        let index = all.iter().position(|repeats| is_same(repeats.case, &run.case)).unwrap_or_else(|| {
-            let (case, number) = (&run.case, run.case_number);
-            all.push(Repeats { case, number, runs: Vec::new(), interrupted: 0, unclean: 0 });
-            all.len() - 1
-        });
-        all[index].add(run);
-    }
+    let by_case = group_by(&report.runs, |one, other| is_same(&one.case, &other.case));
+    let mut all: Vec<_> = by_case.into_iter().map(Repeats::of).collect();
     all.sort_by_key(|repeats| (repeats.case.replicas, repeats.case.quorum, repeats.number));
     all
 }
@@ -68,14 +62,11 @@ fn identity(case: &Case) -> Case {
 }
 
 impl<'a> Repeats<'a> {
-    fn add(&mut self, run: &'a Run) {
-        if run.interrupted {
-            self.interrupted += 1;
-        } else if run.has_lost() {
-            self.unclean += 1;
-        } else {
-            self.runs.push(run);
-        }
+    fn of(runs: Vec<&'a Run>) -> Self {
+        let (case, number) = (&runs[0].case, runs[0].case_number);
+        let (interrupted, complete): (Vec<_>, Vec<_>) = runs.into_iter().partition(|run| run.interrupted);
+        let (unclean, runs): (Vec<_>, Vec<_>) = complete.into_iter().partition(|run| run.has_lost());
+        Self { case, number, runs, interrupted: interrupted.len(), unclean: unclean.len() }
     }
 
     /// Notes and warnings about the runs of this case. `name` is what these texts call the report: A or B.

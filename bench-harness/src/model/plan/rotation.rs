@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Arrivals, Case, PeerKind, Plan, Step, System};
+use crate::model::grouping::group_by;
 use crate::model::report::Percentile;
 use crate::model::units::duration_text;
 
@@ -58,39 +59,26 @@ impl Plan {
     /// measured once before any is repeated.
     pub fn steps(&self) -> Vec<Vec<Step>> {
         let mut random = fastrand::Rng::with_seed(self.seed);
-        let rotate_together = |case: &Case, other: &Case| {
+        let rotate_together = |one: &Step, other: &Step| {
+            let (case, other) = (&self.cases[one.case], &self.cases[other.case]);
             self.rotation.is_some() && case.faults.is_empty() && case.is_compared_with(other)
         };
+        let share_cluster =
+            |one: &Step, other: &Step| self.cases[one.case].shares_cluster_with(&self.cases[other.case]);
         let mut steps = Vec::new();
         for repeat in 1..=self.repeats {
             let cases = (0..self.cases.len()).filter(|case| repeat <= self.repeats_of(*case));
-            let mut groups = self.group(cases.map(|case| Step { case, repeat }), rotate_together);
+            let mut groups = group_by(cases.map(|case| Step { case, repeat }), rotate_together);
             if self.shuffle {
                 random.shuffle(&mut groups);
             }
             for mut group in groups {
                 let first = (repeat as usize - 1) % group.len();
                 group.rotate_left(first);
-                steps.extend(self.group(group, Case::shares_cluster_with));
+                steps.extend(group_by(group, share_cluster));
             }
         }
         steps
-    }
-
-    fn group(
-        &self,
-        steps: impl IntoIterator<Item = Step>,
-        belong_together: impl Fn(&Case, &Case) -> bool,
-    ) -> Vec<Vec<Step>> {
-        let mut groups: Vec<Vec<Step>> = Vec::new();
-        for step in steps {
-            let case = &self.cases[step.case];
-            match groups.iter_mut().find(|group| belong_together(&self.cases[group[0].case], case)) {
-                Some(group) => group.push(step),
-                None => groups.push(vec![step]),
-            }
-        }
-        groups
     }
 
     /// The seed of all cases in one repeat. With the same arrivals, repeats would show too small a spread.

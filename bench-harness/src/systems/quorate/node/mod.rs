@@ -36,14 +36,6 @@ pub const SUBCOMMAND: &str = "node";
 /// How often a node reads the file with its sync delay.
 pub const SYNC_DELAY_POLL: Duration = Duration::from_millis(20);
 
-/// The arguments after the name of the subcommand `node`. None if the command line does not call it.
-pub fn arguments(arguments: &[OsString]) -> Option<&[OsString]> {
-    match arguments {
-        [_, subcommand, rest @ ..] if subcommand == SUBCOMMAND => Some(rest),
-        _ => None,
-    }
-}
-
 /// Runs a server until it is told to stop or the harness ends.
 pub fn run(arguments: &[OsString]) -> ExitCode {
     let [parent, sync_delay, arguments @ ..] = arguments else {
