@@ -52,7 +52,6 @@ pub(crate) struct AnswerRow {
     /// cluster.
     pub(crate) highest_per_second: Option<f64>,
     /// Median lag of the slowest follower, in microseconds.
-    #[serde(skip)]
     pub(crate) lag_p50_us: Option<f64>,
     /// 99th percentile of the lag of the slowest follower, in microseconds.
     pub(crate) lag_p99_us: Option<f64>,
@@ -113,7 +112,7 @@ impl AnswerRow {
             quorum,
             durability: settings.durability.to_string(),
             section,
-            lag_p50_us: row.and_then(|row| row.figure(&LAG_P50)),
+            lag_p50_us: row.and_then(|row| row.figure(&LAG_P50)).map(rounded),
             lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
             node_losses: settings.node_losses(quorum),
             disk_losses: quorum.saturating_sub(1),
@@ -344,8 +343,7 @@ impl<'a> Quorum<'a> {
         let (quorum, row) = (self.settings.quorum, self.with_usual_load(usual));
         let base = AnswerRow::new(&self.settings, quorum, self.section.clone(), row);
         let healthy = row.filter(|row| row.case.faults.is_empty());
-        let sustained =
-            healthy.map(|row| row.runs.iter().all(|run| run.keeps_up() && waits::keep_up(quorum, run)));
+        let sustained = healthy.map(|row| !row.often(|run| !run.keeps_up() || !waits::keep_up(quorum, run)));
         let goal = plan.slo.as_ref().filter(|_| row.is_some());
         let keeps = |goal: &Slo| sustained != Some(false) && goal.is_met(|limit| self.worst(limit, plan));
         let stops @ [killed, paused] = [false, true].map(|is_pause| self.stop(is_pause));

@@ -110,6 +110,11 @@ impl<'a> Row<'a> {
         self.runs.iter().filter_map(|run| figure(run)).collect()
     }
 
+    /// Whether over a sixth of the runs show something. Of many short runs, one may end within a stall of the machine.
+    pub(crate) fn often(&self, shows: impl Fn(&Run) -> bool) -> bool {
+        6 * self.runs.iter().filter(|run| shows(run)).count() > self.runs.len()
+    }
+
     /// Returns the value that a limit judges.
     pub(crate) fn judged(&self, limit: &Limit) -> Option<f64> {
         limit.figure.of_repeats(&self.values(|run| limit.measured(run)))

@@ -47,10 +47,7 @@ impl Stage {
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.set_up(case, cluster))?;
         let journal = || Journal::new(case, Instant::now());
         let notes = (!case.faults.is_empty()).then(|| self.generator.note(Notes::new(journal())));
-        self.generator.prepare(&case.load).await;
-        if let Some(notes) = &notes {
-            self.surge_clients = Surge::prepare_all(&*self.system, case, notes).await?;
-        }
+        self.connect_clients(case, notes.as_ref(), context).await?;
         if !case.load.warmup.is_zero() {
             let (control, since) = self.begin_load(case, case.load.warmup, context.seed).await;
             self.observe(&control, since, case.load.warmup, None, context).await?;
@@ -96,6 +93,33 @@ impl Stage {
         self.record = Some(load.record);
         observed?;
         context.interrupt.check()
+    }
+
+    /// Connects the clients of the load and of each surge, so that no measured call waits for a session.
+    async fn connect_clients(
+        &mut self,
+        case: &Case,
+        notes: Option<&Notes>,
+        context: &RunContext<'_>,
+    ) -> Result<(), Failure> {
+        let mut preparations = vec![self.generator.prepare(&case.load)];
+        for fault in &case.faults {
+            if let (Action::Surge(times), Some(notes)) = (&fault.action, notes)
+                && let Some(load) = case.load.added_by_surge(*times)
+            {
+                let keys = self.system.nodes().map(|nodes| nodes.keys).unwrap_or_default();
+                let clients = self.system.generator(&load)?;
+                clients.note(notes.beside(keys.of_probe("")));
+                preparations.push(clients.prepare(&load));
+                self.surge_clients.push_back(clients);
+            }
+        }
+        while preparations.iter().any(|preparation| !preparation.is_closed()) {
+            context.interrupt.check()?;
+            self.system.watch().await?;
+            Timer::after(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Begins a load. Returns its handle, and when it began.

@@ -66,10 +66,10 @@ impl Stage {
     pub(super) async fn start_probes(&mut self, case: &Case, plan: &Plan) -> anyhow::Result<()> {
         if let (Some(nodes), per_second @ 1..) = (self.system.nodes(), case.probes_per_second) {
             // Each follower has a writer, and one more measures the copies.
-            let budget = Budget::new(
-                self.orders.clone(),
-                u64::from(plan.calls_per_probe.unwrap_or(0)) * nodes.clients.len() as u64,
-            );
+            let writers = nodes.clients.len() as f64;
+            let write_share = if case.load.reads < 1.0 { 1.0 - case.load.reads } else { 1.0 };
+            let calls_per_probe = f64::from(plan.calls_per_probe.unwrap_or(0)) * writers / write_share;
+            let budget = Budget::new(self.orders.clone(), calls_per_probe as u64);
             let visible = visible::start(nodes, per_second, budget.clone()).await?;
             self.probes = Some((visible, copies::start(nodes, per_second, budget).await?));
         }

@@ -1,13 +1,11 @@
 //! A surge: further clients that add to the load of a case for a time.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_client::load::{self, FailedWrites};
 
-use crate::model::plan::{Action, Case, Load};
-use crate::systems::RunningSystem;
-use crate::systems::generator::{Generator, Notes};
+use crate::model::plan::Load;
+use crate::systems::generator::Generator;
 
 pub(super) struct Surge {
     pub(super) generator: Generator,
@@ -16,27 +14,6 @@ pub(super) struct Surge {
 }
 
 impl Surge {
-    /// Connects the clients of each surge of a case, in the order of its faults.
-    pub(super) async fn prepare_all(
-        system: &dyn RunningSystem,
-        case: &Case,
-        notes: &Notes,
-    ) -> anyhow::Result<VecDeque<Generator>> {
-        let prefix = system.nodes().map(|nodes| nodes.keys).unwrap_or_default().of_probe("");
-        let mut generators = VecDeque::new();
-        for fault in &case.faults {
-            if let Action::Surge(times) = fault.action
-                && let Some(load) = case.load.added_by_surge(times)
-            {
-                let generator = system.generator(&load)?;
-                generator.note(notes.beside(prefix.clone()));
-                generator.prepare(&load).await;
-                generators.push_back(generator);
-            }
-        }
-        Ok(generators)
-    }
-
     /// Begins a load that lasts until it is stopped, or the run ends.
     pub(super) fn begin(mut generator: Generator, load: &Load, began: Duration, seed: u64) -> Self {
         let left = load.duration.saturating_sub(began).max(Duration::from_millis(1));

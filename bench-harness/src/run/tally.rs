@@ -227,8 +227,8 @@ fn summarize_seconds(load: &load::Report, journal: Option<&Journal>) -> Vec<Seco
     let second = |(number, second): (u64, &load::Second)| {
         let load::Second { writes, reads, refused, unknown, mut p50_us, mut p99_us, max_us } = *second;
         if let Some(latencies_us) = journal.and_then(|journal| journal.latencies_us_by_second.get(&number)) {
-            p50_us = latencies_us.value_at_quantile(0.5);
-            p99_us = latencies_us.value_at_quantile(0.99);
+            p50_us = latencies_us.value_at_quantile(0.5).min(max_us);
+            p99_us = latencies_us.value_at_quantile(0.99).min(max_us);
         }
         let answered = answered.get(number as usize).copied().unwrap_or(0);
         Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered }

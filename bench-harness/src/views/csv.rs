@@ -18,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 27] = [
+const QUORUM: [Column<AnswerRow>; 28] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.clone()),
@@ -46,6 +46,7 @@ const QUORUM: [Column<AnswerRow>; 27] = [
     ("silent_leader_s", |row| optional(row.silent_leader_s)),
     ("degraded_p50_us", |row| optional(row.degraded_p50_us)),
     ("degraded_keeps_goal", |row| optional(row.degraded_keeps_goal)),
+    ("lag_p50_us", |row| optional(row.lag_p50_us)),
 ];
 
 const CASE: [Column<Run>; 4] = [

@@ -11,7 +11,7 @@ use crate::model::figures::{
     WRITES_PER_S,
 };
 use crate::model::plan::{Arrivals, PeerKind, System};
-use crate::model::report::Report;
+use crate::model::report::{Report, Run};
 use crate::model::statistics::Spread;
 use crate::model::units::{listed, show_seconds};
 use crate::run::slo;
@@ -39,9 +39,7 @@ pub(super) fn sentences(report: &Report) -> Vec<String> {
             .chain(advice::latency(report))
             .chain(advice::costs(report, &groups))
             .collect(),
-        Question::Speed | Question::Versus if report.runs.iter().all(|run| run.case.has_slowness()) => {
-            Vec::new()
-        }
+        Question::Speed if report.runs.iter().all(|run| run.case.has_slowness()) => Vec::new(),
         Question::Speed => groups.iter().filter_map(speed).chain(advice::costs(report, &groups)).collect(),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
         Question::Versus => versus::sentences(report).unwrap_or_else(|| {
@@ -142,15 +140,18 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
         // In an open loop all stores get the same rate, so their latency is compared instead of their throughput.
         let is_closed = ours.case.load.arrivals == Arrivals::Closed;
         let ratio = |line: &Line<'_>| {
-            let ratios = ours.runs.iter().zip(&line.row.runs).map(|(ours, its)| match is_closed {
-                true => ours.calls().per_second / its.calls().per_second,
-                false => ours.calls().latency_us.p50 / its.calls().latency_us.p50,
-            });
+            let figure =
+                |run: &Run| Some(if is_closed { run.calls().per_second } else { run.calls().latency_us.p50 });
+            let ratios = ours
+                .values(figure)
+                .into_iter()
+                .zip(line.row.values(figure))
+                .map(|(ours, theirs)| ours / theirs);
             let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
             let ratio = Spread::of(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?;
             let range =
                 if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
-            Some(format!("{:.2} × that of {name}{range}", ratio.median))
+            Some(format!("{:.2} × that of {name}{range}", ours.median(figure)? / line.row.median(figure)?))
         };
         let ratios: Vec<_> =
             group.lines.iter().filter(|line| is_other(&line.row.case.system)).filter_map(ratio).collect();

@@ -67,7 +67,7 @@ fn columns(report: &Report, question: Question, line: &Line<'_>) -> Vec<(String,
         [figures::WRITE_P50, figures::WRITE_P99, figures::LAG_P50, figures::READ_P50, figures::READ_P99];
     columns.extend(of_goal(report, &usual).into_iter().map(|judged| figure(judged, true)));
     // An open loop that is sustained only repeats the rate that was asked for.
-    let has_own_rate = row.is_closed() || row.runs.iter().any(|run| !run.keeps_up());
+    let has_own_rate = row.is_closed() || row.often(|run| !run.keeps_up());
     let highest = Detail::Brief.cell(Spread::of(highest_rates), |rate| figures::WRITES_PER_S.show(rate));
     let shows_writes = has_own_rate && case.load.reads < 1.0 && !case.has_slowness();
     // The rate of an overloaded case is itself the maximum.

@@ -219,3 +219,14 @@ fn every_line_of_a_markdown_table_has_a_cell_for_each_column() {
     }
     assert!(text.contains("| **three zones "), "{text}");
 }
+
+#[test]
+fn a_backlog_in_one_of_many_runs_is_no_overload() {
+    for (runs, with_backlog, is_named) in [(5, 1, true), (12, 1, false), (12, 3, true)] {
+        let mut report = report();
+        let overloaded = run_with_a_backlog(2);
+        report.runs = vec![Run { case: overloaded.case.clone(), ..run(2) }; runs];
+        report.runs[..with_backlog].fill(overloaded);
+        assert_eq!(words(&report).contains("A backlog grows"), is_named, "{with_backlog} of {runs}");
+    }
+}

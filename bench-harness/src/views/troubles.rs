@@ -20,8 +20,8 @@ type Check = fn(&Row<'_>) -> Option<String>;
 const CHECKS: [Check; 11] = [
     |row| in_any_run(row, lost),
     |row| in_any_run(row, no_leader),
-    |row| in_any_run(row, call_backlog),
-    |row| in_any_run(row, follower_backlog),
+    |row| in_any_run(row, call_backlog).filter(|_| row.often(Run::has_backlog)),
+    |row| in_any_run(row, follower_backlog).filter(|_| row.often(Run::has_backlog)),
     failed,
     |row| in_any_run(row, held_back),
     |row| in_any_run(row, unchecked),

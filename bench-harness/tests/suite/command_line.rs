@@ -100,11 +100,11 @@ fn a_count_takes_a_prefix_and_must_be_whole() {
 #[test]
 fn runs_are_brief_and_probes_rare_only_if_no_figure_needs_more() {
     for (options, repeats, has_rare_probes) in [
-        ("--rate 1k", 9, true),
+        ("--rate 1k", 12, true),
         ("--rate 400", 5, true),
         ("--rate 1k --link 3=1MB/s", 5, true),
         ("--rate 4k --fail-if p99.9>1s", 5, true),
-        ("--rate 1k --probes 10", 9, false),
+        ("--rate 1k --probes 10", 12, false),
         ("--rate 10 --fail-if visible-max>1s", 5, false),
     ] {
         let mut command = Command::new(PROGRAM);

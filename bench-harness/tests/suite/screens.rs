@@ -155,6 +155,8 @@ fn a_cluster_has_recovered_only_when_its_latency_is_back() {
     assert!(RECOVERY.known(run).unwrap() < 0.1);
     assert_eq!(RECOVERED.known(run), Some(4.0));
     run.seconds[6].p50_us = run.seconds[0].p50_us;
+    assert_eq!(RECOVERED.known(run), Some(4.0), "one quick second is no recovery");
+    run.seconds[7].p50_us = run.seconds[0].p50_us;
     assert_eq!(RECOVERED.known(run), Some(1.0));
     run.effects[1].recovery_s = Some(2.5);
     assert_eq!(RECOVERED.known(run), Some(3.0), "calls still failed");

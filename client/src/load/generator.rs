@@ -134,10 +134,10 @@ impl<'a, T: Target> Clients<'a, T> {
 
     /// Opens and [prepares](Connection::prepare) the connections of `workload`, so that its first calls take no longer
     /// than later ones. After an error, a load test can still run.
-    pub fn prepare(&mut self, workload: &Workload) -> Result<(), WorkloadError> {
+    pub async fn prepare(&mut self, workload: &Workload) -> Result<(), WorkloadError> {
         workload.check()?;
         let executor = self.executor.clone();
-        smol::block_on(executor.run(async {
+        let prepared = async {
             self.connect(workload.clients).await?;
             let prepare = |caller: &Rc<Caller<T::Connection>>| {
                 let caller = caller.clone();
@@ -145,11 +145,13 @@ impl<'a, T: Target> Clients<'a, T> {
                 executor.spawn(async move { caller.connection.prepare(&workload).await })
             };
             let tasks: Vec<_> = self.callers.iter().map(prepare).collect();
+            let mut result = Ok(());
             for (client, task) in (0..).zip(tasks) {
-                task.await.map_err(|error| WorkloadError::Connect { client, error })?;
+                result = result.and(task.await.map_err(|error| WorkloadError::Connect { client, error }));
             }
-            Ok(())
-        }))
+            result
+        };
+        executor.run(prepared).await
     }
 
     /// Runs a load test like [`run`]. Sequential keys go on where the previous test has ended.

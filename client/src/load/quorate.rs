@@ -185,7 +185,6 @@ impl Connection for QuorateConnection {
 
     async fn prepare(&self, workload: &Workload) -> Result<(), CallError> {
         let prepared = async {
-            self.reader.ping().await?;
             if workload.read_share < 1.0 {
                 let write = |number| self.writer.set(key(&workload.key_prefix, number).to_vec(), b"");
                 // This fetches the map of the shards.
@@ -194,7 +193,7 @@ impl Connection for QuorateConnection {
                     internal::open_session(write(number)).await?;
                 }
             }
-            Ok(())
+            self.reader.ping().await
         };
         prepared.await.map_err(|error| failed(&error, false))
     }

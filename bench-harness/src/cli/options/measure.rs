@@ -23,7 +23,7 @@ use crate::systems::access::Access;
 const RUNS: (u32, Duration) = (5, Duration::from_secs(3));
 
 /// The same for cases that [need no longer runs](Case::suits_brief_runs). More runs show smaller differences.
-const BRIEF_RUNS: (u32, Duration) = (9, Duration::from_secs(1));
+const BRIEF_RUNS: (u32, Duration) = (12, Duration::from_secs(1));
 
 /// The value of `--tls`.
 #[derive(Clone, PartialEq, Debug)]
@@ -136,7 +136,7 @@ pub struct Measure {
     pub backlog: u64,
 
     /// How often each case is measured, each time on new clusters [default: 1; without --duration and faults,
-    /// several cases are measured 9 times each for 1s, or 5 times for 3s]
+    /// several cases are measured 12 times each for 1s, or 5 times for 3s]
     #[arg(long, value_name = "R", default_value_t = 1, hide_default_value = true, help_heading = "Plan")]
     pub repeats: u32,
 

@@ -91,7 +91,7 @@ impl Limit {
     fn has_its_fault(&self, case: &Case) -> bool {
         case.faults.iter().any(|Fault { action, .. }| match self.figure {
             figure if [RECOVERY, CATCH_UP].contains(&figure) => action.is_end(),
-            figure if figure == FAILOVER => !action.is_end() && !action.is_slowness(),
+            figure if figure == FAILOVER => case.can_fail_over(),
             _ => true,
         })
     }

@@ -71,7 +71,8 @@ pub struct Plan {
     /// Whether compared cases run in rotation. None if each case is measured by itself.
     #[serde(default, skip_serializing_if = "Option::is_none", rename = "turns")]
     pub rotation: Option<Rotation>,
-    /// The load makes at least this many calls for each probe. None if probes keep their rate at any load.
+    /// The load makes at least this many writes for each probe, or reads if it has no writes. None if probes keep
+    /// their rate at any load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub calls_per_probe: Option<u32>,
     /// The goal by which the report judges each quorum.
@@ -251,7 +252,8 @@ impl Case {
             .filter(|action| !action.is_end() && !action.is_slowness());
         stops.flat_map(Action::nodes).any(|target| match target {
             FaultTarget::Leader => true,
-            FaultTarget::Follower => false,
+            // A leader that lacks its quorum steps down.
+            FaultTarget::Follower => self.leadership.leader.is_none() && self.quorum == self.replicas,
             FaultTarget::Node(node) => self.leadership.leader.is_none_or(|leader| leader == node),
         })
     }

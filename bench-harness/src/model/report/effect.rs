@@ -100,9 +100,10 @@ impl Run {
         let medians: Vec<_> = self.seconds.iter().map(|second| second.p50_us as f64).collect();
         let usual_us = median(medians.get(..self.effects.first()?.t_s as usize)?).filter(|us| *us > 0.0)?;
         let slow_s = |end: &FaultEffect| {
-            let mut after = medians.iter().skip(end.t_s.round() as usize);
-            let slow = after.position(|us| *us > 0.0 && *us <= RECOVERED_FACTOR * usual_us);
-            slow.map_or(f64::INFINITY, |seconds| seconds.max(1) as f64)
+            let is_usual = |us: &f64| *us > 0.0 && *us <= RECOVERED_FACTOR * usual_us;
+            let stays_usual = |second: &usize| medians[*second..].iter().take(2).all(is_usual);
+            let back = (end.t_s.round() as usize..medians.len()).find(stays_usual);
+            back.map_or(f64::INFINITY, |second| (second as f64 - end.t_s).ceil().max(1.0))
         };
         Some(self.fault_ends().map(slow_s).fold(self.recovery_max_s()?.ceil(), f64::max))
     }

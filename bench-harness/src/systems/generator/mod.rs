@@ -30,8 +30,8 @@ pub struct Generator {
 
 /// What the thread of the clients is to do.
 enum Order {
-    /// The thread drops the sender when it is done.
-    Prepare(Workload, Sender<()>),
+    /// Either side closes the channel to end the preparation.
+    Prepare(Workload, Receiver<()>),
     Run(Workload, Control, Option<Record>),
 }
 
@@ -41,9 +41,10 @@ impl Order {
         clients: &mut Clients<'_, impl Target>,
     ) -> Option<Result<load::Report, WorkloadError>> {
         match self {
-            Self::Prepare(workload, _done) => {
+            Self::Prepare(workload, wanted) => {
                 // The load meets the cause of an error again, and counts it.
-                let _ = clients.prepare(&workload);
+                let prepared = async { _ = clients.prepare(&workload).await };
+                smol::block_on(smol::future::or(prepared, async { _ = wanted.recv().await }));
                 None
             }
             Self::Run(workload, control, record) => Some(clients.run(&workload, &control, record)),
@@ -70,8 +71,10 @@ impl Generator {
                         order.carry_out(noted_clients.get_or_insert_with(|| Clients::new(noted)))
                     }
                 };
-                // Sending fails only if the `Generator` was dropped, which also ends this loop.
-                let _ = ended.map(|ended| report.send_blocking(ended));
+                if let Some(ended) = ended {
+                    // Sending fails only if the `Generator` was dropped, which also ends this loop.
+                    let _ = report.send_blocking(ended);
+                }
             }
         };
         let thread = thread::Builder::new().name("load".to_owned()).spawn(serve);
@@ -84,11 +87,11 @@ impl Generator {
         self.notes.get_or_init(|| notes).clone()
     }
 
-    /// Connects the clients of a load, and opens their sessions.
-    pub async fn prepare(&self, load: &Load) {
-        let (working, done) = channel::bounded(1);
-        let _ = self.orders.try_send(Order::Prepare(workload(load, load.duration, 0, self.prefix), working));
-        let _ = done.recv().await;
+    /// Begins to connect the clients of a load, and to open their sessions. The channel closes when that is done.
+    pub fn prepare(&self, load: &Load) -> Sender<()> {
+        let (preparation, wanted) = channel::bounded(1);
+        let _ = self.orders.try_send(Order::Prepare(workload(load, load.duration, 0, self.prefix), wanted));
+        preparation
     }
 
     /// Begins a load that lasts for `duration`. `record` has the writes of all earlier ones.

@@ -135,7 +135,11 @@ impl RunningSystem for Started {
         run.floor = Floor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
     }
 
-    fn end(self: Box<Self>) -> Pending<'static, ()> {
-        Box::pin(async { self.cluster.shut_down() })
+    fn end(mut self: Box<Self>) -> Pending<'static, ()> {
+        Box::pin(async move {
+            self.cluster.check_running()?;
+            // After SIGTERM, the leader would look for a successor for a second.
+            self.nodes.members.ids().try_for_each(|node| self.cluster.kill(node))
+        })
     }
 }
