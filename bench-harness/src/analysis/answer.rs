@@ -539,7 +539,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (27, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (28, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

@@ -93,7 +93,7 @@ fn another_build_is_measured_in_continuous_runs_but_no_plan_starts_it() {
     let output = subcommand(directory.path(), &format!("compare --against {PROGRAM} {short}"));
     let table = text(&output.stdout);
     assert!(
-        table.contains(" this build ") && table.contains("\nwrite p95 "),
+        table.contains(" other ") && table.contains(" this ") && table.contains("\nwrite p95 "),
         "{table}{}",
         text(&output.stderr)
     );
