@@ -92,19 +92,21 @@ impl Plan {
     pub fn baseline(&self, number: usize) -> Option<usize> {
         let case = self.cases.get(number)?;
         let earlier =
-            || self.cases[..number].iter().enumerate().filter(|(_, its)| its.is_compared_with(case));
-        let before = earlier().rfind(|(_, its)| Case { quorum: case.quorum, ..(*its).clone() } == *case);
-        let alike = earlier().find(|(_, its)| (its.replicas, its.quorum) == (case.replicas, case.quorum));
+            || self.cases[..number].iter().enumerate().filter(|(_, other)| other.is_compared_with(case));
+        let before = earlier().rfind(|(_, other)| Case { quorum: case.quorum, ..(*other).clone() } == *case);
+        let alike =
+            earlier().find(|(_, other)| (other.replicas, other.quorum) == (case.replicas, case.quorum));
         let redis = Case { system: System::Peer(PeerKind::Redis), ..case.clone() };
-        let redis = earlier().find(|(_, its)| case.system == System::Peer(PeerKind::Proxy) && **its == redis);
+        let redis =
+            earlier().find(|(_, other)| case.system == System::Peer(PeerKind::Proxy) && **other == redis);
         redis.or(before).or(alike).or(earlier().next()).map(|(number, _)| number)
     }
 
     /// How often an interval of this case may miss the true difference. All comparisons under its load share
     /// 1 % (Bonferroni's correction).
     pub fn alpha(&self, case: &Case) -> f64 {
-        let alike: Vec<_> = self.cases.iter().filter(|its| its.load == case.load).collect();
-        let has_baseline = |at: &usize| alike[..*at].iter().any(|its| its.is_compared_with(alike[*at]));
+        let alike: Vec<_> = self.cases.iter().filter(|other| other.load == case.load).collect();
+        let has_baseline = |at: &usize| alike[..*at].iter().any(|other| other.is_compared_with(alike[*at]));
         ALPHA / (0..alike.len()).filter(has_baseline).count().max(1) as f64
     }
 
