@@ -6,6 +6,7 @@
 //! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/replication.md`.
 //!
 //! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
+//! - `names`: which files belong to the log.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
 //! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
@@ -149,6 +150,7 @@ mod finish;
 mod format;
 pub(crate) mod inspect;
 mod layout;
+mod names;
 pub(crate) mod newest;
 mod pack;
 mod reader;
@@ -180,6 +182,7 @@ use quorate_protocol::{Durability, Index, Term};
 pub use crate::disk_work::{Durable, LogCommand};
 use error::Failure;
 pub use error::LogError;
+pub(crate) use names::{is_own_file, segment_first};
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub use scan::TornTail;
@@ -193,6 +196,7 @@ use background::Background;
 use direct::Aligned;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
+use names::{ROLL_FILE_NAME, segment_name};
 use segment::{Point, Segment, Shared, Tail, collect_points};
 
 /// The default size of a segment in bytes.
@@ -209,9 +213,6 @@ const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
 
 /// The maximum size of the entries in one batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
-
-/// The temporary name of a new segment's file.
-const ROLL_FILE_NAME: &str = "roll.tmp";
 
 /// The settings of a log.
 #[derive(Clone, Copy, Debug)]
@@ -627,9 +628,4 @@ impl Log {
         let done = self.disk.sync_directory(&self.directory).map_err(LogError::io("sync", &self.directory));
         self.or_stop(done)
     }
-}
-
-/// The file name of the segment whose first entry is `first`.
-fn segment_name(first: Index) -> String {
-    format!("{first:020}.log")
 }

@@ -34,7 +34,7 @@ use crate::mutant::{Mutant, is_on};
 pub(crate) const NAME: &str = "newest";
 
 /// The temporary name of the file while a new version is written.
-const TEMPORARY_NAME: &str = "newest.tmp";
+pub(super) const TEMPORARY_NAME: &str = "newest.tmp";
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRTLOGNW",

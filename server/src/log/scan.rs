@@ -20,16 +20,13 @@ use super::format::{
     batch_bytes, checksum_append,
 };
 use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
+use super::names::{is_temporary, segment_first, segment_name};
 use super::segment::{Point, Segment, Tail, collect_points};
-use super::spare::is_spare;
-use super::{BATCH_BYTES_MAX, LogError, ROLL_FILE_NAME, segment_name};
+use super::{BATCH_BYTES_MAX, LogError};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 
 use zeros::{has_unwritten, last_written};
-
-/// Releases up to 0.1.3 prepared the next segment in this file.
-const PREPARED_FILE_NAME: &str = "next.tmp";
 
 /// The longest padding. A comparison with it takes much less time than a look at each byte.
 static FULL_PADDING: [u8; BLOCK_BYTES as usize] = [PADDING; BLOCK_BYTES as usize];
@@ -96,10 +93,10 @@ impl SegmentFiles {
             Self { segments: Vec::new(), headless: Vec::new(), newest: None, temporary: Vec::new() };
         for name in disk.list(directory).map_err(LogError::io("list", directory))? {
             let path = directory.join(&name);
-            if [PREPARED_FILE_NAME, ROLL_FILE_NAME].contains(&name.as_str()) || is_spare(&name) {
+            if is_temporary(&name) {
                 found.temporary.push(path);
-            } else if name.ends_with(".log") {
-                found.newest = found.newest.max(segment_first(&name));
+            } else if let Some(first) = segment_first(&name) {
+                found.newest = found.newest.max(Some(first));
                 match read_named_header(disk, &path, &name) {
                     Ok(header) => found.segments.push((path, header)),
                     Err(error) => {
@@ -226,12 +223,6 @@ fn guess_header(disk: &dyn Disk, path: &Path, name: &str) -> Option<SegmentHeade
     let layout =
         stamp.filter(|_| Stamp::decode(&bytes, second) == stamp).map_or(Layout::Packed, Layout::Stamped);
     Some(SegmentHeader { size, first, salt, chain, layout })
-}
-
-/// The index of a segment's first entry, taken from its name.
-pub(super) fn segment_first(name: &str) -> Option<Index> {
-    let first = name.strip_suffix(".log")?.parse().ok()?;
-    (first > 0 && name == segment_name(first)).then_some(first)
 }
 
 pub(super) fn damaged(file: &Path, offset: u64, what: String) -> LogError {

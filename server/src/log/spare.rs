@@ -14,21 +14,13 @@
 use std::mem;
 use std::sync::Arc;
 
+use super::names::SPARE_EXTENSION;
 use super::roll::NewFile;
 use super::scan::read_header;
 use super::segment::Segment;
 use super::{Log, LogError};
 use crate::disk::DiskFile;
 use crate::mutant::{Mutant, is_on};
-
-/// The end of a spare's name. It follows the index in the name of the dropped segment.
-const EXTENSION: &str = "tmp";
-
-/// Whether a file in the log's directory is a spare.
-pub(super) fn is_spare(name: &str) -> bool {
-    name.split_once('.')
-        .is_some_and(|(index, extension)| extension == EXTENSION && index.parse::<u64>().is_ok())
-}
 
 impl Log {
     /// Keeps some of the `dropped` segments as spares, and returns the files to remove. Until the next checkpoint,
@@ -58,7 +50,7 @@ impl Log {
             && segment.bytes == self.settings.segment_bytes
             && !segment.is_suspect
             && Arc::get_mut(&mut segment.file).is_some();
-        let path = segment.path.with_extension(EXTENSION);
+        let path = segment.path.with_extension(SPARE_EXTENSION);
         if !is_fit || self.disk.rename(&segment.path, &path).is_err() {
             return false;
         }

@@ -22,7 +22,7 @@ pub(super) fn low_from(usable: u64) -> u64 {
 }
 
 /// The largest checkpoint of which two fit, with a quarter of one for the log.
-pub(super) fn data_bytes_max(usable: u64) -> u64 {
+pub(crate) fn data_bytes_max(usable: u64) -> u64 {
     usable.saturating_sub(2 * MARGIN_BYTES) / 9 * 4
 }
 

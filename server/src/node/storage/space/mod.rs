@@ -11,7 +11,7 @@
 //! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
 
 mod admission;
-mod budget;
+pub(super) mod budget;
 
 use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::response::Obstacle;
