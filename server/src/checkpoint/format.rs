@@ -50,7 +50,7 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = BLOCK_BYTES - 1
 
 const MAGIC: [u8; 8] = *b"QRMCKPT\n";
 const END_MAGIC: [u8; 8] = *b"QRMCKEND";
-const RECORD_HEADER_BYTES: usize = 14;
+pub(super) const RECORD_HEADER_BYTES: usize = 14;
 /// The bit beside the length of a record's value that says that attributes follow the value.
 const HAS_ATTRIBUTES: u32 = 1 << 31;
 const SESSION_HEADER_BYTES: usize = 28;

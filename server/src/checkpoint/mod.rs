@@ -112,10 +112,8 @@ pub use block::{Block, Item};
 pub(crate) use format::expected_bytes;
 pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
-pub use reader::{Damage, Loaded, Skipped, find_newest, load, remove_skipped, verify};
+pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
 pub(crate) use reader::{read_intact, verify_file};
-#[cfg(test)]
-pub(crate) use tests::load_newest;
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;
@@ -278,18 +276,6 @@ pub enum CheckpointError {
     /// There are checkpoints, but all of them are damaged.
     #[error("the data cannot be read, as every checkpoint is damaged: {}", describe_skipped(.0))]
     AllDamaged(Vec<Skipped>),
-    /// The file was intact when it was checked, but damaged when it was read again. The caller must discard
-    /// the sessions and records that it has already received.
-    #[error(
-        "{} was intact at first, but not when it was read again, so the disk may be failing: {damage}",
-        path.display()
-    )]
-    Changed {
-        /// The file.
-        path: PathBuf,
-        /// The damage.
-        damage: Damage,
-    },
 }
 
 impl CheckpointError {

@@ -1,7 +1,6 @@
 //! Loads the newest intact checkpoint.
 //!
-//! Each file is read twice. The first pass checks the complete file. The second pass returns its content,
-//! mostly from the page cache. So the caller never sees the content of a damaged file.
+//! The file is checked while it is loaded. If it turns out to be damaged, all that was loaded from it is dropped.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -22,7 +21,9 @@ use super::{
 
 /// The newest intact checkpoint.
 #[derive(Debug)]
-pub struct Loaded {
+pub struct Loaded<T> {
+    /// What was built from the sessions and records.
+    pub state: T,
     /// The checkpoint's last entry, cluster, terms, members and configuration.
     pub header: CheckpointHeader,
     /// The checkpoint's size and hash.
@@ -89,23 +90,27 @@ pub enum Damage {
     Hash,
 }
 
-/// Finds the newest intact checkpoint. Returns `None` if there is no checkpoint.
+/// Loads the newest intact checkpoint. Returns `None` if there is no checkpoint. `restore` adds each item to a new
+/// state: first the number of keys, then the sessions, ordered by id, then the records, ordered by key.
+///
 /// Damaged checkpoints are skipped, and listed in [`Loaded::skipped`]. Unfinished checkpoints are removed.
 /// The name of the loaded file is made durable, so that the caller can remove older checkpoints.
 ///
 /// `owner` describes the expected cluster, as far as it is known. This returns an error if it finds a
 /// checkpoint of another cluster or of another program version, because the operator must act.
-pub fn find_newest(
+pub fn load_newest<T: Default>(
     disk: &dyn Disk,
     directory: &Path,
     owner: Owner,
-) -> Result<Option<Loaded>, CheckpointError> {
+    mut restore: impl FnMut(Item<'_>, &mut T),
+) -> Result<Option<Loaded<T>>, CheckpointError> {
     remove_temporary_files(disk, directory)?;
     let mut skipped = Vec::new();
     for index in list(disk, directory)?.into_iter().rev() {
         let path = path(directory, index);
         let file = disk.open(&path).map_err(failed("open", &path))?;
-        match Reader::open(&*file, index).and_then(Reader::check) {
+        let mut state = T::default();
+        match Reader::open(&*file, index).and_then(|reader| reader.load(|item| restore(item, &mut state))) {
             Ok((header, info)) => {
                 owner.check(&path, &header, &info)?;
                 remove_parts(disk, directory, |part| part <= index)?;
@@ -113,7 +118,7 @@ pub fn find_newest(
                 // page cache. The name must be durable before the caller removes older checkpoints, or log
                 // entries that this checkpoint contains.
                 disk.sync_directory(directory).map_err(sync_failed(directory))?;
-                return Ok(Some(Loaded { header, info, skipped }));
+                return Ok(Some(Loaded { state, header, info, skipped }));
             }
             Err(Damage::Version(version)) => {
                 return Err(CheckpointError::OtherVersion { path, version, supported: VERSION });
@@ -122,20 +127,6 @@ pub fn find_newest(
         }
     }
     if skipped.is_empty() { Ok(None) } else { Err(CheckpointError::AllDamaged(skipped)) }
-}
-
-/// Passes the content of a checkpoint that was [found](find_newest) to `on_item`: first the number of keys, then the
-/// sessions, ordered by id, then the records, ordered by key. After an error, the caller must discard these items.
-pub fn load(
-    disk: &dyn Disk,
-    directory: &Path,
-    index: Index,
-    mut on_item: impl FnMut(Item<'_>),
-) -> Result<(), CheckpointError> {
-    let path = path(directory, index);
-    let file = disk.open_read(&path).map_err(failed("open", &path))?;
-    hand_out(&*file, index, |item| item.map(&mut on_item))
-        .map_err(|damage| CheckpointError::Changed { path, damage })
 }
 
 /// Checks the complete file of the checkpoint at `index`, and changes nothing. The checkpoint may belong to
@@ -178,7 +169,7 @@ pub(crate) fn read_intact(
     }
 }
 
-/// Removes the damaged checkpoints that [`find_newest`] has skipped, so that they do not count towards
+/// Removes the damaged checkpoints that [`load_newest`] has skipped, so that they do not count towards
 /// [`KEPT`](super::KEPT). A read error may be temporary. So an unreadable file is read twice more, and is
 /// removed only if the disk fails both times.
 pub fn remove_skipped(disk: &dyn Disk, directory: &Path, skipped: &[Skipped]) -> Result<(), CheckpointError> {
@@ -223,22 +214,28 @@ pub(super) fn hand_out(
     }
     while let Some(offset) = reader.next()? {
         match reader.block(offset) {
-            Ok((Kind::Terms | Kind::Members | Kind::Configuration, _)) => {}
-            Ok((Kind::Sessions, payload)) => {
-                format::sessions(payload).try_for_each(|session| {
-                    on(session
-                        .map(|(id, session)| Item::Session(id, session))
-                        .map_err(block_damage_at(offset)))
-                })?;
-            }
-            Ok((Kind::Records, payload)) => {
-                format::records(payload)
-                    .try_for_each(|record| on(record.map(Item::Record).map_err(block_damage_at(offset))))?;
-            }
+            Ok((kind, payload)) => hand_out_block(kind, payload, offset, &mut on)?,
             Err(damage) => on(Err(damage))?,
         }
     }
     Ok(())
+}
+
+/// Passes the sessions or records of the block at `offset` to `on`.
+fn hand_out_block(
+    kind: Kind,
+    payload: &[u8],
+    offset: u64,
+    mut on: impl FnMut(Result<Item<'_>, Damage>) -> Result<(), Damage>,
+) -> Result<(), Damage> {
+    match kind {
+        Kind::Terms | Kind::Members | Kind::Configuration => Ok(()),
+        Kind::Sessions => format::sessions(payload).try_for_each(|session| {
+            on(session.map(|(id, session)| Item::Session(id, session)).map_err(block_damage_at(offset)))
+        }),
+        Kind::Records => format::records(payload)
+            .try_for_each(|record| on(record.map(Item::Record).map_err(block_damage_at(offset)))),
+    }
 }
 
 fn block_damage_at(offset: u64) -> impl FnOnce(BlockProblem) -> Damage {
@@ -278,9 +275,22 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks the whole file.
-    pub(super) fn check(mut self) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
+    pub(super) fn check(self) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
+        self.load(|_| {})
+    }
+
+    /// Checks the whole file, and passes the items of each checked block to `on_item`.
+    fn load(
+        mut self,
+        mut on_item: impl FnMut(Item<'_>),
+    ) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
         let Header { index, term, cluster, .. } = self.header;
         let footer = self.footer()?;
+        if self.header.is_extended() {
+            on_item(Item::Extended);
+        }
+        // The count is not verified yet, and memory is reserved by it.
+        on_item(Item::Keys(footer.keys.min(self.end / format::RECORD_HEADER_BYTES as u64)));
         let mut contents = Contents::new(&self.header);
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.header_bytes);
@@ -288,6 +298,7 @@ impl<'a> Reader<'a> {
             let (kind, payload) = self.block(offset)?;
             contents.take(kind, payload).map_err(|problem| Damage::Block { offset, problem })?;
             hasher.update(&self.frame);
+            hand_out_block(kind, payload, offset, |item| item.map(&mut on_item))?;
         }
         contents
             .check_terms()

@@ -89,20 +89,22 @@ fn write(directory: &Path, index: Index, state: &State) -> CheckpointInfo {
     writer.finish().unwrap()
 }
 
-fn load(directory: &Path) -> Result<Option<(Loaded, State)>, CheckpointError> {
-    let (mut state, mut found) = (State::new(), BTreeMap::new());
-    let loaded = load_newest(&RealDisk, directory, of(Some(CLUSTER)), |item| match item {
-        Item::Extended | Item::Keys(_) => {}
-        Item::Session(id, session) => drop(found.insert(id, session)),
-        Item::Record(extension::Item { key, record }) => {
-            state.insert(key.into(), (record.revision, record.value.into()));
-        }
-    })?;
-    match &loaded {
-        Some(_) => assert_eq!(found, sessions()),
-        None => assert!(state.is_empty() && found.is_empty()),
-    }
-    Ok(loaded.map(|loaded| (loaded, state)))
+fn load(directory: &Path) -> Result<Option<(Loaded<()>, State)>, CheckpointError> {
+    let loaded = load_newest(
+        &RealDisk,
+        directory,
+        of(Some(CLUSTER)),
+        |item, (state, found): &mut (State, BTreeMap<_, _>)| match item {
+            Item::Extended | Item::Keys(_) => {}
+            Item::Session(id, session) => drop(found.insert(id, session)),
+            Item::Record(extension::Item { key, record }) => {
+                state.insert(key.into(), (record.revision, record.value.into()));
+            }
+        },
+    )?;
+    let Some(Loaded { state: (state, found), header, info, skipped }) = loaded else { return Ok(None) };
+    assert_eq!(found, sessions());
+    Ok(Some((Loaded { state: (), header, info, skipped }, state)))
 }
 
 fn of(cluster: Option<ClusterId>) -> Owner {
@@ -111,17 +113,6 @@ fn of(cluster: Option<ClusterId>) -> Owner {
 
 fn names(directory: &Path) -> Vec<String> {
     RealDisk.list(directory).unwrap()
-}
-
-/// Finds and loads the newest checkpoint, as a start does.
-pub(crate) fn load_newest(
-    disk: &dyn Disk,
-    directory: &Path,
-    owner: Owner,
-    on_item: impl FnMut(Item<'_>),
-) -> Result<Option<Loaded>, CheckpointError> {
-    let found = find_newest(disk, directory, owner)?;
-    found.map(|its| super::load(disk, directory, its.info.index, on_item).map(|()| its)).transpose()
 }
 
 #[test]
@@ -179,7 +170,7 @@ fn more_terms_than_one_block_holds_are_kept() {
         is_shard: false,
     };
     CheckpointWriter::create(Arc::new(RealDisk), directory.path(), &header).unwrap().finish().unwrap();
-    let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |_| {}).unwrap();
+    let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |_, (): &mut ()| {}).unwrap();
     assert_eq!(loaded.unwrap().header, header);
 }
 
@@ -413,9 +404,9 @@ fn a_checkpoint_of_another_cluster_is_refused_and_not_passed_over() {
     let directory = TempDir::new().unwrap();
     write(directory.path(), 20, &small_state(19));
     let other = of(Some(ClusterId([8; 16])));
-    let error = load_newest(&RealDisk, directory.path(), other, |_| panic!("leaked")).unwrap_err();
+    let error = load_newest(&RealDisk, directory.path(), other, |_, (): &mut ()| {}).unwrap_err();
     assert!(matches!(error, CheckpointError::OtherCluster { found: CLUSTER, .. }), "{error}");
-    assert!(load_newest(&RealDisk, directory.path(), of(None), |_| {}).unwrap().is_some());
+    assert!(load_newest(&RealDisk, directory.path(), of(None), |_, (): &mut ()| {}).unwrap().is_some());
 }
 
 #[test]
@@ -425,7 +416,7 @@ fn a_checkpoint_of_no_cluster_is_taken_only_as_the_origin_of_its_directory() {
     let mut writer = CheckpointWriter::create(Arc::new(RealDisk), directory.path(), &header).unwrap();
     blocks(&small_state(19)).iter().for_each(|block| writer.block(block).unwrap());
     let origin = writer.finish().unwrap().origin();
-    let load = |owner| load_newest(&RealDisk, directory.path(), owner, |_| {});
+    let load = |owner| load_newest(&RealDisk, directory.path(), owner, |_, (): &mut ()| {});
     for cluster in [None, Some(CLUSTER)] {
         let loaded = load(Owner { cluster, origin: Some(origin) }).unwrap().unwrap();
         assert_eq!(loaded.info.origin(), origin);
@@ -593,7 +584,7 @@ fn a_session_with_as_many_results_as_there_may_be_fits_behind_a_block_that_is_a_
     writer.block(&Block::Sessions(block)).unwrap();
     writer.finish().unwrap();
     let mut last = None;
-    load_newest(&RealDisk, directory.path(), of(None), |item| {
+    load_newest(&RealDisk, directory.path(), of(None), |item, (): &mut ()| {
         if let Item::Session(id, session) = item {
             last = Some((id, session));
         }
@@ -677,7 +668,9 @@ fn kinds_expiries_and_sums_are_stored_in_version_5_and_refused_in_the_others() {
     writer.finish().unwrap();
     assert_eq!(fs::read(path(directory.path(), 10)).unwrap()[8..12], [5, 0, 0, 0]);
     let mut store = crate::store::Store::default();
-    let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |item| item.restore(&mut store));
+    let loaded = load_newest(&RealDisk, directory.path(), of(Some(CLUSTER)), |item, (): &mut ()| {
+        item.restore(&mut store)
+    });
     store.restored(10);
     assert!(loaded.unwrap().unwrap().header.is_extended && store.is_extended());
     assert!(store.get(&key) == Some(record));

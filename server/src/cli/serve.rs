@@ -14,7 +14,7 @@ use super::signals::stop_request;
 use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify, started};
 use crate::directory::{self, DirectorySettings, Identity};
 use crate::net::address::joined;
-use crate::node::NodeError;
+use crate::node::{CheckpointInterval, NodeError};
 use crate::replica::Membership;
 use crate::server::{self, ExtendedSettings, Resolver, ServerError, ServerSettings, TlsSettings};
 
@@ -313,7 +313,8 @@ fn raise_descriptor_limit(server: &ServerSettings) -> usize {
 /// `store_bytes`. Between two checkpoints the log may grow as large as the store, and each of its segments is
 /// an open file. Without a free descriptor the log cannot take writes.
 fn descriptors_beside_connections(server: &ServerSettings, store_bytes: u64) -> u64 {
-    let interval_bytes = server.node.checkpoint_interval_bytes.max(store_bytes);
+    let interval_bytes =
+        CheckpointInterval::new(server.node.checkpoint_interval_bytes).entry_bytes.max(store_bytes);
     let log_bytes =
         LOG_INTERVALS_MAX.saturating_mul(interval_bytes).saturating_add(server.node.log_retention_bytes);
     DESCRIPTORS_RESERVED + log_bytes / server.segment_bytes

@@ -199,9 +199,9 @@ struct DiskSettings {
     #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB")]
     segment_mib: Option<Number>,
     /// MiB of log between two checkpoints. If the store's size is more, both now and at the last checkpoint,
-    /// the smaller of these sizes counts instead
-    #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB", default_value_t = Number::mib(DEFAULTS.node.checkpoint_interval_bytes))]
-    checkpoint_mib: Number,
+    /// the smaller of these sizes counts instead [default: 256, or when 128 MiB of log files are full]
+    #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB")]
+    checkpoint_mib: Option<Number>,
     /// MiB a second at which a checkpoint is written, unless memory runs short; 0: no limit [default: 16, or
     /// up to twice as fast as the log grows]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB_PER_SECOND")]
@@ -552,6 +552,9 @@ impl DiskSettings {
             return wrong(format!("--segment-mib is {segment_mib}: give 1 to 1024"));
         }
         server.segment_bytes = segment_mib.as_mib();
+        if let Some(interval) = self.checkpoint_mib {
+            server.node.checkpoint_interval_bytes = positive("checkpoint-mib", interval)?.as_mib();
+        }
         if let Some(limit) = self.checkpoint_mib_per_second {
             server.checkpoint_bytes_per_second = limit.as_mib();
             server.node.checkpoint_keeps_up = false;
@@ -559,7 +562,6 @@ impl DiskSettings {
         server.node = NodeSettings {
             disk_stall: stall.as_ms(),
             disk_timeout: timeout.as_ms(),
-            checkpoint_interval_bytes: positive("checkpoint-mib", self.checkpoint_mib)?.as_mib(),
             transfer_bytes_per_second: self.transfer_mib_per_second.as_mib(),
             log_retention_bytes: self.log_retention_mib.as_mib(),
             ..server.node.clone()

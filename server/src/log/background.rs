@@ -3,8 +3,9 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -17,10 +18,24 @@ pub(super) struct Background {
 }
 
 impl Background {
-    pub(super) fn start(&mut self) -> io::Result<()> {
+    /// Starts the thread. After `delay`, it calls `idle_step` whenever no job waits, until that returns false.
+    pub(super) fn start(
+        &mut self,
+        delay: Duration,
+        mut idle_step: impl FnMut() -> bool + Send + 'static,
+    ) -> io::Result<()> {
         let (sender, jobs) = mpsc::channel::<Job>();
-        let thread =
-            Builder::new().name("log-background".into()).spawn(|| jobs.into_iter().for_each(|job| job()))?;
+        let started = Instant::now();
+        let thread = Builder::new().name("log-background".into()).spawn(move || {
+            loop {
+                match jobs.recv_timeout(delay.saturating_sub(started.elapsed())) {
+                    Ok(job) => job(),
+                    Err(RecvTimeoutError::Timeout) if idle_step() => {}
+                    Err(_) => break,
+                }
+            }
+            jobs.into_iter().for_each(|job| job());
+        })?;
         self.thread = Some((sender, thread));
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Reads a segment's file although the disk cannot read some of its sectors.
+//! Looks past a sector of a segment's file that the disk cannot read.
 //!
 //! # Limits
 //!
@@ -10,7 +10,7 @@
 use std::io;
 
 use super::layout::Layout;
-use crate::disk::{DiskFile, is_unreadable, read_readable_at};
+use crate::disk::DiskFile;
 
 /// The maximum number of bytes that are read from a segment file. It is twice the maximum size of a new
 /// segment, [`SEGMENT_BYTES_MAX`](super::SEGMENT_BYTES_MAX).
@@ -22,32 +22,6 @@ const SKIPPED_BYTES: [u64; 4] = [4 << 10, 32 << 10, 256 << 10, 2 << 20];
 
 /// The offset of the first sector that the disk cannot read, and the disk's error.
 pub(super) type Unreadable = (u64, io::Error);
-
-/// Reads a segment's file. If the disk cannot read a part of it, this tries once more, because the error may
-/// be temporary. If the second attempt fails, too, the result contains zeros from the first unreadable sector
-/// on.
-pub(super) fn read_file(file: &dyn DiskFile) -> io::Result<(Vec<u8>, Option<Unreadable>)> {
-    match file.read_all(FILE_BYTES_MAX) {
-        Err(error) if is_unreadable(&error) => {}
-        read => return Ok((read?, None)),
-    }
-    let mut bytes = vec![0; file.length()? as usize];
-    let lost = read_rest(file, &mut bytes, 0)?;
-    Ok((bytes, lost))
-}
-
-/// Reads a file again from offset `from` on. `bytes` has the file's length. If the disk cannot read a part of
-/// the file, `bytes` contains zeros from the first unreadable sector on.
-pub(super) fn read_rest(
-    file: &dyn DiskFile,
-    bytes: &mut [u8],
-    from: usize,
-) -> io::Result<Option<Unreadable>> {
-    let (readable, error) = read_readable_at(file, &mut bytes[from..], from as u64)?;
-    let end = from + readable;
-    bytes[end..].fill(0);
-    Ok(error.map(|error| (end as u64, error)))
-}
 
 /// Whether a file of `length` bytes is blank after the unreadable sector at `lost`.
 pub(super) fn is_blank_after(file: &dyn DiskFile, layout: Layout, lost: u64, length: u64) -> bool {

@@ -25,9 +25,9 @@ use quorate_protocol::{Index, Term};
 
 use super::format::{BatchKind, SegmentHeader};
 use super::inspect::{LogItem, check_entries};
+use super::names::segment_first;
 use super::newest;
 use super::pack::Packer;
-use super::names::segment_first;
 use super::scan::{Scan, damaged, open_shared, read_header};
 use super::{LogError, segment_name};
 use crate::disk::{Disk, DiskFile};

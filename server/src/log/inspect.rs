@@ -71,8 +71,8 @@ pub(crate) struct Inspected {
     /// Intact segments that are older than a damaged one. The log begins after the damage, and checkpoints
     /// contain all earlier entries. A node keeps these segments until it has written newer checkpoints.
     pub(crate) cut_off: Vec<PathBuf>,
-    /// Intact old segments that the node had removed, but that reappeared after a crash. The next start of
-    /// the node removes them.
+    /// Intact old segments that the node had removed, but that reappeared after a crash. The node
+    /// removes them again.
     pub(crate) obsolete: Vec<PathBuf>,
 }
 
@@ -113,7 +113,7 @@ pub(crate) fn inspect(
     }
     let mut inspected = Inspected { temporary: found.temporary.clone(), ..Inspected::default() };
     let kept = match found.split_at_base(disk, base) {
-        Ok(Run { kept, obsolete, cut_off, .. }) => {
+        Ok(Run { kept, obsolete, cut_off }) => {
             for listed in cut_off {
                 let problems = look_at_obsolete(disk, &listed);
                 if problems.is_empty() {

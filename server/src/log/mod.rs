@@ -9,6 +9,7 @@
 //! - `names`: which files belong to the log.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
+//! - `survey`: reads the log after the checkpoint when a node starts. `covered`: verifies the earlier segments later.
 //! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
 //!   may not be durable yet.
 //! - `inspect`, `copy`, `pack`: read or copy the log of a running node from another process, without changing it.
@@ -144,6 +145,7 @@
 mod background;
 mod bad_sector;
 pub(crate) mod copy;
+mod covered;
 mod direct;
 mod error;
 mod finish;
@@ -162,6 +164,7 @@ mod scan;
 mod segment;
 mod size;
 mod spare;
+mod survey;
 mod thread;
 mod worker;
 
@@ -176,6 +179,7 @@ mod unreadable_tests;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_protocol::{Durability, Index, Term};
 
@@ -185,8 +189,10 @@ pub use error::LogError;
 pub(crate) use names::{is_own_file, segment_first};
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
+pub(crate) use recovery::recover;
 pub use scan::TornTail;
 pub(crate) use size::Allowance;
+pub(crate) use survey::Survey;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
 pub use worker::{LogCounters, LogEvent, LogWorker};
 
@@ -206,13 +212,16 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 pub const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 /// The maximum size of a segment in bytes; larger settings are lowered to it. The limit exists because a
-/// starting node reads each segment into memory as a whole.
+/// backup holds each segment in memory as a whole.
 pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
 
 /// The maximum size of the entries in one batch, in bytes.
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
+
+/// How long the verification of old segments leaves the disk to a node that has just started.
+const VERIFY_AFTER: Duration = Duration::from_secs(5);
 
 /// The settings of a log.
 #[derive(Clone, Copy, Debug)]
@@ -313,11 +322,7 @@ pub struct Log {
     background: Background,
     /// Dropped segments whose files will be used again.
     spares: Vec<Segment>,
-    /// A damaged segment and all older ones, and segments without a usable header. This log no longer uses
-    /// them, because checkpoints contain their entries.
-    cut_off: Vec<Segment>,
-    /// A node keeps two checkpoints. This was the last entry of the older one when the log was opened, and
-    /// the log had all entries after it.
+    /// The last entry of the newest checkpoint when the log was opened.
     base: Index,
     /// The first error of a job in the background.
     failure: Arc<Failure>,
@@ -332,36 +337,33 @@ impl Log {
     /// Opens or creates the log in `directory`, and repairs the effects of a crash. `base` is the index of a
     /// checkpoint's last entry, or 0 without a checkpoint. The log must have all entries after `base`. If it
     /// ends before `base`, an empty log begins after `base`. Segments with older entries remain until
-    /// [`Log::drop_before`], because other replicas may need them. Segments that had been removed, but have
-    /// reappeared after a crash, are removed again.
+    /// [`Log::drop_before`], because other replicas may need them. Unlike the start of a node, this verifies
+    /// them at once.
     pub fn open(
         disk: Arc<dyn Disk>,
         directory: PathBuf,
         settings: LogSettings,
         base: Index,
     ) -> Result<(Self, Recovery), LogError> {
-        Self::open_reaching(disk, directory, settings, base, base)
+        let (log, recovery) =
+            recover(Survey::read(disk, directory, settings, base, |_| Ok::<_, LogError>(()))?)?;
+        log.shared.verify_from(0)?;
+        let first = log.reader().first();
+        Ok((log, Recovery { first, ..recovery }))
     }
 
-    /// Opens the log as [`open`](Self::open) does, for a node with two checkpoints. `base` is the last entry
-    /// of the older checkpoint, and `newest` that of the newer one. A log that ends before `newest` is an
-    /// error, unless [`LogSettings::may_lag_base`] allows it. After this error the files are unchanged,
-    /// because the missing entries may be readable again at the next start.
-    pub(crate) fn open_reaching(
-        disk: Arc<dyn Disk>,
-        directory: PathBuf,
-        settings: LogSettings,
-        base: Index,
-        newest: Index,
-    ) -> Result<(Self, Recovery), LogError> {
-        let segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
-        recovery::recover(disk, directory, LogSettings { segment_bytes, ..settings }, base, newest)
-            .inspect(|(log, _)| log.check_invariants())
-    }
-
-    /// Starts a thread that syncs and removes old segments. [`LogThread`] calls this.
+    /// Starts a thread that syncs, verifies and removes old segments. [`LogThread`] calls this.
     pub fn start_background(&mut self) -> Result<(), LogError> {
-        self.background.start().map_err(LogError::io("start a thread for", &self.directory))
+        let shared = Arc::clone(&self.shared);
+        let verify = move || {
+            shared.verify_next(0).unwrap_or_else(|error| {
+                tracing::warn!("old log segments stay unverified until a follower needs them: {error}");
+                false
+            })
+        };
+        self.background
+            .start(VERIFY_AFTER, verify)
+            .map_err(LogError::io("start a thread for", &self.directory))
     }
 
     /// The index of the last entry.
@@ -471,8 +473,10 @@ impl Log {
             return Err(LogError::Committed { after, commit: self.commit.max(first - 1) }); // R16
         }
         self.mark = self.mark.min(after);
-        self.note_newest_of(after)?;
-        self.remove_segments_after(after)?;
+        // The oldest segment that the start has read stays, as the log cannot go on in an unread one.
+        let staying = after.max(self.base + 1);
+        self.note_newest_of(staying)?;
+        self.remove_segments_after(staying)?;
         self.buffer.clear();
         self.buffer.resize(BATCH_HEADER_BYTES, 0);
         self.write_batch(BatchKind::Truncate, after, 0, true)?;

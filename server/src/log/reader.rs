@@ -10,11 +10,11 @@ use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::limits::ENTRY_BYTES_MAX;
 use thiserror::Error;
 
-use super::Allowance;
 use super::error::unreadable;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
 use super::layout::Layout;
 use super::segment::{POINT_SPACING_BYTES, Point, Shared};
+use super::{Allowance, LogError};
 use crate::disk::{DiskFile, read_readable_at};
 
 /// Reads entries back from the log, on any thread, while the writer appends.
@@ -86,6 +86,10 @@ impl LogReader {
     /// without a lock. So the caller must ensure that the entries up to `through` are not truncated
     /// meanwhile.
     pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
+        self.shared.verify_from(from).map_err(|error| match error {
+            LogError::Io { file, source, .. } => ReadError::Io { file, source },
+            other => unreachable!("damage cuts a segment off, and is no error: {other}"),
+        })?;
         let mut position = self.find(from)?;
         position.last = position.last.min(through.max(from));
         position.read(from, bytes_max).inspect_err(|_| {
@@ -116,6 +120,13 @@ impl LogReader {
     pub fn bytes_below(&self, index: Index) -> u64 {
         let segments = self.shared.lock();
         segments.list.iter().take(segments.below(index)).map(|segment| segment.bytes).sum()
+    }
+
+    /// The total size in bytes of the full segments that contain only entries after `after`, up to `last`.
+    pub(crate) fn bytes_between(&self, after: Index, last: Index) -> u64 {
+        let segments = self.shared.lock();
+        let full = segments.list.iter().take(segments.below(last + 1));
+        full.filter(|segment| segment.first > after).map(|segment| segment.bytes).sum()
     }
 
     /// The first index that the log can keep if the segments before `index` may use at most `bytes_max`

@@ -1,10 +1,10 @@
 //! Opens the log when a node starts, and repairs the effects of a crash. The [parent module](super) defines
 //! which batches are torn or damaged, and [`scan`](super::scan) finds them.
 //!
-//! Recovery changes nothing until it has accepted all files. Then it makes these changes, each one durable
+//! Once a [survey](super::survey) has accepted the files, recovery makes these changes, each one durable
 //! before the next:
 //!
-//! 1. It removes the segments that are no longer needed, oldest first.
+//! 1. It removes temporary files, and a log that ends before the checkpoint.
 //! 2. It overwrites a torn batch with zeros.
 //! 3. It writes all entries again that the log does not record as durable, unless the disk shows them (R18).
 //! 4. It records in the file `newest` which segment is the newest.
@@ -19,15 +19,15 @@ use quorate_protocol::{Durability, Index};
 
 use super::background::Background;
 use super::direct::Aligned;
-use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES};
 use super::layout::Layout;
 use super::newest;
 use super::rewrite::{REWRITE_BYTES, rewrite};
 use super::roll::{NewFile, NewSegment};
-use super::scan::{BreakReason, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged};
+use super::scan::{Scan, TornTail};
 use super::segment::{Segment, Segments, Shared};
 use super::size::least_bytes;
-use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME};
+use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME, Survey};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
 
@@ -52,42 +52,21 @@ pub struct Recovery {
     pub segments_removed: usize,
 }
 
-pub(super) fn recover(
-    disk: Arc<dyn Disk>,
-    directory: PathBuf,
-    settings: LogSettings,
-    base: Index,
-    newest_checkpoint: Index,
-) -> Result<(Log, Recovery), LogError> {
-    create_directory(&*disk, &directory)?;
-    let found = list_segments(&*disk, &directory, base)?;
-    let mut noted = newest::load(&*disk, &directory)?;
-    newest::check(&directory, noted, found.newest, settings.may_be_absent)?;
-    let Run { kept, obsolete, cut_off, broken_off } = found.split_at_base(&*disk, base)?;
-    report_break(broken_off);
-    let mut cut_off = open_cut_off(&*disk, cut_off, found.headless)?;
-    let mut scan = scan_kept(&*disk, &kept, base)?;
-    if !settings.may_lag_base {
-        check_reaches_checkpoint(&directory, &kept, scan.last, newest_checkpoint)?;
-    }
-
-    let mut recovery = Recovery { mark: scan.mark, ..Recovery::default() };
-    remove_oldest_first(&*disk, &directory, &found.temporary)?;
-    let mut obsolete: Vec<PathBuf> = obsolete.into_iter().map(|(path, _)| path).collect();
+/// Opens a surveyed log for writing. If it ends before the checkpoint, an empty log begins after the checkpoint.
+pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
+    let Survey { disk, directory, settings, base, mut noted, temporary, mut covered, mut scan } = survey;
+    // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
+    let was_packed = scan.segments.back().map_or(noted.is_some(), |segment| segment.layout == Layout::Packed);
+    let mut recovery = Recovery { mark: scan.mark, torn: scan.torn.clone(), ..Recovery::default() };
+    remove_oldest_first(&*disk, &directory, &temporary)?;
     if scan.last < base {
-        // The damaged segments are removed first. Otherwise a crash could leave one of them as the newest
-        // segment.
-        obsolete.extend(cut_off.drain(..).map(|segment| segment.path));
-        obsolete.extend(kept.iter().map(|(path, _)| path.clone()));
+        // The unread segments go first. Otherwise a crash could leave a damaged one as the newest segment.
+        let paths: Vec<_> = covered.drain(..).chain(scan.segments).map(|segment| segment.path).collect();
+        remove_all(&*disk, &directory, &paths, &mut noted)?;
+        recovery.segments_removed = paths.len();
         scan = Scan::new(base);
-        remove_all(&*disk, &directory, &obsolete, &mut noted)?;
-    } else {
-        remove_oldest_first(&*disk, &directory, &obsolete)?;
     }
-    recovery.segments_removed = obsolete.len();
     if scan.segments.is_empty() {
-        // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
-        let was_packed = kept.last().map_or(noted.is_some(), |(_, header)| header.layout == Layout::Packed);
         // The file `newest` is created before the first segment. Otherwise a crash could leave a segment
         // without this file, and the next start would report that as damage.
         if noted.is_none() {
@@ -97,109 +76,19 @@ pub(super) fn recover(
         let is_stamped = settings.durability == Durability::Fsync && !was_packed;
         scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
     }
-    recovery.torn = scan.cut_torn()?;
+    scan.cut_torn()?;
     recovery.rewritten_bytes = scan.write_again(&*disk)?;
     let noted = note_newest(&*disk, &directory, noted, &scan)?;
 
-    let mut log = Log::from_scan(disk, directory, settings, scan, noted, cut_off, base);
+    let mut log = Log::from_scan(disk, directory, settings, scan, noted, covered, base);
+    log.mark_recovered()?;
+    // That mark must not call the checkpoint's entries committed, as the log may yet prove to have other ones.
+    log.commit = log.commit.max(base);
+    log.check_invariants();
     recovery.first = log.shared.lock().first();
     recovery.last = log.last;
     recovery.committed = log.commit;
-    log.mark_recovered()?;
     Ok((log, recovery))
-}
-
-/// Creates the log's directory if it is missing, and makes its name durable.
-fn create_directory(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
-    disk.create_directory(directory).map_err(LogError::io("create", directory))?;
-    if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        disk.sync_directory(parent).map_err(LogError::io("sync", parent))?;
-    }
-    Ok(())
-}
-
-/// Lists the segments. A damaged header is accepted only if checkpoints contain the segment's entries.
-fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<SegmentFiles, LogError> {
-    let mut problems = Vec::new();
-    let found = SegmentFiles::list(disk, directory, |error| {
-        problems.push(error);
-        Ok(())
-    })?;
-    for error in problems {
-        if !found.is_of_obsolete(&error, base) {
-            return Err(error);
-        }
-        tracing::error!(
-            %error,
-            "an old log segment is damaged, so check the disk. No data is lost: the checkpoints contain its \
-             entries"
-        );
-    }
-    Ok(found)
-}
-
-/// Reports why old segments are not part of the log, if there are any.
-fn report_break(broken_off: Option<BreakReason>) {
-    match broken_off {
-        // The operator is told, because another replica may still need the removed entries.
-        Some(BreakReason::Gap(error)) => {
-            tracing::warn!(
-                "the log has a gap between old segments, so this node removes the segments before the gap. \
-                 No data is lost: the checkpoints contain all their entries. A crash can cause such a gap, \
-                 which looks like damage: {error}"
-            );
-        }
-        Some(BreakReason::Damage(error)) => tracing::error!(
-            %error,
-            "an old log segment is damaged, so check the disk. No data is lost: the checkpoints contain its \
-             entries, and followers that lack them get a checkpoint"
-        ),
-        None => {}
-    }
-}
-
-/// Opens the old segments that damage has cut off from the log.
-fn open_cut_off(
-    disk: &dyn Disk,
-    cut_off: Vec<SegmentFile>,
-    headless: Vec<PathBuf>,
-) -> Result<Vec<Segment>, LogError> {
-    // Segments without a usable header are treated like other damaged ones: `list_segments` has shown that
-    // checkpoints contain their entries.
-    let headless = headless.into_iter().map(|path| (path, SegmentHeader::default()));
-    let cut_off = cut_off.into_iter().chain(headless).map(|(path, header)| {
-        let file = disk.open_read(&path).map_err(LogError::io("open", &path))?;
-        Ok(Segment::new(path, file, header, 0))
-    });
-    cut_off.collect()
-}
-
-/// Reads and checks the segments that form the log.
-fn scan_kept(disk: &dyn Disk, kept: &[SegmentFile], base: Index) -> Result<Scan, LogError> {
-    let mut scan = Scan::new(kept.first().map_or(base, |(_, header)| header.first - 1));
-    for (place, (path, header)) in kept.iter().enumerate() {
-        let file = disk.open(path).map_err(LogError::io("open", path))?;
-        scan.segment(file, path.clone(), *header, kept.get(place + 1).map(|(_, next)| *next))?;
-    }
-    Ok(scan)
-}
-
-/// Refuses a log whose `last` entry is before the newest checkpoint, or that has a checkpoint but no segment.
-fn check_reaches_checkpoint(
-    directory: &Path,
-    kept: &[SegmentFile],
-    last: Index,
-    newest_checkpoint: Index,
-) -> Result<(), LogError> {
-    if last < newest_checkpoint || newest_checkpoint > 0 && kept.is_empty() {
-        let what = format!(
-            "the log ends at entry {last}, but it once had entry {newest_checkpoint}, the last one in the \
-             newest checkpoint"
-        );
-        let newest = kept.last().map_or(directory, |(path, _)| path.as_path());
-        return Err(damaged(newest, 0, what));
-    }
-    Ok(())
 }
 
 /// Removes all segments of the log, in three steps. First the older segments are removed, which frees space
@@ -228,13 +117,14 @@ impl Log {
         settings: LogSettings,
         scan: Scan,
         noted: Index,
-        cut_off: Vec<Segment>,
+        covered: Vec<Segment>,
         base: Index,
     ) -> Self {
         let active = Active::new(scan.segments.back().expect("an open log has a segment"));
         let (last, mark_written) = (scan.last, scan.mark);
-        let commit = scan.commit.max(base).min(last);
-        let shared = Arc::new(Shared::new(Segments::new(scan.segments, last)));
+        let commit = scan.commit.min(last);
+        let segments = covered.into_iter().chain(scan.segments).collect();
+        let shared = Arc::new(Shared::new(Segments::new(segments, last)));
         Self {
             disk,
             directory,
@@ -249,7 +139,6 @@ impl Log {
             stopped: false,
             background: Background::default(),
             spares: Vec::new(),
-            cut_off,
             base,
             failure: Arc::default(),
             buffer: Vec::new(),
@@ -318,10 +207,9 @@ fn first_segment(
 }
 
 impl Scan {
-    /// Overwrites the torn batch at the end of the log with zeros, so that no trace of it remains. Returns
-    /// what it has removed.
-    fn cut_torn(&mut self) -> Result<Option<TornTail>, LogError> {
-        let Some(torn) = self.torn.take() else { return Ok(None) };
+    /// Overwrites the torn batch at the end of the log with zeros, so that no trace of it remains.
+    fn cut_torn(&mut self) -> Result<(), LogError> {
+        let Some(torn) = self.torn.take() else { return Ok(()) };
         let Segment { file, path, .. } = self.segments.back().expect("a log with a torn batch has a segment");
         // The last byte of the batch's header is cleared first. If a crash interrupts the other writes, the
         // batch then still looks torn, not damaged.
@@ -340,7 +228,7 @@ impl Scan {
         file.sync_data().map_err(LogError::io("sync", path))?;
         file.write_all_at(&[0], last).map_err(LogError::io("write", path))?;
         file.sync_data().map_err(LogError::io("sync", path))?;
-        Ok(Some(torn))
+        Ok(())
     }
 
     /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use quorate_protocol::Index;
 
 use super::error::Failure;
-use super::segment::Segment;
+use super::segment::{Segment, Standing};
 use super::{Active, Log, LogError};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
@@ -26,14 +26,13 @@ pub(super) fn remove(
     is_ending: &AtomicBool,
     failure: &Failure,
 ) {
-    let mut segments = segments.into_iter().take_while(|_| !is_ending.load(Ordering::Relaxed));
+    let segments = segments.into_iter().take_while(|_| !is_ending.load(Ordering::Relaxed));
     // Each segment's file is closed before the next segment is removed. Closing a removed file takes long,
     // because the disk frees its blocks only then. So a log that is being closed waits for one file at most.
-    let removed = segments.try_for_each(|segment| match disk.remove(&segment.path) {
-        // `Log::restart` has removed the name of this file, so the file only has to be closed.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    });
+    let mut removed = Ok(());
+    for segment in segments {
+        removed = removed.and(remove_if_there(disk, &segment.path));
+    }
     if let Err(error) = removed.and_then(|()| failure.sync_directory(disk, directory)) {
         tracing::warn!(
             "cannot remove old log segments in {}, so they use disk space until the next start: {error}",
@@ -42,19 +41,19 @@ pub(super) fn remove(
     }
 }
 
+/// Removes a file, unless [`Log::restart`] or an operator has done so.
+fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 impl Log {
-    /// Removes the segments that contain only entries before `index`, but never the newest segment. Some of
-    /// their files are kept for future segments.
-    ///
-    /// The log may have had a damaged segment when it was opened. That segment and all older ones stay until
-    /// there are newer checkpoints, because the damage may be a temporary read error. If they cannot be
-    /// removed then, the next call tries again.
+    /// Removes the segments that contain only entries before `index`, but never the newest segment. Those
+    /// that damage has cut off go, too. Some of the files are kept for future segments.
     pub fn drop_before(&mut self, index: Index) -> Result<(), LogError> {
         self.check_usable()?;
-        let has_newer_checkpoint = index > self.base + 1;
-        if has_newer_checkpoint {
-            self.drop_cut_off()?;
-        }
         let removed = {
             let mut segments = self.shared.lock();
             let count = segments.below(index);
@@ -88,7 +87,7 @@ impl Log {
             let mut segments = self.shared.lock();
             (segments.begins, segments.last) = (after + 1, after);
         }
-        let removed = self.remove_cut_off();
+        let removed = self.remove_unverified();
         self.or_stop(removed)?;
         if !is_on(Mutant::NewestNotLowered) {
             let noted = self.note(0);
@@ -118,55 +117,33 @@ impl Log {
         Ok(())
     }
 
-    /// Removes a damaged segment and all older ones, which the log no longer uses. Normally this is called
-    /// once there are newer checkpoints. On a full disk it is called earlier, because those checkpoints may
-    /// not fit. A failed sync stops the log. After any other error, the log continues, and some files stay.
-    pub(super) fn drop_cut_off(&mut self) -> Result<(), LogError> {
-        match self.remove_cut_off() {
-            Err(error) if !self.stopped => {
-                tracing::warn!(
-                    %error,
-                    "cannot remove old log segments that are no longer needed, so they use disk space until \
-                     the next checkpoint"
-                );
-                Ok(())
-            }
-            done => done,
-        }
-    }
-
-    /// Durably removes a damaged segment and all older ones. [`restart`](Self::restart) cannot continue
-    /// before this has succeeded: a crash could leave the damaged segment as the newest one, and the next
-    /// start would refuse the log.
+    /// Durably removes the segments that are unread or cut off. [`restart`](Self::restart) cannot continue before
+    /// this has succeeded: a crash could leave a damaged segment as the newest one, and the next start would refuse
+    /// the log.
     ///
     /// This thread removes only the names of the files. Another thread closes the files, which takes long and
-    /// frees their space. If a segment cannot be removed, those that were removed before it are still closed.
-    /// The rest stay in `cut_off` for the next call.
-    fn remove_cut_off(&mut self) -> Result<(), LogError> {
-        let mut done = Ok(());
-        let mut count = 0;
-        for Segment { path, .. } in &self.cut_off {
-            done = match self.disk.remove(path) {
-                // An earlier call has removed the file, or an operator has.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                removed => removed.map_err(LogError::room("remove", path)),
-            };
-            if done.is_err() {
-                break;
-            }
-            count += 1;
+    /// frees their space.
+    fn remove_unverified(&mut self) -> Result<(), LogError> {
+        let paths: Vec<_> = {
+            let segments = self.shared.lock();
+            let unverified =
+                segments.list.iter().take_while(|segment| segment.standing != Standing::Verified);
+            unverified.map(|segment| segment.path.clone()).collect()
+        };
+        if paths.is_empty() {
+            return Ok(());
         }
-        if count == 0 {
-            return done;
+        for path in &paths {
+            remove_if_there(&*self.disk, path).map_err(LogError::room("remove", path))?;
         }
         if let Err(error) = self.failure.sync_directory(&*self.disk, &self.directory) {
             self.check_usable()?; // A failed sync stops the log.
             // There was no free file descriptor, so the sync was not even tried.
             return Err(LogError::room("sync", &self.directory)(error));
         }
-        let removed = self.cut_off.drain(..count).collect();
+        let removed = self.shared.lock().list.drain(..paths.len()).collect();
         self.remove_later(removed);
-        done
+        Ok(())
     }
 
     /// Durably removes a segment. Also truncates its file, because the disk keeps the space of a file that is

@@ -4,6 +4,7 @@
 //! Recovery and the offline tools use the same steps. [`SegmentFiles`] lists the segments in a directory.
 //! [`Run`] contains those that form the log. [`Scan`] reads them one after the other, batch by batch.
 
+mod window;
 mod zeros;
 
 use std::collections::VecDeque;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use quorate_protocol::Index;
 
-use super::bad_sector::{FILE_BYTES_MAX, Unreadable, is_blank_after, read_file, read_rest};
+use super::bad_sector::{FILE_BYTES_MAX, is_blank_after};
 use super::error::unreadable;
 use super::format::{
     BATCH_HEADER_BYTES, BatchHeader, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError,
@@ -26,6 +27,7 @@ use super::{BATCH_BYTES_MAX, LogError};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 
+use window::Window;
 use zeros::{has_unwritten, last_written};
 
 /// The longest padding. A comparison with it takes much less time than a look at each byte.
@@ -49,8 +51,8 @@ pub(super) type SegmentFile = (PathBuf, SegmentHeader);
 pub(super) struct SegmentFiles {
     /// The segments, oldest first.
     pub(super) segments: Vec<SegmentFile>,
-    /// Segments whose header is damaged and cannot be reconstructed.
-    pub(super) headless: Vec<PathBuf>,
+    /// Segments whose header is damaged and cannot be reconstructed. Only their first index is known.
+    pub(super) headless: Vec<SegmentFile>,
     /// The index in the name of the newest segment, whether or not this segment has a readable header.
     pub(super) newest: Option<Index>,
     /// Files that were prepared or kept for future segments.
@@ -68,8 +70,6 @@ pub(super) struct Run {
     /// If a segment is damaged: this segment and all older ones. The log begins after them, and checkpoints
     /// contain their entries.
     pub(super) cut_off: Vec<SegmentFile>,
-    /// The reason why the older segments are not part of the log; `None` if there are no such segments.
-    pub(super) broken_off: Option<BreakReason>,
 }
 
 /// The reason why a segment and all older ones are not part of the log.
@@ -103,7 +103,9 @@ impl SegmentFiles {
                         on_damage(error)?;
                         match guess_header(disk, &path, &name) {
                             Some(header) => found.segments.push((path, header)),
-                            None => found.headless.push(path),
+                            None => found
+                                .headless
+                                .push((path, SegmentHeader { first, ..SegmentHeader::default() })),
                         }
                     }
                 }
@@ -122,10 +124,8 @@ impl SegmentFiles {
         first.is_some_and(|first| later.any(|later| first < later && later <= base + 1))
     }
 
-    /// Finds the segments that form the log. They must contain all entries after `base`, the last entry of a
-    /// checkpoint. Older segments are included as long as each one continues the previous one, because other
-    /// replicas may still need them.
-    pub(super) fn split_at_base(&self, disk: &dyn Disk, base: Index) -> Result<Run, LogError> {
+    /// The place of the oldest segment that may have entries after `base`.
+    pub(super) fn first_needed(&self, base: Index) -> Result<usize, LogError> {
         let reaching = self.segments.partition_point(|(_, header)| header.first <= base + 1);
         if reaching == 0
             && let Some((path, header)) = self.segments.first()
@@ -134,14 +134,23 @@ impl SegmentFiles {
                 format!("entries {} to {} are missing before this segment", base + 1, header.first - 1);
             return Err(LogError::Damaged { file: path.clone(), offset: 0, what });
         }
-        let mut first_kept = reaching.saturating_sub(1);
+        Ok(reaching.saturating_sub(1))
+    }
+
+    /// Finds the segments that form the log. They must contain all entries after `base`, the last entry of a
+    /// checkpoint. Older segments are included as long as each one continues the previous one, because other
+    /// replicas may still need them.
+    pub(super) fn split_at_base(&self, disk: &dyn Disk, base: Index) -> Result<Run, LogError> {
+        let mut first_kept = self.first_needed(base)?;
         let mut broken_off = None;
         while first_kept > 0 && broken_off.is_none() {
-            match self.check_continues(disk, first_kept - 1) {
-                Ok(()) => first_kept -= 1,
+            let listed @ (path, _) = &self.segments[first_kept - 1];
+            let file = disk.open_read(path).map_err(LogError::io("open", path))?;
+            match scan_continued(file, listed, self.segments[first_kept].1)? {
+                Ok(_) => first_kept -= 1,
                 // The segment at `first_kept` − 1 and all older ones are not part of the log. Checkpoints
                 // contain their entries.
-                Err(found) => broken_off = Some(found?),
+                Err(reason) => broken_off = Some(reason),
             }
         }
         let (before, kept) = self.segments.split_at(first_kept);
@@ -150,21 +159,23 @@ impl SegmentFiles {
             Some(BreakReason::Damage(_)) => cut_off = before.to_vec(),
             _ => obsolete = before.to_vec(),
         }
-        Ok(Run { kept: kept.to_vec(), obsolete, cut_off, broken_off })
+        Ok(Run { kept: kept.to_vec(), obsolete, cut_off })
     }
+}
 
-    /// Checks that the segment at `place` is intact, and that the next segment continues it. Returns
-    /// `Err(Ok(reason))` if not, and `Err(Err(error))` if the file cannot be read.
-    fn check_continues(&self, disk: &dyn Disk, place: usize) -> Result<(), Result<BreakReason, LogError>> {
-        let ((path, header), next) = (&self.segments[place], self.segments[place + 1].1);
-        let file = disk.open_read(path).map_err(LogError::io("open", path)).map_err(Err)?;
-        let mut scan = Scan::new(header.first - 1);
-        match scan.segment(file, path.clone(), *header, Some(next)) {
-            Ok(()) => Ok(()),
-            Err(error @ LogError::Damaged { .. }) if scan.ends_clean() => Err(Ok(BreakReason::Gap(error))),
-            Err(error @ LogError::Damaged { .. }) => Err(Ok(BreakReason::Damage(error))),
-            Err(error) => Err(Err(error)),
-        }
+/// Reads a segment. The inner error says that it is not intact, or that the segment with the header `next` does not
+/// continue it. The outer error says that the file cannot be read now.
+pub(super) fn scan_continued(
+    file: Arc<dyn DiskFile>,
+    (path, header): &SegmentFile,
+    next: SegmentHeader,
+) -> Result<Result<Segment, BreakReason>, LogError> {
+    let mut scan = Scan::new(header.first - 1);
+    match scan.segment(file, path.clone(), *header, Some(next)) {
+        Ok(()) => Ok(Ok(scan.segments.pop_back().expect("it was read"))),
+        Err(error @ LogError::Damaged { .. }) if scan.ends_clean() => Ok(Err(BreakReason::Gap(error))),
+        Err(error @ LogError::Damaged { .. }) => Ok(Err(BreakReason::Damage(error))),
+        Err(error) => Err(error),
     }
 }
 
@@ -249,12 +260,10 @@ pub(super) struct Scan {
     pub(super) unproven: Option<Unproven>,
     /// The torn batch at the end of the newest segment, if any.
     pub(super) torn: Option<TornTail>,
-    /// The file of the segment that is being read, with zeros in place of its stale sectors.
-    bytes: Vec<u8>,
+    /// The file of the segment that is being read.
+    window: Window,
     /// The header and payload of the batch that was read last.
     batch: Vec<u8>,
-    /// The first sector of this segment that the disk cannot read, if any.
-    lost: Option<Unreadable>,
 }
 
 /// A valid batch.
@@ -282,9 +291,8 @@ impl Scan {
             commit: 0,
             unproven: None,
             torn: None,
-            bytes: Vec::new(),
+            window: Window::default(),
             batch: Vec::new(),
-            lost: None,
         }
     }
 
@@ -309,14 +317,19 @@ impl Scan {
         path: PathBuf,
         header: SegmentHeader,
     ) -> Result<(), LogError> {
-        self.bytes = Vec::new(); // Two segments might not fit into memory.
-        (self.bytes, self.lost) = read_file(&*file).map_err(LogError::io("read", &path))?;
         if !(SEGMENT_HEADER_BYTES as u64..=FILE_BYTES_MAX as u64).contains(&header.size) {
             let what = format!("the header has an impossible file size of {} bytes", header.size);
             return Err(damaged(&path, 16, what));
         }
-        let length = self.bytes.len() as u64;
-        header.layout.clear_stale(&mut self.bytes, 0);
+        let length = file.length().map_err(LogError::io("read", &path))?;
+        if length > FILE_BYTES_MAX as u64 {
+            return Err(damaged(
+                &path,
+                FILE_BYTES_MAX as u64,
+                "the file is too long for a segment".to_owned(),
+            ));
+        }
+        self.window = Window::new(0, length);
         self.segments.push_back(Segment::new(path, file, header, length));
         Ok(())
     }
@@ -324,7 +337,17 @@ impl Scan {
     /// The segment's next valid batch; `None` if there are no more. [`end`](Self::end) then checks the rest
     /// of the segment.
     pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
-        let Some((header, checksum)) = self.next_batch() else { return Ok(None) };
+        let next = self.next_valid();
+        if !matches!(next, Ok(Some(_))) {
+            // What follows decides whether this is the end of the log, a torn batch or damage.
+            let segment = self.segments.back().expect("it was begun");
+            self.window.read_rest(segment).map_err(LogError::io("read", &segment.path))?;
+        }
+        next
+    }
+
+    fn next_valid(&mut self) -> Result<Option<Batch>, LogError> {
+        let Some((header, checksum)) = self.next_batch()? else { return Ok(None) };
         let &Segment { layout, tail: Tail { offset, .. }, .. } = self.segments.back().expect("it was begun");
         self.apply(header, checksum)?;
         Ok(Some(Batch { header, offset, layout }))
@@ -345,7 +368,7 @@ impl Scan {
             let what = format!("the file ends here, but its header says {} bytes", tail.size);
             return Err(damaged(&segment.path, segment.bytes, what));
         }
-        match (next, &self.lost) {
+        match (next, &self.window.lost) {
             (Some(next), _) if self.is_continued_by(next) => {
                 self.end_before_bad_sector(); // After a truncation, the log may continue in this segment.
                 Ok(())
@@ -385,7 +408,7 @@ impl Scan {
     /// block. The log must not write to this block, because the system would have to read it first. Room for
     /// some truncations stays free before it, so that recovery can see where the log ends.
     fn end_before_bad_sector(&mut self) {
-        let Some((lost, _)) = self.lost else { return };
+        let Some((lost, _)) = self.window.lost else { return };
         let Segment { tail, layout, is_suspect, .. } = self.segments.back_mut().expect("it was begun");
         *is_suspect = true;
         (tail.size, tail.is_shortened) =
@@ -396,16 +419,15 @@ impl Scan {
     /// torn one, ends before the sector, and that only zeros follow the sector.
     fn has_not_reached(&self, lost: u64) -> bool {
         let (end, _) = self.extent_of_bad();
-        let Segment { file, layout, .. } = self.segments.back().expect("it was begun");
-        end as u64 <= lost && is_blank_after(&**file, *layout, lost, self.bytes.len() as u64)
+        let Segment { file, layout, bytes, .. } = self.segments.back().expect("it was begun");
+        end as u64 <= lost && is_blank_after(&**file, *layout, lost, *bytes)
     }
 
     /// Whether only zeros follow the segment's last valid batch in the file.
     fn ends_clean(&self) -> bool {
         let whole = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
         let end = whole.map(|segment| segment.tail.offset as usize);
-        self.lost.is_none()
-            && end.and_then(|end| self.bytes.get(end..)).is_some_and(|rest| last_written(rest).is_none())
+        self.window.lost.is_none() && end.is_some_and(|end| last_written(self.window.rest(end)).is_none())
     }
 
     /// The position after the segment's last valid batch.
@@ -415,12 +437,9 @@ impl Scan {
 
     /// Reads again the bytes that follow the last valid batch, because a running node may be writing there.
     pub(super) fn read_again(&mut self) -> Result<(), LogError> {
-        let Segment { file, path, tail, layout, .. } = self.segments.back().expect("it was begun");
-        let length = file.length().map_err(LogError::io("read", path))?.max(tail.offset);
-        self.bytes.resize(length.min(FILE_BYTES_MAX as u64) as usize, 0);
-        self.lost =
-            read_rest(&**file, &mut self.bytes, tail.offset as usize).map_err(LogError::io("read", path))?;
-        layout.clear_stale(&mut self.bytes[tail.offset as usize..], tail.offset);
+        let Segment { file, path, tail, .. } = self.segments.back().expect("it was begun");
+        let length = file.length().map_err(LogError::io("read", path))?;
+        self.window = Window::new(tail.offset, length.min(FILE_BYTES_MAX as u64));
         Ok(())
     }
 
@@ -430,7 +449,7 @@ impl Scan {
     pub(super) fn skip_damage(&mut self) -> Option<u64> {
         let (_, after) = self.extent_of_bad();
         let at = self.later_batch(after)?;
-        let (header, _) = BatchHeader::decode(&self.bytes[at..])?;
+        let (header, _) = BatchHeader::decode(self.window.rest(at))?;
         self.last = match header.kind {
             BatchKind::Entries => header.index.saturating_sub(1),
             BatchKind::Mark | BatchKind::Truncate => header.index,
@@ -442,20 +461,25 @@ impl Scan {
 
     /// The segment's next batch; `None` if the batch is incomplete or damaged, or does not continue the
     /// previous one.
-    fn next_batch(&mut self) -> Option<(BatchHeader, u32)> {
-        let Segment { tail, salt, layout, .. } = self.segments.back()?;
-        let bytes = self.bytes.get(tail.offset as usize..)?;
-        let (header, checksum) = BatchHeader::decode(bytes)?;
-        let chained = header.salt == *salt && header.sequence == tail.sequence && header.chain == tail.chain;
-        bytes.get(..usize::try_from(header.batch_bytes(*layout)).ok()?)?.clone_into(&mut self.batch);
+    fn next_batch(&mut self) -> Result<Option<(BatchHeader, u32)>, LogError> {
+        let segment @ Segment { tail, salt, layout, path, .. } = self.segments.back().expect("it was begun");
+        let failed = |error| LogError::io("read", path)(error);
+        let start = tail.offset as usize;
+        let bytes = self.window.get(segment, start..start + BATCH_HEADER_BYTES).map_err(failed)?;
+        let Some((header, checksum)) = bytes.and_then(BatchHeader::decode) else { return Ok(None) };
+        if header.salt != *salt || header.sequence != tail.sequence || header.chain != tail.chain {
+            return Ok(None);
+        }
+        let end = start + header.batch_bytes(*layout) as usize;
+        let Some(bytes) = self.window.get(segment, start..end).map_err(failed)? else { return Ok(None) };
+        bytes.clone_into(&mut self.batch);
         let is_stamped = layout.decode(&mut self.batch, tail.offset);
-        let (payload, padding) =
-            self.batch[BATCH_HEADER_BYTES..].split_at_checked(header.payload_bytes as usize)?;
-        let whole = is_stamped
+        let (payload, padding) = self.batch[BATCH_HEADER_BYTES..].split_at(header.payload_bytes as usize);
+        let is_whole = is_stamped
             && checksum_append(0, payload) == header.payload_checksum
             && FULL_PADDING.starts_with(padding);
         self.batch.truncate(BATCH_HEADER_BYTES + header.payload_bytes as usize);
-        (chained && whole).then_some((header, checksum))
+        Ok(is_whole.then_some((header, checksum)))
     }
 
     fn apply(&mut self, batch: BatchHeader, checksum: u32) -> Result<(), LogError> {
@@ -506,13 +530,13 @@ impl Scan {
     /// there is one. Returns an error if the bytes are damaged.
     fn judge_end(&self) -> Result<Option<TornTail>, LogError> {
         let Segment { path, tail, .. } = self.segments.back().expect("its end was reached");
-        let Self { bytes, last, mark, .. } = self;
+        let Self { window, last, mark, .. } = self;
         let start = tail.offset as usize;
         if last < mark {
             let what = format!("the log ends here at entry {last}, but entry {mark} was durable");
             return Err(damaged(path, tail.offset, what));
         }
-        let Some(written) = last_written(&bytes[start..]) else { return Ok(None) };
+        let Some(written) = last_written(window.rest(start)) else { return Ok(None) };
         let (end, later_from) = self.extent_of_bad();
         if end == start {
             return Err(damaged(path, tail.offset, "a batch does not continue the one before it".to_owned()));
@@ -530,7 +554,7 @@ impl Scan {
             let what = "an invalid batch, followed by other data".to_owned();
             return Err(damaged(path, tail.offset, what));
         }
-        if !has_unwritten(bytes, start, end) {
+        if !has_unwritten(window.rest(start), end - start) {
             return Err(damaged(
                 path,
                 tail.offset,
@@ -551,10 +575,8 @@ impl Scan {
     fn extent_of_bad(&self) -> (usize, usize) {
         let Segment { tail, salt, layout, .. } = self.segments.back().expect("its end was reached");
         let start = tail.offset as usize;
-        let header =
-            self.bytes.get(start..).and_then(BatchHeader::decode).filter(|(header, _)| {
-                header.salt == *salt && header.payload_bytes as usize <= BATCH_BYTES_MAX
-            });
+        let header = BatchHeader::decode(self.window.rest(start))
+            .filter(|(header, _)| header.salt == *salt && header.payload_bytes as usize <= BATCH_BYTES_MAX);
         match header {
             Some((header, _)) if header.sequence == tail.sequence && header.chain == tail.chain => {
                 let end = start + header.batch_bytes(*layout) as usize;
@@ -569,11 +591,11 @@ impl Scan {
     /// reading has stopped. Returns its offset. Only the header of this batch is checked.
     fn later_batch(&self, from: usize) -> Option<usize> {
         let Segment { tail, salt, .. } = self.segments.back()?;
-        (from..self.bytes.len()).step_by(SECTOR_BYTES as usize).find(|at| {
+        (from..from + self.window.rest(from).len()).step_by(SECTOR_BYTES as usize).find(|at| {
             // The salt, which is the segment's random number, is compared first. This is cheaper than a
             // checksum, and excludes nearly all other data.
-            self.bytes.get(at + 8..at + 16) == Some(&salt.to_le_bytes())
-                && BatchHeader::decode(&self.bytes[*at..])
+            self.window.rest(*at).get(8..16) == Some(&salt.to_le_bytes())
+                && BatchHeader::decode(self.window.rest(*at))
                     .is_some_and(|(header, _)| header.sequence > tail.sequence)
         })
     }

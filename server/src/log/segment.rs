@@ -67,6 +67,17 @@ impl Tail {
     }
 }
 
+/// Whether a segment is known to be part of the log. The segments that are not verified are the oldest ones.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Standing {
+    /// This process has written or read the segment.
+    Verified,
+    /// The start has [left it out](super::covered). `next` is the header of the following segment.
+    Unread { header: SegmentHeader, next: SegmentHeader },
+    /// Damage or a gap separates it from the log.
+    CutOff,
+}
+
 /// A segment's file, and the positions of its entries.
 pub(super) struct Segment {
     pub(super) path: PathBuf,
@@ -74,6 +85,7 @@ pub(super) struct Segment {
     pub(super) first: Index,
     pub(super) salt: u64,
     pub(super) layout: Layout,
+    pub(super) standing: Standing,
     /// Whether a read has found damage in the file, which must then not be used for another segment.
     pub(super) is_suspect: bool,
     /// The size of the file in bytes.
@@ -97,6 +109,7 @@ impl Segment {
             first,
             salt,
             layout,
+            standing: Standing::Verified,
             is_suspect: false,
             bytes,
             extents: Vec::new(),
@@ -158,8 +171,8 @@ impl Segment {
 /// [`Log::restart`](super::Log::restart).
 pub(super) struct Segments {
     pub(super) list: VecDeque<Segment>,
-    /// The index of the log's first entry. After [`Log::restart`](super::Log::restart), older segments may
-    /// still be in the list, but their entries are no longer part of the log.
+    /// The index of the log's first entry. Older segments are still in the list during
+    /// [`Log::restart`](super::Log::restart), or if they are [cut off](Standing::CutOff).
     pub(super) begins: Index,
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
@@ -171,10 +184,11 @@ pub(super) struct Segments {
 }
 
 impl Segments {
-    /// Whether each segment's entries end where the next segment begins, and the newest one's with the log.
+    /// Whether each verified segment's entries end where the next segment begins, and the newest one's with the log.
     pub(super) fn are_contiguous(&self) -> bool {
-        let ends = self.list.iter().map(|its| its.extents.last().map_or(its.first, |extent| extent.last + 1));
-        ends.eq(self.list.iter().skip(1).map(|its| its.first).chain([self.last + 1]))
+        let verified = self.list.iter().skip_while(|segment| segment.standing != Standing::Verified);
+        let end = |segment: &Segment| segment.extents.last().map_or(segment.first, |extent| extent.last + 1);
+        verified.clone().map(end).eq(verified.skip(1).map(|segment| segment.first).chain([self.last + 1]))
     }
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
@@ -186,9 +200,12 @@ impl Segments {
         self.list.front().map_or(self.last + 1, |segment| segment.first).max(self.begins)
     }
 
-    /// The number of segments that contain only entries before `index`, not counting the newest segment.
+    /// The number of segments that have no entry of the log from `index` on, not counting the newest segment.
     pub(super) fn below(&self, index: Index) -> usize {
-        self.list.iter().skip(1).take_while(|next| next.first <= index).count()
+        let pairs = self.list.iter().zip(self.list.iter().skip(1));
+        pairs
+            .take_while(|(segment, next)| next.first <= index || segment.standing == Standing::CutOff)
+            .count()
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! - Only a stamped segment becomes a spare, and only if no damage was found in it.
+//! - Only a stamped segment becomes a spare, and only if it is verified and no damage was found in it.
 //! - A file's old name is durably gone before its header is overwritten. The new header is durable before the file
 //!   gets its new name. In between the file is temporary, and a start removes it.
 //! - No reader has the file. A [`LogReader`](super::LogReader) holds the file's `Arc` while it reads, and a
@@ -17,7 +17,7 @@ use std::sync::Arc;
 use super::names::SPARE_EXTENSION;
 use super::roll::NewFile;
 use super::scan::read_header;
-use super::segment::Segment;
+use super::segment::{Segment, Standing};
 use super::{Log, LogError};
 use crate::disk::DiskFile;
 use crate::mutant::{Mutant, is_on};
@@ -48,6 +48,7 @@ impl Log {
         let is_fit = self.begins_stamped()
             && segment.next_stamp().is_some()
             && segment.bytes == self.settings.segment_bytes
+            && segment.standing == Standing::Verified
             && !segment.is_suspect
             && Arc::get_mut(&mut segment.file).is_some();
         let path = segment.path.with_extension(SPARE_EXTENSION);

@@ -173,11 +173,7 @@ impl LogWorker {
                 Err(error) if error.is_no_room() => {
                     let blocked = Some(error.is_disk_full());
                     let is_news = std::mem::replace(&mut self.blocked, blocked) != blocked;
-                    // To free space, a damaged segment and those before it are removed, but only once while
-                    // the disk stays full. If this fails, the next checkpoint tries again.
-                    let drops = is_news && error.is_disk_full();
-                    let dropped = if drops { self.log.drop_cut_off() } else { Ok(()) };
-                    dropped.map(|()| is_news.then_some(LogEvent::Blocked(error)))
+                    Ok(is_news.then_some(LogEvent::Blocked(error)))
                 }
                 other => other,
             },

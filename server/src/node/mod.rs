@@ -76,7 +76,10 @@ pub(crate) use operation::Operation;
 pub use operation::Request;
 pub(crate) use running::Backlog;
 pub use settings::NodeSettings;
-pub(crate) use storage::{Evidence, can_be_repaired, data_bytes_max, members_at, must_have_log, must_reach_checkpoint};
+pub(crate) use storage::{
+    CheckpointInterval, Evidence, can_be_repaired, data_bytes_max, members_at, must_have_log,
+    must_reach_checkpoint,
+};
 pub use storage::{Opened, RecoveryError, State, open};
 pub use transfer_worker::{Installed, TransferCommand, TransferEvent, TransferWorker};
 

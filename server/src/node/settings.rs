@@ -36,7 +36,8 @@ pub struct NodeSettings {
     pub window_bytes_max: usize,
     /// Bytes of applied entries that a leader keeps in memory for its followers.
     pub tail_bytes_max: usize,
-    /// Least number of bytes of entries between two checkpoints.
+    /// The bytes of entries between two checkpoints of a small store. Four times as many in the log's files count, too.
+    /// With 0, the default, the node keeps its files within the disk space that the manual plans.
     pub checkpoint_interval_bytes: u64,
     /// Whether a checkpoint exceeds its usual rate, up to twice the rate at which the log grows. Otherwise many
     /// writes make the node skip checkpoints: its log then grows, and its starts are slow.
@@ -85,7 +86,7 @@ impl NodeSettings {
             uncommitted_bytes_max: 64 << 20,
             window_bytes_max: 8 << 20,
             tail_bytes_max: 16 << 20,
-            checkpoint_interval_bytes: 256 << 20,
+            checkpoint_interval_bytes: 0,
             checkpoint_keeps_up: true,
             log_retention_bytes: 4096 << 20,
             transfer_bytes_per_second: 64 << 20,

@@ -145,11 +145,7 @@ fn directory_error(error: &DirectoryError) -> String {
 }
 
 fn checkpoint_advice(error: &CheckpointError) -> &'static str {
-    if matches!(error, CheckpointError::AllDamaged(_) | CheckpointError::Changed { .. }) {
-        DAMAGE_ADVICE
-    } else {
-        ""
-    }
+    if matches!(error, CheckpointError::AllDamaged(_)) { DAMAGE_ADVICE } else { "" }
 }
 
 fn log_advice(error: &LogError) -> &'static str {

@@ -169,6 +169,11 @@ impl SimDisk {
         self.lock_state().faults_met
     }
 
+    /// The bytes that all reads have returned.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.lock_state().read_bytes
+    }
+
     /// The number of calls of one kind since the last call of [`fail`](Self::fail).
     pub(crate) fn calls(&self, call: Call) -> u64 {
         self.lock_state().calls.get(&call).copied().unwrap_or(0)

@@ -45,6 +45,7 @@ struct DiskState {
     fault: Option<Fault>,
     faults_met: u64,
     calls: BTreeMap<Call, u64>,
+    read_bytes: u64,
     recorded: Option<Vec<Change>>,
     /// The number of changes that still succeed before the power is cut; `None` if it is not cut.
     power: Option<u64>,
@@ -196,7 +197,7 @@ impl Disk for SimDisk {
 
 impl DiskFile for SimFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let (state, failure) = self.disk.call(Call::Read)?;
+        let (mut state, failure) = self.disk.call(Call::Read)?;
         let image = if self.is_direct { &state.images.durable } else { &state.images.live };
         let Some(file) = image.files.get(self.inode) else { return Ok(0) };
         let offset = offset as usize;
@@ -206,6 +207,7 @@ impl DiskFile for SimFile {
         }
         let read = state.readable(self.inode, offset, offset + read)?;
         file.read(offset, &mut buffer[..read]);
+        state.read_bytes += read as u64;
         Ok(read)
     }
 

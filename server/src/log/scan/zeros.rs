@@ -13,13 +13,11 @@ pub(super) fn last_written(bytes: &[u8]) -> Option<usize> {
 }
 
 /// Whether the write of a batch was interrupted: one of its sectors, or its last byte, still contains the old
-/// zeros.
-pub(super) fn has_unwritten(bytes: &[u8], start: usize, end: usize) -> bool {
-    let Some(region) = bytes.get(start..end) else { return true };
-    let first = (SECTOR_BYTES as usize - start % SECTOR_BYTES as usize).min(region.len());
-    let (head, sectors) = region.split_at(first);
-    let zero = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
-    region.last() == Some(&0) || zero(head) || sectors.chunks(SECTOR_BYTES as usize).any(zero)
+/// zeros. The batch has `length` bytes, and begins a sector.
+pub(super) fn has_unwritten(bytes: &[u8], length: usize) -> bool {
+    let Some(batch) = bytes.get(..length) else { return true };
+    let is_zero = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
+    batch.last() == Some(&0) || batch.chunks(SECTOR_BYTES as usize).any(is_zero)
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use crate::directory::trace_disk::{TraceDisk, name};
 use crate::log::removal::remove;
@@ -29,8 +28,9 @@ fn dropped_entries_are_gone_and_stay_gone() {
     assert_eq!(contents(&reader), indexes(1, first..=1000));
     drop(log);
     fs::write(&old, old_bytes).unwrap(); // a crash brings the segment back
-    let (log, recovery) = open_at(directory.path(), 500).unwrap();
-    assert_eq!((recovery.first, recovery.segments_removed), (first, 1));
+    let (mut log, recovery) = open_at(directory.path(), 500).unwrap();
+    assert_eq!(recovery.first, first);
+    log.drop_before(1).unwrap();
     assert!(!old.exists());
     drop(log);
     assert!(matches!(open_at(directory.path(), 0), Err(LogError::Damaged { .. })));
@@ -47,15 +47,15 @@ fn with_damage(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn a_damaged_segment_goes_with_those_before_it_once_there_is_a_newer_checkpoint() {
+fn a_damaged_segment_goes_with_those_before_it_at_the_next_drop_and_is_not_used_again() {
     let directory = tempfile::tempdir().unwrap();
     let segments = with_damage(directory.path());
     let (mut log, _) = open_at(directory.path(), 900).unwrap();
-    log.start_background().unwrap(); // Other segments are now removed later, by a thread.
-    log.drop_before(901).unwrap();
     assert!(segments[..2].iter().all(|segment| segment.exists()));
-    log.drop_before(951).unwrap();
-    assert!(!segments[..2].iter().any(|segment| segment.exists()));
+    assert_eq!(log.reader().bytes_below(1), 2 * SETTINGS.segment_bytes, "a full disk can count on them");
+    log.drop_before(1).unwrap();
+    assert_eq!(segment_files(directory.path()), segments[2..]);
+    assert_eq!(log.reader().spare_bytes(), 0);
 }
 
 #[test]
@@ -70,33 +70,17 @@ fn a_damaged_segment_that_an_operator_has_removed_does_not_stop_the_log() {
 }
 
 #[test]
-fn a_damaged_segment_that_cannot_be_removed_stays_until_the_next_checkpoint() {
+fn a_damaged_segment_that_cannot_be_removed_keeps_no_other_and_does_not_stop_the_log() {
     let (directory, disk) = (tempfile::tempdir().unwrap(), TraceDisk::default());
     let path = directory.path();
     let segments = with_damage(path);
     let (mut log, _) = Log::open(Arc::new(disk.clone()), path.to_owned(), SETTINGS, 900).unwrap();
-    for kind in [io::ErrorKind::PermissionDenied, io::ErrorKind::StorageFull] {
-        disk.fail(&format!("remove {}", name(&segments[1])), kind);
-        log.drop_before(951).unwrap();
-        assert!(segments[1].exists());
-        let next = log.last() + 1;
-        append(&mut log, 1, next..=next);
-    }
-    disk.fail("nothing", io::ErrorKind::Other);
-    log.drop_before(951).unwrap();
-    assert!(!segments[1].exists());
-}
-
-#[test]
-fn the_segments_before_a_damaged_one_that_cannot_be_removed_free_their_space() {
-    let (directory, disk) = (tempfile::tempdir().unwrap(), TraceDisk::default());
-    let path = directory.path();
-    let segments = with_damage(path);
-    let (mut log, _) = Log::open(Arc::new(disk.clone()), path.to_owned(), SETTINGS, 900).unwrap();
-    let first = Arc::downgrade(&log.cut_off[0].file);
+    let first = Arc::downgrade(&log.shared.lock().list[0].file);
     disk.fail(&format!("remove {}", name(&segments[1])), io::ErrorKind::PermissionDenied);
+    log.give_up_spares();
     log.drop_before(951).unwrap();
-    assert!(!segments[0].exists() && segments[1].exists());
+    assert!(!segments[0].exists() && segments[1].exists() && !segments[2].exists());
+    append(&mut log, 1, 1001..=1001);
     assert_eq!(first.strong_count(), 0, "the file is closed");
 }
 
@@ -109,52 +93,22 @@ fn the_removal_of_a_damaged_segment_stops_the_log_only_if_a_sync_has_failed() {
         with_damage(path);
         let (mut log, _) = Log::open(Arc::new(disk.clone()), path.to_owned(), SETTINGS, 900).unwrap();
         disk.fail(&format!("sync directory {}", name(path)), kind);
-        assert_eq!(log.drop_before(951).is_err(), stops, "{kind}");
+        assert!(log.restart(2000).is_err(), "{kind}");
         disk.fail("nothing", io::ErrorKind::Other);
-        assert_eq!(log.drop_before(951).is_err(), stops, "{kind}");
+        assert_eq!(log.restart(2000).is_err(), stops, "{kind}");
     }
 }
 
 #[test]
-fn a_segment_without_a_header_goes_once_there_is_a_newer_checkpoint() {
+fn a_segment_without_a_header_goes_at_the_next_drop() {
     let directory = tempfile::tempdir().unwrap();
     drop(with_rolls(directory.path()));
     let segment = segment_files(directory.path()).remove(1);
     fs::write(&segment, []).unwrap();
     let (mut log, _) = open_at(directory.path(), 900).unwrap();
-    log.drop_before(901).unwrap();
     assert!(segment.exists());
     log.drop_before(951).unwrap();
     assert!(!segment.exists());
-}
-
-#[test]
-fn a_full_disk_keeps_no_damaged_segment_nor_those_before_it() {
-    let disk = SimDisk::default();
-    let open_at = |base| Log::open(Arc::new(disk.clone()), "/log".into(), SETTINGS, base).unwrap().0;
-    let mut log = open_at(0);
-    for first in (1..=1000).step_by(10) {
-        append(&mut log, 1, first..=first + 9);
-    }
-    drop(log);
-    let segments = || -> Vec<PathBuf> {
-        let images = disk.images();
-        let is_segment = |name: &&Path| name.extension().is_some_and(|extension| extension == "log");
-        images.names().filter(is_segment).map(Path::to_owned).collect()
-    };
-    let before = segments();
-    let mut bytes = disk.images().contents(&before[1]).unwrap().to_vec();
-    bytes[SEGMENT_HEADER_BYTES + 100] ^= 1;
-    disk.replace(&before[1], bytes);
-    let mut worker = LogWorker::new(open_at(900), 1 << 20);
-    assert_eq!(segments(), before);
-    disk.fail(Some(Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true }));
-    let entries = entries(1, 1001..=1001).into();
-    let command = LogCommand::Append { generation: 1, first: 1001, last: 1001, commit: 0, entries };
-    worker.push(Instant::now(), command);
-    let event = worker.step(Instant::now).unwrap();
-    assert!(matches!(event, Some(LogEvent::Blocked(_))), "{event:?}");
-    assert_eq!(segments(), before[2..]);
 }
 
 #[test]

@@ -187,7 +187,7 @@ fn a_log_that_begins_anew_owes_no_mark_for_which_there_was_no_room() {
 }
 
 #[test]
-fn what_a_log_that_began_anew_has_not_removed_is_removed_by_the_next_start() {
+fn what_a_log_that_began_anew_has_not_removed_is_removed_after_the_next_start() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let mut log = with_rolls(path);
@@ -197,7 +197,8 @@ fn what_a_log_that_began_anew_has_not_removed_is_removed_by_the_next_start() {
     append(&mut log, 2, 2001..=2001);
     drop(log);
     kept[..kept.len() - 1].iter().for_each(|(bytes, segment)| fs::write(segment, bytes).unwrap());
-    let (log, recovery) = open_at(path, 2000).unwrap();
-    assert_eq!((recovery.segments_removed, recovery.last), (kept.len() - 1, 2001));
+    let (mut log, _) = open_at(path, 2000).unwrap();
+    log.drop_before(1).unwrap();
+    assert_eq!(segment_files(path), [path.join(segment_name(2001))]);
     assert_eq!(contents(&log.reader()), indexes(2, 2001..=2001));
 }

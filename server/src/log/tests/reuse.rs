@@ -370,7 +370,7 @@ fn a_lost_header_is_not_reconstructed_from_a_batch_of_the_earlier_segment() {
     bytes[..SEGMENT_HEADER_BYTES].fill(0);
     disk.replace(&log.active.path, bytes);
     let found = scan::SegmentFiles::list(&disk, Path::new(LOG), |_| Ok(())).unwrap();
-    assert!(found.headless.contains(&log.active.path));
+    assert!(found.headless.iter().any(|(path, _)| *path == log.active.path));
 }
 
 #[test]

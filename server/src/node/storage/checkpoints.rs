@@ -1,5 +1,7 @@
 //! Decides when the node takes a checkpoint, and what the log may drop afterwards.
 
+mod interval;
+
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
 
@@ -13,6 +15,8 @@ use crate::node::effects::Effects;
 use crate::node::events::NodeError;
 use crate::replica::{Membership, Replica, Time};
 
+pub(crate) use interval::CheckpointInterval;
+
 /// A checkpoint that keeps up with the log grows by this many bytes for each byte of entries. So it is
 /// usually finished long before the next one is due. PostgreSQL paces its checkpoints by its log, too.
 const BYTES_PER_LOG_BYTE: u64 = 2;
@@ -21,20 +25,14 @@ const BYTES_PER_LOG_BYTE: u64 = 2;
 /// further behind, it ends later.
 const BEHIND_BYTES_MAX: u64 = 4 << 20;
 
-/// A checkpoint that is short of memory grows by at least this many bytes in an iteration.
+/// A checkpoint that has to hurry grows by at least this many bytes in an iteration.
 const HURRIED_BYTES: u64 = 1 << 20;
 
-/// Each batch fills whole blocks, so single small writes take far more space in the log's files than their entries
-/// have. The files may grow by this many times the bytes of entries after which a checkpoint is due, and at least
-/// by the minimum.
-const FILE_BYTES_FACTOR: u64 = 4;
-const FILE_BYTES_MIN: u64 = 8 << 20;
-
-/// Decides when a checkpoint is due. The decision usually depends only on the entries. So all replicas take
-/// checkpoints at the same indexes, and the checkpoint files can be compared.
+/// Decides when a checkpoint is due. As long as the entries make them due, all replicas take checkpoints at the same
+/// indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
-    interval_bytes: u64,
+    interval: CheckpointInterval,
     /// Bytes of entries applied since the last checkpoint was due. Their extra work counts, too, as a start repeats it.
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
@@ -71,11 +69,11 @@ pub(crate) struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// `newest` and `previous` are the indexes of the checkpoints on disk, and the newest holds `store_bytes`
-    /// of keys and values. At least `interval_bytes` of entries lie between two checkpoints.
-    pub(crate) fn new(interval_bytes: u64, newest: Index, previous: Index, store_bytes: u64) -> Self {
+    /// `newest` is the index of the newest checkpoint, which holds `store_bytes` of keys and values. `interval_bytes`
+    /// is the setting for the [`CheckpointInterval`].
+    pub(crate) fn new(interval_bytes: u64, newest: Index, store_bytes: u64) -> Self {
         Self {
-            interval_bytes,
+            interval: CheckpointInterval::new(interval_bytes),
             bytes_since: 0,
             store_bytes_then: store_bytes,
             planned_bytes: 0,
@@ -88,11 +86,17 @@ impl Checkpoints {
             taking: None,
             is_held: false,
             newest,
-            previous,
+            previous: 0,
             made_room_at: 0,
             parts_removed_at: 0,
             members: Membership::default(),
         }
+    }
+
+    /// Records the older checkpoint that a start has kept, or 0, and the sizes of both files.
+    pub(super) fn found(&mut self, previous: Index, file_bytes: impl Fn(Index) -> u64) {
+        self.previous = previous;
+        self.file_bytes = [previous, self.newest].map(file_bytes);
     }
 
     /// Follows the members, if an applied entry changes them.
@@ -113,7 +117,7 @@ impl Checkpoints {
     pub(crate) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
         self.bytes_since += entry_bytes as u64;
         self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
-        if self.bytes_since < self.interval_bytes.max(store_bytes.min(self.store_bytes_then)) {
+        if self.bytes_since < self.interval.entry_bytes.max(store_bytes.min(self.store_bytes_then)) {
             return false;
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
@@ -129,19 +133,15 @@ impl Checkpoints {
         true
     }
 
-    /// Begins a checkpoint early if the disk needs room, if the last one has failed, or if it would free too many
-    /// bytes of the log's files. Returns whether it has begun.
-    pub(super) fn begin_if_due(
-        &mut self,
-        now: Time,
-        applied: Index,
-        freeable: u64,
-        needs_room: bool,
-    ) -> bool {
-        let due_bytes = self.interval_bytes.max(self.store_bytes_then);
-        let is_log_long = freeable >= due_bytes.saturating_mul(FILE_BYTES_FACTOR).max(FILE_BYTES_MIN);
-        let is_due = needs_room || is_log_long || self.retries.why().is_some();
-        is_due
+    /// Whether the whole segments since the newest checkpoint are as large as the store. As in
+    /// [`applied`](Self::applied), the smaller of its sizes counts, here as a checkpoint.
+    fn is_log_long(&self, segment_bytes: u64, expected_bytes: u64) -> bool {
+        segment_bytes >= self.interval.file_bytes.max(expected_bytes.min(self.file_bytes[1]))
+    }
+
+    /// Begins a checkpoint early if it `is_wanted`, or if the last one has failed. Returns whether it has begun.
+    fn begin_if_due(&mut self, now: Time, applied: Index, is_wanted: bool) -> bool {
+        (is_wanted || self.retries.why().is_some())
             && applied > self.newest
             && self.retries.may_try(now)
             && !self.is_making_room
@@ -175,8 +175,7 @@ impl Checkpoints {
     }
 
     /// Counts an entry that is applied again after a restart. A checkpoint that is due at this entry is
-    /// skipped, because it would delay the start. So one that a stop has interrupted is not repeated, and starts are
-    /// slower until the next one.
+    /// skipped, because it would delay the start. The size of the log's files makes up for it.
     pub(super) fn replayed(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) {
         if self.applied(index, entry_bytes, store_bytes) {
             self.taking = None;
@@ -306,6 +305,39 @@ pub(crate) fn members_at(header: &CheckpointHeader, identity: &Identity) -> Memb
 }
 
 impl Storage {
+    /// Begins a checkpoint if the disk `needs_room`, if the log's files call for one, or if the last one has failed.
+    pub(super) fn begin_due_checkpoint(
+        &mut self,
+        now: Time,
+        needs_room: bool,
+        replica: &Replica,
+        identity: &Identity,
+        effects: &mut impl Effects,
+    ) {
+        let applied = replica.applied();
+        let segment_bytes = self.reader.bytes_between(self.checkpoints.newest, applied);
+        let is_log_long =
+            self.checkpoints.is_log_long(segment_bytes, checkpoint::expected_bytes(&self.store));
+        // If damage has cut the older checkpoint off from the log, a new one gives the node two useful ones again.
+        let is_older_useless =
+            self.checkpoints.previous > 0 && self.reader.first() > self.checkpoints.covered();
+        if !self.checkpoints.begin_if_due(now, applied, needs_room || is_log_long || is_older_useless) {
+            return;
+        }
+        if is_log_long {
+            // Otherwise a regular checkpoint could follow at once, and leave no log to undo a mistake with.
+            self.checkpoints.count_from(self.store.bytes());
+        }
+        self.begin_checkpoint(applied, replica, identity, effects);
+    }
+
+    /// Whether the log has filled more in whole segments than the checkpoint under way has written. Lone writes do
+    /// that on a fast disk, although their entries are small.
+    fn is_checkpoint_overtaken(&self) -> bool {
+        let Checkpoints { taking, given_bytes: [written, _], .. } = self.checkpoints;
+        taking.is_some_and(|index| self.reader.bytes_between(index, self.reader.last()) > written)
+    }
+
     /// If this node leads, begins a checkpoint of the current state, unless one is already being taken or
     /// loaded.
     pub(super) fn begin_early_checkpoint(
@@ -359,6 +391,8 @@ impl Storage {
         self.checkpoints.given_bytes = [self.checkpoints.given_bytes.iter().sum(), 0];
         if self.pressure != Pressure::None || self.space.is_pressed {
             (pace, keeps_up) = (BlockPace::Extra, true);
+        }
+        if pace == BlockPace::Extra || self.is_checkpoint_overtaken() {
             self.checkpoints.behind_bytes = self.checkpoints.behind_bytes.max(HURRIED_BYTES);
         }
         loop {

@@ -32,7 +32,7 @@ use pressure::Pressure;
 use space::Space;
 
 pub(super) use checkpoints::Checkpoints;
-pub(crate) use checkpoints::members_at;
+pub(crate) use checkpoints::{CheckpointInterval, members_at};
 pub(super) use checksum::{Checksum, Samples};
 pub(crate) use recovery::{Evidence, can_be_repaired, must_have_log, must_reach_checkpoint};
 pub use recovery::{Opened, RecoveryError, State, open};

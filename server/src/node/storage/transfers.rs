@@ -160,7 +160,7 @@ impl Storage {
                 if self.checkpoints.made_room(newest) {
                     tracing::info!(
                         newest,
-                        "disk space is short, so this node keeps only its newest checkpoint"
+                        "to make room for the next one, this node keeps only its newest checkpoint"
                     );
                     self.drop_log(replica, false, effects);
                 }

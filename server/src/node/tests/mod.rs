@@ -14,6 +14,7 @@ mod disks;
 mod divergence;
 mod expiry;
 mod failover;
+mod files;
 mod freshness;
 mod half_formed;
 mod health;

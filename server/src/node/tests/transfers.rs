@@ -359,7 +359,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
         is_shard: false,
     };
     let node = &mut world.machine(3).node;
-    node.base.storage.checkpoints = storage::Checkpoints::new(0, 0, 0, 0);
+    node.base.storage.checkpoints = storage::Checkpoints::new(1, 0, 0);
     assert!(node.base.storage.checkpoints.applied(header.index, 1, 0));
     node.base.storage.store.begin_snapshot();
     catch_up(&mut world);

@@ -279,7 +279,7 @@ impl TransferWorker {
             }
             Err(damage) => {
                 tracing::error!(
-                    "disk space is short. This node does not remove its older checkpoint to make room, because \
+                    "this node does not remove its older checkpoint to make room, because \
                      the newest one is damaged: free some disk space, and check the disk ({}: {damage})",
                     path.display()
                 );

@@ -106,8 +106,10 @@ impl Log {
         drop(self.store.end_snapshot());
         writer.finish()?;
         let (mut store, owner) = (Store::default(), Owner { cluster: Some(CLUSTER), origin: None });
-        checkpoint::load_newest(&RealDisk, directory.path(), owner, |item| item.restore(&mut store))?
-            .unwrap();
+        checkpoint::load_newest(&RealDisk, directory.path(), owner, |item, (): &mut ()| {
+            item.restore(&mut store)
+        })?
+        .unwrap();
         store.restored(self.index);
         Ok(Self { store, index: self.index, steps: Vec::new() })
     }

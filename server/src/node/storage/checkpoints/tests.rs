@@ -11,7 +11,7 @@ use crate::directory::DirectorySettings;
 #[test]
 fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_written() {
     let due = |slow: bool| {
-        let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+        let mut checkpoints = Checkpoints::new(100, 0, 0);
         let taken = (1..=100).filter(|index| {
             let begins = checkpoints.applied(*index, 10, 0);
             if begins && !slow {
@@ -29,10 +29,10 @@ fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_writte
 
 #[test]
 fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growing_pauses() {
-    let mut checkpoints = Checkpoints::new(256 << 20, 0, 0, 0);
+    let mut checkpoints = Checkpoints::new(256 << 20, 0, 0);
     let due = (1..=100).filter(|second| {
         let (now, freeable) = (Time::from_secs(*second), if *second == 10 { 1 << 30 } else { 1 << 29 });
-        let is_due = checkpoints.begin_if_due(now, 1, freeable, false);
+        let is_due = checkpoints.begin_if_due(now, 1, checkpoints.is_log_long(freeable, 0));
         if is_due {
             checkpoints.failed();
             checkpoints.retries.failed(now, String::new());
@@ -43,8 +43,20 @@ fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growin
 }
 
 #[test]
+fn the_files_between_two_checkpoints_follow_the_data_unless_a_longer_interval_is_set() {
+    // The setting, the newest checkpoint, the next one, and the files that make it due, in MiB.
+    for [set, newest, next, due] in
+        [[0, 0, 0, 128], [0, 900, 2000, 900], [0, 900, 300, 300], [256, 900, 900, 1024]]
+    {
+        let mut checkpoints = Checkpoints::new(set << 20, 1, 0);
+        checkpoints.found(0, |_| newest << 20);
+        assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20, next << 20)), Some(due));
+    }
+}
+
+#[test]
 fn an_early_checkpoint_does_not_move_the_regular_ones() {
-    let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+    let mut checkpoints = Checkpoints::new(100, 0, 0);
     let due = (1..=30).filter(|index| {
         let is_due = checkpoints.applied(*index, 10, 0);
         if is_due || *index == 15 && checkpoints.begin_early(*index) {
@@ -105,13 +117,13 @@ fn a_store_that_has_shrunk_does_not_wait_for_as_much_log_as_it_once_held() {
 
 #[test]
 fn a_node_that_starts_from_a_checkpoint_takes_the_next_ones_at_the_same_indexes_as_the_others() {
-    let mut checkpoints = Checkpoints::new(100, 20, 10, 200);
+    let mut checkpoints = Checkpoints::new(100, 20, 200);
     assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 10 * index)), Some(40));
 }
 
 /// The indexes at which checkpoints are due among 100 entries of 10 bytes.
 fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
-    let mut checkpoints = Checkpoints::new(100, 0, 0, first_store_bytes);
+    let mut checkpoints = Checkpoints::new(100, 0, first_store_bytes);
     let due = (1..=100).filter(|index| {
         let is_due = checkpoints.applied(*index, 10, store_bytes(*index));
         if is_due {
@@ -124,7 +136,7 @@ fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
 
 #[test]
 fn the_log_is_kept_from_the_older_of_two_checkpoints() {
-    let mut checkpoints = Checkpoints::new(100, 0, 0, 0);
+    let mut checkpoints = Checkpoints::new(100, 0, 0);
     checkpoints.written(50, 0);
     assert_eq!(checkpoints.covered(), 1);
     checkpoints.written(90, 0);

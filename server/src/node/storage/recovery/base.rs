@@ -9,7 +9,6 @@ use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, 
 use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
 use crate::log::inspect::has_committed_from_first;
-use crate::node::settings::NodeSettings;
 use crate::node::storage::checkpoints::members_at;
 use crate::replica::{Membership, Terms};
 use crate::store::Store;
@@ -23,37 +22,27 @@ pub(super) struct Base {
 }
 
 impl Base {
-    /// Finds the newest intact checkpoint.
-    pub(super) fn find(disk: &dyn Disk, directory: &DataDirectory) -> Result<Self, CheckpointError> {
+    /// Loads the newest intact checkpoint into a new store.
+    pub(super) fn load(disk: &dyn Disk, directory: &DataDirectory) -> Result<(Self, Store), CheckpointError> {
         let owner = Owner { cluster: directory.identity.cluster_id(), origin: directory.identity.origin };
         install_received(disk, &directory.checkpoint(), owner)?;
-        match checkpoint::find_newest(disk, &directory.checkpoint(), owner) {
-            Ok(Some(Loaded { header, skipped, .. })) => Ok(Self { header: Some(header), skipped }),
-            Ok(None) => Ok(Self { header: None, skipped: Vec::new() }),
+        let loaded =
+            checkpoint::load_newest(disk, &directory.checkpoint(), owner, |item, store| item.restore(store));
+        let (base, mut store) = match loaded {
+            Ok(Some(Loaded { state, header, skipped, .. })) => {
+                (Self { header: Some(header), skipped }, state)
+            }
+            Ok(None) => (Self { header: None, skipped: Vec::new() }, Store::default()),
             // The log keeps all entries until the second checkpoint is written, so it may be enough.
             Err(CheckpointError::AllDamaged(skipped))
                 if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
             {
-                Ok(Self { header: None, skipped })
+                (Self { header: None, skipped }, Store::default())
             }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns a store with the checkpoint's keys and values.
-    pub(super) fn load(
-        &self,
-        disk: &dyn Disk,
-        directory: &DataDirectory,
-        node: &NodeSettings,
-    ) -> Result<Store, CheckpointError> {
-        let mut store = Store::default();
-        if self.header.is_some() {
-            checkpoint::load(disk, &directory.checkpoint(), self.index(), |item| item.restore(&mut store))?;
-        }
-        store.restored(self.index());
-        store.keep_history(node.watch_history_bytes);
-        Ok(store)
+            Err(error) => return Err(error),
+        };
+        store.restored(base.index());
+        Ok((base, store))
     }
 
     /// The checkpoint's last entry; 0 without a checkpoint.

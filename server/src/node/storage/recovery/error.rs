@@ -1,7 +1,5 @@
 //! Why a node cannot start from its data directory, and what the operator can do about it.
 
-use std::path::PathBuf;
-
 use quorate_protocol::{Index, Leadership, Quorums, Term};
 use thiserror::Error;
 
@@ -24,20 +22,6 @@ pub enum RecoveryError {
     /// The log cannot be read back.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// Entries between the checkpoint and the log are missing.
-    #[error(
-        "entries {} to {} are missing: they are neither in an intact checkpoint nor in the log {directory}",
-        checkpoint + 1,
-        first - 1
-    )]
-    Gap {
-        /// The log's directory.
-        directory: PathBuf,
-        /// The first entry in the log.
-        first: Index,
-        /// The last entry in the checkpoint.
-        checkpoint: Index,
-    },
     /// The vote is from a lower term than the last entry of the log or the checkpoint (R5).
     #[error(
         "the vote files are out of date: they end with term {promised}, but this node has entries of term \
@@ -80,15 +64,13 @@ impl RecoveryError {
             self,
             Self::Log(LogError::Damaged { .. } | LogError::Missing { .. })
                 | Self::Read(ReadError::Damaged { .. })
-                | Self::Gap { .. }
                 | Self::Entry { .. }
         )
     }
 
     /// Whether the log or all checkpoints are damaged.
     pub(super) fn is_of_the_data(&self) -> bool {
-        use CheckpointError::{AllDamaged, Changed};
-        self.is_of_the_log() || matches!(self, Self::Checkpoint(AllDamaged(_) | Changed { .. }))
+        self.is_of_the_log() || matches!(self, Self::Checkpoint(CheckpointError::AllDamaged(_)))
     }
 
     /// Describes the damage without advice. An error about a missing file tells the operator to put it back,
@@ -126,10 +108,9 @@ impl RecoveryError {
         match self {
             Self::Directory(error) => error.kind(),
             Self::Lost { error, .. } => error.kind(),
-            Self::Checkpoint(CheckpointError::AllDamaged(_) | CheckpointError::Changed { .. })
+            Self::Checkpoint(CheckpointError::AllDamaged(_))
             | Self::Log(LogError::Damaged { .. } | LogError::Missing { .. })
             | Self::Read(ReadError::Damaged { .. })
-            | Self::Gap { .. }
             | Self::OldVote { .. }
             | Self::Entry { .. } => Damaged,
             Self::Checkpoint(CheckpointError::OtherVersion { .. } | CheckpointError::OtherCluster { .. })

@@ -1,8 +1,7 @@
 //! Opens the log so that it continues the newest checkpoint.
 //!
-//! The log must contain all entries after the older of the two checkpoints. The node can then start from the
-//! older one if the newest is damaged. If there is no usable older checkpoint, the log needs only the entries
-//! after the newest one.
+//! The older checkpoint stays as long as the log reaches back to it. The node can then start from the older one if the
+//! newest is damaged.
 
 use std::sync::Arc;
 
@@ -15,7 +14,7 @@ use super::expected_log::{Evidence, must_have_log, must_reach_checkpoint};
 use crate::checkpoint::{self, CheckpointError, CheckpointHeader};
 use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
-use crate::log::{Log, LogError, LogReader, LogSettings, Recovery};
+use crate::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, Survey, recover};
 
 /// Opens the log. Removes old checkpoints if the log lacks the entries after them.
 pub(super) struct LogOpener<'a> {
@@ -55,66 +54,40 @@ impl<'a> LogOpener<'a> {
         Ok(Self { disk, directory, settings, base, older })
     }
 
-    /// Opens the log. Also returns the last entry of the older checkpoint, if that is still usable.
-    pub(super) fn open(mut self) -> Result<(Log, Recovery, Option<Index>), RecoveryError> {
+    /// Opens the log, and passes its committed entries to `on_committed`. Also returns the last entry of the older
+    /// checkpoint, if that is still usable.
+    pub(super) fn open(
+        mut self,
+        on_committed: impl FnMut(&[u8]) -> Result<(), RecoveryError>,
+    ) -> Result<(Log, Recovery, Option<Index>), RecoveryError> {
         let base = self.base.index();
-        let (mut log, mut recovery) = self.open_after_oldest_usable()?;
-        if recovery.last < base {
-            (log, recovery) = self.replace_short(log, recovery)?;
+        // Only the newest two checkpoints are useful. A crash or a failed removal may have left older ones,
+        // but the log may lack the entries after them.
+        let reach = self.older.unwrap_or(base);
+        checkpoint::remove_before(&**self.disk, &self.directory.checkpoint(), reach)?;
+        let survey =
+            Survey::read(self.disk.clone(), self.directory.log(), self.settings, base, on_committed)?;
+        let is_short = survey.last() < base;
+        if is_short {
+            tracing::warn!(
+                last = survey.last(),
+                checkpoint = base,
+                "the log ends before the newest checkpoint, so this node continues from the checkpoint with a \
+                 new log. This is normal after a crash. No acknowledged write is lost, unless the quorum is 1 \
+                 and this node was the last leader"
+            );
         }
+        // The older checkpoint goes before a short log does, so that no start finds it without its entries.
+        if is_short || survey.first() > reach + 1 {
+            self.give_up_older()?;
+        }
+        let (mut log, mut recovery) = recover(survey)?;
         if let Some(header) = &self.base.header
             && differs_at(&log.reader(), header)?
         {
             self.replace_differing(&mut log, &mut recovery)?;
         }
-        if recovery.first > base + 1 {
-            let (directory, first) = (self.directory.log(), recovery.first);
-            return Err(RecoveryError::Gap { directory, first, checkpoint: base });
-        }
         Ok((log, recovery, self.older))
-    }
-
-    /// Opens the log after the older checkpoint if possible, and otherwise after the newest one.
-    fn open_after_oldest_usable(&mut self) -> Result<(Log, Recovery), RecoveryError> {
-        // Only the newest two checkpoints are useful. A crash or a failed removal may have left older ones,
-        // but the log may lack the entries after them.
-        let reach = self.older.unwrap_or(self.base.index());
-        checkpoint::remove_before(&**self.disk, &self.directory.checkpoint(), reach)?;
-        let mut opened = self.open_after(reach);
-        if self.older.is_some() && matches!(opened, Err(LogError::Damaged { .. })) {
-            opened = self.open_after(reach); // The error may be temporary.
-        }
-        match opened {
-            Err(LogError::Damaged { .. }) if self.older.is_some() => {
-                // Perhaps the damage is only in entries that the newest checkpoint covers. Only a start from
-                // the older checkpoint needs those entries. So the node opens the log after the newest
-                // checkpoint, and removes the older one.
-                let opened = self.open_after(self.base.index())?;
-                self.give_up_older()?;
-                Ok(opened)
-            }
-            opened => Ok(opened?),
-        }
-    }
-
-    /// Replaces a log that ends before the newest checkpoint with an empty one.
-    fn replace_short(&mut self, log: Log, before: Recovery) -> Result<(Log, Recovery), RecoveryError> {
-        let base = self.base.index();
-        tracing::warn!(
-            last = before.last,
-            checkpoint = base,
-            "the log ends before the newest checkpoint, so this node continues from the checkpoint with a \
-             new log. This is normal after a crash. No acknowledged write is lost, unless the quorum is 1 \
-             and this node was the last leader"
-        );
-        drop(log);
-        // The older checkpoint is useless now, because the log lacks the entries after it. It must be removed
-        // before the new log begins. Otherwise the next start would report these entries as lost.
-        self.give_up_older()?;
-        let (log, mut recovery) = self.open_after(base)?;
-        recovery.torn = before.torn;
-        recovery.segments_removed += before.segments_removed;
-        Ok((log, recovery))
     }
 
     /// Empties a log that [differs](differs_at) from the newest checkpoint. Returns an error instead if a
@@ -137,10 +110,6 @@ impl<'a> LogOpener<'a> {
         Ok(())
     }
 
-    fn open_after(&self, reach: Index) -> Result<(Log, Recovery), LogError> {
-        Log::open_reaching(self.disk.clone(), self.directory.log(), self.settings, reach, self.base.index())
-    }
-
     fn give_up_older(&mut self) -> Result<(), CheckpointError> {
         checkpoint::remove_before(&**self.disk, &self.directory.checkpoint(), self.base.index())?;
         self.older = None;
@@ -152,10 +121,10 @@ impl<'a> LogOpener<'a> {
 /// then never committed: it comes from an earlier leader, and a later leader has replaced it.
 fn differs_at(reader: &LogReader, header: &CheckpointHeader) -> Result<bool, RecoveryError> {
     let index = header.index;
-    if !(reader.first()..=reader.last()).contains(&index) {
-        return Ok(false);
-    }
-    let entries = reader.read(index, 1)?;
+    let entries = match reader.read(index, 1) {
+        Err(ReadError::Gone { .. }) => return Ok(false),
+        read => read?,
+    };
     let entry =
         Entry::parse(&entries).map_err(|error| RecoveryError::Entry { index, reason: error.to_string() })?;
     Ok(entry.term != header.term)

@@ -5,8 +5,8 @@
 //! until a leader commits them (R17).
 //!
 //! If no checkpoint is whole, a log that begins with entry 1 and has their entries as committed takes their place.
-//! The log must reach back to the older checkpoint. If only entries before the newest one are damaged, the older
-//! one is removed instead. After a crash during a transfer, the log may end before the checkpoint or differ from
+//! A start reads the newest checkpoint and the later segments once. The log verifies its older segments later.
+//! After a crash during a transfer, the log may end before the checkpoint or differ from
 //! it, and then begins again after it. The vote, and all of the log that no mark covers, are written again before
 //! they count (R18). A vote that is older than the last entry is refused (R5).
 //!
@@ -180,31 +180,30 @@ impl Start<'_> {
         let directory = self.open_directory()?;
         report::damaged_vote(&directory);
 
-        let base = Base::find(disk, &directory)?;
+        let (base, mut store) = Base::load(disk, &directory)?;
+        store.keep_history(self.node.watch_history_bytes);
 
         // A cluster that began with one replica has formed at its first start, but its identity file does not
         // say so. `into_formed` adds this replica as the first member. The log may have added others since.
         let identity = directory.identity.clone().into_formed();
         let held = directory::load_held(disk, path)?;
         let has_withdrawn = directory::is_diverged(disk, path)?;
-        let opener = LogOpener::new(self.disk, &directory, &identity, &base, held, self.log)?;
-        let (log, recovery, older) = opener.open()?;
-        // Opening the log takes the memory of a whole segment, which a full store may not leave.
-        let store = base.load(disk, &directory, self.node)?;
-        base.remove_skipped(disk, &directory)?;
-
-        let reader = log.reader();
         let noted = directory::load_members(disk, path)?;
         let members = Membership::of_checkpoint(base.members(&identity), base.index(), noted.as_ref());
         let interval_bytes = self.node.checkpoint_interval_bytes;
-        let mut checkpoints =
-            Checkpoints::new(interval_bytes, base.index(), older.unwrap_or(0), store.bytes());
-        let bytes = |index| disk.open_read(&checkpoint::path(&directory.checkpoint(), index))?.length();
-        checkpoints.file_bytes = [older.unwrap_or(0), base.index()].map(|index| bytes(index).unwrap_or(0));
+        let mut checkpoints = Checkpoints::new(interval_bytes, base.index(), store.bytes());
         checkpoints.members = base.members(&identity);
         let marks = if base.index() > 0 { directory::load_checksum(disk, path) } else { [].into() };
         let checksum = Checksum::resume(base.index(), marks);
-        let mut replay = Replay::run(&reader, &recovery, &base, store, members, checksum, checkpoints)?;
+        let mut replay = Replay::new(&base, store, members, checksum, checkpoints);
+
+        let opener = LogOpener::new(self.disk, &directory, &identity, &base, held, self.log)?;
+        let (log, recovery, older) = opener.open(|entries| replay.apply_committed(entries))?;
+        base.remove_skipped(disk, &directory)?;
+        let bytes = |index| disk.open_read(&checkpoint::path(&directory.checkpoint(), index))?.length();
+        replay.checkpoints.found(older.unwrap_or(0), |index| bytes(index).unwrap_or(0));
+        let reader = log.reader();
+        replay.read_tail(&reader)?;
         replay.check_vote(directory.vote.hard_state().term)?;
 
         self.reconcile_members(&mut replay.members, noted.as_ref(), held, recovery.last)?;

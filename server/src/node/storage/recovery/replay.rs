@@ -1,21 +1,23 @@
 //! Reads the log back into memory: applies the entries that are known to be committed, and keeps the later
 //! ones in the tail (R17).
 
-use quorate_protocol::entry::{self, Entry};
+use std::fmt::Display;
+
+use quorate_protocol::entry::{self, Entry, EntryError};
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Index, Term, limits};
 
 use super::base::Base;
 use super::error::RecoveryError;
+use crate::log::LogReader;
 use crate::log::inspect::check_order;
-use crate::log::{LogReader, Recovery};
 use crate::mutant::{Mutant, is_on};
 use crate::node::storage::checkpoints::Checkpoints;
 use crate::node::storage::checksum::Checksum;
 use crate::replica::{Membership, Tail, Terms};
 use crate::store::{AHEAD, Decoded, Store};
 
-/// Bytes of log read at a time during replay.
+/// Bytes of log read at a time into the tail.
 const READ_BYTES: usize = 4 << 20;
 const _: () = assert!(READ_BYTES >= limits::ENTRY_BYTES_MAX);
 
@@ -26,30 +28,34 @@ pub(super) struct Replay {
     pub(super) members: Membership,
     pub(super) tail: Tail,
     pub(super) applied: Index,
-    committed: Index,
+    /// The index that the next entry must have.
+    next: Index,
     pub(super) last_time: Timestamp,
     pub(super) checksum: Checksum,
     pub(super) checkpoints: Checkpoints,
 }
 
 impl Replay {
-    /// Replays all entries after `base`. The later arguments are the state at `base`.
-    pub(super) fn run(
-        reader: &LogReader,
-        recovery: &Recovery,
+    /// Begins after `base`. The later arguments are the state at `base`.
+    pub(super) fn new(
         base: &Base,
         store: Store,
         members: Membership,
         checksum: Checksum,
         checkpoints: Checkpoints,
-    ) -> Result<Self, RecoveryError> {
-        let (terms, applied, committed) = (base.terms(), base.index(), recovery.committed);
-        let tail = Tail::default();
-        let mut replay =
-            Self { store, terms, members, tail, applied, committed, last_time: 0, checksum, checkpoints };
-        let from = if is_on(Mutant::ReplayFromCheckpoint) { applied.saturating_sub(1) } else { applied };
-        replay.read(reader, from, recovery.last)?;
-        Ok(replay)
+    ) -> Self {
+        let applied = base.index();
+        Self {
+            store,
+            terms: base.terms(),
+            members,
+            tail: Tail::default(),
+            applied,
+            next: if is_on(Mutant::ReplayFromCheckpoint) { applied.max(1) } else { applied + 1 },
+            last_time: 0,
+            checksum,
+            checkpoints,
+        }
     }
 
     /// Returns an error if `promised`, the term in the vote files, is lower than the term of the last entry
@@ -62,42 +68,45 @@ impl Replay {
         Ok(())
     }
 
-    fn read(&mut self, reader: &LogReader, base: Index, last: Index) -> Result<(), RecoveryError> {
-        let mut next = base + 1;
-        while next <= last {
-            let entries = reader.read(next, READ_BYTES)?;
-            let first_maybe = self.take(&entries, &mut next)?;
-            let maybe = entries.slice(first_maybe..);
-            if !maybe.is_empty() {
-                self.tail.push(self.tail.last().unwrap_or(self.applied) + 1, next - 1, maybe);
+    /// Applies the next entries, which are known to be committed.
+    pub(super) fn apply_committed(&mut self, entries: &[u8]) -> Result<(), RecoveryError> {
+        let mut batch = Vec::with_capacity(AHEAD);
+        for parsed in entry::iterate(entries) {
+            let entry = self.follow(parsed)?;
+            let decoded = self.store.decode(&entry).map_err(|error| unreadable(entry.index, error))?;
+            batch.push((entry, decoded));
+            if batch.len() == AHEAD {
+                self.apply(&mut batch);
             }
+        }
+        self.apply(&mut batch);
+        Ok(())
+    }
+
+    /// Reads the rest of the log into the tail.
+    pub(super) fn read_tail(&mut self, reader: &LogReader) -> Result<(), RecoveryError> {
+        while self.next <= reader.last() {
+            let first = self.next;
+            let entries = reader.read(first, READ_BYTES)?;
+            for parsed in entry::iterate(&entries) {
+                self.follow(parsed)?;
+            }
+            self.tail.push(first, self.next - 1, entries);
         }
         Ok(())
     }
 
-    /// Applies the entries that are known to be committed. Returns the offset in `entries` at which the
-    /// remaining entries begin.
-    fn take(&mut self, entries: &[u8], next: &mut Index) -> Result<usize, RecoveryError> {
-        let mut applied_bytes = 0;
-        let mut batch = Vec::with_capacity(AHEAD);
-        for found in entry::iterate(entries) {
-            let wrong = |reason: String| RecoveryError::Entry { index: *next, reason };
-            let found = found.map_err(|error| wrong(error.to_string()))?;
-            check_order(&found, *next, self.terms.last_term()).map_err(wrong)?;
-            self.terms.push(found.index, found.term);
-            self.members.set(found.index, found.membership_change());
-            self.last_time = found.time().unwrap_or(self.last_time);
-            if found.index <= self.committed {
-                batch.push((found, self.store.decode(&found).map_err(|error| wrong(error.to_string()))?));
-                applied_bytes += found.bytes.len();
-            }
-            if batch.len() == AHEAD {
-                self.apply(&mut batch);
-            }
-            *next += 1;
-        }
-        self.apply(&mut batch);
-        Ok(applied_bytes)
+    /// Checks that an entry comes next, and notes its term, its time and any change of the members.
+    #[inline]
+    fn follow<'a>(&mut self, parsed: Result<Entry<'a>, EntryError>) -> Result<Entry<'a>, RecoveryError> {
+        let entry = parsed.map_err(|error| unreadable(self.next, error))?;
+        check_order(&entry, self.next, self.terms.last_term())
+            .map_err(|reason| unreadable(self.next, reason))?;
+        self.terms.push(entry.index, entry.term);
+        self.members.set(entry.index, entry.membership_change());
+        self.last_time = entry.time().unwrap_or(self.last_time);
+        self.next += 1;
+        Ok(entry)
     }
 
     fn apply(&mut self, batch: &mut Vec<(Entry<'_>, Decoded<'_>)>) {
@@ -111,4 +120,8 @@ impl Replay {
             self.applied = entry.index;
         }
     }
+}
+
+fn unreadable(index: Index, reason: impl Display) -> RecoveryError {
+    RecoveryError::Entry { index, reason: reason.to_string() }
 }

@@ -211,7 +211,7 @@ fn a_damaged_checkpoint_is_passed_over_although_one_that_nobody_needs_could_not_
 }
 
 #[test]
-fn damage_that_only_the_older_checkpoint_needs_costs_only_that_checkpoint() {
+fn damage_that_only_the_older_checkpoint_needs_costs_only_the_entries_up_to_it() {
     // The header, the fourth batch, and the whole file.
     let damages: [fn(&mut Vec<u8>); 3] = [|bytes| bytes[20] ^= 1, |bytes| bytes[5700] ^= 1, Vec::clear];
     for harm in damages {
@@ -228,7 +228,9 @@ fn damage_that_only_the_older_checkpoint_needs_costs_only_that_checkpoint() {
         disk.replace(&segment, bytes);
         for _ in 0..2 {
             assert_eq!(ends_after_opening(&disk), (90, 100));
-            assert_eq!(checkpoint::list(&disk, Path::new(CHECKPOINTS)).unwrap(), [90]);
+            let reader = open_follower(&disk).unwrap().state.reader;
+            assert!(matches!(reader.read(11, 1), Err(crate::log::ReadError::Gone { first: 73 })));
+            reader.read(73, 1).unwrap();
         }
     }
 }

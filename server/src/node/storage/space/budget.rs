@@ -1,6 +1,6 @@
 //! Divides a node's disk space between the checkpoints and the log. All numbers are bytes.
 
-use crate::log::Allowance;
+use crate::log::{Allowance, SEGMENT_BYTES};
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
 pub(super) const AMPLE_BYTES: u64 = 256 << 20;
@@ -75,6 +75,14 @@ impl Budget {
 
     pub(super) fn wants_checkpoint(&self) -> bool {
         self.log_room_bytes() < self.wanted_room_bytes(self.freeable)
+    }
+
+    /// Whether the checkpoint under way and another segment would take the files past the manual's formula, where a
+    /// quota may lie that no measurement shows. The log that is kept only for followers has a setting of its own.
+    pub(super) fn exceeds_plan(&self, log_for_followers: u64) -> bool {
+        let log = self.log.saturating_sub(log_for_followers) + SEGMENT_BYTES;
+        let planned = needed_bytes(self.data.max(self.newest));
+        self.taking.is_some_and(|next| self.older + self.newest + next + log > planned)
     }
 
     pub(super) fn is_low(&self) -> bool {

@@ -118,15 +118,14 @@ impl Storage {
         self.drop_log(replica, is_short || self.disk.is_full(), effects);
         // Each step waits for the space that the one before frees.
         let is_dropping = self.reader.bytes_below(self.dropped_before) > 0;
-        if (is_full || is_short && !is_dropping)
+        let exceeds_plan = budget.exceeds_plan(self.reader.bytes_below(self.checkpoints.covered()));
+        if (is_full || exceeds_plan || is_short && !is_dropping)
             && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full)
         {
             return effects.transfer(TransferCommand::RemoveOlder { newest, applied });
         }
         let needs_room = !is_dropping && (budget.wants_checkpoint() || is_full && budget.freeable > 0);
-        if self.checkpoints.begin_if_due(now, applied, budget.freeable, needs_room) {
-            self.begin_checkpoint(applied, replica, identity, effects);
-        }
+        self.begin_due_checkpoint(now, needs_room, replica, identity, effects);
     }
 
     pub(super) fn budget(&self, replica: &Replica) -> Budget {

@@ -1,0 +1,82 @@
+//! Reads a segment's file once, from front to back, and keeps only the part that a scan still needs.
+
+use std::io;
+use std::ops::Range;
+
+use super::zeros::last_written;
+use crate::disk::{is_unreadable, read_readable_at};
+use crate::log::bad_sector::Unreadable;
+use crate::log::segment::Segment;
+
+/// The size of one read. Tests have small segments, whose batches should lie across reads, too.
+const READ_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
+
+/// A part of a segment's file. It has zeros in place of stale sectors, and from the first unreadable sector on.
+#[derive(Default)]
+pub(super) struct Window {
+    /// The offset in the file of the first of `bytes`.
+    start: usize,
+    bytes: Vec<u8>,
+    /// The file is read up to this offset. Between the end of `bytes` and this offset, it has only zeros.
+    read_to: usize,
+    /// The length of the file.
+    length: usize,
+    /// The buffer for one read.
+    piece: Vec<u8>,
+    /// The first sector that the disk cannot read, if the window has reached one.
+    pub(super) lost: Option<Unreadable>,
+}
+
+impl Window {
+    /// An empty window at the offset `start` of a file with `length` bytes.
+    pub(super) fn new(start: u64, length: u64) -> Self {
+        Self { start: start as usize, read_to: start as usize, length: length as usize, ..Self::default() }
+    }
+
+    /// Returns a range of the file; `None` if the file is shorter. Earlier bytes cannot be asked for afterwards.
+    pub(super) fn get(&mut self, segment: &Segment, range: Range<usize>) -> io::Result<Option<&[u8]>> {
+        if range.end > self.length {
+            return Ok(None);
+        }
+        if range.end > self.read_to {
+            let passed = self.bytes.len().min(range.start - self.start);
+            self.bytes.drain(..passed);
+            self.start += passed;
+            self.read_up_to(segment, range.end)?;
+        }
+        let range = range.start - self.start..range.end - self.start;
+        self.bytes.resize(self.bytes.len().max(range.end), 0);
+        Ok(Some(&self.bytes[range]))
+    }
+
+    /// Reads the rest of the file. Its unused end takes no memory.
+    pub(super) fn read_rest(&mut self, segment: &Segment) -> io::Result<()> {
+        self.read_up_to(segment, self.length)
+    }
+
+    /// The bytes that were read from `offset` on. Zeros at their end may be left out.
+    pub(super) fn rest(&self, offset: usize) -> &[u8] {
+        self.bytes.get(offset - self.start..).unwrap_or_default()
+    }
+
+    fn read_up_to(&mut self, Segment { file, layout, .. }: &Segment, end: usize) -> io::Result<()> {
+        while self.read_to < end && self.lost.is_none() {
+            let offset = self.read_to as u64;
+            self.piece.resize(READ_BYTES.min(self.length - self.read_to), 0);
+            let (readable, error) = match file.read_exact_at(&mut self.piece, offset) {
+                // The error may have been temporary.
+                Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.piece, offset)?,
+                read => read.map(|()| (self.piece.len(), None))?,
+            };
+            let piece = &mut self.piece[..readable];
+            layout.clear_stale(piece, offset);
+            if last_written(piece).is_some() {
+                self.bytes.resize(self.read_to - self.start, 0);
+                self.bytes.extend_from_slice(piece);
+            }
+            self.read_to += readable;
+            self.lost = error.map(|error| (self.read_to as u64, error));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,174 @@
+//! Reads the log after a checkpoint when a node starts, and changes none of its files. [Recovery](super::recovery)
+//! follows if they are accepted.
+//!
+//! Each segment is read once, so the committed entries are handed out on the way. Of the [earlier
+//! segments](super::covered), only the headers are read.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::{Buf, BytesMut};
+use quorate_protocol::Index;
+
+use super::format::{BatchKind, entry_claim};
+use super::scan::{Scan, SegmentFile, SegmentFiles, damaged};
+use super::segment::{Segment, Standing};
+use super::{LogError, LogSettings, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, newest};
+use crate::disk::Disk;
+
+/// A log whose files are accepted, but may still have the effects of a crash.
+pub(crate) struct Survey {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) directory: PathBuf,
+    pub(super) settings: LogSettings,
+    /// The last entry of the checkpoint; 0 without one.
+    pub(super) base: Index,
+    /// The first entry of the segment that the file `newest` names; `None` if there is no such file.
+    pub(super) noted: Option<Index>,
+    /// Files that were prepared or kept for future segments.
+    pub(super) temporary: Vec<PathBuf>,
+    /// The segments whose entries the checkpoint covers, oldest first.
+    pub(super) covered: Vec<Segment>,
+    /// All later segments.
+    pub(super) scan: Scan,
+}
+
+impl Survey {
+    /// Reads the log in `directory`, which must have all entries after `base`. `on_committed` gets those of them that
+    /// the log records as committed, in order. After an error, the caller must discard them.
+    pub(crate) fn read<E: From<LogError>>(
+        disk: Arc<dyn Disk>,
+        directory: PathBuf,
+        mut settings: LogSettings,
+        base: Index,
+        on_committed: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<Self, E> {
+        settings.segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        create_directory(&*disk, &directory)?;
+        let found = list_segments(&*disk, &directory, base)?;
+        let noted = newest::load(&*disk, &directory)?;
+        newest::check(&directory, noted, found.newest, settings.may_be_absent)?;
+        let first_needed = found.first_needed(base)?;
+        let covered = open_covered(&*disk, &found, first_needed)?;
+        let scan = scan_needed(&*disk, &found.segments[first_needed..], base, on_committed)?;
+        if !settings.may_lag_base {
+            check_reaches_base(&directory, &scan, base)?;
+        }
+        Ok(Self { disk, directory, settings, base, noted, temporary: found.temporary, covered, scan })
+    }
+
+    /// The index of the last entry.
+    pub(crate) fn last(&self) -> Index {
+        self.scan.last
+    }
+
+    /// The index of the first entry, if all segments are intact.
+    pub(crate) fn first(&self) -> Index {
+        self.covered.first().or(self.scan.segments.front()).map_or(self.base + 1, |segment| segment.first)
+    }
+}
+
+/// Creates the log's directory if it is missing, and makes its name durable.
+fn create_directory(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+    disk.create_directory(directory).map_err(LogError::io("create", directory))?;
+    if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        disk.sync_directory(parent).map_err(LogError::io("sync", parent))?;
+    }
+    Ok(())
+}
+
+/// Lists the segments. A damaged header is accepted only if the checkpoint contains the segment's entries.
+fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<SegmentFiles, LogError> {
+    let mut problems = Vec::new();
+    let found = SegmentFiles::list(disk, directory, |error| {
+        problems.push(error);
+        Ok(())
+    })?;
+    for error in problems {
+        if !found.is_of_obsolete(&error, base) {
+            return Err(error);
+        }
+        tracing::error!(
+            %error,
+            "an old log segment is damaged, so check the disk. No data is lost: the newest checkpoint \
+             contains its entries"
+        );
+    }
+    Ok(found)
+}
+
+/// Opens the segments before the one at `first_needed`.
+fn open_covered(
+    disk: &dyn Disk,
+    found: &SegmentFiles,
+    first_needed: usize,
+) -> Result<Vec<Segment>, LogError> {
+    // A segment without a header is among them, as `list_segments` has shown. It will fail its verification.
+    let mut listed: Vec<_> = found.segments.iter().take(first_needed + 1).chain(&found.headless).collect();
+    listed.sort_by_key(|(_, header)| header.first);
+    let opened = listed.windows(2).map(|pair| {
+        let (path, header) = pair[0].clone();
+        let (_, next) = *pair[1];
+        let file = disk.open_read(&path).map_err(LogError::io("open", &path))?;
+        let bytes = file.length().map_err(LogError::io("read", &path))?;
+        let mut segment = Segment::new(path, file, header, bytes);
+        segment.standing = Standing::Unread { header, next };
+        Ok(segment)
+    });
+    opened.collect()
+}
+
+/// Reads and checks the segments with the entries after `base`.
+fn scan_needed<E: From<LogError>>(
+    disk: &dyn Disk,
+    needed: &[SegmentFile],
+    base: Index,
+    mut on_committed: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<Scan, E> {
+    let mut scan = Scan::new(needed.first().map_or(base, |(_, header)| header.first - 1));
+    // An entry waits here until a batch records it as committed. From then on no batch truncates it (R16).
+    let mut waiting = BytesMut::new();
+    for (place, (path, header)) in needed.iter().enumerate() {
+        let file = disk.open(path).map_err(LogError::io("open", path))?;
+        scan.begin(file, path.clone(), *header)?;
+        while let Some(batch) = scan.next()? {
+            let entries = scan.payload();
+            match batch.header.kind {
+                BatchKind::Entries => waiting.extend_from_slice(&entries[bytes_through(entries, base)..]),
+                BatchKind::Truncate => waiting.truncate(bytes_through(&waiting, scan.last)),
+                BatchKind::Mark => {}
+            }
+            let committed_bytes = bytes_through(&waiting, scan.commit);
+            on_committed(&waiting[..committed_bytes])?;
+            waiting.advance(committed_bytes);
+        }
+        scan.end(needed.get(place + 1).map(|(_, next)| *next))?;
+    }
+    Ok(scan)
+}
+
+/// The size of those of the complete, ascending `entries` whose index is at most `last`.
+fn bytes_through(entries: &[u8], last: Index) -> usize {
+    let mut bytes = 0;
+    while let Some((length, index)) = entry_claim(&entries[bytes..])
+        && index <= last
+    {
+        bytes += length as usize;
+    }
+    bytes
+}
+
+/// Refuses a log that ends before the checkpoint, or that has a checkpoint but no segment.
+fn check_reaches_base(directory: &Path, scan: &Scan, base: Index) -> Result<(), LogError> {
+    if scan.last >= base && (base == 0 || !scan.segments.is_empty()) {
+        return Ok(());
+    }
+    let Some(newest) = scan.segments.back() else {
+        return Err(damaged(directory, 0, format!("the log is empty, but it once had entry {base}")));
+    };
+    let what = format!(
+        "the log ends at entry {}, but it once had entry {base}, the last one in the newest checkpoint",
+        scan.last
+    );
+    Err(damaged(&newest.path, 0, what))
+}

@@ -1,0 +1,30 @@
+//! How much log lies between two checkpoints of a small store. A larger store waits for as much log as it has data.
+
+/// A checkpoint is due at the first of two limits. Each batch fills whole blocks, so lone small writes take far more
+/// space in the log's files than their entries have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckpointInterval {
+    /// The bytes of entries, which bound the work of a start.
+    pub(crate) entry_bytes: u64,
+    /// The bytes of whole segments, which bound the disk space, and what a start reads.
+    pub(super) file_bytes: u64,
+}
+
+impl CheckpointInterval {
+    /// The log spans two intervals. With a segment of 64 MiB around each of three checkpoints, it has 448 MiB, which
+    /// fit the 512 MiB that the manual plans.
+    const DEFAULT: Self = Self { entry_bytes: 256 << 20, file_bytes: 128 << 20 };
+
+    /// An operator sets the bytes of entries. The files may take this many times as much, and at least the minimum.
+    const FILE_BYTES_FACTOR: u64 = 4;
+    const FILE_BYTES_MIN: u64 = 8 << 20;
+
+    /// The interval for [`NodeSettings::checkpoint_interval_bytes`](crate::NodeSettings::checkpoint_interval_bytes).
+    pub(crate) fn new(entry_bytes: u64) -> Self {
+        if entry_bytes == 0 {
+            return Self::DEFAULT;
+        }
+        let file_bytes = entry_bytes.saturating_mul(Self::FILE_BYTES_FACTOR).max(Self::FILE_BYTES_MIN);
+        Self { entry_bytes, file_bytes }
+    }
+}

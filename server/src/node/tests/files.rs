@@ -1,0 +1,95 @@
+//! Tests of how a node's files follow its data, and of what a start reads of them.
+
+use super::*;
+use crate::log::segment_first;
+
+const MIB: u64 = 1 << 20;
+
+/// Lets a heartbeat pass, in which any checkpoint is finished.
+fn pass(world: &mut World) {
+    world.advance(HEARTBEAT);
+    while world.machine(1).node.base.storage.checkpoints.is_taking() {
+        for event in world.machine(1).work_checkpoint() {
+            world.event(1, Event::Checkpoint(event));
+        }
+    }
+    world.settle();
+}
+
+fn checkpoints(world: &World) -> Vec<Index> {
+    checkpoint::list(&world.disk(1), Path::new(CHECKPOINTS)).unwrap()
+}
+
+/// The segments with their first entries.
+fn segments(world: &World) -> Vec<(Index, PathBuf)> {
+    let files = world.files(1, "log").into_iter();
+    files.filter_map(|file| Some((segment_first(file.file_name()?.to_str()?)?, file))).collect()
+}
+
+/// A node with two checkpoints, and log after each.
+fn with_two_checkpoints() -> World {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 200_000).form();
+    for key in 0..58 {
+        world.ask(1, set(&(key % 15).to_string(), &"v".repeat(10_000))).receipt();
+        pass(&mut world);
+    }
+    assert_eq!(checkpoints(&world).len(), 2);
+    world
+}
+
+#[test]
+fn a_start_reads_the_newest_checkpoint_and_the_later_log_once_and_nothing_older() {
+    let mut world = with_two_checkpoints();
+    let disk = world.disk(1);
+    let newest = checkpoints(&world)[1];
+    let later = segments(&world).into_iter().filter(|(first, _)| *first >= newest).map(|(_, file)| file);
+    let needed = later.chain(world.files(1, "checkpoint").pop());
+    let needed: u64 = needed.map(|file| disk.open(&file).unwrap().length().unwrap()).sum();
+    let before = disk.read_bytes();
+    world.restart(1);
+    let read = disk.read_bytes() - before;
+    assert!((needed..needed * 5 / 4).contains(&read), "{read} bytes for {needed}");
+}
+
+#[test]
+fn only_damage_after_the_older_checkpoint_calls_for_a_new_one_which_frees_the_damaged_file() {
+    for is_damaged in [false, true] {
+        let mut world = with_two_checkpoints();
+        let before = checkpoints(&world);
+        let (first, segment) = segments(&world).swap_remove(5);
+        world.flip(1, &segment, |_| is_damaged.then_some(5000));
+        world.restart(1);
+        world.settle();
+        assert_eq!(world.machine(1).log.reader().read(first, 1).is_err(), is_damaged);
+        (0..3).for_each(|_| pass(&mut world));
+        assert_eq!(checkpoints(&world)[0], before[usize::from(is_damaged)]);
+        assert_eq!(world.files(1, "log").contains(&segment), !is_damaged);
+    }
+}
+
+#[test]
+fn a_regular_checkpoint_does_not_follow_closely_on_one_that_the_files_have_called_for() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 2 * MIB).form();
+    // Each write takes a block, so that the files reach their limit shortly before the entries do.
+    for _ in 0..20 {
+        (0..100).for_each(|_| _ = world.ask(1, set("key", &"v".repeat(1150))).receipt());
+        pass(&mut world);
+    }
+    assert_eq!(checkpoints(&world), [1601]);
+}
+
+#[test]
+fn a_checkpoint_hurries_only_when_lone_writes_have_overtaken_it_and_no_rate_is_set() {
+    for (keeps_up, writes, hurries) in [(true, 1, false), (true, 20, true), (false, 20, false)] {
+        let mut world = World::with(1, 1, |settings| {
+            settings.checkpoint_interval_bytes = 10 * checkpoint::BLOCK_BYTES as u64;
+            settings.checkpoint_keeps_up = keeps_up;
+        })
+        .form();
+        let value = "v".repeat(checkpoint::BLOCK_BYTES);
+        (0..10).for_each(|key| _ = world.ask(1, set(&key.to_string(), &value)).receipt());
+        (0..writes).for_each(|_| _ = world.ask(1, set("lone", "1")).receipt());
+        world.event(1, Event::Checkpoint(CheckpointEvent::WantsBlock));
+        assert_eq!(world.machine(1).blocks.len() > 1, hurries);
+    }
+}
