@@ -79,7 +79,7 @@
 //!   block.
 //! - A file with the final name is complete and durable. It is written with the suffix `.tmp`, synced and
 //!   renamed, and then the directory is synced. If the file is not intact later, the disk has damaged it.
-//! - No content of a file is used before the complete file has been checked.
+//! - No content of a file is served before the complete file has been checked.
 //! - A node sends a checkpoint to another replica as the file's own bytes ([`Outgoing`]). The receiver stores
 //!   them in a file with the suffix `.part` ([`part`]). This file gets the final name once it is complete and
 //!   has been checked.

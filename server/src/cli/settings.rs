@@ -545,7 +545,7 @@ impl DiskSettings {
                  and the timeout no shorter than the stall time"
             ));
         }
-        // Backups and starts read a whole segment into memory.
+        // A backup holds a whole segment in memory.
         let segment_mib =
             segment_mib.unwrap_or(Number::mib(memory.fit(server.segment_bytes as usize) as u64));
         if !(1..=1024).contains(&segment_mib.0) {

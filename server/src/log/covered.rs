@@ -68,7 +68,7 @@ impl Segments {
 fn report(reason: &BreakReason) {
     match reason {
         BreakReason::Gap(error) => tracing::warn!(
-            "the log has a gap between old segments, so this node removes the segments before the gap. No data \
+            "the log has a gap between old segments, so this node will remove the segments before the gap. No data \
              is lost: the newest checkpoint contains all their entries. A crash can cause such a gap, which \
              looks like damage: {error}"
         ),

@@ -69,7 +69,7 @@ pub(crate) struct Inspected {
     /// Files that were prepared or kept for future segments. The next start of the node removes them.
     pub(crate) temporary: Vec<PathBuf>,
     /// Intact segments that are older than a damaged one. The log begins after the damage, and checkpoints
-    /// contain all earlier entries. A node keeps these segments until it has written newer checkpoints.
+    /// contain all earlier entries. A node removes these segments by its next checkpoint.
     pub(crate) cut_off: Vec<PathBuf>,
     /// Intact old segments that the node had removed, but that reappeared after a crash. The node
     /// removes them again.
@@ -205,9 +205,16 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
             return 0;
         };
         (self.on)(LogItem::Segment { file: path, first: header.first, bytes });
+        let mut read_again_at = None;
         loop {
             match self.scan.next() {
                 Ok(Some(batch)) => self.report_batch(path, &batch),
+                // A running node may have written on since this part of the file was read.
+                Ok(None) if !self.scan.ends_clean() && read_again_at != Some(self.scan.tail().offset) => {
+                    read_again_at = Some(self.scan.tail().offset);
+                    let read = self.scan.read_again();
+                    self.report_if_error(read);
+                }
                 Ok(None) => {
                     let from = self.scan.tail().offset;
                     let Some(later) = self.scan.skip_damage() else { break };

@@ -86,10 +86,7 @@ impl LogReader {
     /// without a lock. So the caller must ensure that the entries up to `through` are not truncated
     /// meanwhile.
     pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
-        self.shared.verify_from(from).map_err(|error| match error {
-            LogError::Io { file, source, .. } => ReadError::Io { file, source },
-            other => unreachable!("damage cuts a segment off, and is no error: {other}"),
-        })?;
+        self.verify_from(from)?;
         let mut position = self.find(from)?;
         position.last = position.last.min(through.max(from));
         position.read(from, bytes_max).inspect_err(|_| {
@@ -156,6 +153,22 @@ impl LogReader {
     /// The size of the files that wait to be used again.
     pub(crate) fn spare_bytes(&self) -> u64 {
         self.shared.lock().spare_bytes
+    }
+
+    /// A reader of the log as it is now, with all segments verified. For this reader they stay unread, so that a
+    /// simulation can check a log without doing its node's work.
+    #[cfg(test)]
+    pub(crate) fn verified_copy(&self) -> Result<Self, ReadError> {
+        let copy = Self { shared: Arc::new(Shared::new(self.shared.lock().clone())) };
+        copy.verify_from(0)?;
+        Ok(copy)
+    }
+
+    fn verify_from(&self, from: Index) -> Result<(), ReadError> {
+        self.shared.verify_from(from).map_err(|error| match error {
+            LogError::Io { file, source, .. } => ReadError::Io { file, source },
+            other => unreachable!("damage cuts a segment off, and is no error: {other}"),
+        })
     }
 
     fn find(&self, index: Index) -> Result<FilePosition, ReadError> {

@@ -78,6 +78,12 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
     }
     scan.cut_torn()?;
     recovery.rewritten_bytes = scan.write_again(&*disk)?;
+    if settings.durability == Durability::Os {
+        // The earlier process may have been killed before it synced a full segment.
+        for Segment { file, path, .. } in &covered {
+            file.sync_data().map_err(LogError::io("sync", path))?;
+        }
+    }
     let noted = note_newest(&*disk, &directory, noted, &scan)?;
 
     let mut log = Log::from_scan(disk, directory, settings, scan, noted, covered, base);

@@ -339,11 +339,20 @@ impl Scan {
     pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
         let next = self.next_valid();
         if !matches!(next, Ok(Some(_))) {
-            // What follows decides whether this is the end of the log, a torn batch or damage.
-            let segment = self.segments.back().expect("it was begun");
-            self.window.read_rest(segment).map_err(LogError::io("read", &segment.path))?;
+            self.read_beyond_valid()?;
         }
         next
+    }
+
+    /// Reads what follows the last valid batch, which tells the end of the log from a torn batch and from damage. A
+    /// later batch settles that, so a damaged segment need not fit into memory.
+    fn read_beyond_valid(&mut self) -> Result<(), LogError> {
+        let segment = self.segments.back().expect("it was begun");
+        let (_, later_from) = self.extent_of_bad();
+        while self.later_batch(later_from).is_none()
+            && self.window.read_more(segment).map_err(LogError::io("read", &segment.path))?
+        {}
+        Ok(())
     }
 
     fn next_valid(&mut self) -> Result<Option<Batch>, LogError> {
@@ -424,7 +433,7 @@ impl Scan {
     }
 
     /// Whether only zeros follow the segment's last valid batch in the file.
-    fn ends_clean(&self) -> bool {
+    pub(super) fn ends_clean(&self) -> bool {
         let whole = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
         let end = whole.map(|segment| segment.tail.offset as usize);
         self.window.lost.is_none() && end.is_some_and(|end| last_written(self.window.rest(end)).is_none())

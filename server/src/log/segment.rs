@@ -34,6 +34,7 @@ pub(super) struct Point {
 
 /// Consecutive batches of a segment, without a truncation between them.
 #[derive(Debug)]
+#[cfg_attr(test, derive(Clone))]
 pub(super) struct Extent {
     /// The positions of the first entry and of some later ones, in ascending order.
     pub(super) points: Vec<Point>,
@@ -79,6 +80,7 @@ pub(super) enum Standing {
 }
 
 /// A segment's file, and the positions of its entries.
+#[cfg_attr(test, derive(Clone))]
 pub(super) struct Segment {
     pub(super) path: PathBuf,
     pub(super) file: Arc<dyn DiskFile>,
@@ -169,6 +171,7 @@ impl Segment {
 
 /// The table of all segments, oldest first. An open log has at least one segment, except during
 /// [`Log::restart`](super::Log::restart).
+#[cfg_attr(test, derive(Clone))]
 pub(super) struct Segments {
     pub(super) list: VecDeque<Segment>,
     /// The index of the log's first entry. Older segments are still in the list during

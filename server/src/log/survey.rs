@@ -109,7 +109,8 @@ fn open_covered(
     let opened = listed.windows(2).map(|pair| {
         let (path, header) = pair[0].clone();
         let (_, next) = *pair[1];
-        let file = disk.open_read(&path).map_err(LogError::io("open", &path))?;
+        // On a full disk, a restart of the log truncates the file.
+        let file = disk.open(&path).map_err(LogError::io("open", &path))?;
         let bytes = file.length().map_err(LogError::io("read", &path))?;
         let mut segment = Segment::new(path, file, header, bytes);
         segment.standing = Standing::Unread { header, next };

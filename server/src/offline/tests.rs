@@ -116,7 +116,7 @@ impl Disk for RacingDisk {
 
 impl DiskFile for RacingFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        if buffer.len() as u64 == self.file.length()? && self.disk.happens(&self.disk.cut) {
+        if offset + buffer.len() as u64 == self.file.length()? && self.disk.happens(&self.disk.cut) {
             return Ok(0);
         }
         let read = self.file.read_at(buffer, offset)?;

@@ -80,6 +80,7 @@ pub(super) struct Found {
 impl Found {
     fn of(opened: &Opened) -> Result<Self, ReadError> {
         let State { identity, reader, store, recovered, .. } = &opened.state;
+        let reader = &reader.verified_copy()?;
         Ok(Self {
             incarnation: identity.incarnation,
             formed: identity.formed,

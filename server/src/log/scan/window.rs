@@ -42,16 +42,11 @@ impl Window {
             let passed = self.bytes.len().min(range.start - self.start);
             self.bytes.drain(..passed);
             self.start += passed;
-            self.read_up_to(segment, range.end)?;
+            while self.read_to < range.end && self.read_more(segment)? {}
         }
         let range = range.start - self.start..range.end - self.start;
         self.bytes.resize(self.bytes.len().max(range.end), 0);
         Ok(Some(&self.bytes[range]))
-    }
-
-    /// Reads the rest of the file. Its unused end takes no memory.
-    pub(super) fn read_rest(&mut self, segment: &Segment) -> io::Result<()> {
-        self.read_up_to(segment, self.length)
     }
 
     /// The bytes that were read from `offset` on. Zeros at their end may be left out.
@@ -59,24 +54,26 @@ impl Window {
         self.bytes.get(offset - self.start..).unwrap_or_default()
     }
 
-    fn read_up_to(&mut self, Segment { file, layout, .. }: &Segment, end: usize) -> io::Result<()> {
-        while self.read_to < end && self.lost.is_none() {
-            let offset = self.read_to as u64;
-            self.piece.resize(READ_BYTES.min(self.length - self.read_to), 0);
-            let (readable, error) = match file.read_exact_at(&mut self.piece, offset) {
-                // The error may have been temporary.
-                Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.piece, offset)?,
-                read => read.map(|()| (self.piece.len(), None))?,
-            };
-            let piece = &mut self.piece[..readable];
-            layout.clear_stale(piece, offset);
-            if last_written(piece).is_some() {
-                self.bytes.resize(self.read_to - self.start, 0);
-                self.bytes.extend_from_slice(piece);
-            }
-            self.read_to += readable;
-            self.lost = error.map(|error| (self.read_to as u64, error));
+    /// Reads the next piece of the file, and returns whether there was one. The unused end of a file takes no memory.
+    pub(super) fn read_more(&mut self, Segment { file, layout, .. }: &Segment) -> io::Result<bool> {
+        if self.read_to >= self.length || self.lost.is_some() {
+            return Ok(false);
         }
-        Ok(())
+        let offset = self.read_to as u64;
+        self.piece.resize(READ_BYTES.min(self.length - self.read_to), 0);
+        let (readable, error) = match file.read_exact_at(&mut self.piece, offset) {
+            // The error may have been temporary.
+            Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.piece, offset)?,
+            read => read.map(|()| (self.piece.len(), None))?,
+        };
+        let piece = &mut self.piece[..readable];
+        layout.clear_stale(piece, offset);
+        if last_written(piece).is_some() {
+            self.bytes.resize(self.read_to - self.start, 0);
+            self.bytes.extend_from_slice(piece);
+        }
+        self.read_to += readable;
+        self.lost = error.map(|error| (self.read_to as u64, error));
+        Ok(true)
     }
 }

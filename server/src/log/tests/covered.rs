@@ -1,8 +1,10 @@
 //! Tests of a start that leaves the segments before its checkpoint unread.
 
+use std::io;
 use std::sync::mpsc;
 
 use super::*;
+use crate::directory::trace_disk::TraceDisk;
 
 /// Opens a log as a node does. Also returns the entries that it has handed out as committed.
 fn start(directory: &Path, base: Index) -> (Log, Vec<u8>) {
@@ -100,4 +102,16 @@ fn a_start_leaves_foreign_files_alone() {
     assert_eq!(contents(&log.reader()), indexes(1, 1..=1000));
     log.restart(2000).unwrap();
     assert!(foreign.iter().all(|path| path.exists()));
+}
+
+#[test]
+fn a_restart_on_a_full_disk_can_free_the_segments_that_were_verified_late() {
+    let (directory, disk) = (tempfile::tempdir().unwrap(), TraceDisk::default());
+    drop(with_rolls(directory.path()));
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), directory.path().to_owned(), SETTINGS, 990).unwrap();
+    disk.fail("create roll.tmp", io::ErrorKind::StorageFull);
+    while log.reader().bytes() > 0 {
+        let error = log.restart(2000).unwrap_err();
+        assert!(error.is_no_room(), "{error}");
+    }
 }

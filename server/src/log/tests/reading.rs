@@ -67,3 +67,18 @@ fn a_copy_has_the_size_of_its_entries_and_keeps_truncations_and_the_commit_index
     assert_eq!(contents(&inspect::open_read_only(&disk, to, 0).unwrap().reader), indexes(1, 1..=200));
     assert_eq!(inspect::inspect(&disk, to, 0, true, |_| {}).unwrap().commit, 200);
 }
+
+#[test]
+fn a_log_that_grows_while_it_is_inspected_does_not_look_damaged() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut log, _) = open(directory.path());
+    append(&mut log, 1, 1..=1);
+    let inspected = inspect::inspect(&RealDisk, directory.path(), 0, false, |item| match item {
+        inspect::LogItem::Entry(entry) if entry.index == 1 => {
+            (2..=12).for_each(|index| append(&mut log, 1, index..=index))
+        }
+        inspect::LogItem::Problem(error) => panic!("{error}"),
+        _ => {}
+    });
+    assert_eq!(inspected.unwrap().last, 12);
+}

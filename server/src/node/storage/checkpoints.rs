@@ -32,7 +32,7 @@ const HURRIED_BYTES: u64 = 1 << 20;
 /// indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
-    interval: CheckpointInterval,
+    pub(super) interval: CheckpointInterval,
     /// Bytes of entries applied since the last checkpoint was due. Their extra work counts, too, as a start repeats it.
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.

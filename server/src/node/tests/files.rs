@@ -9,7 +9,7 @@ const MIB: u64 = 1 << 20;
 fn pass(world: &mut World) {
     world.advance(HEARTBEAT);
     while world.machine(1).node.base.storage.checkpoints.is_taking() {
-        for event in world.machine(1).work_checkpoint() {
+        if let Some(event) = world.machine(1).work_checkpoint() {
             world.event(1, Event::Checkpoint(event));
         }
     }
@@ -47,7 +47,8 @@ fn a_start_reads_the_newest_checkpoint_and_the_later_log_once_and_nothing_older(
     let needed: u64 = needed.map(|file| disk.open(&file).unwrap().length().unwrap()).sum();
     let before = disk.read_bytes();
     world.restart(1);
-    let read = disk.read_bytes() - before;
+    let headers = 4096 * segments(&world).len() as u64;
+    let read = disk.read_bytes() - before - headers;
     assert!((needed..needed * 5 / 4).contains(&read), "{read} bytes for {needed}");
 }
 

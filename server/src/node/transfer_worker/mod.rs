@@ -280,7 +280,7 @@ impl TransferWorker {
             Err(damage) => {
                 tracing::error!(
                     "this node does not remove its older checkpoint to make room, because \
-                     the newest one is damaged: free some disk space, and check the disk ({}: {damage})",
+                     the newest one is damaged: check the disk and its free space ({}: {damage})",
                     path.display()
                 );
                 return Some(TransferEvent::OlderNeeded);

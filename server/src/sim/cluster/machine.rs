@@ -225,7 +225,7 @@ impl Machine {
         let settings = plan.node(self.host, random);
         let (directory, log) = (plan.directory(self.host), plan.log(random));
         let opened = process::open(&self.disk, &directory, self.incarnation, log, &settings)?;
-        let (recovered, reader) = (&opened.state.recovered, &opened.state.reader);
+        let (recovered, reader) = (&opened.state.recovered, &opened.state.reader.verified_copy()?);
         let found = Found {
             hard_state: recovered.hard_state,
             applied: recovered.applied,

@@ -2,7 +2,7 @@
 
 /// A checkpoint is due at the first of two limits. Each batch fills whole blocks, so lone small writes take far more
 /// space in the log's files than their entries have.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CheckpointInterval {
     /// The bytes of entries, which bound the work of a start.
     pub(crate) entry_bytes: u64,
@@ -13,7 +13,7 @@ pub(crate) struct CheckpointInterval {
 impl CheckpointInterval {
     /// The log spans two intervals. With a segment of 64 MiB around each of three checkpoints, it has 448 MiB, which
     /// fit the 512 MiB that the manual plans.
-    const DEFAULT: Self = Self { entry_bytes: 256 << 20, file_bytes: 128 << 20 };
+    pub(crate) const DEFAULT: Self = Self { entry_bytes: 256 << 20, file_bytes: 128 << 20 };
 
     /// An operator sets the bytes of entries. The files may take this many times as much, and at least the minimum.
     const FILE_BYTES_FACTOR: u64 = 4;

@@ -214,7 +214,8 @@ fn a_damaged_checkpoint_is_passed_over_although_one_that_nobody_needs_could_not_
 fn damage_that_only_the_older_checkpoint_needs_costs_only_the_entries_up_to_it() {
     // The header, the fourth batch, and the whole file.
     let damages: [fn(&mut Vec<u8>); 3] = [|bytes| bytes[20] ^= 1, |bytes| bytes[5700] ^= 1, Vec::clear];
-    for harm in damages {
+    // A header can be reconstructed.
+    for (harm, first) in damages.into_iter().zip([1, 73, 73]) {
         let (disk, opened) = follower_with_entries(100);
         drop(opened);
         [10, 90].into_iter().for_each(|index| write_checkpoint(&disk, index));
@@ -229,8 +230,9 @@ fn damage_that_only_the_older_checkpoint_needs_costs_only_the_entries_up_to_it()
         for _ in 0..2 {
             assert_eq!(ends_after_opening(&disk), (90, 100));
             let reader = open_follower(&disk).unwrap().state.reader;
-            assert!(matches!(reader.read(11, 1), Err(crate::log::ReadError::Gone { first: 73 })));
-            reader.read(73, 1).unwrap();
+            assert_eq!(reader.read(11, 1).is_ok(), first == 1);
+            assert_eq!(reader.first(), first);
+            reader.read(first, 1).unwrap();
         }
     }
 }

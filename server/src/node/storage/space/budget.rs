@@ -80,7 +80,7 @@ impl Budget {
     /// Whether the checkpoint under way and another segment would take the files past the manual's formula, where a
     /// quota may lie that no measurement shows. The log that is kept only for followers has a setting of its own.
     pub(super) fn exceeds_plan(&self, log_for_followers: u64) -> bool {
-        let log = self.log.saturating_sub(log_for_followers) + SEGMENT_BYTES;
+        let log = self.log.saturating_sub(log_for_followers) + self.spares.max(SEGMENT_BYTES);
         let planned = needed_bytes(self.data.max(self.newest));
         self.taking.is_some_and(|next| self.older + self.newest + next + log > planned)
     }

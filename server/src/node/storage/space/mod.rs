@@ -9,6 +9,7 @@
 //! 5. writes that add data, and then all that write a value. Deletes go on, as they make the next checkpoint smaller.
 //!
 //! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
+//! So that a quota of the planned size is not reached, the older checkpoint also goes early if three would exceed it.
 
 mod admission;
 pub(super) mod budget;
@@ -17,7 +18,7 @@ use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::vitals::{DiskSpace, Usage};
 
-use super::Storage;
+use super::{CheckpointInterval, Storage};
 use crate::checkpoint;
 use crate::directory::Identity;
 use crate::log::{Allowance, LogCommand};
@@ -118,7 +119,8 @@ impl Storage {
         self.drop_log(replica, is_short || self.disk.is_full(), effects);
         // Each step waits for the space that the one before frees.
         let is_dropping = self.reader.bytes_below(self.dropped_before) > 0;
-        let exceeds_plan = budget.exceeds_plan(self.reader.bytes_below(self.checkpoints.covered()));
+        let exceeds_plan = self.checkpoints.interval == CheckpointInterval::DEFAULT
+            && budget.exceeds_plan(self.reader.bytes_below(self.checkpoints.covered()));
         if (is_full || exceeds_plan || is_short && !is_dropping)
             && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full)
         {
