@@ -28,6 +28,7 @@ use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{DAMAGED, HELD, HELD_TEMPORARY, LOG};
 use crate::disk::is_shortage;
+use crate::log::{newest, segment_first};
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMHELD\n",
@@ -113,7 +114,7 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
     disk.create_directory(&aside).map_err(failed("create", &aside))?;
     let mut taken = disk.list(&aside).map_err(failed("list", &aside))?;
     let mut names = disk.list(&log).map_err(failed("list", &log))?;
-    names.retain(|name| !name.ends_with(".tmp"));
+    names.retain(|name| is_log_data(name));
     for name in names {
         let free = free_name(&name, &taken);
         disk.rename(&log.join(&name), &aside.join(&free)).map_err(failed("rename", &log.join(&name)))?;
@@ -123,6 +124,19 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
         disk.sync_directory(changed).map_err(failed("sync", changed))?;
     }
     Ok(())
+}
+
+/// Whether a file is needed to read a log.
+fn is_log_data(name: &str) -> bool {
+    segment_first(name).is_some() || name == newest::NAME
+}
+
+/// Whether [`set_log_aside`] gives this name to a file.
+pub(super) fn is_set_aside(name: &str) -> bool {
+    match name.rsplit_once('.') {
+        Some((original, number)) if number.parse::<u64>().is_ok() => is_log_data(original),
+        _ => is_log_data(name),
+    }
 }
 
 /// The name of a file, with a number after it if the name is taken.
@@ -137,7 +151,7 @@ fn free_name(name: &str, taken: &[String]) -> String {
 pub(crate) fn remove_damaged(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
     let aside = directory.join(DAMAGED);
     // The directory may not exist.
-    for name in disk.list(&aside).unwrap_or_default() {
+    for name in disk.list(&aside).unwrap_or_default().into_iter().filter(|name| is_set_aside(name)) {
         disk.remove(&aside.join(&name)).map_err(failed("remove", &aside.join(&name)))?;
     }
     Ok(())
@@ -160,6 +174,26 @@ mod tests {
     use super::*;
     use crate::directory::trace_disk::TraceDisk;
     use crate::disk::RealDisk;
+
+    const FIRST: &str = "00000000000000000001.log";
+
+    #[test]
+    fn a_repair_moves_and_removes_only_the_files_of_the_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let parts = [LOG, DAMAGED].map(|name| path.join(name));
+        for part in &parts {
+            RealDisk.create_directory(part).unwrap();
+            for name in [FIRST, newest::NAME, "quorate.log", "quorate.log.2"] {
+                std::fs::write(part.join(name), "").unwrap();
+            }
+        }
+        set_log_aside(&RealDisk, path, 7).unwrap();
+        store_held(&RealDisk, path, None).unwrap();
+        for part in &parts {
+            assert_eq!(RealDisk.list(part).unwrap(), ["quorate.log", "quorate.log.2"]);
+        }
+    }
 
     #[test]
     fn a_damaged_log_is_set_aside_also_when_the_disk_is_full() {
@@ -190,10 +224,10 @@ mod tests {
         let (log, aside) = (path.join(LOG), path.join(DAMAGED));
         RealDisk.create_directory(&log).unwrap();
         for content in ["first", "second", "third"] {
-            std::fs::write(log.join("1.log"), content).unwrap();
+            std::fs::write(log.join(FIRST), content).unwrap();
             set_log_aside(&RealDisk, path, 7).unwrap();
         }
-        let found = ["1.log", "1.log.2", "1.log.3"].map(|name| std::fs::read(aside.join(name)).unwrap());
+        let found = ["", ".2", ".3"].map(|number| std::fs::read(aside.join(format!("{FIRST}{number}"))).unwrap());
         assert_eq!(found, [&b"first"[..], b"second", b"third"]);
     }
 

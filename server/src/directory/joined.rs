@@ -34,7 +34,7 @@ use crate::replica::Membership;
 use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{
-    DirectoryLock, FILE_SYSTEM_DIRECTORIES, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, MEMBERS,
+    DirectoryLock, is_system_file, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, MEMBERS,
     MEMBERS_COPY, MEMBERS_TEMPORARY, VOTES, VoteFile, create_durably, refuse_if_not_ours, store_members,
 };
 
@@ -140,7 +140,7 @@ pub fn create_joined(
 /// Whether a directory with these files is empty, or its creation was interrupted.
 fn is_unfinished(names: &[String]) -> bool {
     names.iter().all(|name| {
-        UNFINISHED_FILES.contains(&name.as_str()) || FILE_SYSTEM_DIRECTORIES.contains(&name.as_str())
+        UNFINISHED_FILES.contains(&name.as_str()) || is_system_file(name)
     })
 }
 

@@ -28,9 +28,9 @@
 //! - Two operations write `identity` last: a restore from a backup, and the creation of a directory for a new
 //!   node that joins a cluster. If the creation was interrupted, it is repeated, even if the directory has
 //!   vote files already. If the restore was interrupted, a marker file remains, and the directory is refused.
-//! - A directory is used only with the settings with which it was created (R4), and never if it contains
-//!   files of another program. The number of replicas and the quorum are an exception: once the cluster has
-//!   formed, the log decides them.
+//! - A directory is used only with the settings with which it was created (R4). The number of replicas and the
+//!   quorum are an exception: once the cluster has formed, the log decides them.
+//! - No node begins in a directory with files of another program. Those that appear later are left alone.
 //! - A damaged file is never replaced by a new, empty one.
 //!
 //! # What is deliberately absent
@@ -60,6 +60,7 @@ use std::path::{Path, PathBuf};
 use quorate_protocol::{Durability, Incarnation};
 
 use crate::disk::Disk;
+use crate::{checkpoint, log};
 
 pub use boot::{BootId, begin_run, end_run};
 pub use error::{DirectoryError, DirectoryErrorKind};
@@ -146,6 +147,29 @@ pub(crate) const DATA_NAMES: &[&str] = &[
 
 /// Directories that file systems create themselves. They do not count as files of another program.
 pub(crate) const FILE_SYSTEM_DIRECTORIES: [&str; 2] = ["lost+found", ".snapshot"];
+
+/// Whether a directory with only this file counts as empty. macOS keeps the attributes of a file in `._NAME`.
+pub(crate) fn is_system_file(name: &str) -> bool {
+    FILE_SYSTEM_DIRECTORIES.contains(&name) || name.starts_with("._") || name == ".DS_Store"
+}
+
+/// Whether Quorate makes a file of this name in that subdirectory of a data directory or a backup.
+pub(crate) fn is_own_file(subdirectory: &str, name: &str) -> bool {
+    match subdirectory {
+        LOG => log::is_own_file(name),
+        DAMAGED => held::is_set_aside(name),
+        CHECKPOINT => {
+            checkpoint::named_index(name).is_some() || checkpoint::is_temporary(name) || checkpoint::part::is_part(name)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a directory with these names is a backup, which may be unfinished.
+pub(crate) fn is_backup(names: &[String]) -> bool {
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    (has(BACKUP) || has(BACKUP_TEMPORARY)) && !has(IDENTITY)
+}
 
 /// A data directory that is locked and belongs to this node.
 #[derive(Debug)]
@@ -279,7 +303,7 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
     if is_being_replaced(&names) {
         return Err(DirectoryError::RestoreUnfinished { path: path.to_owned() });
     }
-    if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
+    if is_backup(&names) {
         return Err(DirectoryError::Backup { path: path.to_owned() });
     }
     let mut foreign = None;
@@ -288,14 +312,15 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
             LOCK | IDENTITY_TEMPORARY => {}
             LOG | CHECKPOINT => {
                 let inside = disk.list(&path.join(&name)).map_err(failed("list", &path.join(&name)))?;
-                if let Some(file) = inside.iter().find(|file| begins_with_index(file)) {
+                if let Some(file) = inside.iter().find(|file| is_own_file(&name, file)) {
                     return Err(identity_missing(path, format!("{name}/{file}")));
                 }
-                foreign = foreign.or_else(|| inside.first().map(|file| format!("{name}/{file}")));
+                let other = inside.iter().find(|file| !is_system_file(file));
+foreign = foreign.or_else(|| other.map(|file| format!("{name}/{file}")));
             }
             BOOT | BOOT_TEMPORARY => return Err(identity_missing(path, name)),
             vote if VOTES.contains(&vote) => return Err(identity_missing(path, name)),
-            known if FILE_SYSTEM_DIRECTORIES.contains(&known) => {}
+            known if is_system_file(known) => {}
             _ => foreign = foreign.or(Some(name)),
         }
     }
@@ -303,11 +328,6 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
         Some(found) => Err(DirectoryError::NotOurs { path: path.to_owned(), found }),
         None => Ok(()),
     }
-}
-
-/// Whether this is the name of a log segment or a checkpoint. Both begin with an index of 20 digits.
-fn begins_with_index(name: &str) -> bool {
-    name.len() > 20 && name.bytes().take(20).all(|digit| digit.is_ascii_digit())
 }
 
 fn identity_missing(path: &Path, found: String) -> DirectoryError {

@@ -18,7 +18,7 @@ use super::{
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
-use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, Identity, LOG, failed};
+use crate::directory::{is_backup, is_own_file, CHECKPOINT, IDENTITY, Identity, LOG, failed};
 use crate::disk::{Disk, DiskFile};
 use crate::log::copy::{Copied, OpenLog, may_have_changed};
 use crate::log::inspect::has_committed_from_first;
@@ -49,9 +49,9 @@ pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;
-    for part in [CHECKPOINT, LOG].map(Path::new) {
-        for name in list_existing(disk, &from.join(part))? {
-            copy_file(disk, from, &part.join(name), &mut stream)?;
+for part in [CHECKPOINT, LOG] {
+for name in list_existing(disk, &from.join(part))?.iter().filter(|name| is_own_file(part, name)) {
+copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
         }
     }
     stream.finish(&manifest).map(|()| manifest)
@@ -80,7 +80,7 @@ struct OpenCheckpoint {
 impl<'a> Original<'a> {
     pub(crate) fn find(disk: &'a dyn Disk, path: &'a Path) -> Result<Self, OfflineError> {
         let names = list_existing(disk, path)?;
-        if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
+        if is_backup(&names) {
             return wrong_use(format!("{} is a backup itself: copy its files instead", path.display()));
         }
         if !names.iter().any(|name| name == IDENTITY) {

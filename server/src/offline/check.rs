@@ -14,15 +14,14 @@ use serde::Serialize;
 
 use super::doubt::{DOUBT, Doubt};
 use super::manifest::Manifest;
-use super::{OfflineError, checkpoints_of, list_existing, log_of, promised, relative, wrong_use};
+use super::{OfflineError, list_existing, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, BOOT, BootId, CHECKPOINT, DATA_NAMES, DirectoryError, FILE_SYSTEM_DIRECTORIES,
     IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_TEMPORARY, RESTORE_TEMPORARY,
-    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, load_joined, load_members, old_number,
+    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, is_backup, is_own_file, DAMAGED, load_joined, load_members, old_number,
 };
 use crate::disk::Disk;
-use crate::log::newest;
 use crate::node::{can_be_repaired, members_at, must_have_log};
 use crate::replica::Membership;
 
@@ -173,7 +172,7 @@ pub(crate) fn check_and_judge(
 ) -> Result<(Checked, Option<Doubt>), OfflineError> {
     let names = list_existing(disk, directory)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let is_backup = has(BACKUP) || has(BACKUP_TEMPORARY);
+    let is_backup = is_backup(&names);
     if !is_backup && ![IDENTITY, LOG, CHECKPOINT, RESTORE_TEMPORARY].into_iter().chain(VOTES).any(has) {
         return wrong_use(format!(
             "{} is neither a data directory nor a backup: give one of them; 'backup --every' puts each \
@@ -325,7 +324,8 @@ impl<'a> Check<'a> {
                 MEMBERS_TEMPORARY => {
                     self.report_leftover(&directory.join(name), "a list of the members that was not finished")
                 }
-                LOCK | BACKUP | BACKUP_TEMPORARY | DOUBT => {}
+                LOCK => {}
+BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {
                     let (what, act) = (
@@ -342,13 +342,13 @@ impl<'a> Check<'a> {
                 _ => self.unknown_file(&directory.join(name)),
             }
         }
-        for (part, is_ours) in [
-            (checkpoints_of(directory), is_checkpoint as fn(&str) -> bool),
-            (log_of(directory), is_log as fn(&str) -> bool),
-        ] {
+for subdirectory in [CHECKPOINT, LOG, DAMAGED] {
+let part = directory.join(subdirectory);
             // If this directory is missing, a later part of the check reports that.
             for name in self.disk.list(&part).unwrap_or_default() {
-                if part == checkpoints_of(directory) && checkpoint::is_temporary(&name) {
+                if !is_own_file(subdirectory, &name) {
+self.unknown_file(&part.join(name));
+} else if subdirectory == CHECKPOINT && checkpoint::is_temporary(&name) {
                     self.report_leftover(&part.join(name), "a checkpoint that was not finished");
                 } else if checkpoint::part::is_part(&name) {
                     let what = "a checkpoint that was not received in full";
@@ -359,8 +359,6 @@ impl<'a> Check<'a> {
                         what,
                         "the node continues to receive it, or removes it",
                     );
-                } else if !is_ours(&name) {
-                    self.unknown_file(&part.join(name));
                 }
             }
         }
@@ -482,13 +480,4 @@ impl<'a> Check<'a> {
             self.find(Severity::Wrong, &self.directory.join(VOTES[0]), None, what, act);
         }
     }
-}
-
-fn is_checkpoint(name: &str) -> bool {
-    checkpoint::named_index(name).is_some()
-}
-
-/// Whether a file in the log's directory belongs to the log, or was prepared for it.
-fn is_log(name: &str) -> bool {
-    name.ends_with(".log") || name.ends_with(".tmp") || name == newest::NAME
 }

@@ -15,6 +15,7 @@ use super::{OfflineError, checkpoints_of, describe, hex, list_existing, log_of, 
 use crate::checkpoint::{self, Item};
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, LOG};
 use crate::disk::Disk;
+use crate::log::segment_first;
 use crate::log::inspect::{LogBatch, LogBatchKind, LogItem, inspect};
 use crate::store::{Done, Session};
 
@@ -90,7 +91,7 @@ fn dump_log(
 /// The index of the log's first entry, according to the names of the segments.
 fn first_entry(disk: &dyn Disk, log: &Path) -> Index {
     let names = disk.list(log).unwrap_or_default();
-    names.iter().find_map(|name| name.strip_suffix(".log")?.parse().ok()).unwrap_or(1)
+    names.iter().find_map(|name| segment_first(name)).unwrap_or(1)
 }
 
 /// Records all truncations of a log, to find out which entries were truncated later.

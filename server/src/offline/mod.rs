@@ -56,7 +56,7 @@ use thiserror::Error;
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
     DirectoryError, DirectoryErrorKind, IDENTITY, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
-    failed, is_being_replaced, naming_the_file,
+    failed, is_being_replaced, is_system_file, naming_the_file,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
@@ -207,7 +207,7 @@ fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result
         }
         Ok(names) => match names
             .iter()
-            .find(|name| !crate::directory::FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))
+            .find(|name| !is_system_file(name))
         {
             None => Ok(()),
             Some(found) => wrong_use(format!(

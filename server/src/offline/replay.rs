@@ -104,14 +104,14 @@ fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError
     let names = list_existing(disk, from)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let path = from.display();
-    if has(BACKUP) {
-        Ok(())
-    } else if has(BACKUP_TEMPORARY) {
-        wrong_use(format!("{path} is a backup that was not finished: make it again, into another directory"))
-    } else if has(IDENTITY) {
+    if has(IDENTITY) {
         wrong_use(format!(
             "{path} is a data directory, not a backup: make one with 'quorate-server backup {path} TO'"
         ))
+} else if has(BACKUP) {
+        Ok(())
+    } else if has(BACKUP_TEMPORARY) {
+        wrong_use(format!("{path} is a backup that was not finished: make it again, into another directory"))
     } else {
         wrong_use(format!("{path} is not a backup: 'quorate-server backup DIR TO' makes one"))
     }

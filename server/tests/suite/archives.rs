@@ -160,3 +160,27 @@ fn a_schedule_under_a_supervisor_fails_while_a_backup_is_overdue() {
     shell(path, 0, "tool backup empty all --every 1d --once");
     assert!(shell(path, 2, "tool backup all - >newest").contains("has begun empty"));
 }
+
+#[test]
+fn a_node_and_every_tool_leave_the_files_of_other_programs_alone() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "mkdir copy && tar -C copy -xf backup.tar");
+    shell(path, 0, "for file in $(find data copy -mindepth 1); do echo mac >${file%/*}/._${file##*/}; done");
+    shell(path, 0, "touch {data,copy}/log/{quorate.log,notes.tmp} data/backup && mkdir copy/log/older");
+    shell(path, 0, "ln -s quorate.log copy/log/link && tar -cf copy.tar copy");
+    assert_eq!(served(path, "data"), b"later");
+    for form in ["data", "copy", "copy.tar"] {
+        let said = shell(path, 0, &format!("tool dump {form} && tool check {form}"));
+        for name in ["log/quorate.log", "log/notes.tmp", "log/._00000000000000000001.log", "._log"] {
+            assert!(said.contains(&format!("note: {name}: not one of Quorate's files")), "{said}");
+        }
+    }
+    for form in ["data", "copy"] {
+        assert!(!shell(path, 0, &format!("tool backup {form} - | tool check -")).contains("note:"));
+    }
+    shell(path, 0, "tool restore copy --data a && tool restore copy.tar --data b");
+    shell(path, 0, "tool recover data --as-single --confirm quorate");
+    assert_eq!([served(path, "b"), served(path, "data-recovered")], [b"saved", b"later"]);
+}

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tar::{Builder, EntryType, Header};
 
-use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, LOG, create_durably, failed};
+use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, LOG, create_durably, failed, is_own_file};
 use crate::disk::Disk;
 use crate::offline::{Manifest, OfflineError};
 
@@ -60,9 +60,11 @@ impl Target for Directory<'_> {
     }
 
     fn clear(&mut self) -> Result<bool, OfflineError> {
-        for part in [CHECKPOINT, LOG].map(|name| self.path.join(name)) {
-            for name in self.disk.list(&part).map_err(failed("list", &part))? {
-                let path = part.join(name);
+for part in [CHECKPOINT, LOG] {
+let directory = self.path.join(part);
+let names = self.disk.list(&directory).map_err(failed("list", &directory))?;
+for name in names.iter().filter(|name| is_own_file(part, name)) {
+let path = directory.join(name);
                 self.disk.remove(&path).map_err(failed("remove", &path))?;
             }
         }
