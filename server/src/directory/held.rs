@@ -17,7 +17,6 @@
 //! to the directory `damaged`, and removed after the repair. They do not show reliably where the log ended.
 //! So the node assumes that the log had entries up to the end of the highest term that the node has seen.
 
-use std::iter;
 use std::path::Path;
 
 use quorate_protocol::{Index, Term, parse};
@@ -104,9 +103,9 @@ pub(super) fn keep_room(disk: &dyn Disk, directory: &Path) -> Result<(), Directo
 /// Durably moves the files of a damaged log to the directory `damaged`.
 ///
 /// It is unknown where the log ended. So this first notes in the file `held` that the log may have had
-/// entries up to the end of `promised`, the highest term that the node has seen. If `damaged` has a file with
-/// the same name already, the new one gets a number after its name. Temporary files stay, because the new log
-/// uses or removes them. The caller must hold the directory's lock.
+/// entries up to the end of `promised`, the highest term that the node has seen. If `damaged` has a log
+/// already, all files of this one get a number after their names, so that the first log stays readable. Temporary files
+/// stay, because the new log uses or removes them. The caller must hold the directory's lock.
 pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -> Result<(), DirectoryError> {
     let earlier = load_held(disk, directory)?;
     write_held_file(disk, directory, earlier.unwrap_or_default().max((promised, Index::MAX)))?;
@@ -115,8 +114,10 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
     let mut taken = disk.list(&aside).map_err(failed("list", &aside))?;
     let mut names = disk.list(&log).map_err(failed("list", &log))?;
     names.retain(|name| is_log_data(name));
+    // The file `newest` moves last, so a move that was interrupted goes on with the same number.
+    let number = free_number(newest::NAME, 1, &taken);
     for name in names {
-        let free = free_name(&name, &taken);
+        let free = numbered(&name, free_number(&name, number, &taken));
         disk.rename(&log.join(&name), &aside.join(&free)).map_err(failed("rename", &log.join(&name)))?;
         taken.push(free);
     }
@@ -139,11 +140,13 @@ pub(super) fn is_set_aside(name: &str) -> bool {
     }
 }
 
-/// The name of a file, with a number after it if the name is taken.
-fn free_name(name: &str, taken: &[String]) -> String {
-    let numbered = (2u64..).map(|number| format!("{name}.{number}"));
-    let mut names = iter::once(name.to_owned()).chain(numbered);
-    names.find(|name| !taken.contains(name)).expect("there are more numbers than files")
+fn numbered(name: &str, number: u64) -> String {
+    if number == 1 { name.to_owned() } else { format!("{name}.{number}") }
+}
+
+/// The lowest number, from `first` on, with which a name is not taken.
+fn free_number(name: &str, first: u64, taken: &[String]) -> u64 {
+    (first..).find(|number| !taken.contains(&numbered(name, *number))).expect("there are more numbers than files")
 }
 
 /// Removes the files of a damaged log. The log must already be repaired, and [`forget_held`] must have been

@@ -225,7 +225,7 @@ fn may_pass(error: &OfflineError) -> bool {
     }
 }
 
-fn put_doubt(target: &mut dyn Target, doubt: Option<Doubt>) -> Result<(), OfflineError> {
+pub(super) fn put_doubt(target: &mut dyn Target, doubt: Option<Doubt>) -> Result<(), OfflineError> {
     let Some(doubt) = doubt else { return Ok(()) };
     let name = serde_json::to_vec(&doubt).expect("a name serialises");
     target.put(DOUBT.as_ref(), name.len() as u64, &mut &name[..])

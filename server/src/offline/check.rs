@@ -19,7 +19,7 @@ use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
     BACKUP, BACKUP_TEMPORARY, BOOT, BootId, CHECKPOINT, DATA_NAMES, DirectoryError, FILE_SYSTEM_DIRECTORIES,
     IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_TEMPORARY, RESTORE_TEMPORARY,
-    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, is_backup, is_own_file, DAMAGED, load_joined, load_members, old_number,
+    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, is_backup, is_own_file, DAMAGED, HELD, load_joined, load_members, old_number,
 };
 use crate::disk::Disk;
 use crate::node::{can_be_repaired, members_at, must_have_log};
@@ -324,7 +324,12 @@ impl<'a> Check<'a> {
                 MEMBERS_TEMPORARY => {
                     self.report_leftover(&directory.join(name), "a list of the members that was not finished")
                 }
-                LOCK => {}
+                DAMAGED if names.iter().any(|name| name == HELD) => {
+let what = "the log that an unfinished repair has set aside";
+let act = "a backup lacks its entries, but 'quorate-server recover' reads them";
+self.find(Severity::Note, &directory.join(name), None, what, act);
+}
+LOCK => {}
 BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {

@@ -7,7 +7,7 @@
 //! of the old cluster can join it. The backup remains, and more nodes can be restored from it.
 //!
 //! A backup refuses a damaged log. In this case, the entries before the first damage are copied instead
-//! (`readable`).
+//! (`readable`). That also goes for a log that an unfinished repair has set aside, if it extends the new one.
 //!
 //! The files of the copy are only read. Its directory is locked meanwhile, so that no node starts on it.
 
@@ -21,7 +21,7 @@ use std::time::UNIX_EPOCH;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
 
-use super::backup::copy_file;
+use super::backup::{copy_file, put_doubt};
 use super::backup::target::{Directory, Target};
 use super::doubt::{Doubt, current_members};
 use super::restore::Takeover;
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
 use crate::directory::{
-    CHECKPOINT, DirectorySettings, IDENTITY, Identity, JoinedCluster, Replacement, SharedLock,
+    CHECKPOINT, DAMAGED, DirectorySettings, IDENTITY, Identity, JoinedCluster, Replacement, SharedLock,
     is_being_replaced, load_joined, load_predecessors,
 };
 use crate::disk::Disk;
@@ -39,7 +39,7 @@ use crate::log::inspect::inspect;
 use crate::log::{LogError, SEGMENT_BYTES};
 use crate::node::must_have_log;
 use crate::replica::{Membership, Standing};
-use readable::Step;
+use readable::Source;
 
 const NO_CHECKPOINT: &str = "every checkpoint is damaged";
 
@@ -67,6 +67,8 @@ pub struct Survivor {
     pub(crate) doubt: Option<Doubt>,
     /// The newest intact checkpoint.
     checkpoint: Option<CheckpointInfo>,
+    /// The directory of the log with the entries after the checkpoint.
+    log: PathBuf,
     /// The time of the last write that has one, and the number of later writes.
     pub(crate) last_time: Option<(Timestamp, u64)>,
     _lock: Option<SharedLock>,
@@ -138,18 +140,14 @@ impl Survivor {
             checkpoint::verify(disk, &path, *index).ok().map(|(_, info)| info)
         });
         let base = checkpoint.map_or((0, 0), |info| (info.index, info.term));
-        let mut last_time = None;
-        let log = readable::read(disk, &log_of(directory), base, may_be_absent, |step| {
-            last_time = match step {
-                Step::Append(entry) => match entry.any_write() {
-                    Some((0, ..)) => last_time.map(|(time, later)| (time, later + 1)),
-                    Some((time, ..)) => Some((time, 0)),
-                    None => last_time,
-                },
-                Step::Truncate(_) => None,
-            };
-            Ok(())
-        })?;
+let mut doubt = Doubt::of_directory(disk, directory, &identity);
+let mut source = Source::read(disk, log_of(directory), base, may_be_absent)?;
+if doubt == Some(Doubt::Repairing) {
+let aside = Source::read(disk, directory.join(DAMAGED), base, true)?;
+// Where the two differ, the new log is right, as it is from a later leader.
+if aside.extends(&source) { source = aside; }
+}
+let log = source.readable;
         let received = not_installed(disk, directory, log.committed);
         if log.last == 0 {
             return match received {
@@ -161,7 +159,6 @@ impl Survivor {
                 )),
             };
         }
-        let mut doubt = Doubt::of_directory(disk, directory, &identity);
         let damage = received.or(log.damage.as_ref().map(describe_damage)).or_else(|| {
             if checkpoint.is_none() && !checkpoints.is_empty() {
                 return Some(NO_CHECKPOINT.to_owned());
@@ -185,7 +182,8 @@ impl Survivor {
             damage,
             doubt,
             checkpoint,
-            last_time,
+log: source.directory,
+last_time: source.last_time,
             _lock: None,
         })
     }
@@ -204,16 +202,7 @@ impl Survivor {
         disk: &Arc<dyn Disk>,
         fresh: Incarnation,
     ) -> Result<(Restored, Contents), OfflineError> {
-        use CheckpointError::AllDamaged;
-        let mut target = Directory::create(&**disk, &self.backup)?;
-        match Original::find(&**disk, &self.directory)?.copy(&mut target) {
-            Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => {
-                self.back_up_readable(disk, &mut target)?;
-            }
-            made => {
-                made?;
-            }
-        }
+self.back_up(disk)?;
         let settings = DirectorySettings {
             cluster: self.identity.cluster.clone(),
             node: self.identity.node,
@@ -254,6 +243,19 @@ impl Survivor {
         }
     }
 
+fn back_up(&self, disk: &Arc<dyn Disk>) -> Result<(), OfflineError> {
+use CheckpointError::AllDamaged;
+let mut target = Directory::create(&**disk, &self.backup)?;
+if self.log.ends_with(DAMAGED) {
+put_doubt(&mut target, Some(Doubt::Repairing))?;
+return self.back_up_readable(disk, &mut target);
+}
+match Original::find(&**disk, &self.directory)?.copy(&mut target) {
+Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => self.back_up_readable(disk, &mut target),
+made => made.map(drop),
+}
+}
+
     /// Backs up a damaged directory: the newest intact checkpoint, and the entries that can be read.
     fn back_up_readable(&self, disk: &Arc<dyn Disk>, target: &mut Directory<'_>) -> Result<(), OfflineError> {
         target.clear()?;
@@ -262,7 +264,7 @@ impl Survivor {
         }
         let to = log_of(&self.backup);
         let (base, term) = self.checkpoint.map_or((0, 0), |info| (info.index, info.term));
-        readable::copy(disk, &log_of(&self.directory), &to, (base, term))?;
+        readable::copy(disk, &self.log, &to, (base, term))?;
         let log = inspect(&**disk, &to, base, true, |_| {})?;
         let manifest = Manifest {
             source: self.identity.clone(),

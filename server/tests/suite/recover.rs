@@ -51,6 +51,14 @@ fn value(client: &Client, key: &str) -> Option<String> {
     found.map(|found| String::from_utf8(found.value).unwrap())
 }
 
+fn damage_value(data: &Path, value: &[u8]) {
+    let segment = data.join("log/00000000000000000001.log");
+    let mut bytes = fs::read(&segment).unwrap();
+    let place = bytes.windows(value.len()).position(|found| found == value).unwrap();
+    bytes[place] ^= 1;
+    fs::write(&segment, bytes).unwrap();
+}
+
 fn cluster_id(data: &str, directory: &Path) -> String {
     let checked = tool(&["check", data, "--format", "json"], "", directory);
     let report: serde_json::Value = serde_json::from_slice(&checked.stdout).unwrap();
@@ -106,11 +114,7 @@ fn a_damaged_copy_is_recovered_up_to_the_damage_and_only_on_demand() {
         smol::block_on(client.set(format!("key-{number}"), format!("value-{number}"))).unwrap();
     }
     stop(server);
-    let segment = path.join("data/log/00000000000000000001.log");
-    let mut bytes = fs::read(&segment).unwrap();
-    let place = bytes.windows(7).position(|found| found == b"value-7").unwrap();
-    bytes[place] ^= 1;
-    fs::write(&segment, bytes).unwrap();
+damage_value(&path.join("data"), b"value-7");
 
     let recover = ["recover", "data", "--as-single", "--confirm", "quorate", "--output", "new"];
     assert_ends(&tool(&recover, "", path), 1, &["is damaged at offset", "add --despite-damage"]);
@@ -121,6 +125,33 @@ fn a_damaged_copy_is_recovered_up_to_the_damage_and_only_on_demand() {
     assert_eq!(value(&client, "key-6").as_deref(), Some("value-6"));
     assert_eq!(value(&client, "key-7"), None);
     stop(server);
+}
+
+#[test]
+fn a_start_of_the_damaged_last_copy_costs_no_key() {
+    let mut cluster = Cluster::ready();
+    let path = cluster.directory.path().to_owned();
+    let leader = cluster.client();
+    for key in ["kept", "broken", "later"] {
+        smol::block_on(leader.set(key, format!("value-{key}"))).unwrap();
+        wait_for("the write in the log of node 2", || {
+            let dumped = tool(&["dump", "node-2"], "", &path);
+            String::from_utf8_lossy(&dumped.stdout).contains(&format!("value-{key}")).then_some(())
+        });
+    }
+    cluster.servers.drain(..).for_each(stop);
+    damage_value(&path.join("node-2"), b"value-broken");
+    let mut restart = command(PROGRAM);
+    restart.args(cluster.arguments(2));
+    let mut server = Server::start(restart, &path.join("again.log"));
+    server.announced_address();
+    stop(server);
+
+    let recover = ["recover", "node-2", "--as-single", "--confirm", "hostile", "--despite-damage"];
+    let text = assert_ends(&tool(&recover, "", &path), 0, &["node-2/damaged/"]);
+    let (_server, client) = start_as_told(&text, &path);
+    assert_eq!((value(&client, "kept").as_deref(), value(&client, "broken")), (Some("value-kept"), None));
+    assert_ends(&tool(&["check", "node-2"], "", &path), 0, &["note: damaged", "recover' reads"]);
 }
 
 #[test]

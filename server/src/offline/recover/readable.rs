@@ -1,10 +1,11 @@
 //! Reads the entries of a damaged log in order, up to the first one that is missing.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_protocol::entry::Entry;
+use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Index, Term};
 
 use crate::disk::Disk;
@@ -25,6 +26,49 @@ pub(super) struct Readable {
     pub(super) committed: Index,
     /// The first problem of the log, if there is one. Not every problem makes `last` lower.
     pub(super) damage: Option<LogError>,
+}
+
+/// A log from which the new cluster could get its entries.
+pub(super) struct Source {
+    pub(super) directory: PathBuf,
+    pub(super) readable: Readable,
+    /// The time of the last write that has one, and the number of later writes.
+    pub(super) last_time: Option<(Timestamp, u64)>,
+    /// The checkpoint's last entry, and the first entry of each later term.
+    terms: Vec<(Index, Term)>,
+}
+
+impl Source {
+    /// Takes the arguments of [`read`].
+    pub(super) fn read(disk: &dyn Disk, directory: PathBuf, base: (Index, Term), may_be_absent: bool) -> Result<Self, LogError> {
+        let (mut last_time, mut terms) = (None, vec![base]);
+        let readable = read(disk, &directory, base, may_be_absent, |step| {
+            match step {
+                Step::Append(entry) => {
+                    if terms.last().is_none_or(|(_, term)| *term != entry.term) {
+                        terms.push((entry.index, entry.term));
+                    }
+                    last_time = match entry.any_write() {
+                        Some((0, ..)) => last_time.map(|(time, later)| (time, later + 1)),
+                        Some((time, ..)) => Some((time, 0)),
+                        None => last_time,
+                    };
+                }
+                Step::Truncate(after) => {
+                    terms.retain(|(first, _)| *first <= after);
+                    last_time = None;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Self { directory, readable, last_time, terms })
+    }
+
+    /// Whether this log has all entries of `other`, and more.
+    pub(super) fn extends(&self, other: &Self) -> bool {
+        let end = other.readable.last;
+        self.readable.last > end && self.terms.iter().filter(|(first, _)| *first <= end).eq(&other.terms)
+    }
 }
 
 /// A change of the log, in the order of the files.

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::checkpoint::{CheckpointHeader, CheckpointWriter, Item, read_intact};
 use crate::directory::{
-    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, store_held, store_members,
+    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, set_log_aside, store_held, store_members,
 };
 use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
@@ -308,6 +308,44 @@ fn a_log_that_was_set_aside_is_damage_even_if_its_rest_is_whole() {
     let found = find(&directory).unwrap();
     assert_eq!((found.last, &found.damage), (1, &Some(Doubt::Repairing.to_string())));
     assert_eq!(recover(&found).1, ["value"]);
+}
+
+/// Sets the log aside as a start does, and begins a new one after `base`.
+fn begin_repair(directory: &TempDir, base: Index) -> Log {
+    let data = directory.path().join("data");
+    set_log_aside(&RealDisk, &data, 1).unwrap();
+    Log::open(Arc::new(RealDisk), log_of(&data), LogSettings::default(), base).unwrap().0
+}
+
+#[test]
+fn a_log_that_was_set_aside_is_recovered_only_if_it_extends_the_new_one() {
+    for (repaired_terms, expected) in [
+        (&[][..], vec!["aside"; 3]),
+        (&[1, 1], vec!["aside"; 3]),
+        (&[1, 2], vec!["new"; 2]),
+        (&[1, 1, 1, 1], vec!["new"; 4]),
+    ] {
+        let directory = copy_with(&member(2, Leadership::Elected), |log| {
+            (1..=5).for_each(|index| append(log, 1, index, "aside", 1));
+        });
+        damage(&directory, 4);
+        let mut log = begin_repair(&directory, 0);
+        (1..).zip(repaired_terms).for_each(|(index, term)| append(&mut log, *term, index, "new", 1));
+        let found = find(&directory).unwrap();
+        assert!(found.damage.is_some());
+        assert_eq!(recover(&found).1, expected, "{repaired_terms:?}");
+    }
+}
+
+#[test]
+fn a_second_repair_does_not_hide_the_log_that_the_first_has_set_aside() {
+    let identity = member(2, Leadership::Elected);
+    let directory = copy_with(&identity, |log| (1..=5).for_each(|index| append(log, 1, index, "value", 1)));
+    add_checkpoint(&directory, &identity, 1, 1);
+    for _ in 0..2 {
+        begin_repair(&directory, 1);
+    }
+    assert_eq!(recover(&find(&directory).unwrap()).1, ["value"; 4]);
 }
 
 #[test]
