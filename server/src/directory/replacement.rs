@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::error::{DirectoryError, failed};
 use super::{
-    DATA_NAMES, DirectoryLock, IDENTITY, NEXT_MOVING, NEXT_READY, NEXT_TEMPORARY, create_durably,
+    CHECKPOINT, DAMAGED, LOG, DATA_NAMES, DirectoryLock, IDENTITY, NEXT_MOVING, NEXT_READY, NEXT_TEMPORARY, create_durably,
     is_being_replaced, refuse_if_not_ours,
 };
 use crate::disk::Disk;
@@ -25,6 +25,8 @@ use crate::disk::Disk;
 pub(crate) struct Replacement<'a> {
     disk: &'a dyn Disk,
     directory: &'a Path,
+    /// The free space before any temporary file. Some file systems are slow to show that one is removed.
+    free_bytes: Option<u64>,
     _lock: DirectoryLock,
 }
 
@@ -50,11 +52,25 @@ impl<'a> Replacement<'a> {
         {
             return Err(error);
         }
-        let this = Self::lock(disk, directory)?;
+        let mut this = Self::lock(disk, directory)?;
         this.finish()?;
         this.refuse_other_disks()?;
         create_durably(disk, &this.scratch())?;
+this.free_bytes = disk.free_bytes(directory).ok();
         Ok(this)
+    }
+
+pub(crate) fn directory(&self) -> &Path { self.directory }
+
+    /// The space that the old data leaves for the new, if the disk tells it.
+    pub(crate) fn free_bytes(&self) -> Option<u64> { self.free_bytes }
+
+    /// The directories with the bulk of the old data, also that of earlier replacements.
+    pub(crate) fn kept_directories(&self) -> Vec<PathBuf> {
+        let mut names = self.list(self.directory).unwrap_or_default();
+        names.retain(|name| [CHECKPOINT, LOG, DAMAGED].contains(&name.as_str()) || old_number(name).is_some());
+        let paths = names.iter().map(|name| self.directory.join(name));
+        paths.filter(|path| self.list(path).is_ok_and(|files| !files.is_empty())).collect()
     }
 
     /// An empty directory that is removed when the replacement ends.
@@ -81,7 +97,8 @@ impl<'a> Replacement<'a> {
     }
 
     fn lock(disk: &'a dyn Disk, directory: &'a Path) -> Result<Self, DirectoryError> {
-        Ok(Self { disk, directory, _lock: DirectoryLock::take_for(disk, directory, "restore or recover")? })
+        let lock = DirectoryLock::take_for(disk, directory, "restore or recover")?;
+Ok(Self { disk, directory, free_bytes: None, _lock: lock })
     }
 
     fn finish(&self) -> Result<(), DirectoryError> {

@@ -75,7 +75,7 @@ pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
 pub(crate) use replay::Replayed;
-pub(crate) use restore::{Changes, Contents, restore_with};
+pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;
 pub use text::{bytes as display_bytes, hex, time as display_time};
@@ -190,7 +190,7 @@ fn refuse_inside(from: &Path, directory: &Path) -> Result<(), OfflineError> {
 
 /// Returns an error if the target directory `directory` is not empty, or is inside the source directory
 /// `from`.
-fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result<(), OfflineError> {
+pub(crate) fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result<(), OfflineError> {
     refuse_inside(from, directory)?;
     match disk.list(directory) {
         Ok(names) if names.iter().any(|name| name == RESTORE_TEMPORARY) => wrong_use(format!(

@@ -4,7 +4,7 @@
 //! This is for a cluster whose other members are lost for good. The copy is backed up, and the backup is
 //! restored as a cluster of one. So the new cluster has every entry of the copy, also those that are not
 //! known to be committed: they may have been acknowledged (R20). The new cluster has another id, so no member
-//! of the old cluster can join it. The backup remains, and more nodes can be restored from it.
+//! of the old cluster can join it. Unless this happens in place, the backup remains for more nodes.
 //!
 //! A backup refuses a damaged log. In this case, the entries before the first damage are copied instead
 //! (`readable`). That also goes for a log that an unfinished repair has set aside, if it extends the new one.
@@ -27,12 +27,12 @@ use super::doubt::{Doubt, current_members};
 use super::restore::Takeover;
 use super::{
     BackedUpCheckpoint, Changes, Contents, Manifest, OfflineError, Original, Restored, checkpoints_of,
-    list_existing, log_of, promised, refuse_unless_empty, restore_with, text, wrong_use,
+    list_existing, log_of, promised, refuse_unless_empty, NewCluster, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
 use crate::directory::{
     CHECKPOINT, DAMAGED, DirectorySettings, IDENTITY, Identity, JoinedCluster, Replacement, SharedLock,
-    is_being_replaced, load_joined, load_predecessors,
+    failed, is_being_replaced, load_joined, load_predecessors,
 };
 use crate::disk::Disk;
 use crate::log::inspect::inspect;
@@ -193,7 +193,7 @@ last_time: source.last_time,
     ///
     /// The new cluster skips at least 10¹² revisions, so that its fencing tokens are above those of the old one.
     pub fn recover(&self, disk: &Arc<dyn Disk>, fresh: Incarnation) -> Result<Restored, OfflineError> {
-        Ok(self.recover_contents(disk, fresh)?.0)
+        Ok(self.recover_contents(disk, fresh, None)?.0)
     }
 
     /// Like [`recover`](Self::recover), and says what the new cluster has.
@@ -201,6 +201,7 @@ last_time: source.last_time,
         &self,
         disk: &Arc<dyn Disk>,
         fresh: Incarnation,
+replacement: Option<&Replacement<'_>>,
     ) -> Result<(Restored, Contents), OfflineError> {
 self.back_up(disk)?;
         let settings = DirectorySettings {
@@ -211,7 +212,13 @@ self.back_up(disk)?;
             durability: self.identity.durability,
         };
         let changes = Changes { without_users: false, takeover: Some(self.takeover(&**disk)) };
-        restore_with(disk, (&**disk, &self.backup), &self.to, &settings, fresh, SEGMENT_BYTES, changes)
+refuse_unless_empty(&**disk, &self.backup, &self.to)?;
+let cluster = NewCluster::read(&**disk, &self.backup, changes)?;
+if let Some(replacement) = replacement {
+cluster.check_room(replacement)?;
+disk.remove_directory(&self.backup).map_err(failed("remove", &self.backup))?;
+}
+cluster.write(disk, &self.to, &settings, fresh, SEGMENT_BYTES)
     }
 
     /// Whether this intact node has taken over, and has been alone since. A second takeover would only raise its fencing

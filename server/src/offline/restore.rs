@@ -11,6 +11,7 @@
 //! has expired, and the write is not executed. The old results are not kept, because they may be incomplete:
 //! clients may have received later results that the backup does not contain.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,14 +19,15 @@ use quorate_protocol::shard::ShardId;
 use quorate_protocol::{ClusterId, Incarnation, Index, user};
 
 use super::manifest::Manifest;
-use super::{OfflineError, Replayed, checkpoints_of, log_of, refuse_unless_empty, wrong_use};
+use super::{OfflineError, Replayed, checkpoints_of, log_of, refuse_unless_empty, text, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
 use crate::directory::{
-    CHECKPOINT, DirectoryLock, DirectorySettings, Identity, JoinedCluster, LOG, RESTORE_TEMPORARY, VoteFile,
+    CHECKPOINT, DirectoryLock, DirectorySettings, Identity, JoinedCluster, LOG, RESTORE_TEMPORARY, VoteFile, Replacement,
     create_durably, failed, store_predecessors,
 };
 use crate::disk::Disk;
 use crate::log::{Log, LogSettings};
+use crate::node::data_bytes_max;
 use crate::replica::HardState;
 use crate::store::{Region, Shard, Store};
 
@@ -94,7 +96,8 @@ pub fn restore(
     fresh: Incarnation,
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
-    Ok(restore_with(disk, (&**disk, from), to, settings, fresh, segment_bytes, Changes::default())?.0)
+    refuse_unless_empty(&**disk, from, to)?;
+Ok(NewCluster::read(&**disk, from, Changes::default())?.write(disk, to, settings, fresh, segment_bytes)?.0)
 }
 
 /// Like [`restore`], but leaves out the users, so that every client has all permissions in the new cluster. This
@@ -108,23 +111,21 @@ pub fn restore_without_users(
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
     let changes = Changes { without_users: true, ..Changes::default() };
-    Ok(restore_with(disk, (&**disk, from), to, settings, fresh, segment_bytes, changes)?.0)
+    refuse_unless_empty(&**disk, from, to)?;
+Ok(NewCluster::read(&**disk, from, changes)?.write(disk, to, settings, fresh, segment_bytes)?.0)
 }
 
-/// Like [`restore`], with changes, and from a backup on any disk.
-pub(crate) fn restore_with(
-    disk: &Arc<dyn Disk>,
-    (source, from): (&dyn Disk, &Path),
-    to: &Path,
-    settings: &DirectorySettings,
-    fresh: Incarnation,
-    segment_bytes: u64,
-    changes: Changes,
-) -> Result<(Restored, Contents), OfflineError> {
-    refuse_unless_empty(&**disk, from, to)?;
-    let mut state = Replayed::read(source, from, None)?;
-    let manifest = state.manifest.clone();
-    if manifest.last == 0 {
+/// The state with which a new cluster begins. It is all in memory, so a temporary backup can make room for it.
+pub(crate) struct NewCluster {
+    state: Replayed,
+    takeover: Option<Takeover>,
+    contents: Contents,
+}
+
+impl NewCluster {
+pub(crate) fn read(disk: &dyn Disk, from: &Path, changes: Changes) -> Result<Self, OfflineError> {
+let mut state = Replayed::read(disk, from, None)?;
+if state.manifest.last == 0 {
         return wrong_use(format!(
             "the backup {} holds no entry: use an older one, or that of another node",
             from.display()
@@ -133,9 +134,30 @@ pub(crate) fn restore_with(
     if changes.without_users {
         state.store.remove_users();
     }
-    state.last = changes.takeover.as_ref().map_or(state.last, |its| its.origin);
+    state.last = changes.takeover.as_ref().map_or(state.last, |takeover| takeover.origin);
     let contents = Contents::of(&state.store);
+    state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
+    state.store.suspend_shard();
+    state.store.forget_region();
+Ok(Self { state, takeover: changes.takeover, contents })
+}
 
+/// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and
+/// the node at least serves reads.
+pub(crate) fn check_room(&self, replacement: &Replacement<'_>) -> Result<(), OfflineError> {
+let Some(free) = replacement.free_bytes() else { return Ok(()) };
+let (data, data_max) = (checkpoint::expected_bytes(&self.state.store), data_bytes_max(free));
+if data <= data_max || replacement.kept_directories().is_empty() { return Ok(()); }
+let [free, data, data_max] = [free, data, data_max].map(text::bytes);
+let why = format!("the new node would refuse writes, as it has {data} of data, and the {free} that are free beside the \
+             old data are enough for {data_max}");
+Err(failed("replace", replacement.directory())(io::Error::new(io::ErrorKind::StorageFull, why)).into())
+}
+
+/// Creates the data directory of one node. Takes the arguments of [`restore`].
+pub(crate) fn write(self, disk: &Arc<dyn Disk>, to: &Path, settings: &DirectorySettings, fresh: Incarnation, segment_bytes: u64) -> Result<(Restored, Contents), OfflineError> {
+let Self { state, takeover, contents } = self;
+let manifest = state.manifest.clone();
     create_durably(&**disk, to)?;
     let unfinished = to.join(RESTORE_TEMPORARY);
     disk.create(&unfinished).map_err(failed("create", &unfinished))?;
@@ -155,7 +177,7 @@ pub(crate) fn restore_with(
     let new = Identity::new(settings.clone(), fresh, None);
     let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
     vote.store(HardState { term: checkpoint.term, voted_for: None })?;
-    if let Some(Takeover { predecessors, joined, .. }) = &changes.takeover {
+    if let Some(Takeover { predecessors, joined, .. }) = &takeover {
         store_predecessors(&**disk, to, predecessors)?;
         joined.store(&**disk, to)?;
     }
@@ -164,6 +186,7 @@ pub(crate) fn restore_with(
     disk.sync_directory(to).map_err(failed("sync", to))?;
     drop(lock);
     Ok((Restored { manifest, checkpoint, identity }, contents))
+}
 }
 
 /// Writes the state as a checkpoint that does not belong to a cluster yet.
@@ -183,9 +206,6 @@ fn write_origin(
         is_shard: state.store.shard().is_some(),
     };
     let mut writer = CheckpointWriter::create(disk.clone(), directory, &header)?;
-    state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
-    state.store.suspend_shard();
-    state.store.forget_region();
     state.store.begin_snapshot();
     let mut is_last = false;
     while !is_last {

@@ -184,3 +184,58 @@ fn a_node_and_every_tool_leave_the_files_of_other_programs_alone() {
     shell(path, 0, "tool recover data --as-single --confirm quorate");
     assert_eq!([served(path, "b"), served(path, "data-recovered")], [b"saved", b"later"]);
 }
+
+/// A file system at `disk` in this directory.
+struct SmallDisk<'a>(&'a Path);
+
+impl SmallDisk<'_> {
+    fn leave_free(&self, mib: u32) {
+        shell(self.0, 0, &format!("mount -o remount,size=$(($(du -sm disk | cut -f1) + {mib}))m disk"));
+    }
+}
+
+impl Drop for SmallDisk<'_> {
+    fn drop(&mut self) {
+        _ = command("umount").arg(self.0.join("disk")).status();
+    }
+}
+
+#[test]
+#[ignore = "root: mounts a small disk"]
+fn a_tool_in_place_needs_only_the_room_of_the_new_node_and_changes_nothing_without_it() {
+    const FILE: &str = "tool restore backup.tar --data disk --in-place";
+    const PIPE: &str = "cat backup.tar | tool restore - --data disk --in-place";
+    const RECOVER: &str = "tool recover disk --as-single --confirm quorate --in-place";
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let mut node = command(PROGRAM);
+    node.args(["--data=data", "--listen=127.0.0.1:0"]).current_dir(path);
+    let mut server = Server::start(node, &path.join("node.log"));
+    let writer = client(server.announced_address());
+    // The data is 8 MiB, for which a node needs 22. The backup is 20 MiB.
+    for number in 0..20 {
+        smol::block_on(writer.set(format!("key-{}", number % 8), vec![b'x'; 1 << 20])).unwrap();
+    }
+    drop(server);
+    shell(path, 0, "tool backup data - >backup.tar && mkdir disk && mount -t tmpfs tmpfs disk");
+    let disk = SmallDisk(path);
+    let moving = "move disk/log to another disk";
+    for (line, advice) in [(FILE, moving), (PIPE, moving), (RECOVER, "disk, or give --output")] {
+        disk.leave_free(200);
+        shell(path, 0, "rm -rf disk/* && cp -r data/* disk");
+        for mib in [4, 21] {
+            disk.leave_free(mib);
+            let said = shell(path, 1, line);
+            assert!(said.contains("Nothing was changed") && said.contains(advice), "{said}");
+            shell(path, 0, "diff -r -x LOCK data disk");
+        }
+        disk.leave_free(24);
+        shell(path, 0, line);
+        let (_server, client) = start(path, "disk");
+        smol::block_on(client.set("new", "value")).unwrap();
+    }
+    // The advice also helps on a disk that is too small for writes.
+    shell(path, 0, "rm -r disk/{checkpoint,log,old-1}");
+    disk.leave_free(12);
+    shell(path, 0, FILE);
+}

@@ -48,12 +48,8 @@ impl Input {
         if !file.metadata().is_ok_and(|its| its.is_file()) {
             let copied = tempfile::tempfile_in(scratch)
                 .and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
-            file = copied.map_err(|error| {
-                let scratch = scratch.display();
-                OfflineError::Damaged(format!(
-                    "cannot buffer the pipe in {scratch}: {error}; give a file instead"
-                ))
-            })?;
+let advised = |error: io::Error| io::Error::new(error.kind(), format!("{error}; a file needs no buffer"));
+file = copied.map_err(advised).map_err(failed("buffer the pipe in", scratch))?;
         }
         Ok(Self { disk: Arc::new(Archive::read(file, path)?), path: path.into() })
     }

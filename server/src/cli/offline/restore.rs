@@ -1,5 +1,7 @@
 //! `quorate-server restore`: into an empty directory, or in place of a node's data.
 
+use std::error::Error;
+use std::{io, iter};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use crate::cli::settings::{Plan, Settings};
 use crate::cli::{PROGRAM, WrongSetting, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
-use crate::offline::{self, Changes, Contents, OfflineError};
+use crate::offline::{self, Changes, Contents, NewCluster, OfflineError};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {
@@ -71,17 +73,19 @@ pub(super) fn run(
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
     let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
     let scratch = server.data.ancestors().find(|its| its.is_dir()).unwrap_or(Path::new("."));
-    let Input { disk: source, path } = Input::open_with(disk, &backup, scratch)?;
-    let (restored, contents) = offline::restore_with(
-        disk,
-        (&*source, &path),
-        &to,
-        &server.identity,
-        fresh,
-        server.segment_bytes,
-        changes,
-    )?;
-    warn_of(offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt));
+let advised = |error| match &replacement {
+Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
+None => error,
+};
+let Input { disk: source, path } = Input::open_with(disk, &backup, scratch).map_err(advised)?;
+offline::refuse_unless_empty(&**disk, &path, &to)?;
+let doubt = offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt);
+let cluster = NewCluster::read(&*source, &path, changes)?;
+// The copy of a pipe makes room for the new checkpoint.
+drop(source);
+if let Some(replacement) = &replacement { cluster.check_room(replacement).map_err(advised)?; }
+let (restored, contents) = cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
+warn_of(doubt);
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
     let text = describe_restored(&server.data.display().to_string(), &restored)
         + &describe_contents(contents)
@@ -108,6 +112,16 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
     });
     waits.or(is_apart).unwrap_or_default()
         + if has_users { "" } else { "There are no users, so every client has all permissions.\n" }
+}
+
+/// Adds the ways out to an error of a tool that works in place, if the disk lacks room.
+pub(super) fn advise_on_room(error: OfflineError, movable: &[PathBuf], other_way: &str) -> OfflineError {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    let cause = iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| cause.downcast_ref::<io::Error>());
+    if !cause.is_some_and(|cause| matches!(cause.kind(), StorageFull | QuotaExceeded)) { return error; }
+    let paths: Vec<_> = movable.iter().map(|path| path.display().to_string()).collect();
+    let moving = if paths.is_empty() { String::new() } else { format!(", or move {} to another disk", paths.join(" and ")) };
+    OfflineError::Damaged(format!("{error}. Nothing was changed: enlarge the disk{moving}{other_way}"))
 }
 
 /// Puts the new data in place, and says where the old data is.

@@ -418,7 +418,8 @@ fn a_takeover_in_place_that_is_killed_anywhere_leaves_the_old_data_or_the_new_an
         let (old, disk) = (files(&data), killed_after(changes));
         let take_over = || {
             let replacement = Replacement::begin(&*disk, &data)?;
-            Survivor::in_place(&*disk, &data, &replacement)?.recover(&disk, Incarnation(99))?;
+            let found = Survivor::in_place(&*disk, &data, &replacement)?;
+found.recover_contents(&disk, Incarnation(99), Some(&replacement))?;
             Ok::<_, OfflineError>(replacement.commit()?)
         };
         let is_done = take_over().is_ok();
