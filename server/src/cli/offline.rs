@@ -178,7 +178,7 @@ Exit codes:
 
 #[derive(Args, Debug)]
 pub(super) struct Check {
-    /// The data directory or backup, which may be a tar archive, or - for standard input.
+    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar archive, or - for standard input.
     dir: PathBuf,
     /// The output format.
     #[arg(long, value_enum, default_value = "text")]
@@ -193,7 +193,7 @@ enum Format {
 
 #[derive(Args, Debug)]
 pub(super) struct Dump {
-    /// The data directory or backup, which may be a tar archive, or - for standard input.
+    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar archive, or - for standard input.
     dir: PathBuf,
     /// The first entry to print.
     #[arg(long, value_name = "INDEX", default_value_t = 1)]
@@ -280,6 +280,15 @@ fn print_and(text: &str, code: ExitCode) -> Result<ExitCode, OfflineError> {
 /// Like [`print_and`], but wraps long lines if the output is a terminal.
 fn report(text: &str, code: ExitCode) -> Result<ExitCode, OfflineError> {
     if io::stdout().is_terminal() { print_and(&fit(text), code) } else { print_and(text, code) }
+}
+
+/// Quotes a text for a shell, if necessary.
+fn quoted(text: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,@%+=".contains(character);
+    if !text.is_empty() && text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 /// The output of `check --format json`.

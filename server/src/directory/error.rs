@@ -31,11 +31,8 @@ pub enum DirectoryError {
         /// Each setting that differs, with its stored value and its value at this start.
         differences: String,
     },
-    /// The directory contains files of another program.
-    #[error(
-        "{} is not empty and not a Quorate data directory: it has {found:?}; use another directory",
-        path.display()
-    )]
+    /// The directory contains files of another program, or only the data from before a restore.
+    #[error("{} {}", path.display(), describe_not_ours(found))]
     NotOurs {
         /// The directory.
         path: PathBuf,
@@ -217,6 +214,14 @@ impl DirectoryError {
     }
 }
 
+fn describe_not_ours(found: &str) -> String {
+match super::old_number(found) {
+Some(_) => format!("has only {found:?}, the data from before a restore or takeover: move its files back, restore a backup \
+             with --in-place, or move it away to start empty"),
+None => format!("is not empty and not a Quorate data directory: it has {found:?}; use another directory"),
+}
+}
+
 /// Turns an I/O error into one that names the operation and the path.
 pub(crate) fn failed(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DirectoryError {
     let path = path.to_owned();
@@ -235,8 +240,8 @@ fn naming_the_owner(path: &Path, error: io::Error, user: impl Fn() -> Uid) -> io
     let Some((path, owner)) = nearest.filter(|(_, owner)| *owner != user) else { return error };
     let root = if owner == 0 { " (root)" } else { "" };
     let text = format!(
-        "{error}; {path} belongs to user {owner}{root}, and this program runs as user {user}: give the data \
-         directory or backup to this user, with 'chown -R'"
+        "{error}; {path} belongs to user {owner}{root}, and this program runs as user {user}: if the node runs as \
+         that owner, run this as the owner, too. Otherwise give the data directory or backup to this user, with 'chown -R'"
     );
     io::Error::new(error.kind(), text)
 }
@@ -254,6 +259,7 @@ mod tests {
         };
         let named = format!("{} belongs to user {owner}", path.display());
         assert!(said(io::ErrorKind::PermissionDenied, owner + 1).contains(&named));
+        assert!(said(io::ErrorKind::PermissionDenied, owner + 1).contains("run this as the owner"));
         assert!(!said(io::ErrorKind::PermissionDenied, owner).contains("belongs"));
         assert!(!said(io::ErrorKind::NotFound, owner + 1).contains("belongs"));
     }

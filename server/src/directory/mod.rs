@@ -306,7 +306,7 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
     if is_backup(&names) {
         return Err(DirectoryError::Backup { path: path.to_owned() });
     }
-    let mut foreign = None;
+    let (mut foreign, mut old) = (None, None);
     for name in names {
         match name.as_str() {
             LOCK | IDENTITY_TEMPORARY => {}
@@ -321,10 +321,11 @@ foreign = foreign.or_else(|| other.map(|file| format!("{name}/{file}")));
             BOOT | BOOT_TEMPORARY => return Err(identity_missing(path, name)),
             vote if VOTES.contains(&vote) => return Err(identity_missing(path, name)),
             known if is_system_file(known) => {}
+kept if old_number(kept).is_some() => old = Some(name),
             _ => foreign = foreign.or(Some(name)),
         }
     }
-    match foreign {
+    match foreign.or(old) {
         Some(found) => Err(DirectoryError::NotOurs { path: path.to_owned(), found }),
         None => Ok(()),
     }

@@ -47,11 +47,12 @@ impl<'a> Replacement<'a> {
     /// Locks a data directory, which may be damaged, empty or absent.
     pub(crate) fn begin(disk: &'a dyn Disk, directory: &'a Path) -> Result<Self, DirectoryError> {
         create_durably(disk, directory)?;
-        if let Err(error @ (DirectoryError::NotOurs { .. } | DirectoryError::Backup { .. })) =
-            refuse_if_not_ours(disk, directory)
-        {
-            return Err(error);
-        }
+match refuse_if_not_ours(disk, directory) {
+// Old data is named only if there is no file of another program.
+Err(DirectoryError::NotOurs { found, .. }) if old_number(&found).is_some() => {}
+Err(error @ (DirectoryError::NotOurs { .. } | DirectoryError::Backup { .. })) => return Err(error),
+_ => {}
+}
         let mut this = Self::lock(disk, directory)?;
         this.finish()?;
         this.refuse_other_disks()?;

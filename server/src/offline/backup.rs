@@ -14,7 +14,7 @@ use quorate_protocol::Index;
 use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest};
 use super::{
-    Doubt, OfflineError, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
+    Doubt, OfflineError, check, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
@@ -44,8 +44,11 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
     Original::find(disk, from)?.copy_to(to)
 }
 
-/// Writes the existing backup `from` as a tar archive.
+/// Verifies the existing backup `from`, and writes it as a tar archive.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
+if let Some(wrong) = check(disk, from)?.first_wrong() {
+return Err(OfflineError::Damaged(format!("{}: {}; {}", from.join(&wrong.file).display(), wrong.what, wrong.act)));
+}
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;

@@ -27,7 +27,7 @@ use tracing::warn;
 
 use super::text::{named_time, time_name};
 use super::{
-    Backup, Doubt, Manifest, OfflineError, Original, Severity, check, checkpoints_of, list_existing, log_of,
+    Backup, Doubt, Manifest, OfflineError, Original, check, checkpoints_of, list_existing, log_of,
     refuse_inside, wrong_use,
 };
 use crate::checkpoint;
@@ -161,7 +161,7 @@ impl Backups {
         original.unix_seconds = now;
         let made = original.copy_to(&unfinished)?;
         let checked = check(&disk, &unfinished)?;
-        if let Some(wrong) = checked.findings.iter().find(|finding| finding.severity == Severity::Wrong) {
+        if let Some(wrong) = checked.first_wrong() {
             return Err(OfflineError::Damaged(format!(
                 "the new backup is damaged, so it is removed ({}: {}): check the disks, and try again",
                 wrong.file, wrong.what

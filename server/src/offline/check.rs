@@ -67,6 +67,12 @@ pub struct Checked {
     pub findings: Vec<Finding>,
 }
 
+impl Checked {
+pub(super) fn first_wrong(&self) -> Option<&Finding> {
+self.findings.iter().find(|finding| finding.severity == Severity::Wrong)
+}
+}
+
 /// A summary of a backup's manifest.
 #[derive(Debug, Serialize)]
 pub struct BackupSummary {
@@ -260,7 +266,7 @@ impl<'a> Check<'a> {
     }
 
     fn finish(self, identity: Option<Identity>) -> Checked {
-        let ok = self.checked.findings.iter().all(|finding| finding.severity == Severity::Note);
+        let ok = self.checked.first_wrong().is_none();
         Checked { ok, identity: identity.map(IdentitySummary::from), ..self.checked }
     }
 

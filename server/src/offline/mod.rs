@@ -56,7 +56,7 @@ use thiserror::Error;
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
     DirectoryError, DirectoryErrorKind, IDENTITY, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
-    failed, is_being_replaced, is_system_file, naming_the_file,
+    failed, is_being_replaced, is_system_file, naming_the_file, old_number,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
@@ -198,7 +198,7 @@ pub(crate) fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path
              and run that command again",
             directory.display()
         )),
-        Ok(names) if is_being_replaced(&names) || names.iter().any(|name| name == IDENTITY) => {
+        Ok(names) if is_being_replaced(&names) || names.iter().any(|name| name == IDENTITY || old_number(name).is_some()) => {
             wrong_use(format!(
                 "{} is not empty, it has the data of a node: give an empty directory. 'restore' and 'recover' replace data \
              only with --in-place",

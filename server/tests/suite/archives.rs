@@ -239,3 +239,69 @@ fn a_tool_in_place_needs_only_the_room_of_the_new_node_and_changes_nothing_witho
     disk.leave_free(12);
     shell(path, 0, FILE);
 }
+
+#[test]
+fn a_compressed_archive_is_named_with_the_command_that_reads_it() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, r"gzip <backup.tar >a.gz && printf '\x28\xb5\x2f\xfd' >a.zst");
+    for tool in ["tool check", "tool export", "tool restore --data new"] {
+        assert!(shell(path, 2, &format!("{tool} a.gz")).contains("gzip: put 'zcat a.gz |'"));
+        assert!(shell(path, 2, &format!("cat a.zst | {tool} -")).contains("zstd: put 'zstdcat FILE |'"));
+        shell(path, 0, &format!("zcat a.gz | {tool} -"));
+    }
+}
+
+#[test]
+fn an_archive_that_only_needs_unpacking_is_not_called_damaged() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "tool backup data copy && cp -r copy sparse && truncate -s 1M sparse/log/*.log");
+    for members in ["data", "copy copy/log", "-S sparse", "-S --format=pax sparse"] {
+        let said = shell(path, 1, &format!("tar -c {members} | tool check -"));
+        assert!(said.contains("unpack it") && !said.contains("damaged"), "{members}: {said}");
+    }
+    shell(path, 0, "tar -c --format=pax copy | tool check -");
+}
+
+#[test]
+fn a_damaged_backup_is_not_packed() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, "tool backup data copy && sed -i s/saved/wrong/ copy/log/*.log");
+    assert!(shell(path, 1, "tool backup copy - >packed").contains("cannot be restored"));
+}
+
+#[test]
+fn the_other_tools_take_the_paths_that_backup_takes() {
+    let (directory, server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, "tool backup node.toml all --every 1d --once");
+    drop(server);
+    assert!(shell(path, 0, "tool check node.toml").starts_with("data directory data"));
+    assert!(shell(path, 0, "tool restore all --data new").contains("reading the backup all/20"));
+}
+
+#[test]
+fn a_restore_in_place_names_the_whole_path_if_it_replaces_nothing() {
+    let (directory, _server) = backed_up();
+    let path = directory.path().canonicalize().unwrap();
+    let restore = "mkdir -p other && cd other && tool restore ../backup.tar --config ../node.toml --in-place";
+    let nothing = format!("Nothing was replaced, as {}/other/data had", path.display());
+    assert!(shell(&path, 0, restore).contains(&nothing));
+    assert!(!shell(&path, 0, restore).contains(&nothing));
+}
+
+#[test]
+fn a_directory_with_only_old_data_takes_a_restore_but_starts_no_empty_node() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "mkdir new && mv data new/old-1");
+    assert!(shell(path, 3, "tool --data new --listen 127.0.0.1:0").contains("move its files back"));
+    assert!(shell(path, 2, "tool restore backup.tar --data new").contains("--in-place"));
+    shell(path, 3, "touch new/photo && tool restore backup.tar --data new --in-place");
+    shell(path, 0, "rm new/photo && tool restore backup.tar --data new --in-place");
+    assert_eq!([served(path, "new"), served(path, "new/old-1")], [b"saved", b"later"]);
+}

@@ -9,7 +9,7 @@ use clap::Args;
 
 use super::input::{data_directory, replace};
 use super::restore::{advise_on_room, commit, describe_contents};
-use super::{print_and, report};
+use super::{print_and, quoted, report};
 use crate::cli::report::describe_doubt;
 use crate::directory::{self, DATA_NAMES};
 use crate::disk::Disk;
@@ -174,13 +174,4 @@ fn start_command(data: &Path, restored: &Restored) -> String {
         quoted(&identity.cluster),
         identity.durability
     )
-}
-
-/// Quotes a text for a shell, if necessary.
-fn quoted(text: &str) -> String {
-    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,@%+=".contains(character);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

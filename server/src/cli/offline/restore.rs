@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::{io, iter};
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -126,13 +126,15 @@ pub(super) fn advise_on_room(error: OfflineError, movable: &[PathBuf], other_way
 
 /// Puts the new data in place, and says where the old data is.
 pub(super) fn commit(replacement: Replacement<'_>) -> Result<String, OfflineError> {
+let data = path::absolute(replacement.directory()).unwrap_or_else(|_| replacement.directory().into());
     let old = replacement.commit().map_err(|error| {
         OfflineError::Damaged(format!(
             "{error}. The node would start with the old or the new data: run this again"
         ))
     })?;
-    Ok(old.map_or_else(String::new, |old| {
-        let earlier = if old.ends_with("old-1") { "" } else { " Earlier data has a lower number." };
-        format!("The old data is in {}: remove it when you no longer need it.{earlier}\n", old.display())
-    }))
+let Some(old) = old else {
+return Ok(format!("Nothing was replaced, as {} had no data: check that the node uses this directory.\n", data.display()));
+};
+let earlier = if old.ends_with("old-1") { "" } else { " Earlier data has a lower number." };
+Ok(format!("The old data is in {}: remove it when you no longer need it.{earlier}\n", old.display()))
 }
