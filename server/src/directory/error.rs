@@ -215,11 +215,15 @@ impl DirectoryError {
 }
 
 fn describe_not_ours(found: &str) -> String {
-match super::old_number(found) {
-Some(_) => format!("has only {found:?}, the data from before a restore or takeover: move its files back, restore a backup \
-             with --in-place, or move it away to start empty"),
-None => format!("is not empty and not a Quorate data directory: it has {found:?}; use another directory"),
-}
+    match super::old_number(found) {
+        Some(_) => format!(
+            "has only {found:?}, the data from before a restore or takeover: move its files back, restore a backup \
+             with --in-place, or move it away to start empty"
+        ),
+        None => {
+            format!("is not empty and not a Quorate data directory: it has {found:?}; use another directory")
+        }
+    }
 }
 
 /// Turns an I/O error into one that names the operation and the path.

@@ -146,7 +146,9 @@ fn numbered(name: &str, number: u64) -> String {
 
 /// The lowest number, from `first` on, with which a name is not taken.
 fn free_number(name: &str, first: u64, taken: &[String]) -> u64 {
-    (first..).find(|number| !taken.contains(&numbered(name, *number))).expect("there are more numbers than files")
+    (first..)
+        .find(|number| !taken.contains(&numbered(name, *number)))
+        .expect("there are more numbers than files")
 }
 
 /// Removes the files of a damaged log. The log must already be repaired, and [`forget_held`] must have been
@@ -230,7 +232,8 @@ mod tests {
             std::fs::write(log.join(FIRST), content).unwrap();
             set_log_aside(&RealDisk, path, 7).unwrap();
         }
-        let found = ["", ".2", ".3"].map(|number| std::fs::read(aside.join(format!("{FIRST}{number}"))).unwrap());
+        let found =
+            ["", ".2", ".3"].map(|number| std::fs::read(aside.join(format!("{FIRST}{number}"))).unwrap());
         assert_eq!(found, [&b"first"[..], b"second", b"third"]);
     }
 

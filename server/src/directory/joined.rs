@@ -34,8 +34,8 @@ use crate::replica::Membership;
 use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{
-    DirectoryLock, is_system_file, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, MEMBERS,
-    MEMBERS_COPY, MEMBERS_TEMPORARY, VOTES, VoteFile, create_durably, refuse_if_not_ours, store_members,
+    DirectoryLock, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, MEMBERS, MEMBERS_COPY,
+    MEMBERS_TEMPORARY, VOTES, VoteFile, create_durably, is_system_file, refuse_if_not_ours, store_members,
 };
 
 /// Only these files can remain if the creation of a new node's directory is interrupted. The creation is then
@@ -139,9 +139,7 @@ pub fn create_joined(
 
 /// Whether a directory with these files is empty, or its creation was interrupted.
 fn is_unfinished(names: &[String]) -> bool {
-    names.iter().all(|name| {
-        UNFINISHED_FILES.contains(&name.as_str()) || is_system_file(name)
-    })
+    names.iter().all(|name| UNFINISHED_FILES.contains(&name.as_str()) || is_system_file(name))
 }
 
 /// The identity of the new node. The error says why it cannot join.

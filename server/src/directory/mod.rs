@@ -159,7 +159,9 @@ pub(crate) fn is_own_file(subdirectory: &str, name: &str) -> bool {
         LOG => log::is_own_file(name),
         DAMAGED => held::is_set_aside(name),
         CHECKPOINT => {
-            checkpoint::named_index(name).is_some() || checkpoint::is_temporary(name) || checkpoint::part::is_part(name)
+            checkpoint::named_index(name).is_some()
+                || checkpoint::is_temporary(name)
+                || checkpoint::part::is_part(name)
         }
         _ => false,
     }
@@ -316,12 +318,12 @@ fn refuse_if_not_ours(disk: &dyn Disk, path: &Path) -> Result<(), DirectoryError
                     return Err(identity_missing(path, format!("{name}/{file}")));
                 }
                 let other = inside.iter().find(|file| !is_system_file(file));
-foreign = foreign.or_else(|| other.map(|file| format!("{name}/{file}")));
+                foreign = foreign.or_else(|| other.map(|file| format!("{name}/{file}")));
             }
             BOOT | BOOT_TEMPORARY => return Err(identity_missing(path, name)),
             vote if VOTES.contains(&vote) => return Err(identity_missing(path, name)),
             known if is_system_file(known) => {}
-kept if old_number(kept).is_some() => old = Some(name),
+            kept if old_number(kept).is_some() => old = Some(name),
             _ => foreign = foreign.or(Some(name)),
         }
     }

@@ -16,8 +16,8 @@ use std::path::{Path, PathBuf};
 
 use super::error::{DirectoryError, failed};
 use super::{
-    CHECKPOINT, DAMAGED, LOG, DATA_NAMES, DirectoryLock, IDENTITY, NEXT_MOVING, NEXT_READY, NEXT_TEMPORARY, create_durably,
-    is_being_replaced, refuse_if_not_ours,
+    CHECKPOINT, DAMAGED, DATA_NAMES, DirectoryLock, IDENTITY, LOG, NEXT_MOVING, NEXT_READY, NEXT_TEMPORARY,
+    create_durably, is_being_replaced, refuse_if_not_ours,
 };
 use crate::disk::Disk;
 
@@ -47,29 +47,36 @@ impl<'a> Replacement<'a> {
     /// Locks a data directory, which may be damaged, empty or absent.
     pub(crate) fn begin(disk: &'a dyn Disk, directory: &'a Path) -> Result<Self, DirectoryError> {
         create_durably(disk, directory)?;
-match refuse_if_not_ours(disk, directory) {
-// Old data is named only if there is no file of another program.
-Err(DirectoryError::NotOurs { found, .. }) if old_number(&found).is_some() => {}
-Err(error @ (DirectoryError::NotOurs { .. } | DirectoryError::Backup { .. })) => return Err(error),
-_ => {}
-}
+        match refuse_if_not_ours(disk, directory) {
+            // Old data is named only if there is no file of another program.
+            Err(DirectoryError::NotOurs { found, .. }) if old_number(&found).is_some() => {}
+            Err(error @ (DirectoryError::NotOurs { .. } | DirectoryError::Backup { .. })) => {
+                return Err(error);
+            }
+            _ => {}
+        }
         let mut this = Self::lock(disk, directory)?;
         this.finish()?;
         this.refuse_other_disks()?;
         create_durably(disk, &this.scratch())?;
-this.free_bytes = disk.free_bytes(directory).ok();
+        this.free_bytes = disk.free_bytes(directory).ok();
         Ok(this)
     }
 
-pub(crate) fn directory(&self) -> &Path { self.directory }
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory
+    }
 
     /// The space that the old data leaves for the new, if the disk tells it.
-    pub(crate) fn free_bytes(&self) -> Option<u64> { self.free_bytes }
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        self.free_bytes
+    }
 
     /// The directories with the bulk of the old data, also that of earlier replacements.
     pub(crate) fn kept_directories(&self) -> Vec<PathBuf> {
         let mut names = self.list(self.directory).unwrap_or_default();
-        names.retain(|name| [CHECKPOINT, LOG, DAMAGED].contains(&name.as_str()) || old_number(name).is_some());
+        names
+            .retain(|name| [CHECKPOINT, LOG, DAMAGED].contains(&name.as_str()) || old_number(name).is_some());
         let paths = names.iter().map(|name| self.directory.join(name));
         paths.filter(|path| self.list(path).is_ok_and(|files| !files.is_empty())).collect()
     }
@@ -99,7 +106,7 @@ pub(crate) fn directory(&self) -> &Path { self.directory }
 
     fn lock(disk: &'a dyn Disk, directory: &'a Path) -> Result<Self, DirectoryError> {
         let lock = DirectoryLock::take_for(disk, directory, "restore or recover")?;
-Ok(Self { disk, directory, free_bytes: None, _lock: lock })
+        Ok(Self { disk, directory, free_bytes: None, _lock: lock })
     }
 
     fn finish(&self) -> Result<(), DirectoryError> {

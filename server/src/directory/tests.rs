@@ -212,7 +212,7 @@ fn what_a_file_system_or_a_first_start_left_is_no_obstacle() {
     }
     fs::write(directory.path().join("LOCK"), b"pid 1, node 1").unwrap();
     for name in ["identity.tmp", "._LOCK", "log/.DS_Store"] {
-    fs::write(directory.path().join(name), b"half").unwrap();
+        fs::write(directory.path().join(name), b"half").unwrap();
     }
     open(directory.path()).unwrap();
     assert!(!directory.path().join("identity.tmp").exists());

@@ -38,16 +38,16 @@ impl Archive {
                 name.display()
             )));
         }
-let members = list(&Arc::new(file)).map_err(|error| match error.kind() {
-io::ErrorKind::Unsupported => refused(&format!("has {error}: unpack it, and give the directory")),
-_ => refused(&format!("is cut or damaged ({error}): use another copy of it")),
-})?;
+        let members = list(&Arc::new(file)).map_err(|error| match error.kind() {
+            io::ErrorKind::Unsupported => refused(&format!("has {error}: unpack it, and give the directory")),
+            _ => refused(&format!("is cut or damaged ({error}): use another copy of it")),
+        })?;
         let is_manifest = |(path, member): &&(PathBuf, Member)| path.ends_with(BACKUP) && member.length > 0;
         let root = match members.iter().filter(is_manifest).collect::<Vec<_>>()[..] {
             [(manifest, _)] => manifest.with_file_name(""),
-[] if members.iter().any(|(path, _)| path.ends_with(IDENTITY)) => {
-return Err(refused("has a data directory, not a backup: unpack it, and give the directory"));
-}
+            [] if members.iter().any(|(path, _)| path.ends_with(IDENTITY)) => {
+                return Err(refused("has a data directory, not a backup: unpack it, and give the directory"));
+            }
             [] => return Err(refused("has no finished backup: make it again")),
             _ => return Err(refused("has several backups, or one twice: unpack it, and choose one")),
         };
@@ -62,15 +62,20 @@ fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
     for entry in tar::Archive::new(&**file).entries_with_seek()? {
         // The library's message would quote the bytes that it has found.
         let mut entry = entry.map_err(|_| io::Error::other(format!("no header at byte {end}")))?;
-let path: PathBuf = entry.path()?.components().filter(|part| matches!(part, Component::Normal(_))).collect();
-let unsupported = |what| Err(io::Error::new(io::ErrorKind::Unsupported, what));
-if members.len() == FILES_MAX { return unsupported("too many files"); }
-let kind = entry.header().entry_type();
-if kind.is_gnu_sparse() || kind.is_file() && is_needed(&path) && is_pax_sparse(&mut entry)? {
-return unsupported("sparse files");
-}
-// tar stores a file as a link when it meets it for the second time.
-if kind.is_hard_link() && is_needed(&path) { return unsupported("hard links, or a file twice"); }
+        let path: PathBuf =
+            entry.path()?.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        let unsupported = |what| Err(io::Error::new(io::ErrorKind::Unsupported, what));
+        if members.len() == FILES_MAX {
+            return unsupported("too many files");
+        }
+        let kind = entry.header().entry_type();
+        if kind.is_gnu_sparse() || kind.is_file() && is_needed(&path) && is_pax_sparse(&mut entry)? {
+            return unsupported("sparse files");
+        }
+        // tar stores a file as a link when it meets it for the second time.
+        if kind.is_hard_link() && is_needed(&path) {
+            return unsupported("hard links, or a file twice");
+        }
         let (offset, length) = (entry.raw_file_position(), entry.size());
         end = offset.saturating_add(length.next_multiple_of(BLOCK_BYTES));
         members.push((path, Member { archive: file.clone(), offset, length }));
@@ -84,13 +89,13 @@ if kind.is_hard_link() && is_needed(&path) { return unsupported("hard links, or 
 
 /// Whether a backup could need a file of this name. Its directory tells nothing, as sparse files get another.
 fn is_needed(path: &Path) -> bool {
-let name = path.file_name().unwrap_or_default().to_string_lossy();
-name == BACKUP || is_own_file(CHECKPOINT, &name) || is_own_file(LOG, &name)
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name == BACKUP || is_own_file(CHECKPOINT, &name) || is_own_file(LOG, &name)
 }
 
 fn is_pax_sparse(entry: &mut tar::Entry<'_, &File>) -> io::Result<bool> {
-let Some(records) = entry.pax_extensions()? else { return Ok(false) };
-Ok(records.flatten().any(|record| record.key_bytes().starts_with(b"GNU.sparse.")))
+    let Some(records) = entry.pax_extensions()? else { return Ok(false) };
+    Ok(records.flatten().any(|record| record.key_bytes().starts_with(b"GNU.sparse.")))
 }
 
 fn read_only<T>() -> io::Result<T> {

@@ -18,7 +18,7 @@ use super::{
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
-use crate::directory::{is_backup, is_own_file, CHECKPOINT, IDENTITY, Identity, LOG, failed};
+use crate::directory::{CHECKPOINT, IDENTITY, Identity, LOG, failed, is_backup, is_own_file};
 use crate::disk::{Disk, DiskFile};
 use crate::log::copy::{Copied, OpenLog, may_have_changed};
 use crate::log::inspect::has_committed_from_first;
@@ -46,15 +46,20 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
 
 /// Verifies the existing backup `from`, and writes it as a tar archive.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
-if let Some(wrong) = check(disk, from)?.first_wrong() {
-return Err(OfflineError::Damaged(format!("{}: {}; {}", from.join(&wrong.file).display(), wrong.what, wrong.act)));
-}
+    if let Some(wrong) = check(disk, from)?.first_wrong() {
+        return Err(OfflineError::Damaged(format!(
+            "{}: {}; {}",
+            from.join(&wrong.file).display(),
+            wrong.what,
+            wrong.act
+        )));
+    }
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;
-for part in [CHECKPOINT, LOG] {
-for name in list_existing(disk, &from.join(part))?.iter().filter(|name| is_own_file(part, name)) {
-copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
+    for part in [CHECKPOINT, LOG] {
+        for name in list_existing(disk, &from.join(part))?.iter().filter(|name| is_own_file(part, name)) {
+            copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
         }
     }
     stream.finish(&manifest).map(|()| manifest)

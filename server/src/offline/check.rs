@@ -17,9 +17,10 @@ use super::manifest::Manifest;
 use super::{OfflineError, list_existing, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
-    BACKUP, BACKUP_TEMPORARY, BOOT, BootId, CHECKPOINT, DATA_NAMES, DirectoryError, FILE_SYSTEM_DIRECTORIES,
-    IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS, MEMBERS_TEMPORARY, RESTORE_TEMPORARY,
-    SharedLock, VOTES, check_boot, check_votes, is_being_replaced, is_backup, is_own_file, DAMAGED, HELD, load_joined, load_members, old_number,
+    BACKUP, BACKUP_TEMPORARY, BOOT, BootId, CHECKPOINT, DAMAGED, DATA_NAMES, DirectoryError,
+    FILE_SYSTEM_DIRECTORIES, HELD, IDENTITY, IDENTITY_TEMPORARY, Identity, JOINED, LOCK, LOG, MEMBERS,
+    MEMBERS_TEMPORARY, RESTORE_TEMPORARY, SharedLock, VOTES, check_boot, check_votes, is_backup,
+    is_being_replaced, is_own_file, load_joined, load_members, old_number,
 };
 use crate::disk::Disk;
 use crate::node::{can_be_repaired, members_at, must_have_log};
@@ -68,9 +69,9 @@ pub struct Checked {
 }
 
 impl Checked {
-pub(super) fn first_wrong(&self) -> Option<&Finding> {
-self.findings.iter().find(|finding| finding.severity == Severity::Wrong)
-}
+    pub(super) fn first_wrong(&self) -> Option<&Finding> {
+        self.findings.iter().find(|finding| finding.severity == Severity::Wrong)
+    }
 }
 
 /// A summary of a backup's manifest.
@@ -331,12 +332,12 @@ impl<'a> Check<'a> {
                     self.report_leftover(&directory.join(name), "a list of the members that was not finished")
                 }
                 DAMAGED if names.iter().any(|name| name == HELD) => {
-let what = "the log that an unfinished repair has set aside";
-let act = "a backup lacks its entries, but 'quorate-server recover' reads them";
-self.find(Severity::Note, &directory.join(name), None, what, act);
-}
-LOCK => {}
-BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
+                    let what = "the log that an unfinished repair has set aside";
+                    let act = "a backup lacks its entries, but 'quorate-server recover' reads them";
+                    self.find(Severity::Note, &directory.join(name), None, what, act);
+                }
+                LOCK => {}
+                BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {
                     let (what, act) = (
@@ -353,13 +354,13 @@ BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
                 _ => self.unknown_file(&directory.join(name)),
             }
         }
-for subdirectory in [CHECKPOINT, LOG, DAMAGED] {
-let part = directory.join(subdirectory);
+        for subdirectory in [CHECKPOINT, LOG, DAMAGED] {
+            let part = directory.join(subdirectory);
             // If this directory is missing, a later part of the check reports that.
             for name in self.disk.list(&part).unwrap_or_default() {
                 if !is_own_file(subdirectory, &name) {
-self.unknown_file(&part.join(name));
-} else if subdirectory == CHECKPOINT && checkpoint::is_temporary(&name) {
+                    self.unknown_file(&part.join(name));
+                } else if subdirectory == CHECKPOINT && checkpoint::is_temporary(&name) {
                     self.report_leftover(&part.join(name), "a checkpoint that was not finished");
                 } else if checkpoint::part::is_part(&name) {
                     let what = "a checkpoint that was not received in full";

@@ -15,8 +15,8 @@ use super::{OfflineError, checkpoints_of, describe, hex, list_existing, log_of, 
 use crate::checkpoint::{self, Item};
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, LOG};
 use crate::disk::Disk;
-use crate::log::segment_first;
 use crate::log::inspect::{LogBatch, LogBatchKind, LogItem, inspect};
+use crate::log::segment_first;
 use crate::store::{Done, Session};
 
 /// Selects what is printed.

@@ -190,7 +190,11 @@ fn refuse_inside(from: &Path, directory: &Path) -> Result<(), OfflineError> {
 
 /// Returns an error if the target directory `directory` is not empty, or is inside the source directory
 /// `from`.
-pub(crate) fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result<(), OfflineError> {
+pub(crate) fn refuse_unless_empty(
+    disk: &dyn Disk,
+    from: &Path,
+    directory: &Path,
+) -> Result<(), OfflineError> {
     refuse_inside(from, directory)?;
     match disk.list(directory) {
         Ok(names) if names.iter().any(|name| name == RESTORE_TEMPORARY) => wrong_use(format!(
@@ -198,17 +202,17 @@ pub(crate) fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path
              and run that command again",
             directory.display()
         )),
-        Ok(names) if is_being_replaced(&names) || names.iter().any(|name| name == IDENTITY || old_number(name).is_some()) => {
+        Ok(names)
+            if is_being_replaced(&names)
+                || names.iter().any(|name| name == IDENTITY || old_number(name).is_some()) =>
+        {
             wrong_use(format!(
                 "{} is not empty, it has the data of a node: give an empty directory. 'restore' and 'recover' replace data \
              only with --in-place",
                 directory.display()
             ))
         }
-        Ok(names) => match names
-            .iter()
-            .find(|name| !is_system_file(name))
-        {
+        Ok(names) => match names.iter().find(|name| !is_system_file(name)) {
             None => Ok(()),
             Some(found) => wrong_use(format!(
                 "{} is not empty, it has {found:?}: give an empty directory, or one that does not exist",

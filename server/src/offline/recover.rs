@@ -21,13 +21,13 @@ use std::time::UNIX_EPOCH;
 use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Incarnation, Index, Leadership, Member, Quorums};
 
-use super::backup::{copy_file, put_doubt};
 use super::backup::target::{Directory, Target};
+use super::backup::{copy_file, put_doubt};
 use super::doubt::{Doubt, current_members};
 use super::restore::Takeover;
 use super::{
-    BackedUpCheckpoint, Changes, Contents, Manifest, OfflineError, Original, Restored, checkpoints_of,
-    list_existing, log_of, promised, refuse_unless_empty, NewCluster, text, wrong_use,
+    BackedUpCheckpoint, Changes, Contents, Manifest, NewCluster, OfflineError, Original, Restored,
+    checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, part};
 use crate::directory::{
@@ -140,14 +140,16 @@ impl Survivor {
             checkpoint::verify(disk, &path, *index).ok().map(|(_, info)| info)
         });
         let base = checkpoint.map_or((0, 0), |info| (info.index, info.term));
-let mut doubt = Doubt::of_directory(disk, directory, &identity);
-let mut source = Source::read(disk, log_of(directory), base, may_be_absent)?;
-if doubt == Some(Doubt::Repairing) {
-let aside = Source::read(disk, directory.join(DAMAGED), base, true)?;
-// Where the two differ, the new log is right, as it is from a later leader.
-if aside.extends(&source) { source = aside; }
-}
-let log = source.readable;
+        let mut doubt = Doubt::of_directory(disk, directory, &identity);
+        let mut source = Source::read(disk, log_of(directory), base, may_be_absent)?;
+        if doubt == Some(Doubt::Repairing) {
+            let aside = Source::read(disk, directory.join(DAMAGED), base, true)?;
+            // Where the two differ, the new log is right, as it is from a later leader.
+            if aside.extends(&source) {
+                source = aside;
+            }
+        }
+        let log = source.readable;
         let received = not_installed(disk, directory, log.committed);
         if log.last == 0 {
             return match received {
@@ -182,8 +184,8 @@ let log = source.readable;
             damage,
             doubt,
             checkpoint,
-log: source.directory,
-last_time: source.last_time,
+            log: source.directory,
+            last_time: source.last_time,
             _lock: None,
         })
     }
@@ -201,9 +203,9 @@ last_time: source.last_time,
         &self,
         disk: &Arc<dyn Disk>,
         fresh: Incarnation,
-replacement: Option<&Replacement<'_>>,
+        replacement: Option<&Replacement<'_>>,
     ) -> Result<(Restored, Contents), OfflineError> {
-self.back_up(disk)?;
+        self.back_up(disk)?;
         let settings = DirectorySettings {
             cluster: self.identity.cluster.clone(),
             node: self.identity.node,
@@ -212,13 +214,13 @@ self.back_up(disk)?;
             durability: self.identity.durability,
         };
         let changes = Changes { without_users: false, takeover: Some(self.takeover(&**disk)) };
-refuse_unless_empty(&**disk, &self.backup, &self.to)?;
-let cluster = NewCluster::read(&**disk, &self.backup, changes)?;
-if let Some(replacement) = replacement {
-cluster.check_room(replacement)?;
-disk.remove_directory(&self.backup).map_err(failed("remove", &self.backup))?;
-}
-cluster.write(disk, &self.to, &settings, fresh, SEGMENT_BYTES)
+        refuse_unless_empty(&**disk, &self.backup, &self.to)?;
+        let cluster = NewCluster::read(&**disk, &self.backup, changes)?;
+        if let Some(replacement) = replacement {
+            cluster.check_room(replacement)?;
+            disk.remove_directory(&self.backup).map_err(failed("remove", &self.backup))?;
+        }
+        cluster.write(disk, &self.to, &settings, fresh, SEGMENT_BYTES)
     }
 
     /// Whether this intact node has taken over, and has been alone since. A second takeover would only raise its fencing
@@ -250,18 +252,20 @@ cluster.write(disk, &self.to, &settings, fresh, SEGMENT_BYTES)
         }
     }
 
-fn back_up(&self, disk: &Arc<dyn Disk>) -> Result<(), OfflineError> {
-use CheckpointError::AllDamaged;
-let mut target = Directory::create(&**disk, &self.backup)?;
-if self.log.ends_with(DAMAGED) {
-put_doubt(&mut target, Some(Doubt::Repairing))?;
-return self.back_up_readable(disk, &mut target);
-}
-match Original::find(&**disk, &self.directory)?.copy(&mut target) {
-Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => self.back_up_readable(disk, &mut target),
-made => made.map(drop),
-}
-}
+    fn back_up(&self, disk: &Arc<dyn Disk>) -> Result<(), OfflineError> {
+        use CheckpointError::AllDamaged;
+        let mut target = Directory::create(&**disk, &self.backup)?;
+        if self.log.ends_with(DAMAGED) {
+            put_doubt(&mut target, Some(Doubt::Repairing))?;
+            return self.back_up_readable(disk, &mut target);
+        }
+        match Original::find(&**disk, &self.directory)?.copy(&mut target) {
+            Err(OfflineError::Log(_) | OfflineError::Checkpoint(AllDamaged(_))) if self.damage.is_some() => {
+                self.back_up_readable(disk, &mut target)
+            }
+            made => made.map(drop),
+        }
+    }
 
     /// Backs up a damaged directory: the newest intact checkpoint, and the entries that can be read.
     fn back_up_readable(&self, disk: &Arc<dyn Disk>, target: &mut Directory<'_>) -> Result<(), OfflineError> {

@@ -108,7 +108,7 @@ fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError
         wrong_use(format!(
             "{path} is a data directory, not a backup: make one with 'quorate-server backup {path} TO'"
         ))
-} else if has(BACKUP) {
+    } else if has(BACKUP) {
         Ok(())
     } else if has(BACKUP_TEMPORARY) {
         wrong_use(format!("{path} is a backup that was not finished: make it again, into another directory"))

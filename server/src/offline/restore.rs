@@ -22,8 +22,8 @@ use super::manifest::Manifest;
 use super::{OfflineError, Replayed, checkpoints_of, log_of, refuse_unless_empty, text, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, CheckpointInfo, CheckpointWriter, NO_CLUSTER};
 use crate::directory::{
-    CHECKPOINT, DirectoryLock, DirectorySettings, Identity, JoinedCluster, LOG, RESTORE_TEMPORARY, VoteFile, Replacement,
-    create_durably, failed, store_predecessors,
+    CHECKPOINT, DirectoryLock, DirectorySettings, Identity, JoinedCluster, LOG, RESTORE_TEMPORARY,
+    Replacement, VoteFile, create_durably, failed, store_predecessors,
 };
 use crate::disk::Disk;
 use crate::log::{Log, LogSettings};
@@ -97,7 +97,9 @@ pub fn restore(
     segment_bytes: u64,
 ) -> Result<Restored, OfflineError> {
     refuse_unless_empty(&**disk, from, to)?;
-Ok(NewCluster::read(&**disk, from, Changes::default())?.write(disk, to, settings, fresh, segment_bytes)?.0)
+    Ok(NewCluster::read(&**disk, from, Changes::default())?
+        .write(disk, to, settings, fresh, segment_bytes)?
+        .0)
 }
 
 /// Like [`restore`], but leaves out the users, so that every client has all permissions in the new cluster. This
@@ -112,7 +114,7 @@ pub fn restore_without_users(
 ) -> Result<Restored, OfflineError> {
     let changes = Changes { without_users: true, ..Changes::default() };
     refuse_unless_empty(&**disk, from, to)?;
-Ok(NewCluster::read(&**disk, from, changes)?.write(disk, to, settings, fresh, segment_bytes)?.0)
+    Ok(NewCluster::read(&**disk, from, changes)?.write(disk, to, settings, fresh, segment_bytes)?.0)
 }
 
 /// The state with which a new cluster begins. It is all in memory, so a temporary backup can make room for it.
@@ -123,70 +125,82 @@ pub(crate) struct NewCluster {
 }
 
 impl NewCluster {
-pub(crate) fn read(disk: &dyn Disk, from: &Path, changes: Changes) -> Result<Self, OfflineError> {
-let mut state = Replayed::read(disk, from, None)?;
-if state.manifest.last == 0 {
-        return wrong_use(format!(
-            "the backup {} holds no entry: use an older one, or that of another node",
-            from.display()
-        ));
+    pub(crate) fn read(disk: &dyn Disk, from: &Path, changes: Changes) -> Result<Self, OfflineError> {
+        let mut state = Replayed::read(disk, from, None)?;
+        if state.manifest.last == 0 {
+            return wrong_use(format!(
+                "the backup {} holds no entry: use an older one, or that of another node",
+                from.display()
+            ));
+        }
+        if changes.without_users {
+            state.store.remove_users();
+        }
+        state.last = changes.takeover.as_ref().map_or(state.last, |takeover| takeover.origin);
+        let contents = Contents::of(&state.store);
+        state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
+        state.store.suspend_shard();
+        state.store.forget_region();
+        Ok(Self { state, takeover: changes.takeover, contents })
     }
-    if changes.without_users {
-        state.store.remove_users();
-    }
-    state.last = changes.takeover.as_ref().map_or(state.last, |takeover| takeover.origin);
-    let contents = Contents::of(&state.store);
-    state.store.end_sessions(); // The old cluster's clients cannot continue their sessions here.
-    state.store.suspend_shard();
-    state.store.forget_region();
-Ok(Self { state, takeover: changes.takeover, contents })
-}
 
-/// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and
-/// the node at least serves reads.
-pub(crate) fn check_room(&self, replacement: &Replacement<'_>) -> Result<(), OfflineError> {
-let Some(free) = replacement.free_bytes() else { return Ok(()) };
-let (data, data_max) = (checkpoint::expected_bytes(&self.state.store), data_bytes_max(free));
-if data <= data_max || replacement.kept_directories().is_empty() { return Ok(()); }
-let [free, data, data_max] = [free, data, data_max].map(text::bytes);
-let why = format!("the new node would refuse writes, as it has {data} of data, and the {free} that are free beside the \
-             old data are enough for {data_max}");
-Err(failed("replace", replacement.directory())(io::Error::new(io::ErrorKind::StorageFull, why)).into())
-}
+    /// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and
+    /// the node at least serves reads.
+    pub(crate) fn check_room(&self, replacement: &Replacement<'_>) -> Result<(), OfflineError> {
+        let Some(free) = replacement.free_bytes() else { return Ok(()) };
+        let (data, data_max) = (checkpoint::expected_bytes(&self.state.store), data_bytes_max(free));
+        if data <= data_max || replacement.kept_directories().is_empty() {
+            return Ok(());
+        }
+        let [free, data, data_max] = [free, data, data_max].map(text::bytes);
+        let why = format!(
+            "the new node would refuse writes, as it has {data} of data, and the {free} that are free beside the \
+             old data are enough for {data_max}"
+        );
+        Err(failed("replace", replacement.directory())(io::Error::new(io::ErrorKind::StorageFull, why))
+            .into())
+    }
 
-/// Creates the data directory of one node. Takes the arguments of [`restore`].
-pub(crate) fn write(self, disk: &Arc<dyn Disk>, to: &Path, settings: &DirectorySettings, fresh: Incarnation, segment_bytes: u64) -> Result<(Restored, Contents), OfflineError> {
-let Self { state, takeover, contents } = self;
-let manifest = state.manifest.clone();
-    create_durably(&**disk, to)?;
-    let unfinished = to.join(RESTORE_TEMPORARY);
-    disk.create(&unfinished).map_err(failed("create", &unfinished))?;
-    disk.sync_directory(to).map_err(failed("sync", to))?;
-    let lock = DirectoryLock::take(&**disk, to, settings.node)?;
-    for part in [CHECKPOINT, LOG].map(|name| to.join(name)) {
-        disk.create_directory(&part).map_err(failed("create", &part))?;
+    /// Creates the data directory of one node. Takes the arguments of [`restore`].
+    pub(crate) fn write(
+        self,
+        disk: &Arc<dyn Disk>,
+        to: &Path,
+        settings: &DirectorySettings,
+        fresh: Incarnation,
+        segment_bytes: u64,
+    ) -> Result<(Restored, Contents), OfflineError> {
+        let Self { state, takeover, contents } = self;
+        let manifest = state.manifest.clone();
+        create_durably(&**disk, to)?;
+        let unfinished = to.join(RESTORE_TEMPORARY);
+        disk.create(&unfinished).map_err(failed("create", &unfinished))?;
+        disk.sync_directory(to).map_err(failed("sync", to))?;
+        let lock = DirectoryLock::take(&**disk, to, settings.node)?;
+        for part in [CHECKPOINT, LOG].map(|name| to.join(name)) {
+            disk.create_directory(&part).map_err(failed("create", &part))?;
+        }
+        disk.sync_directory(to).map_err(failed("sync", to))?;
+        let checkpoint = write_origin(state, disk, &checkpoints_of(to))?;
+        let log = LogSettings { segment_bytes, durability: settings.durability, ..LogSettings::default() };
+        let (log, _) = Log::open(disk.clone(), log_of(to), log, checkpoint.index)?;
+        drop(log);
+        let identity = Identity::new(settings.clone(), fresh, Some(checkpoint.origin()));
+        // The vote file does not exist yet. With the identity of a restored directory, `VoteFile::open` would
+        // report it as lost. So the file is created with the identity of a new, empty directory.
+        let new = Identity::new(settings.clone(), fresh, None);
+        let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
+        vote.store(HardState { term: checkpoint.term, voted_for: None })?;
+        if let Some(Takeover { predecessors, joined, .. }) = &takeover {
+            store_predecessors(&**disk, to, predecessors)?;
+            joined.store(&**disk, to)?;
+        }
+        identity.store(&**disk, to)?;
+        disk.remove(&unfinished).map_err(failed("remove", &unfinished))?;
+        disk.sync_directory(to).map_err(failed("sync", to))?;
+        drop(lock);
+        Ok((Restored { manifest, checkpoint, identity }, contents))
     }
-    disk.sync_directory(to).map_err(failed("sync", to))?;
-    let checkpoint = write_origin(state, disk, &checkpoints_of(to))?;
-    let log = LogSettings { segment_bytes, durability: settings.durability, ..LogSettings::default() };
-    let (log, _) = Log::open(disk.clone(), log_of(to), log, checkpoint.index)?;
-    drop(log);
-    let identity = Identity::new(settings.clone(), fresh, Some(checkpoint.origin()));
-    // The vote file does not exist yet. With the identity of a restored directory, `VoteFile::open` would
-    // report it as lost. So the file is created with the identity of a new, empty directory.
-    let new = Identity::new(settings.clone(), fresh, None);
-    let (mut vote, _) = VoteFile::open(&**disk, to, &new)?;
-    vote.store(HardState { term: checkpoint.term, voted_for: None })?;
-    if let Some(Takeover { predecessors, joined, .. }) = &takeover {
-        store_predecessors(&**disk, to, predecessors)?;
-        joined.store(&**disk, to)?;
-    }
-    identity.store(&**disk, to)?;
-    disk.remove(&unfinished).map_err(failed("remove", &unfinished))?;
-    disk.sync_directory(to).map_err(failed("sync", to))?;
-    drop(lock);
-    Ok((Restored { manifest, checkpoint, identity }, contents))
-}
 }
 
 /// Writes the state as a checkpoint that does not belong to a cluster yet.

@@ -342,8 +342,8 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
     for without_users in [false, true] {
         let (to, changes) =
             (directory.path().join(without_users.to_string()), Changes { without_users, takeover: None });
-let cluster = NewCluster::read(&*real, &from, changes).unwrap();
-let (_, contents) = cluster.write(&real, &to, &settings(), Incarnation(12), 16 << 10).unwrap();
+        let cluster = NewCluster::read(&*real, &from, changes).unwrap();
+        let (_, contents) = cluster.write(&real, &to, &settings(), Incarnation(12), 16 << 10).unwrap();
         assert_eq!(contents, Contents { has_users: !without_users, shard: None, region: None });
     }
 }

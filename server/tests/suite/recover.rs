@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use crate::support::{Cluster, PROGRAM, Server, assert_serves, client, command, wait_for};
+use crate::support::{Cluster, PATIENCE, PROGRAM, Server, assert_serves, client, command, wait_for};
 use quorate_client::{Client, Consistency, ProblemKind};
 use rustix::process::Signal;
 
@@ -114,7 +114,7 @@ fn a_damaged_copy_is_recovered_up_to_the_damage_and_only_on_demand() {
         smol::block_on(client.set(format!("key-{number}"), format!("value-{number}"))).unwrap();
     }
     stop(server);
-damage_value(&path.join("data"), b"value-7");
+    damage_value(&path.join("data"), b"value-7");
 
     let recover = ["recover", "data", "--as-single", "--confirm", "quorate", "--output", "new"];
     assert_ends(&tool(&recover, "", path), 1, &["is damaged at offset", "add --despite-damage"]);
@@ -129,22 +129,31 @@ damage_value(&path.join("data"), b"value-7");
 
 #[test]
 fn a_start_of_the_damaged_last_copy_costs_no_key() {
-    let mut cluster = Cluster::ready();
+    let cluster = Cluster::start(0);
     let path = cluster.directory.path().to_owned();
-    let leader = cluster.client();
+    let start = |node| {
+        // A node repairs its log only if leaders are elected.
+        let mut arguments = cluster.arguments(node);
+        let at = arguments.iter().position(|argument| argument == "--leader").unwrap();
+        arguments.drain(at..at + 2);
+        let mut elected = command(PROGRAM);
+        elected.args(arguments);
+        Server::start(elected, &path.join(format!("node-{node}.log")))
+    };
+    let servers = [1, 2, 3].map(start);
+    let addresses = [1, 2, 3].map(|node| cluster.addresses.client(node).to_string());
+    let writer = Client::builder().servers(addresses).deadline(PATIENCE).connect().unwrap();
     for key in ["kept", "broken", "later"] {
-        smol::block_on(leader.set(key, format!("value-{key}"))).unwrap();
+        smol::block_on(writer.set(key, format!("value-{key}"))).unwrap();
         wait_for("the write in the log of node 2", || {
             let dumped = tool(&["dump", "node-2"], "", &path);
             String::from_utf8_lossy(&dumped.stdout).contains(&format!("value-{key}")).then_some(())
         });
     }
-    cluster.servers.drain(..).for_each(stop);
+    servers.into_iter().for_each(stop);
     damage_value(&path.join("node-2"), b"value-broken");
-    let mut restart = command(PROGRAM);
-    restart.args(cluster.arguments(2));
-    let mut server = Server::start(restart, &path.join("again.log"));
-    server.announced_address();
+    let server = start(2);
+    wait_for("the start", || smol::block_on(client(cluster.addresses.client(2)).status(false)).ok());
     stop(server);
 
     let recover = ["recover", "node-2", "--as-single", "--confirm", "hostile", "--despite-damage"];

@@ -38,8 +38,8 @@ impl Input {
     pub(super) fn open_with(disk: &Arc<dyn Disk>, path: &Path, scratch: &Path) -> Result<Self, OfflineError> {
         let (file, path) = if path.as_os_str() == STANDARD {
             (io::stdin().as_fd().try_clone_to_owned().map(File::from), Path::new("standard input"))
-} else if path.extension().is_some_and(|extension| extension == "toml") {
-return Self::directory(disk, &data_directory(path)?);
+        } else if path.extension().is_some_and(|extension| extension == "toml") {
+            return Self::directory(disk, &data_directory(path)?);
         } else if path.metadata().is_ok_and(|its| !its.is_dir()) {
             (File::open(path), path)
         } else {
@@ -54,32 +54,37 @@ return Self::directory(disk, &data_directory(path)?);
         if !file.metadata().is_ok_and(|its| its.is_file()) {
             let copied = tempfile::tempfile_in(scratch)
                 .and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
-let advised = |error: io::Error| io::Error::new(error.kind(), format!("{error}; a file needs no buffer"));
-file = copied.map_err(advised).map_err(failed("buffer the pipe in", scratch))?;
+            let advised =
+                |error: io::Error| io::Error::new(error.kind(), format!("{error}; a file needs no buffer"));
+            file = copied.map_err(advised).map_err(failed("buffer the pipe in", scratch))?;
         }
-refuse_compressed(&file, path)?;
-Ok(Self { disk: Arc::new(Archive::read(file, path)?), path: path.into() })
-}
+        refuse_compressed(&file, path)?;
+        Ok(Self { disk: Arc::new(Archive::read(file, path)?), path: path.into() })
+    }
 
-/// The directory of a schedule stands for its newest good backup.
-fn directory(disk: &Arc<dyn Disk>, given: &Path) -> Result<Self, OfflineError> {
-let path = existing_backup(&**disk, given)?.unwrap_or_else(|| given.into());
-if path != given { message::say(PROGRAM, format_args!("reading the backup {}", path.display())); }
-Ok(Self { disk: disk.clone(), path })
-}
+    /// The directory of a schedule stands for its newest good backup.
+    fn directory(disk: &Arc<dyn Disk>, given: &Path) -> Result<Self, OfflineError> {
+        let path = existing_backup(&**disk, given)?.unwrap_or_else(|| given.into());
+        if path != given {
+            message::say(PROGRAM, format_args!("reading the backup {}", path.display()));
+        }
+        Ok(Self { disk: disk.clone(), path })
+    }
 }
 
 /// The magic numbers are from RFC 1952 and RFC 8878. `pzstd` begins with a skippable frame.
 fn refuse_compressed(file: &File, path: &Path) -> Result<(), OfflineError> {
-let mut magic = [0; 4];
-let (format, reader) = match file.read_exact_at(&mut magic, 0).map(|()| magic) {
-Ok([0x1f, 0x8b, ..]) => ("gzip", "zcat"),
-Ok([0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]) => ("zstd", "zstdcat"),
-_ => return Ok(()),
-};
-let name = path.display().to_string();
-let argument = if path.is_file() { quoted(&name) } else { "FILE".into() };
-Err(OfflineError::WrongUse(format!("{name} is compressed with {format}: put '{reader} {argument} |' before this command, and give - as the backup")))
+    let mut magic = [0; 4];
+    let (format, reader) = match file.read_exact_at(&mut magic, 0).map(|()| magic) {
+        Ok([0x1f, 0x8b, ..]) => ("gzip", "zcat"),
+        Ok([0x28, 0xb5, 0x2f, 0xfd] | [0x50..=0x5f, 0x2a, 0x4d, 0x18]) => ("zstd", "zstdcat"),
+        _ => return Ok(()),
+    };
+    let name = path.display().to_string();
+    let argument = if path.is_file() { quoted(&name) } else { "FILE".into() };
+    Err(OfflineError::WrongUse(format!(
+        "{name} is compressed with {format}: put '{reader} {argument} |' before this command, and give - as the backup"
+    )))
 }
 
 /// The data directory that a settings file names. Any other path is returned as it is.

@@ -67,14 +67,14 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
     if !is_confirmed {
         return refuse("this is not the cluster's name, so nothing was changed");
     }
-let advised = |error| {
-let Some(replacement) = &replacement else { return error };
-let mut earlier = replacement.kept_directories();
-earlier.retain(|path| !DATA_NAMES.iter().any(|name| path.ends_with(name)));
-advise_on_room(error, &earlier, ", or give --output on another disk instead of --in-place")
-};
-let fresh = directory::random_incarnation()?;
-let (restored, contents) = found.recover_contents(disk, fresh, replacement.as_ref()).map_err(advised)?;
+    let advised = |error| {
+        let Some(replacement) = &replacement else { return error };
+        let mut earlier = replacement.kept_directories();
+        earlier.retain(|path| !DATA_NAMES.iter().any(|name| path.ends_with(name)));
+        advise_on_room(error, &earlier, ", or give --output on another disk instead of --in-place")
+    };
+    let fresh = directory::random_incarnation()?;
+    let (restored, contents) = found.recover_contents(disk, fresh, replacement.as_ref()).map_err(advised)?;
     report(&describe_contents(contents), ExitCode::SUCCESS)?;
     if let Some(replacement) = replacement {
         let text = describe_recovered(&data, &restored) + &commit(replacement)?;

@@ -1,10 +1,10 @@
 //! `quorate-server restore`: into an empty directory, or in place of a node's data.
 
 use std::error::Error;
-use std::{io, iter};
 use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::{io, iter};
 
 use clap::Args;
 use quorate_command_line::message;
@@ -73,19 +73,22 @@ pub(super) fn run(
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
     let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
     let scratch = server.data.ancestors().find(|its| its.is_dir()).unwrap_or(Path::new("."));
-let advised = |error| match &replacement {
-Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
-None => error,
-};
-let Input { disk: source, path } = Input::open_with(disk, &backup, scratch).map_err(advised)?;
-offline::refuse_unless_empty(&**disk, &path, &to)?;
-let doubt = offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt);
-let cluster = NewCluster::read(&*source, &path, changes)?;
-// The copy of a pipe makes room for the new checkpoint.
-drop(source);
-if let Some(replacement) = &replacement { cluster.check_room(replacement).map_err(advised)?; }
-let (restored, contents) = cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
-warn_of(doubt);
+    let advised = |error| match &replacement {
+        Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
+        None => error,
+    };
+    let Input { disk: source, path } = Input::open_with(disk, &backup, scratch).map_err(advised)?;
+    offline::refuse_unless_empty(&**disk, &path, &to)?;
+    let doubt = offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt);
+    let cluster = NewCluster::read(&*source, &path, changes)?;
+    // The copy of a pipe makes room for the new checkpoint.
+    drop(source);
+    if let Some(replacement) = &replacement {
+        cluster.check_room(replacement).map_err(advised)?;
+    }
+    let (restored, contents) =
+        cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
+    warn_of(doubt);
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
     let text = describe_restored(&server.data.display().to_string(), &restored)
         + &describe_contents(contents)
@@ -117,24 +120,34 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
 /// Adds the ways out to an error of a tool that works in place, if the disk lacks room.
 pub(super) fn advise_on_room(error: OfflineError, movable: &[PathBuf], other_way: &str) -> OfflineError {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
-    let cause = iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| cause.downcast_ref::<io::Error>());
-    if !cause.is_some_and(|cause| matches!(cause.kind(), StorageFull | QuotaExceeded)) { return error; }
+    let cause = iter::successors(error.source(), |&cause| cause.source())
+        .find_map(|cause| cause.downcast_ref::<io::Error>());
+    if !cause.is_some_and(|cause| matches!(cause.kind(), StorageFull | QuotaExceeded)) {
+        return error;
+    }
     let paths: Vec<_> = movable.iter().map(|path| path.display().to_string()).collect();
-    let moving = if paths.is_empty() { String::new() } else { format!(", or move {} to another disk", paths.join(" and ")) };
+    let moving = if paths.is_empty() {
+        String::new()
+    } else {
+        format!(", or move {} to another disk", paths.join(" and "))
+    };
     OfflineError::Damaged(format!("{error}. Nothing was changed: enlarge the disk{moving}{other_way}"))
 }
 
 /// Puts the new data in place, and says where the old data is.
 pub(super) fn commit(replacement: Replacement<'_>) -> Result<String, OfflineError> {
-let data = path::absolute(replacement.directory()).unwrap_or_else(|_| replacement.directory().into());
+    let data = path::absolute(replacement.directory()).unwrap_or_else(|_| replacement.directory().into());
     let old = replacement.commit().map_err(|error| {
         OfflineError::Damaged(format!(
             "{error}. The node would start with the old or the new data: run this again"
         ))
     })?;
-let Some(old) = old else {
-return Ok(format!("Nothing was replaced, as {} had no data: check that the node uses this directory.\n", data.display()));
-};
-let earlier = if old.ends_with("old-1") { "" } else { " Earlier data has a lower number." };
-Ok(format!("The old data is in {}: remove it when you no longer need it.{earlier}\n", old.display()))
+    let Some(old) = old else {
+        return Ok(format!(
+            "Nothing was replaced, as {} had no data: check that the node uses this directory.\n",
+            data.display()
+        ));
+    };
+    let earlier = if old.ends_with("old-1") { "" } else { " Earlier data has a lower number." };
+    Ok(format!("The old data is in {}: remove it when you no longer need it.{earlier}\n", old.display()))
 }

@@ -60,11 +60,11 @@ impl Target for Directory<'_> {
     }
 
     fn clear(&mut self) -> Result<bool, OfflineError> {
-for part in [CHECKPOINT, LOG] {
-let directory = self.path.join(part);
-let names = self.disk.list(&directory).map_err(failed("list", &directory))?;
-for name in names.iter().filter(|name| is_own_file(part, name)) {
-let path = directory.join(name);
+        for part in [CHECKPOINT, LOG] {
+            let directory = self.path.join(part);
+            let names = self.disk.list(&directory).map_err(failed("list", &directory))?;
+            for name in names.iter().filter(|name| is_own_file(part, name)) {
+                let path = directory.join(name);
                 self.disk.remove(&path).map_err(failed("remove", &path))?;
             }
         }

@@ -40,7 +40,12 @@ pub(super) struct Source {
 
 impl Source {
     /// Takes the arguments of [`read`].
-    pub(super) fn read(disk: &dyn Disk, directory: PathBuf, base: (Index, Term), may_be_absent: bool) -> Result<Self, LogError> {
+    pub(super) fn read(
+        disk: &dyn Disk,
+        directory: PathBuf,
+        base: (Index, Term),
+        may_be_absent: bool,
+    ) -> Result<Self, LogError> {
         let (mut last_time, mut terms) = (None, vec![base]);
         let readable = read(disk, &directory, base, may_be_absent, |step| {
             match step {

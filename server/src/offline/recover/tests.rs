@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use super::*;
 use crate::checkpoint::{CheckpointHeader, CheckpointWriter, Item, read_intact};
 use crate::directory::{
-    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, set_log_aside, store_held, store_members,
+    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, set_log_aside, store_held,
+    store_members,
 };
 use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
@@ -419,7 +420,7 @@ fn a_takeover_in_place_that_is_killed_anywhere_leaves_the_old_data_or_the_new_an
         let take_over = || {
             let replacement = Replacement::begin(&*disk, &data)?;
             let found = Survivor::in_place(&*disk, &data, &replacement)?;
-found.recover_contents(&disk, Incarnation(99), Some(&replacement))?;
+            found.recover_contents(&disk, Incarnation(99), Some(&replacement))?;
             Ok::<_, OfflineError>(replacement.commit()?)
         };
         let is_done = take_over().is_ok();
