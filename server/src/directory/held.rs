@@ -17,7 +17,6 @@
 //! to the directory `damaged`, and removed after the repair. They do not show reliably where the log ended.
 //! So the node assumes that the log had entries up to the end of the highest term that the node has seen.
 
-use std::iter;
 use std::path::Path;
 
 use quorate_protocol::{Index, Term, parse};
@@ -28,6 +27,7 @@ use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
 use super::{DAMAGED, HELD, HELD_TEMPORARY, LOG};
 use crate::disk::is_shortage;
+use crate::log::{newest, segment_first};
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMHELD\n",
@@ -103,9 +103,9 @@ pub(super) fn keep_room(disk: &dyn Disk, directory: &Path) -> Result<(), Directo
 /// Durably moves the files of a damaged log to the directory `damaged`.
 ///
 /// It is unknown where the log ended. So this first notes in the file `held` that the log may have had
-/// entries up to the end of `promised`, the highest term that the node has seen. If `damaged` has a file with
-/// the same name already, the new one gets a number after its name. Temporary files stay, because the new log
-/// uses or removes them. The caller must hold the directory's lock.
+/// entries up to the end of `promised`, the highest term that the node has seen. If `damaged` has a log
+/// already, all files of this one get a number after their names, so that the first log stays readable. Temporary files
+/// stay, because the new log uses or removes them. The caller must hold the directory's lock.
 pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -> Result<(), DirectoryError> {
     let earlier = load_held(disk, directory)?;
     write_held_file(disk, directory, earlier.unwrap_or_default().max((promised, Index::MAX)))?;
@@ -113,9 +113,11 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
     disk.create_directory(&aside).map_err(failed("create", &aside))?;
     let mut taken = disk.list(&aside).map_err(failed("list", &aside))?;
     let mut names = disk.list(&log).map_err(failed("list", &log))?;
-    names.retain(|name| !name.ends_with(".tmp"));
+    names.retain(|name| is_log_data(name));
+    // The file `newest` moves last, so a move that was interrupted goes on with the same number.
+    let number = free_number(newest::NAME, 1, &taken);
     for name in names {
-        let free = free_name(&name, &taken);
+        let free = numbered(&name, free_number(&name, number, &taken));
         disk.rename(&log.join(&name), &aside.join(&free)).map_err(failed("rename", &log.join(&name)))?;
         taken.push(free);
     }
@@ -125,11 +127,28 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
     Ok(())
 }
 
-/// The name of a file, with a number after it if the name is taken.
-fn free_name(name: &str, taken: &[String]) -> String {
-    let numbered = (2u64..).map(|number| format!("{name}.{number}"));
-    let mut names = iter::once(name.to_owned()).chain(numbered);
-    names.find(|name| !taken.contains(name)).expect("there are more numbers than files")
+/// Whether a file is needed to read a log.
+fn is_log_data(name: &str) -> bool {
+    segment_first(name).is_some() || name == newest::NAME
+}
+
+/// Whether [`set_log_aside`] gives this name to a file.
+pub(super) fn is_set_aside(name: &str) -> bool {
+    match name.rsplit_once('.') {
+        Some((original, number)) if number.parse::<u64>().is_ok() => is_log_data(original),
+        _ => is_log_data(name),
+    }
+}
+
+fn numbered(name: &str, number: u64) -> String {
+    if number == 1 { name.to_owned() } else { format!("{name}.{number}") }
+}
+
+/// The lowest number, from `first` on, with which a name is not taken.
+fn free_number(name: &str, first: u64, taken: &[String]) -> u64 {
+    (first..)
+        .find(|number| !taken.contains(&numbered(name, *number)))
+        .expect("there are more numbers than files")
 }
 
 /// Removes the files of a damaged log. The log must already be repaired, and [`forget_held`] must have been
@@ -137,7 +156,7 @@ fn free_name(name: &str, taken: &[String]) -> String {
 pub(crate) fn remove_damaged(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
     let aside = directory.join(DAMAGED);
     // The directory may not exist.
-    for name in disk.list(&aside).unwrap_or_default() {
+    for name in disk.list(&aside).unwrap_or_default().into_iter().filter(|name| is_set_aside(name)) {
         disk.remove(&aside.join(&name)).map_err(failed("remove", &aside.join(&name)))?;
     }
     Ok(())
@@ -160,6 +179,26 @@ mod tests {
     use super::*;
     use crate::directory::trace_disk::TraceDisk;
     use crate::disk::RealDisk;
+
+    const FIRST: &str = "00000000000000000001.log";
+
+    #[test]
+    fn a_repair_moves_and_removes_only_the_files_of_the_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let parts = [LOG, DAMAGED].map(|name| path.join(name));
+        for part in &parts {
+            RealDisk.create_directory(part).unwrap();
+            for name in [FIRST, newest::NAME, "quorate.log", "quorate.log.2"] {
+                std::fs::write(part.join(name), "").unwrap();
+            }
+        }
+        set_log_aside(&RealDisk, path, 7).unwrap();
+        store_held(&RealDisk, path, None).unwrap();
+        for part in &parts {
+            assert_eq!(RealDisk.list(part).unwrap(), ["quorate.log", "quorate.log.2"]);
+        }
+    }
 
     #[test]
     fn a_damaged_log_is_set_aside_also_when_the_disk_is_full() {
@@ -190,10 +229,11 @@ mod tests {
         let (log, aside) = (path.join(LOG), path.join(DAMAGED));
         RealDisk.create_directory(&log).unwrap();
         for content in ["first", "second", "third"] {
-            std::fs::write(log.join("1.log"), content).unwrap();
+            std::fs::write(log.join(FIRST), content).unwrap();
             set_log_aside(&RealDisk, path, 7).unwrap();
         }
-        let found = ["1.log", "1.log.2", "1.log.3"].map(|name| std::fs::read(aside.join(name)).unwrap());
+        let found =
+            ["", ".2", ".3"].map(|number| std::fs::read(aside.join(format!("{FIRST}{number}"))).unwrap());
         assert_eq!(found, [&b"first"[..], b"second", b"third"]);
     }
 

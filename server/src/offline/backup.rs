@@ -14,11 +14,11 @@ use quorate_protocol::Index;
 use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest};
 use super::{
-    Doubt, OfflineError, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
+    Doubt, OfflineError, check, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
-use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, Identity, LOG, failed};
+use crate::directory::{CHECKPOINT, IDENTITY, Identity, LOG, failed, is_backup, is_own_file};
 use crate::disk::{Disk, DiskFile};
 use crate::log::copy::{Copied, OpenLog, may_have_changed};
 use crate::log::inspect::has_committed_from_first;
@@ -44,14 +44,22 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
     Original::find(disk, from)?.copy_to(to)
 }
 
-/// Writes the existing backup `from` as a tar archive.
+/// Verifies the existing backup `from`, and writes it as a tar archive.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
+    if let Some(wrong) = check(disk, from)?.first_wrong() {
+        return Err(OfflineError::Damaged(format!(
+            "{}: {}; {}",
+            from.join(&wrong.file).display(),
+            wrong.what,
+            wrong.act
+        )));
+    }
     let manifest = Manifest::load(disk, from)?;
     let mut stream = Stream::begin(out, manifest.unix_seconds)?;
     put_doubt(&mut stream, Doubt::load(disk, from))?;
-    for part in [CHECKPOINT, LOG].map(Path::new) {
-        for name in list_existing(disk, &from.join(part))? {
-            copy_file(disk, from, &part.join(name), &mut stream)?;
+    for part in [CHECKPOINT, LOG] {
+        for name in list_existing(disk, &from.join(part))?.iter().filter(|name| is_own_file(part, name)) {
+            copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
         }
     }
     stream.finish(&manifest).map(|()| manifest)
@@ -80,7 +88,7 @@ struct OpenCheckpoint {
 impl<'a> Original<'a> {
     pub(crate) fn find(disk: &'a dyn Disk, path: &'a Path) -> Result<Self, OfflineError> {
         let names = list_existing(disk, path)?;
-        if names.iter().any(|name| name == BACKUP || name == BACKUP_TEMPORARY) {
+        if is_backup(&names) {
             return wrong_use(format!("{} is a backup itself: copy its files instead", path.display()));
         }
         if !names.iter().any(|name| name == IDENTITY) {
@@ -225,7 +233,7 @@ fn may_pass(error: &OfflineError) -> bool {
     }
 }
 
-fn put_doubt(target: &mut dyn Target, doubt: Option<Doubt>) -> Result<(), OfflineError> {
+pub(super) fn put_doubt(target: &mut dyn Target, doubt: Option<Doubt>) -> Result<(), OfflineError> {
     let Some(doubt) = doubt else { return Ok(()) };
     let name = serde_json::to_vec(&doubt).expect("a name serialises");
     target.put(DOUBT.as_ref(), name.len() as u64, &mut &name[..])

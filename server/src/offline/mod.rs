@@ -56,7 +56,7 @@ use thiserror::Error;
 use crate::checkpoint::CheckpointError;
 use crate::directory::{
     DirectoryError, DirectoryErrorKind, IDENTITY, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
-    failed, is_being_replaced, naming_the_file,
+    failed, is_being_replaced, is_system_file, naming_the_file, old_number,
 };
 use crate::disk::Disk;
 use crate::log::{LogError, ReadError};
@@ -75,7 +75,7 @@ pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
 pub(crate) use replay::Replayed;
-pub(crate) use restore::{Changes, Contents, restore_with};
+pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;
 pub use text::{bytes as display_bytes, hex, time as display_time};
@@ -186,7 +186,11 @@ fn refuse_inside(from: &Path, directory: &Path) -> Result<(), OfflineError> {
 
 /// Returns an error if the target directory `directory` is not empty, or is inside the source directory
 /// `from`.
-fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result<(), OfflineError> {
+pub(crate) fn refuse_unless_empty(
+    disk: &dyn Disk,
+    from: &Path,
+    directory: &Path,
+) -> Result<(), OfflineError> {
     refuse_inside(from, directory)?;
     match disk.list(directory) {
         Ok(names) if names.iter().any(|name| name == RESTORE_TEMPORARY) => wrong_use(format!(
@@ -194,17 +198,17 @@ fn refuse_unless_empty(disk: &dyn Disk, from: &Path, directory: &Path) -> Result
              and run that command again",
             directory.display()
         )),
-        Ok(names) if is_being_replaced(&names) || names.iter().any(|name| name == IDENTITY) => {
+        Ok(names)
+            if is_being_replaced(&names)
+                || names.iter().any(|name| name == IDENTITY || old_number(name).is_some()) =>
+        {
             wrong_use(format!(
                 "{} is not empty, it has the data of a node: give an empty directory. 'restore' and 'recover' replace data \
              only with --in-place",
                 directory.display()
             ))
         }
-        Ok(names) => match names
-            .iter()
-            .find(|name| !crate::directory::FILE_SYSTEM_DIRECTORIES.contains(&name.as_str()))
-        {
+        Ok(names) => match names.iter().find(|name| !is_system_file(name)) {
             None => Ok(()),
             Some(found) => wrong_use(format!(
                 "{} is not empty, it has {found:?}: give an empty directory, or one that does not exist",

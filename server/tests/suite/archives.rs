@@ -160,3 +160,148 @@ fn a_schedule_under_a_supervisor_fails_while_a_backup_is_overdue() {
     shell(path, 0, "tool backup empty all --every 1d --once");
     assert!(shell(path, 2, "tool backup all - >newest").contains("has begun empty"));
 }
+
+#[test]
+fn a_node_and_every_tool_leave_the_files_of_other_programs_alone() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "mkdir copy && tar -C copy -xf backup.tar");
+    shell(path, 0, "for file in $(find data copy -mindepth 1); do echo mac >${file%/*}/._${file##*/}; done");
+    shell(path, 0, "touch {data,copy}/log/{quorate.log,notes.tmp} data/backup && mkdir copy/log/older");
+    shell(path, 0, "ln -s quorate.log copy/log/link && tar -cf copy.tar copy");
+    assert_eq!(served(path, "data"), b"later");
+    for form in ["data", "copy", "copy.tar"] {
+        let said = shell(path, 0, &format!("tool dump {form} && tool check {form}"));
+        for name in ["log/quorate.log", "log/notes.tmp", "log/._00000000000000000001.log", "._log"] {
+            assert!(said.contains(&format!("note: {name}: not one of Quorate's files")), "{said}");
+        }
+    }
+    for form in ["data", "copy"] {
+        assert!(!shell(path, 0, &format!("tool backup {form} - | tool check -")).contains("note:"));
+    }
+    shell(path, 0, "tool restore copy --data a && tool restore copy.tar --data b");
+    shell(path, 0, "tool recover data --as-single --confirm quorate");
+    assert_eq!([served(path, "b"), served(path, "data-recovered")], [b"saved", b"later"]);
+}
+
+/// A file system at `disk` in this directory.
+struct SmallDisk<'a>(&'a Path);
+
+impl SmallDisk<'_> {
+    fn leave_free(&self, mib: u32) {
+        shell(self.0, 0, &format!("mount -o remount,size=$(($(du -sm disk | cut -f1) + {mib}))m disk"));
+    }
+}
+
+impl Drop for SmallDisk<'_> {
+    fn drop(&mut self) {
+        _ = command("umount").arg(self.0.join("disk")).status();
+    }
+}
+
+#[test]
+#[ignore = "root: mounts a small disk"]
+fn a_tool_in_place_needs_only_the_room_of_the_new_node_and_changes_nothing_without_it() {
+    const FILE: &str = "tool restore backup.tar --data disk --in-place";
+    const PIPE: &str = "cat backup.tar | tool restore - --data disk --in-place";
+    const RECOVER: &str = "tool recover disk --as-single --confirm quorate --in-place";
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let mut node = command(PROGRAM);
+    node.args(["--data=data", "--listen=127.0.0.1:0"]).current_dir(path);
+    let mut server = Server::start(node, &path.join("node.log"));
+    let writer = client(server.announced_address());
+    // The data is 8 MiB, for which a node needs 22. The backup is 20 MiB.
+    for number in 0..20 {
+        smol::block_on(writer.set(format!("key-{}", number % 8), vec![b'x'; 1 << 20])).unwrap();
+    }
+    drop(server);
+    shell(path, 0, "tool backup data - >backup.tar && mkdir disk && mount -t tmpfs tmpfs disk");
+    let disk = SmallDisk(path);
+    let moving = "move disk/log to another disk";
+    for (line, advice) in [(FILE, moving), (PIPE, moving), (RECOVER, "disk, or give --output")] {
+        disk.leave_free(200);
+        shell(path, 0, "rm -rf disk/* && cp -r data/* disk");
+        for mib in [4, 21] {
+            disk.leave_free(mib);
+            let said = shell(path, 1, line);
+            assert!(said.contains("Nothing was changed") && said.contains(advice), "{said}");
+            shell(path, 0, "diff -r -x LOCK data disk");
+        }
+        disk.leave_free(24);
+        shell(path, 0, line);
+        let (_server, client) = start(path, "disk");
+        smol::block_on(client.set("new", "value")).unwrap();
+    }
+    // The advice also helps on a disk that is too small for writes.
+    shell(path, 0, "rm -r disk/{checkpoint,log,old-1}");
+    disk.leave_free(12);
+    shell(path, 0, FILE);
+}
+
+#[test]
+fn a_compressed_archive_is_named_with_the_command_that_reads_it() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, r"gzip <backup.tar >a.gz && printf '\x28\xb5\x2f\xfd' >a.zst");
+    for tool in ["tool check", "tool export", "tool restore --data new"] {
+        assert!(shell(path, 2, &format!("{tool} a.gz")).contains("gzip: put 'zcat a.gz |'"));
+        assert!(shell(path, 2, &format!("cat a.zst | {tool} -")).contains("zstd: put 'zstdcat FILE |'"));
+        shell(path, 0, &format!("zcat a.gz | {tool} -"));
+    }
+}
+
+#[test]
+fn an_archive_that_only_needs_unpacking_is_not_called_damaged() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "tool backup data copy && cp -r copy sparse && truncate -s 1M sparse/log/*.log");
+    for members in ["data", "copy copy/log", "-S sparse", "-S --format=pax sparse"] {
+        let said = shell(path, 1, &format!("tar -c {members} | tool check -"));
+        assert!(said.contains("unpack it") && !said.contains("damaged"), "{members}: {said}");
+    }
+    shell(path, 0, "tar -c --format=pax copy | tool check -");
+}
+
+#[test]
+fn a_damaged_backup_is_not_packed() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, "tool backup data copy && sed -i s/saved/wrong/ copy/log/*.log");
+    assert!(shell(path, 1, "tool backup copy - >packed").contains("cannot be restored"));
+}
+
+#[test]
+fn the_other_tools_take_the_paths_that_backup_takes() {
+    let (directory, server) = backed_up();
+    let path = directory.path();
+    shell(path, 0, "tool backup node.toml all --every 1d --once");
+    drop(server);
+    assert!(shell(path, 0, "tool check node.toml").starts_with("data directory data"));
+    assert!(shell(path, 0, "tool restore all --data new").contains("reading the backup all/20"));
+}
+
+#[test]
+fn a_restore_in_place_names_the_whole_path_if_it_replaces_nothing() {
+    let (directory, _server) = backed_up();
+    let path = directory.path().canonicalize().unwrap();
+    let restore = "mkdir -p other && cd other && tool restore ../backup.tar --config ../node.toml --in-place";
+    let nothing = format!("Nothing was replaced, as {}/other/data had", path.display());
+    assert!(shell(&path, 0, restore).contains(&nothing));
+    assert!(!shell(&path, 0, restore).contains(&nothing));
+}
+
+#[test]
+fn a_directory_with_only_old_data_takes_a_restore_but_starts_no_empty_node() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "mkdir new && mv data new/old-1");
+    assert!(shell(path, 3, "tool --data new --listen 127.0.0.1:0").contains("move its files back"));
+    assert!(shell(path, 2, "tool restore backup.tar --data new").contains("--in-place"));
+    shell(path, 3, "touch new/photo && tool restore backup.tar --data new --in-place");
+    shell(path, 0, "rm new/photo && tool restore backup.tar --data new --in-place");
+    assert_eq!([served(path, "new"), served(path, "new/old-1")], [b"saved", b"later"]);
+}

@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use super::*;
 use crate::checkpoint::{CheckpointHeader, CheckpointWriter, Item, read_intact};
 use crate::directory::{
-    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, store_held, store_members,
+    DIVERGED, DataDirectory, DirectoryLock, MEMBERS, finish_replacement, set_log_aside, store_held,
+    store_members,
 };
 use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
@@ -310,6 +311,44 @@ fn a_log_that_was_set_aside_is_damage_even_if_its_rest_is_whole() {
     assert_eq!(recover(&found).1, ["value"]);
 }
 
+/// Sets the log aside as a start does, and begins a new one after `base`.
+fn begin_repair(directory: &TempDir, base: Index) -> Log {
+    let data = directory.path().join("data");
+    set_log_aside(&RealDisk, &data, 1).unwrap();
+    Log::open(Arc::new(RealDisk), log_of(&data), LogSettings::default(), base).unwrap().0
+}
+
+#[test]
+fn a_log_that_was_set_aside_is_recovered_only_if_it_extends_the_new_one() {
+    for (repaired_terms, expected) in [
+        (&[][..], vec!["aside"; 3]),
+        (&[1, 1], vec!["aside"; 3]),
+        (&[1, 2], vec!["new"; 2]),
+        (&[1, 1, 1, 1], vec!["new"; 4]),
+    ] {
+        let directory = copy_with(&member(2, Leadership::Elected), |log| {
+            (1..=5).for_each(|index| append(log, 1, index, "aside", 1));
+        });
+        damage(&directory, 4);
+        let mut log = begin_repair(&directory, 0);
+        (1..).zip(repaired_terms).for_each(|(index, term)| append(&mut log, *term, index, "new", 1));
+        let found = find(&directory).unwrap();
+        assert!(found.damage.is_some());
+        assert_eq!(recover(&found).1, expected, "{repaired_terms:?}");
+    }
+}
+
+#[test]
+fn a_second_repair_does_not_hide_the_log_that_the_first_has_set_aside() {
+    let identity = member(2, Leadership::Elected);
+    let directory = copy_with(&identity, |log| (1..=5).for_each(|index| append(log, 1, index, "value", 1)));
+    add_checkpoint(&directory, &identity, 1, 1);
+    for _ in 0..2 {
+        begin_repair(&directory, 1);
+    }
+    assert_eq!(recover(&find(&directory).unwrap()).1, ["value"; 4]);
+}
+
 #[test]
 fn a_segment_that_is_cut_short_is_read_up_to_the_cut() {
     for (length, last) in [(12 << 10, 2), (10 << 10, 1)] {
@@ -380,7 +419,8 @@ fn a_takeover_in_place_that_is_killed_anywhere_leaves_the_old_data_or_the_new_an
         let (old, disk) = (files(&data), killed_after(changes));
         let take_over = || {
             let replacement = Replacement::begin(&*disk, &data)?;
-            Survivor::in_place(&*disk, &data, &replacement)?.recover(&disk, Incarnation(99))?;
+            let found = Survivor::in_place(&*disk, &data, &replacement)?;
+            found.recover_contents(&disk, Incarnation(99), Some(&replacement))?;
             Ok::<_, OfflineError>(replacement.commit()?)
         };
         let is_done = take_over().is_ok();
