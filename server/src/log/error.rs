@@ -97,6 +97,12 @@ pub enum LogError {
 }
 
 impl LogError {
+    /// The first entry of the segment that is damaged, if this error is about one.
+    pub(crate) fn damaged_segment(&self) -> Option<Index> {
+        let Self::Damaged { file, .. } = self else { return None };
+        super::segment_first(file.file_name()?.to_str()?)
+    }
+
     pub(super) fn io(operation: &'static str, file: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
         let file = file.to_owned();
         move |source| Self::Io { operation, file, source }

@@ -21,7 +21,7 @@ use super::format::{
     batch_bytes, checksum_append,
 };
 use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
-use super::names::{is_temporary, segment_first, segment_name};
+use super::names::{is_own_file, is_temporary, segment_first, segment_name};
 use super::segment::{Point, Segment, Tail, collect_points};
 use super::{BATCH_BYTES_MAX, LogError};
 use crate::disk::{Disk, DiskFile, is_unreadable};
@@ -48,6 +48,7 @@ pub struct TornTail {
 pub(super) type SegmentFile = (PathBuf, SegmentHeader);
 
 /// The segment files in a directory, and their headers.
+#[derive(Default)]
 pub(super) struct SegmentFiles {
     /// The segments, oldest first.
     pub(super) segments: Vec<SegmentFile>,
@@ -57,6 +58,8 @@ pub(super) struct SegmentFiles {
     pub(super) newest: Option<Index>,
     /// Files that were prepared or kept for future segments.
     pub(super) temporary: Vec<PathBuf>,
+    /// The names of files that do not belong to the log.
+    pub(super) foreign: Vec<String>,
 }
 
 /// The segments in a directory, separated into those that form the log and those that do not.
@@ -89,8 +92,7 @@ impl SegmentFiles {
         directory: &Path,
         mut on_damage: impl FnMut(LogError) -> Result<(), LogError>,
     ) -> Result<Self, LogError> {
-        let mut found =
-            Self { segments: Vec::new(), headless: Vec::new(), newest: None, temporary: Vec::new() };
+        let mut found = Self::default();
         for name in disk.list(directory).map_err(LogError::io("list", directory))? {
             let path = directory.join(&name);
             if is_temporary(&name) {
@@ -109,6 +111,8 @@ impl SegmentFiles {
                         }
                     }
                 }
+            } else if !is_own_file(&name) {
+                found.foreign.push(name);
             }
         }
         Ok(found)
@@ -118,8 +122,7 @@ impl SegmentFiles {
     /// the checkpoint up to `base` contains its entries. This is the case if a later segment begins at the
     /// entry after `base`, or before it.
     pub(super) fn is_of_obsolete(&self, error: &LogError, base: Index) -> bool {
-        let LogError::Damaged { file, .. } = error else { return false };
-        let first = file.file_name().and_then(|name| segment_first(name.to_str()?));
+        let first = error.damaged_segment();
         let mut later = self.segments.iter().map(|(_, header)| header.first);
         first.is_some_and(|first| later.any(|later| first < later && later <= base + 1))
     }

@@ -94,6 +94,13 @@ fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<Segme
              contains its entries"
         );
     }
+    if let Some(first) = found.foreign.first() {
+        tracing::info!(
+            ?first,
+            count = found.foreign.len(),
+            "the log's directory has files of other programs, which stay as they are"
+        );
+    }
     Ok(found)
 }
 

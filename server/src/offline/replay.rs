@@ -33,7 +33,6 @@ impl Replayed {
         let manifest = Manifest::load(disk, from)?;
         let (base, made) = (manifest.checkpoint_index(), (manifest.last, manifest.last_term));
         let end = before.map_or(Ok(Index::MAX), |before| last_before(before, &manifest))?;
-        // Opening the log takes the memory of a whole segment, which a full store may not leave.
         let log = open_read_only(disk, &log_of(from), base)?;
         let mut replayed = Self { manifest, store: Store::default(), terms: Terms::default(), last: base };
         replayed.load_checkpoint(disk, from)?;

@@ -10,14 +10,14 @@ use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, NO_CLUSTE
 use crate::directory::{BACKUP, Identity, load_held};
 use crate::disk::Disk;
 use crate::log::inspect::{Inspected, LogBatch, LogBatchKind, LogItem, inspect};
-use crate::log::{LogError, newest};
+use crate::log::{LogError, newest, segment_first};
 use crate::node::{Evidence, must_reach_checkpoint};
 use crate::offline::manifest::Manifest;
 use crate::offline::{checkpoints_of, hex, log_of, newest_vote, relative};
 use crate::replica::Membership;
 
-const OBSOLETE_SEGMENT_ADVICE: &str = "the disk has damaged this segment: a node starts without it, because the checkpoints \
-                        contain its entries; followers cannot catch up from it";
+const OBSOLETE_SEGMENT_ADVICE: &str = "the disk has damaged this segment: a node starts without it, because the newest \
+                        checkpoint contains its entries; followers cannot catch up from it";
 
 pub(super) struct LogEnd {
     last: Index,
@@ -138,8 +138,13 @@ impl Check<'_> {
             }
             LogItem::Segment { .. } | LogItem::Batch(_) | LogItem::Entry(_) => {}
         });
+        let names = self.disk.list(&directory).unwrap_or_default();
+        let first_needed =
+            names.iter().filter_map(|name| segment_first(name)).rfind(|first| *first <= newest + 1);
         for (error, act) in problems {
-            self.log_problem(error, act);
+            let is_covered =
+                !self.is_backup && error.damaged_segment().is_some_and(|first| Some(first) < first_needed);
+            self.log_problem(error, if is_covered { OBSOLETE_SEGMENT_ADVICE } else { act });
         }
         let inspected = match inspected {
             Ok(inspected) => inspected,
@@ -238,14 +243,12 @@ impl Check<'_> {
                 path,
                 None,
                 what,
-                "it is kept until there are newer checkpoints, but followers cannot catch up from it",
+                "the node removes it by its next checkpoint, as followers cannot catch up from it",
             );
         }
         for path in &inspected.obsolete {
-            self.report_leftover(
-                path,
-                "a removed segment that reappeared; the checkpoints contain its entries",
-            );
+            let what = "a removed segment that reappeared; the checkpoints contain its entries";
+            self.find(Severity::Note, path, None, what, "the node removes it by its next checkpoint");
         }
         if let Some(torn) = &inspected.torn {
             let what = format!("a write of {} bytes that a crash has torn", torn.bytes);

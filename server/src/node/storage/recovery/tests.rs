@@ -227,6 +227,11 @@ fn damage_that_only_the_older_checkpoint_needs_costs_only_the_entries_up_to_it()
         let mut bytes = disk.images().contents(&segment).unwrap().to_vec();
         harm(&mut bytes);
         disk.replace(&segment, bytes);
+        let findings = offline::check(&disk, Path::new("/data")).unwrap().findings;
+        assert!(
+            findings.iter().any(|finding| finding.act.contains("a node starts without it")),
+            "{findings:?}"
+        );
         for _ in 0..2 {
             assert_eq!(ends_after_opening(&disk), (90, 100));
             let reader = open_follower(&disk).unwrap().state.reader;
