@@ -64,7 +64,7 @@ pub(super) fn latency(report: &Report) -> Option<String> {
     let lag = lag.map(|lag| format!(", and the replication lag is {lag}")).unwrap_or_default();
     let degraded_us = rows[0].degraded_p50_us.filter(|us| rows.len() == 1 && Some(*us) > rows[0].p50_us);
     let degraded = degraded_us
-        .map(|us| format!(" Without the fastest follower, that write takes up to {}.", signed(us)));
+        .map(|us| format!(" Without the fastest follower, expect a median of up to {}.", signed(us)));
     Some(format!("At n = {quorums}, the median write takes {median}{lag}.{}", degraded.unwrap_or_default()))
 }
 
@@ -79,7 +79,9 @@ pub(super) fn costs(report: &Report, groups: &[Group<'_>]) -> Option<String> {
         let alike = || lines(groups).filter(|other| other.name == *name && has_same_baseline(*other));
         let added = time_range(alike().filter_map(Line::added_us))?;
         Some(match alike().all(Line::is_within_noise) {
-            true => format!("{name} shows no difference from {baseline} ({added} is within noise)"),
+            true => {
+                format!("{name} differs from {baseline} by {added}, but its runs scatter too much to tell")
+            }
             false => format!("{name} adds {added} to {baseline}"),
         })
     };

@@ -129,7 +129,10 @@ fn a_quorum_adds_the_difference_of_the_printed_medians() {
 fn an_interval_that_includes_zero_is_no_difference() {
     let text = screen(&compared([2, 2], [-1_194.0, -40.0, 20.0, 50.0, 90.0]));
     assert!(text.contains("2.11 ms (0.90–2.18)  within noise"), "{text}");
-    assert!(text.ends_with("n = 2 shows no difference from n = 2 (20 µs is within noise).\n"), "{text}");
+    assert!(
+        text.ends_with("n = 2 differs from n = 2 by 20 µs, but its runs scatter too much to tell.\n"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -139,7 +142,10 @@ fn steps_within_noise_can_add_up_to_a_difference() {
         run.writes.latency_us.p50 = [700.0, 500.0 + 100.0 * f64::from(run.repeat), 900.0][run.case_number];
     }
     let text = words(&report, false);
-    assert!(text.ends_with("(100 µs is within noise); n = 3 adds 200 µs to n = 1.\n"), "{text}");
+    assert!(
+        text.ends_with("by 100 µs, but its runs scatter too much to tell; n = 3 adds 200 µs to n = 1.\n"),
+        "{text}"
+    );
 }
 
 #[test]

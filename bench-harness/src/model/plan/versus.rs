@@ -19,7 +19,7 @@ const LARGE_KEYS_MAX: u64 = 10_000;
 /// The rate at which both stores get the same writes. At full load, each has the tail of another rate.
 const EQUAL_RATE: f64 = 4_000.0;
 
-/// Redis rewrites its log from this size on. The headline's loads give Quorate the same, a quarter of its default, and
+/// Redis rewrites its log from this size on. The headline's loads give Quorate the same, less than its default, and
 /// last long enough to reach it.
 const CHECKPOINT_MIB: u32 = 64;
 

@@ -34,7 +34,7 @@ pub(super) fn latency_and_lag(panels: &[Panel<'_>]) -> [Option<Figure>; 2] {
     };
     [
         figure(latency_title(panels), LATENCY, "The median, with a line to p99."),
-        figure("Replication lag", LAG, "Until the slowest follower holds a write."),
+        figure("Replication lag", LAG, "From the leader's append until all followers hold it."),
     ]
 }
 

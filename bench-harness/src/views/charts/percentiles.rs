@@ -33,7 +33,12 @@ pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
     let title = panel.titled(latency_title(slice::from_ref(panel)));
     [
         figure(title, &latency, &both, "At p99, one call in 100 took longer."),
-        figure(panel.titled("Replication lag"), &lag, &both, "Until the slowest follower holds a write."),
+        figure(
+            panel.titled("Replication lag"),
+            &lag,
+            &both,
+            "From the leader's append until all followers hold it.",
+        ),
     ]
 }
 
