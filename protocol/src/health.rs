@@ -81,6 +81,8 @@ pub enum ProblemKind {
     CheckpointFails = 21,
     /// One cluster has taken over from another, and nodes of both run.
     SplitBrain = 22,
+    /// The node leads, and voting followers have no disk space for more data. The problem is about those followers.
+    FollowerDiskFull = 23,
     /// A kind of problem that only a later release knows.
     // Serde needs this variant last, and numbers them by position. The discriminant stays as it was released.
     #[serde(other)]

@@ -45,6 +45,8 @@ pub mod reason;
 pub mod region;
 pub mod request;
 pub mod response;
+#[doc(hidden)]
+pub mod room;
 mod settings;
 pub mod shard;
 mod status;

@@ -300,8 +300,9 @@ pub enum SessionError {
 #[serde(rename_all = "kebab-case")]
 #[doc(alias = "write blocker")]
 pub enum Obstacle {
-    /// The disk has no room for the log, or for the next checkpoint.
-    #[error("the disk is full: free some space on it, or delete keys")]
+    /// The disk has no room for the log, or for the next checkpoint. At a leader, this may be the disk of a
+    /// follower that writes need: the leader's [`Health`](crate::health::Health) names it.
+    #[error("the disk is full: free some space at the node that 'quorate status' names")]
     DiskFull,
     /// The store has reached its memory limit. The node still accepts deletes.
     #[error(

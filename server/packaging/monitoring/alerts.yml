@@ -43,7 +43,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has only {{ $value }} healthy nodes: writes stop if one more fails"
-          action: "Bring back a node that is down or behind: docs/monitoring.md#alerts"
+          action: "Bring back a node that is down, behind or full: docs/monitoring.md#alerts"
 
       - alert: QuorateLinkMissing
         # A node that is down has an alert of its own.
@@ -91,11 +91,14 @@ groups:
           action: "Look whether its disk, the network or its CPU is slow: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskFull
-        expr: quorate_obstacle{kind="disk-full"} == 1
+        # A leader may refuse writes for the disk of a follower.
+        expr: quorate_disk_blocks_writes == 1 or on (job, instance) quorate_obstacle{kind="disk-full"} == 1
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full, so it takes no writes"
+          summary: >-
+            {{ if $labels.node }}The disk of node {{ $labels.node }} is full, so {{ $labels.job }} refuses writes
+            {{- else }}The disk of {{ $labels.instance }} is full, so it takes no writes{{ end }}
           action: "Free space on the disk. The node goes on by itself: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskLow

@@ -92,6 +92,21 @@ tests:
           - { labels: '{alertname="QuorateSlowLogSyncs"}', value: 1 }
           - { labels: '{alertname="QuorateWritesFail"}', value: 1 }
 
+  - name: a leader that refuses writes for the disk of a follower is not blamed
+    interval: 15s
+    input_series:
+      - { series: 'quorate_obstacle{job="quorate", instance="a", kind="disk-full"}', values: "1x8" }
+      - { series: 'quorate_disk_blocks_writes{job="quorate", instance="a", node="1"}', values: "0x8" }
+      - { series: 'quorate_disk_blocks_writes{job="quorate", instance="a", node="3"}', values: "1x8" }
+    alert_rule_test:
+      - alertname: QuorateDiskFull
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: quorate, instance: a, node: "3" }
+            exp_annotations:
+              summary: "The disk of node 3 is full, so quorate refuses writes"
+              action: "Free space on the disk. The node goes on by itself: docs/monitoring.md#alerts"
+
   - name: slow links name their common end or else both ends, and a short slowness raises no alarm
     interval: 15s
     input_series:

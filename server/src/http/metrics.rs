@@ -12,6 +12,7 @@ use quorate_protocol::extension::Timestamp;
 use quorate_protocol::health::{Health, ProblemKind};
 use quorate_protocol::region::{Stage, State};
 use quorate_protocol::response::{FollowerStatus, MessageCounts, Obstacle, Role, Status};
+use quorate_protocol::room::{Lack, Room};
 use quorate_protocol::vitals::{DiskSpace, Rank, Timings};
 
 use super::exposition::{Exposition, seconds};
@@ -29,7 +30,7 @@ pub(super) fn render(metrics: &NodeMetrics, tls: Option<CertificateMetrics>) -> 
     render_space(&mut text, metrics.timings.space);
     render_certificates(&mut text, tls, clients.certificate_expiry);
     render_connections(&mut text, clients);
-    render_quorums(&mut text, status);
+    render_quorums(&mut text, status, Room::of(&metrics.health));
     render_elections(&mut text, status);
     render_messages(&mut text, status);
     render_requests(&mut text, calls);
@@ -58,7 +59,8 @@ fn render_node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
         .value(u8::from(status.voting));
     text.gauge("quorate_repairing", "Whether this node replaces entries that its damaged log has lost.")
         .value(u8::from(status.repairing));
-    // A follower takes entries beyond its limit of memory, but would refuse writes as the leader.
+    // A follower takes entries beyond its limits, but would refuse writes as the leader.
+    let room = Room::of(health);
     let found = status.obstacle.or(health.problem(ProblemKind::Obstacle).map(|_| Obstacle::MemoryFull));
     let mut obstacles = text.gauge("quorate_obstacle", "Whether this keeps the node from taking writes.");
     for (kind, obstacle) in [
@@ -66,7 +68,18 @@ fn render_node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
         ("memory-full", Obstacle::MemoryFull),
         ("disk-stalled", Obstacle::DiskStalled),
     ] {
-        obstacles.labelled(&[("kind", kind)], u8::from(found == Some(obstacle)));
+        let lacks_room = obstacle == Obstacle::DiskFull && room.lack() != Lack::Nothing;
+        obstacles.labelled(&[("kind", kind)], u8::from(found == Some(obstacle) || lacks_room));
+    }
+    let mut blocking = text.gauge(
+        "quorate_disk_blocks_writes",
+        "Whether writes are refused as this member has no room for checkpoints. Only the leader has it.",
+    );
+    if status.role == Role::Leader {
+        let blockers = room.blockers(status.node);
+        for node in status.followers.iter().map(|follower| follower.node).chain([status.node]) {
+            blocking.labelled(&[("node", node.to_string().as_str())], u8::from(blockers.contains(node)));
+        }
     }
 }
 
@@ -161,7 +174,7 @@ fn render_connections(text: &mut Exposition, clients: &ClientMetrics) {
         .value(clients.connections_max);
 }
 
-fn render_quorums(text: &mut Exposition, status: &Status<'_>) {
+fn render_quorums(text: &mut Exposition, status: &Status<'_>, room: Room) {
     let quorums = status.quorums;
     text.gauge("quorate_voters", "The number of voting members, m.").value(quorums.replicas());
     let mut needed =
@@ -174,7 +187,8 @@ fn render_quorums(text: &mut Exposition, status: &Status<'_>) {
     );
     if status.role == Role::Leader {
         let others = status.followers.iter().filter(|follower| follower.voting && follower.reachable);
-        healthy.labelled(&[], usize::from(status.voting) + others.count());
+        let others = others.filter(|follower| !room.followers.contains(follower.node));
+        healthy.labelled(&[], usize::from(status.voting && room.own == Lack::Nothing) + others.count());
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn of_running(base: &Base, replica: &Replica, further: impl Iterator<
     }
     problems.extend(members.clocks.problem());
     let mut health = with_storage_and_link_problems(base, replica.nodes(), replica.is_leader(), problems);
-    health.problems.extend(base.storage.problems().chain(further));
+    health.problems.extend(base.storage.problems(replica.is_leader()).chain(further));
     health
 }
 

@@ -65,7 +65,7 @@ pub(super) fn of_running(
         log_bytes_held: storage.log_bytes_held(replica),
         obstacle: storage
             .obstacle(replica.is_leader())
-            .or(storage.space.obstacle().filter(|_| replica.is_leader())),
+            .or(storage.space_obstacle().filter(|_| replica.is_leader())),
         voting: replica.is_voting(),
         repairing: replica.held().is_some(),
         watches: watches as u64,

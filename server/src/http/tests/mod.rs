@@ -186,6 +186,25 @@ fn a_follower_that_would_refuse_writes_as_the_leader_has_an_obstacle() {
     assert!(render(&metrics, None).contains("quorate_obstacle{kind=\"memory-full\"} 1"));
 }
 
+#[test]
+fn the_metrics_name_the_node_that_lacks_room() {
+    let with = |status: &Status<'_>, kind, text| {
+        let mut metrics = NodeMetrics::of(status, None);
+        metrics.health.problems = vec![Problem::new(kind, [node(3)], text)];
+        render(&metrics, None)
+    };
+    let followers = vec![progress(1, true, &[]), progress(3, true, &[])];
+    let leader = Status { role: Role::Leader, followers, ..follower() };
+    for (text, refuses) in [("new data may be refused", 0), ("it refuses new data", 1)] {
+        let obstacle = format!("quorate_obstacle{{kind=\"disk-full\"}} {refuses}");
+        assert!(with(&follower(), ProblemKind::DiskLow, text).contains(&obstacle));
+        let metrics = with(&leader, ProblemKind::FollowerDiskFull, text);
+        assert!(metrics.contains(&obstacle) && metrics.contains("quorate_healthy_voters 2"));
+        assert!(metrics.contains(&format!("quorate_disk_blocks_writes{{node=\"3\"}} {refuses}")));
+        assert!(metrics.contains("quorate_disk_blocks_writes{node=\"2\"} 0"));
+    }
+}
+
 /// Expected text, which `QUORATE_GOLDEN=write` writes again.
 #[test]
 fn the_metrics_of_a_leader_are_those_in_the_file() {

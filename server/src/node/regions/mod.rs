@@ -22,7 +22,7 @@
 pub(crate) mod health;
 
 use quorate_protocol::extension::{self, Timestamp};
-use quorate_protocol::health::Problem;
+use quorate_protocol::health::{Problem, ProblemKind};
 use quorate_protocol::region::{
     AHEAD_MAX, Answer, Occupant, Outcome, Page, Position, Report, Request, SKEW_MS_MAX, Stage, Step, Survey,
 };
@@ -282,7 +282,11 @@ fn survey(base: &Base, report: Report) -> Survey {
         survey.gets_pages = std::array::from_fn(|seat| own.gets_pages(seat));
         survey.stamps_ahead_ms = own.stamps_ahead_ms(now);
     }
-    survey.problems.extend(super::health::obstacle(base, true));
+    let no_room = base
+        .storage
+        .space_obstacle()
+        .map(|found| Problem::new(ProblemKind::Obstacle, None, found.to_string()));
+    survey.problems.extend(super::health::obstacle(base, true).or(no_room));
     survey.problems.extend(health::problems(store, base.storage.memory.bytes_max(), now));
     survey
 }

@@ -1,6 +1,7 @@
 //! Tests of a leader whose disk is small.
 
 use quorate_protocol::health::ProblemKind;
+use quorate_protocol::room::{Lack, Room};
 use quorate_protocol::vitals::{DiskSpace, Rank};
 
 use super::*;
@@ -139,4 +140,118 @@ fn the_rest_of_a_needed_followers_disk_is_kept_for_deletes_too() {
     (0..20).for_each(|_| pass(&mut world, 1 << 40));
     assert_eq!(put(&mut world, 0).refusal(), FULL);
     world.ask(1, write(Mutation::Delete { key: b"0" })).receipt();
+}
+
+/// Lets some seconds pass, in which these nodes measure this much free space. No checkpoint advances.
+fn idle(world: &mut World, nodes: &[u8], free: u64) {
+    for _ in 0..60 {
+        nodes.iter().for_each(|id| world.event(*id, Event::FreeSpace(Some(free))));
+        world.advance(HEARTBEAT);
+        world.settle();
+    }
+}
+
+fn delete(world: &mut World, leader: u8, key: u64) {
+    world.ask(leader, write(Mutation::Delete { key: key.to_string().as_bytes() })).receipt();
+}
+
+#[test]
+fn a_leader_reports_an_obstacle_exactly_while_it_refuses_and_names_the_follower() {
+    for (free, lack) in [(MIB / 2, Lack::Checkpoint), (4 * MIB, Lack::Growth)] {
+        let mut world = World::formed(3, 2);
+        (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+        let reported = |world: &mut World| {
+            let room = Room::of(&world.machine(1).node.health());
+            (world.status(1).status().obstacle, room.lack(), Vec::from_iter(room.blockers(node_id(1)).iter()))
+        };
+        idle(&mut world, &[3], free);
+        assert_eq!(reported(&mut world), (None, Lack::Nothing, vec![]));
+        let follower = world.machine(3).node.health();
+        assert_eq!(Room::of(&follower).own, lack);
+        assert!(!follower.problem(ProblemKind::DiskLow).unwrap().text.contains("delete keys"));
+
+        world.isolate(2);
+        idle(&mut world, &[3], free);
+        assert_eq!(put(&mut world, 32).refusal(), FULL);
+        assert_eq!(reported(&mut world), (Some(Obstacle::DiskFull), lack, vec![node_id(3)]));
+        delete(&mut world, 1, 0);
+
+        idle(&mut world, &[3], 1024 * MIB);
+        assert_eq!(reported(&mut world), (None, Lack::Nothing, vec![]));
+        put(&mut world, 32).receipt();
+    }
+}
+
+#[test]
+fn a_leader_stays_and_deletes_if_its_followers_or_all_nodes_lack_room() {
+    let (mut world, leader) = World::elected(3, 2);
+    world.ask(leader, set("0", &"v".repeat(VALUE_BYTES))).receipt();
+    let term = world.status(leader).status().term;
+    for full in [Vec::from_iter(world.ids().filter(|id| *id != leader)), vec![1, 2, 3]] {
+        (0..3).for_each(|_| idle(&mut world, &full, 1000));
+        assert_eq!(world.ask(leader, set("new", "1")).refusal(), FULL);
+        delete(&mut world, leader, 1);
+        assert_eq!(world.status(leader).status().term, term);
+    }
+}
+
+#[test]
+fn a_checkpoint_that_cannot_fit_waits_for_deletes_or_a_larger_disk() {
+    for (deletes, free) in [(17, MIB / 2), (0, MIB + 1000)] {
+        let mut world = World::formed(1, 1);
+        (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+        idle(&mut world, &[1], MIB / 2);
+        assert_eq!(world.machine(1).checkpoints.len(), 0);
+        (0..deletes).for_each(|key| delete(&mut world, 1, key));
+        idle(&mut world, &[1], free);
+        assert_eq!(world.machine(1).checkpoints.len(), 1);
+    }
+}
+
+#[test]
+fn a_checkpoint_begins_if_it_fits_only_because_its_keys_have_no_ttl() {
+    let mut world = World::formed(1, 1);
+    (0..32).for_each(|key| _ = put(&mut world, key).receipt());
+    let with_ttls = checkpoint::expected_bytes(world.machine(1).node.store());
+    idle(&mut world, &[1], with_ttls - 1);
+    assert_eq!(world.machine(1).checkpoints.len(), 1);
+}
+
+#[test]
+fn a_regular_or_repeated_checkpoint_waits_for_room() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 1000).form();
+    put(&mut world, 0).receipt();
+    world.disk(1).fill(crate::disk::simulated::Room::None);
+    pass(&mut world, 1 << 40);
+    world.disk(1).fill(crate::disk::simulated::Room::Any);
+    idle(&mut world, &[1], 1000);
+    (0..10).for_each(|_| _ = world.ask(1, write(Mutation::Delete { key: &[b'k'; 4000] })).receipt());
+    assert_eq!(world.machine(1).checkpoints.len(), 1);
+    idle(&mut world, &[1], 1024 * MIB);
+    assert_eq!(world.machine(1).checkpoints.len(), 2);
+}
+
+#[test]
+fn a_checkpoint_for_a_follower_waits_for_room() {
+    for (free, begun) in [(1000, 0), (1024 * MIB, 1)] {
+        let mut world = World::formed(3, 2);
+        put(&mut world, 0).receipt();
+        idle(&mut world, &[1], free);
+        let to = ReadFor { node: node_id(3), leadership: 0 };
+        world.event(1, Event::Transfer(TransferEvent::Opened { to, checkpoint: None }));
+        assert_eq!(world.machine(1).checkpoints.len(), begun);
+    }
+}
+
+#[test]
+fn a_node_that_starts_with_a_long_log_measures_its_disk_before_it_begins_a_checkpoint() {
+    let mut world = World::formed(1, 1);
+    (0..300).for_each(|_| _ = put(&mut world, 0).receipt());
+    world.settings.checkpoint_interval_bytes = 2 * MIB;
+    world.restart(1);
+    world.advance(HEARTBEAT);
+    for (free, begun) in [(1000, 0), (1024 * MIB, 1)] {
+        idle(&mut world, &[1], free);
+        assert_eq!(world.machine(1).checkpoints.len(), begun);
+    }
 }

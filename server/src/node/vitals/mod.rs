@@ -234,10 +234,8 @@ impl Monitor {
         own.is_memory_full = storage.memory.is_reached(&storage.store);
         own.data_bytes_max = storage.space.data_bytes_max();
         let storing = others().filter(|(node, its)| !its.not_storing.contains(**node));
-        let all = storing.map(|(_, its)| its).chain(voters.contains(node).then_some(&*own));
-        let mut rooms = Vec::from_iter(all.map(|its| its.data_bytes_max.unwrap_or(u64::MAX)));
-        rooms.sort_unstable();
-        storage.space.quorum_bytes_max = rooms.into_iter().nth_back(usize::from(quorums.quorum()) - 1);
+        let limits = storing.map(|(node, vitals)| (*node, vitals.data_bytes_max));
+        storage.space.hear_voters(limits.collect(), voters.contains(node), quorums.quorum());
         own.ceiling = if *is_stopping || !storage.has_keys() {
             Rank::Unable
         } else if is_handicapped

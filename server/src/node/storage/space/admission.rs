@@ -2,9 +2,10 @@
 
 use quorate_protocol::extension::Write;
 use quorate_protocol::response::{Obstacle, Refusal};
+use quorate_protocol::room::Lack;
 use quorate_protocol::user;
 
-use super::budget::Lack;
+use super::budget;
 use crate::checkpoint;
 use crate::node::storage::Storage;
 use crate::store::{Growth, mutation};
@@ -24,6 +25,11 @@ impl Storage {
         if is_refused { Err(Obstacle::DiskFull.into()) } else { Ok(()) }
     }
 
+    /// The write blocker that a leader reports while it refuses for lack of room. Its log still takes entries.
+    pub(crate) fn space_obstacle(&self) -> Option<Obstacle> {
+        (self.lack_now() != Lack::Nothing).then_some(Obstacle::DiskFull)
+    }
+
     #[cold]
     fn check_steps(&self, write: &Write<'_>) -> Result<(), Refusal> {
         let (lack, store) = (self.lack_now(), &self.store);
@@ -38,13 +44,12 @@ impl Storage {
         steps.try_for_each(|step| self.check_space(mutation::growth_in_place(&step, store)))
     }
 
-    /// What would lack room once the entries under way are applied.
     fn lack_now(&self) -> Lack {
-        let data = checkpoint::expected_bytes(&self.store) + self.memory.pending_bytes();
-        match self.space.limit {
-            Some(0) => Lack::Checkpoint,
-            Some(limit) if data > limit => Lack::Growth,
-            _ => Lack::Nothing,
-        }
+        self.lack_within(self.space.limit)
+    }
+
+    /// What a disk with this limit would lack once the entries under way are applied.
+    pub(super) fn lack_within(&self, limit: Option<u64>) -> Lack {
+        budget::lack(checkpoint::expected_bytes(&self.store) + self.memory.pending_bytes(), limit)
     }
 }

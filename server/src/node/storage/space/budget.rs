@@ -1,5 +1,7 @@
 //! Divides a node's disk space between the checkpoints and the log. All numbers are bytes.
 
+use quorate_protocol::room::Lack;
+
 use crate::log::Allowance;
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
@@ -26,6 +28,15 @@ pub(super) fn data_bytes_max(usable: u64) -> u64 {
     usable.saturating_sub(2 * MARGIN_BYTES) / 9 * 4
 }
 
+/// What a disk lacks if it has room for `limit` bytes of data. Refusals and all reports follow from this.
+pub(super) fn lack(data: u64, limit: Option<u64>) -> Lack {
+    match limit {
+        Some(0) => Lack::Checkpoint,
+        Some(limit) if data > limit => Lack::Growth,
+        _ => Lack::Nothing,
+    }
+}
+
 /// The space that a node can use, and its files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Budget {
@@ -38,22 +49,13 @@ pub(crate) struct Budget {
     pub(super) taking: Option<u64>,
     /// The size of a checkpoint that would begin now.
     pub(super) data: u64,
+    /// A lower bound of that size.
+    pub(super) data_min: u64,
     pub(super) spares: u64,
     /// All segments, those that the newest checkpoint covers, and those that only a new one would cover.
     pub(super) log: u64,
     pub(super) covered: u64,
     pub(super) freeable: u64,
-}
-
-/// What a disk is too small for, even after all reclaimable space is freed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Lack {
-    #[default]
-    Nothing,
-    /// Two checkpoints of more data would not fit.
-    Growth,
-    /// The next checkpoint does not fit.
-    Checkpoint,
 }
 
 impl Budget {
@@ -68,9 +70,9 @@ impl Budget {
         self.log_room_bytes() < self.wanted_room_bytes(self.reclaimable()) / 2
     }
 
-    /// Whether the older checkpoint has to go before another begins.
-    pub(crate) fn waits_for_older(&self) -> bool {
-        self.older > 0 && self.is_short()
+    /// Whether a regular checkpoint has to wait, until the older one has gone or the disk has more room.
+    pub(crate) fn skips_regular(&self) -> bool {
+        self.older > 0 && self.is_short() || !self.may_fit_checkpoint()
     }
 
     pub(super) fn wants_checkpoint(&self) -> bool {
@@ -81,14 +83,14 @@ impl Budget {
         self.data >= low_from(self.usable)
     }
 
-    pub(super) fn lack(&self) -> Lack {
-        if self.usable < self.newest + self.next_checkpoint_bytes() + self.log.saturating_sub(self.covered) {
-            Lack::Checkpoint
-        } else if self.data > data_bytes_max(self.usable) {
-            Lack::Growth
-        } else {
-            Lack::Nothing
-        }
+    /// Whether a checkpoint that begins now could fit. One that cannot would fill the disk, also for other programs.
+    pub(crate) fn may_fit_checkpoint(&self) -> bool {
+        self.usable >= self.older + self.newest + self.log + self.data_min
+    }
+
+    /// The data for which the disk has room; 0 if the next checkpoint does not fit.
+    pub(super) fn data_bytes_max(&self) -> u64 {
+        if self.can_make_room() { data_bytes_max(self.usable) } else { 0 }
     }
 
     pub(super) fn allowance(&self) -> Allowance {
@@ -97,10 +99,15 @@ impl Budget {
         Allowance {
             bytes: self.left_beside(others),
             // If waiting frees nothing, only deletes can help, and they need the log.
-            is_firm: self.reclaimable() > 0 && self.lack() != Lack::Checkpoint,
+            is_firm: self.reclaimable() > 0 && self.can_make_room(),
             keeps_spares: self.log_room_bytes().saturating_sub(self.spares)
                 >= self.wanted_room_bytes(u64::MAX),
         }
+    }
+
+    /// Whether the next checkpoint fits once all reclaimable space is freed.
+    fn can_make_room(&self) -> bool {
+        self.usable >= self.newest + self.next_checkpoint_bytes() + self.log.saturating_sub(self.covered)
     }
 
     /// What the log can still take beside the next checkpoint, if no space is freed.
@@ -123,5 +130,21 @@ impl Budget {
 
     fn next_checkpoint_bytes(&self) -> u64 {
         self.taking.unwrap_or(self.data)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seven_times_the_data_plus_512_mib_keep_two_checkpoints_until_the_next_is_due() {
+        for data in [16 << 20, 128 << 20, 400 << 20, 64 << 30] {
+            let between = u64::max(data, 128 << 20);
+            let files = Budget { older: data, newest: data, data, data_min: data, ..Budget::default() };
+            let usable = 7 * data + (512 << 20);
+            let due = Budget { usable, log: 2 * between, covered: between, freeable: between, ..files };
+            assert!(!due.is_short() && !due.skips_regular(), "{due:?}");
+        }
     }
 }

@@ -8,13 +8,16 @@
 //! 4. the log after the newest checkpoint, to a new one;
 //! 5. writes that add data, and then all that write a value. Deletes go on, as they make the next checkpoint smaller.
 //!
+//! No checkpoint begins that cannot fit into the measured room.
+//!
 //! A disk that reports itself full counts as having no room, whatever was measured. A quota may not show otherwise.
 
 mod admission;
 mod budget;
+mod problems;
 
-use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::response::Obstacle;
+use quorate_protocol::NodeId;
+use quorate_protocol::room::Lack;
 use quorate_protocol::vitals::{DiskSpace, Usage};
 
 use super::Storage;
@@ -25,7 +28,8 @@ use crate::node::effects::Effects;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Replica, Time};
 use crate::store::Growth;
-use budget::{AMPLE_BYTES, Budget, Lack, data_bytes_max, low_from, needed_bytes};
+use crate::store::stored::ATTRIBUTES_BYTES;
+use budget::{AMPLE_BYTES, Budget, low_from, needed_bytes};
 
 const MEASURE_EVERY: Time = Time::from_secs(1);
 
@@ -48,8 +52,12 @@ pub(crate) struct Space {
     pub(super) is_pressed: bool,
     is_low: bool,
     lack: Lack,
+    /// The data for which this node has room, if that is known; 0 if its next checkpoint does not fit.
+    data_bytes_max: Option<u64>,
+    /// The same for the other voters that take entries.
+    others: Vec<(NodeId, Option<u64>)>,
     /// The data for which n of the voters that take entries have room, if that is known.
-    pub(crate) quorum_bytes_max: Option<u64>,
+    quorum_bytes_max: Option<u64>,
     /// The bytes of data for which both a write quorum and this node have room; `None` while writes need no check.
     limit: Option<u64>,
 }
@@ -60,14 +68,17 @@ impl Space {
         self.lack != Lack::Nothing
     }
 
-    /// The write blocker that a leader reports if its next checkpoint does not fit. The log still takes entries.
-    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
-        (self.lack == Lack::Checkpoint).then_some(Obstacle::DiskFull)
+    pub(crate) fn data_bytes_max(&self) -> Option<u64> {
+        self.data_bytes_max
     }
 
-    /// The data for which this node has room; 0 if its next checkpoint does not fit.
-    pub(crate) fn data_bytes_max(&self) -> Option<u64> {
-        self.usable().map(|usable| if self.lack == Lack::Checkpoint { 0 } else { data_bytes_max(usable) })
+    /// Takes the limits that the other voters report, of those that take entries.
+    pub(crate) fn hear_voters(&mut self, others: Vec<(NodeId, Option<u64>)>, is_voter: bool, quorum: u8) {
+        let all = others.iter().map(|(_, limit)| *limit).chain(is_voter.then_some(self.data_bytes_max));
+        let mut limits = Vec::from_iter(all.map(|limit| limit.unwrap_or(u64::MAX)));
+        limits.sort_unstable();
+        self.quorum_bytes_max = limits.into_iter().nth_back(usize::from(quorum) - 1);
+        self.others = others;
     }
 
     fn usable(&self) -> Option<u64> {
@@ -92,6 +103,8 @@ impl Storage {
         identity: &Identity,
         effects: &mut impl Effects,
     ) {
+        // The first measurement gets one heartbeat interval, so that a start begins no checkpoint blindly.
+        let is_first_sweep = self.space.measure_at.is_zero();
         if now >= self.space.measure_at && self.space.measuring.is_none() {
             (self.space.measuring, self.space.measure_at) = (Some(self.own_bytes()), now + MEASURE_EVERY);
             effects.measure_disk();
@@ -100,15 +113,15 @@ impl Storage {
         let is_full = std::mem::take(&mut self.space.was_full) || self.disk.stays_full();
         let is_short = is_full || budget.is_short();
         self.space.is_pressed = is_full || budget.is_pressed();
-        self.update_shortage(&budget);
-        self.checkpoints.skips_regular = budget.waits_for_older();
+        self.update_shortage(&budget, replica.is_leader());
+        self.checkpoints.skips_regular = budget.skips_regular();
 
         let allowance = budget.allowance();
         let keeps_spares = allowance.keeps_spares && !is_full && !self.disk.is_full();
         // Deletes do not need this follower. It keeps the room to receive a smaller checkpoint later.
         let drops_out = self.space.is_lacking()
             && !replica.is_leader()
-            && self.space.quorum_bytes_max > self.space.data_bytes_max().max(Some(budget.data));
+            && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
         self.reader.allow(Allowance { keeps_spares, is_firm: allowance.is_firm || drops_out, ..allowance });
         // A segment that was still in use has outlasted the last drop.
         let has_leftover = is_short && self.reader.bytes_below(self.dropped_before) > 0;
@@ -118,13 +131,17 @@ impl Storage {
         self.drop_log(replica, is_short || self.disk.is_full(), effects);
         // Each step waits for the space that the one before frees.
         let is_dropping = self.reader.bytes_below(self.dropped_before) > 0;
+        let may_fit = budget.may_fit_checkpoint();
         if (is_full || is_short && !is_dropping)
-            && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full)
+            && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full || !may_fit)
         {
             return effects.transfer(TransferCommand::RemoveOlder { newest, applied });
         }
         let needs_room = !is_dropping && (budget.wants_checkpoint() || is_full && budget.freeable > 0);
-        if self.checkpoints.begin_if_due(now, applied, budget.freeable, needs_room) {
+        if may_fit
+            && !is_first_sweep
+            && self.checkpoints.begin_if_due(now, applied, budget.freeable, needs_room)
+        {
             self.begin_checkpoint(applied, replica, identity, effects);
         }
     }
@@ -137,12 +154,15 @@ impl Storage {
             [older, newest] => (older, newest, self.checkpoints.newest() + 1),
         };
         let covered = self.reader.bytes_below(needed_from);
+        let data = checkpoint::expected_bytes(&self.store);
+        let keys_without_ttl = self.store.keys().saturating_sub(self.store.expiring_keys());
         Budget {
             usable: self.space.usable().unwrap_or(u64::MAX),
             older,
             newest,
             taking: self.checkpoints.is_taking().then_some(self.checkpoints.planned_bytes),
-            data: checkpoint::expected_bytes(&self.store),
+            data,
+            data_min: data - keys_without_ttl * ATTRIBUTES_BYTES as u64,
             spares: self.reader.spare_bytes(),
             freeable: self.reader.bytes_below(replica.applied() + 1).saturating_sub(covered),
             covered,
@@ -155,38 +175,19 @@ impl Storage {
     }
 
     /// Notes what the disk is too small for, and logs any change.
-    fn update_shortage(&mut self, budget: &Budget) {
-        if (self.space.is_low, self.space.lack) != (budget.is_low(), budget.lack()) {
-            (self.space.is_low, self.space.lack) = (budget.is_low(), budget.lack());
-            match self.shortage_message() {
+    fn update_shortage(&mut self, budget: &Budget, leads: bool) {
+        self.space.data_bytes_max = self.space.usable().map(|_| budget.data_bytes_max());
+        // Only applied data counts here, so that the rank of a leader is not below that of its equals.
+        let lack = budget::lack(budget.data, self.space.data_bytes_max);
+        if (self.space.is_low, self.space.lack) != (budget.is_low(), lack) {
+            (self.space.is_low, self.space.lack) = (budget.is_low(), lack);
+            match self.shortage_message(leads) {
                 Some(text) => tracing::warn!("{text}"),
                 None => tracing::info!("the disk has enough space again"),
             }
         }
-        let limit = self.space.data_bytes_max().into_iter().chain(self.space.quorum_bytes_max).min();
+        let limit = self.space.data_bytes_max.into_iter().chain(self.space.quorum_bytes_max).min();
         self.space.limit = limit.filter(|limit| *limit < budget.data + AMPLE_BYTES);
-    }
-
-    fn shortage_message(&self) -> Option<String> {
-        let effect = match self.space.lack {
-            Lack::Nothing => self.space.is_low.then_some("new data may be refused")?,
-            Lack::Growth => "it refuses new data while it leads",
-            Lack::Checkpoint => "a checkpoint does not fit, and it refuses to set keys while it leads",
-        };
-        let DiskSpace { usable_bytes, needed_bytes, .. } = self.disk_space();
-        Some(format!(
-            "this node can use {} MiB of disk space and should have {} MiB, so {effect}: enlarge the disk, or delete keys",
-            usable_bytes? >> 20,
-            needed_bytes >> 20
-        ))
-    }
-
-    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
-        let failure =
-            self.checkpoints.retries.why().map(|why| (ProblemKind::CheckpointFails, why.to_owned()));
-        let found =
-            self.shortage_message().map(|text| (ProblemKind::DiskLow, text)).into_iter().chain(failure);
-        found.map(|(kind, text)| Problem::new(kind, None, text))
     }
 
     pub(crate) fn disk_space(&self) -> DiskSpace {

@@ -1,0 +1,52 @@
+//! Tells operators which node lacks disk space. Programs read that with [`Room`](quorate_protocol::room::Room).
+
+use quorate_protocol::NodeSet;
+use quorate_protocol::health::{Problem, ProblemKind};
+use quorate_protocol::room::Lack;
+use quorate_protocol::vitals::DiskSpace;
+
+use crate::node::storage::Storage;
+
+impl Storage {
+    pub(crate) fn problems(&self, leads: bool) -> impl Iterator<Item = Problem> {
+        let own = self.shortage_message(leads).map(|text| Problem::new(ProblemKind::DiskLow, None, text));
+        let followers = if leads { self.followers_without_room() } else { None };
+        let failure =
+            self.checkpoints.retries.why().map(|why| Problem::new(ProblemKind::CheckpointFails, None, why));
+        [own, followers, failure].into_iter().flatten()
+    }
+
+    pub(super) fn shortage_message(&self, leads: bool) -> Option<String> {
+        let effect = match self.lack_within(self.space.data_bytes_max) {
+            Lack::Nothing => self.space.is_low.then_some("new data may be refused")?.into(),
+            lack @ Lack::Growth => format!("it {} while it leads", lack.effect()),
+            lack @ Lack::Checkpoint => {
+                format!("a checkpoint does not fit, and it {} while it leads", lack.effect())
+            }
+        };
+        // Deletes do not reach a follower that has dropped out.
+        let deletable = if leads { "keys" } else { "other programs' files" };
+        let DiskSpace { usable_bytes, needed_bytes, .. } = self.disk_space();
+        Some(format!(
+            "this node can use {} MiB of disk space and should have {} MiB, so {effect}: enlarge the disk, or delete \
+             {deletable}",
+            usable_bytes? >> 20,
+            needed_bytes >> 20
+        ))
+    }
+
+    fn followers_without_room(&self) -> Option<Problem> {
+        let lacking = self.space.others.iter().filter(|(_, limit)| self.lack_within(*limit) != Lack::Nothing);
+        let nodes = NodeSet::from_iter(lacking.map(|(node, _)| *node));
+        let names = nodes
+            .iter()
+            .map(|node| format!("node {node}"))
+            .reduce(|all, next| format!("{all} and {next}"))?;
+        let effect = match self.lack_within(self.space.quorum_bytes_max) {
+            Lack::Nothing => "new data depends on the other nodes".into(),
+            lack => format!("this node {}", lack.effect()),
+        };
+        let text = format!("the disk is full at {names}, so {effect}: free some space there");
+        Some(Problem::new(ProblemKind::FollowerDiskFull, nodes.iter(), text))
+    }
+}
