@@ -1,6 +1,7 @@
 //! Decides whether a node may be stopped, or is up again. Nodes of earlier releases report enough for this.
 
 use quorate_client::{NodeId, NodeSet, Obstacle, ProblemKind, Status};
+use quorate_protocol::room::Lack;
 use quorate_protocol::{Index, Leadership};
 
 use super::super::exit::{Exit, Failure};
@@ -39,11 +40,12 @@ impl Goal {
             }
             Self::Up(id) => {
                 let row = look.member(id)?;
-                look.check_up(id, row)
+                // A node without room for more data must not hold up the restarts of others that have none either.
+                look.check_up(id, row, Lack::Growth)
                     .map(|()| format!("node {id} at {} is up, and has caught up", row.server))
             }
             Self::AllUp => {
-                look.members.iter().try_for_each(|(id, row)| look.check_up(*id, row))?;
+                look.members.iter().try_for_each(|(id, row)| look.check_up(*id, row, Lack::Nothing))?;
                 Ok("all nodes are up, and have caught up".into())
             }
         }
@@ -52,6 +54,14 @@ impl Goal {
 
 pub(super) fn later(why: impl Into<String>) -> Failure {
     Failure::new(Exit::Later, why)
+}
+
+/// Why a node may lack more disk space than `lack_max`; `None` if it does not, or cannot tell.
+fn why_no_room(row: &Row<'_>, lack_max: Lack) -> Option<&'static str> {
+    if row.timings.is_some_and(|timings| timings.usage.is_disk_unmeasured) {
+        return Some("has not measured its disk yet");
+    }
+    (row.room().own > lack_max).then_some(super::obstacle(Obstacle::DiskFull))
 }
 
 /// A cluster with a leader, at one moment.
@@ -70,8 +80,10 @@ impl<'a> Look<'a> {
         })
     }
 
-    fn check_up(&self, id: NodeId, row: &Row<'_>) -> Result<(), Failure> {
-        if let Some(why) = self.why_absent(row).or_else(|| self.why_lagging(row)) {
+    fn check_up(&self, id: NodeId, row: &Row<'_>, lack_max: Lack) -> Result<(), Failure> {
+        if let Some(why) =
+            self.why_absent(row).or_else(|| self.why_lagging(row)).or(why_no_room(row, lack_max))
+        {
             return Err(later(format!("node {id}: {why}")));
         }
         match self
@@ -108,16 +120,25 @@ impl<'a> Look<'a> {
             self.quorum_without(id, votes, |other| self.why_absent(other))?;
             return Ok("it stores no writes now".into());
         }
-        let rest = self.quorum_without(id, votes.max(quorums.quorum()), |other| {
+        let flaw = |other: &'a Row<'a>| {
             let is_slow = other.id.is_some_and(|other| self.slow.disks.contains(other));
             self.why_absent(other).or(is_slow.then_some("slow disk")).or_else(|| self.why_lagging(other))
-        })?;
+        };
+        let rest = self.quorum_without(id, votes.max(quorums.quorum()), flaw)?;
+        // A vote needs no room. If all disks are full, a stop loses nothing, and may be needed to enlarge one.
+        let with_room = |lack_max| {
+            self.quorum_without(id, quorums.quorum(), |other| flaw(other).or(why_no_room(other, lack_max)))
+        };
+        with_room(row.room().own)?;
         if self.slow.are_writes_late && !self.slow.contains(id) {
             return Err(later(format!("writes are late: {}", self.slow.cause(self.leader.node))));
         }
         let needs_its_vote = !is_fixed && rest.len() < quorums.election_quorum().into();
         let limit = if needs_its_vote { ", but no leader can be elected while it is down" } else { "" };
-        Ok(format!("writes go on with {}{limit}", nodes(rest.iter())))
+        Ok(match with_room(Lack::Nothing) {
+            Ok(storing) => format!("writes go on with {}{limit}", nodes(storing.iter())),
+            Err(_) => format!("too few nodes have disk space with it, too, and deletes go on{limit}"),
+        })
     }
 
     /// Returns at least `needed` voters without a `flaw`: one that would lead, and those with a good link to it.

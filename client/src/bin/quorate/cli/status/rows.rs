@@ -2,6 +2,7 @@
 
 use quorate_client::{Health, NodeId, NodeSet, Obstacle, Problem, ProblemKind, Role, Timings};
 use quorate_protocol::response::{FollowerStatus, Status};
+use quorate_protocol::room::{Lack, Room};
 
 use super::slow::{NOTABLE, Slow};
 use super::summary::checkpoint_words;
@@ -172,8 +173,15 @@ impl Row<'_> {
         }
     }
 
+    pub(super) fn room(&self) -> Room {
+        self.health.map(Room::of).unwrap_or_default()
+    }
+
+    /// The node's write blocker, apart from a lack of [room](Self::room), with which it still stores entries.
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
-        let own = self.own.as_ref().and_then(|own| own.obstacle);
+        let only_lacks_room =
+            self.room().lack() != Lack::Nothing && self.problem(ProblemKind::Obstacle).is_none();
+        let own = self.own.as_ref().and_then(|own| own.obstacle).filter(|_| !only_lacks_room);
         own.or_else(|| self.seen.as_ref()?.obstacle)
     }
 
@@ -181,6 +189,7 @@ impl Row<'_> {
         match self.obstacle() {
             Some(Obstacle::DiskFull) => "full",
             Some(Obstacle::DiskStalled) => "stalled",
+            _ if self.room().own != Lack::Nothing => "full",
             _ if self.has_slow_disk => "slow",
             _ if self.own.is_some() => "ok",
             _ => "",
@@ -238,6 +247,7 @@ impl Row<'_> {
             // A follower takes entries beyond its limit, but would refuse writes as the leader.
             _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
             _ if has(ProblemKind::ShardWaits) || has(ProblemKind::Loading) => "serves no key",
+            _ if self.room().own != Lack::Nothing => obstacle(Obstacle::DiskFull),
             _ if has(ProblemKind::DiskLow) => "low on disk",
             _ if has(ProblemKind::CheckpointFails) => "checkpoint fails",
             _ if has(ProblemKind::ClockDiffers) => "clock differs",
@@ -282,6 +292,9 @@ impl Row<'_> {
             // The leader says where it looks for a learner, whose address no node may ever have reached.
             ProblemKind::NotReached if other.is_learner && self.role() == role(Role::Leader) => false,
             ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),
+            ProblemKind::FollowerDiskFull => {
+                self.room().lack() == Lack::Nothing && other.room().own != Lack::Nothing
+            }
             ProblemKind::NotHeard => other.explains_link_to(self),
             // The slow node's own reports would point at its healthy peers.
             ProblemKind::SlowLink => {

@@ -8,6 +8,7 @@ use quorate_client::{Error, NodeSet, Obstacle, Problem, ProblemKind, Role};
 use quorate_protocol::ClusterId;
 use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
+use quorate_protocol::room::Lack;
 
 use super::super::safety::{count, nodes as nodes_words, size};
 use super::rows::{Row, UP, UP_UNSEEN, WAITS, rows};
@@ -183,15 +184,25 @@ impl<'a> Cluster<'a> {
 
     fn with_leader(&self, leader: &Status<'_>, slow: Slow) -> (Verdict, String) {
         let leads = format!("node {} leads in term {}", leader.node, leader.term);
-        let room = leader.memory_bytes_max.saturating_sub(leader.memory_bytes);
+        let row =
+            self.rows.iter().find(|row| row.own.as_ref() == Some(leader)).expect("each answer has a row");
+        let memory_left = leader.memory_bytes_max.saturating_sub(leader.memory_bytes);
         if let Some(found) =
-            leader.obstacle.filter(|its| *its != Obstacle::MemoryFull || room < ROOM_BYTES_MIN)
+            row.obstacle().filter(|found| *found != Obstacle::MemoryFull || memory_left < ROOM_BYTES_MIN)
         {
             let words = format!("takes no writes: {} at node {}; {leads}", obstacle(found), leader.node);
             return (Verdict::Unusable, words);
         }
-        // The leader learns of a follower's obstacle only with the next write.
-        let blocked = self.nodes(|row| !row.is_outside && row.obstacle().is_some());
+        let room = row.room();
+        let full_disks = format!("disk full at {}", nodes_words(room.blockers(leader.node).iter()));
+        if room.lack() == Lack::Checkpoint {
+            return (Verdict::Unusable, format!("takes no writes: {full_disks}; {leads}"));
+        }
+        // The leader learns of a follower's obstacle only with the next write. A leader of 0.1.4 refuses for a
+        // follower's lack of room, too, but does not say so. Older ones have no timings, and do not refuse.
+        let lacks_room = |other: &Row<'_>| row.timings.is_some() && other.room().own == Lack::Checkpoint;
+        let blocked =
+            self.nodes(|other| !other.is_outside && (other.obstacle().is_some() || lacks_room(other)));
         let stores = |its: &&FollowerStatus<'_>| its.reachable && its.voting && !blocked.contains(its.node);
         let (there, needed) = (1 + leader.followers.iter().filter(stores).count(), leader.quorums.quorum());
         if there < needed.into() {
@@ -205,8 +216,11 @@ impl<'a> Cluster<'a> {
                 format!("writes are late or fail: {}; {leads}", slow.cause(leader.node)),
             );
         }
+        if room.lack() == Lack::Growth {
+            return (Verdict::HasProblems, format!("takes only writes that fit: {full_disks}; {leads}"));
+        }
         if leader.obstacle.is_some() {
-            let full = format!("memory full at node {}, with {} left", leader.node, size(room));
+            let full = format!("memory full at node {}, with {} left", leader.node, size(memory_left));
             return (Verdict::HasProblems, format!("takes only writes that fit: {full}; {leads}"));
         }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.

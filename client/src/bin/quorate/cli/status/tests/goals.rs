@@ -4,7 +4,7 @@ use super::super::goal::Goal;
 use super::*;
 
 /// The exit code of a goal for each of the three nodes.
-fn codes(goal: fn(NodeId) -> Goal, asked: &[QueriedServer]) -> [u8; 3] {
+pub(super) fn codes(goal: fn(NodeId) -> Goal, asked: &[QueriedServer]) -> [u8; 3] {
     let cluster = summary::Cluster::new(&Vec::from_iter(asked));
     [1, 2, 3].map(|node| goal(id(node)).judge(&cluster, 9).map_or_else(|failure| failure.exit as u8, |_| 0))
 }

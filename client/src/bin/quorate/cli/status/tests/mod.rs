@@ -1,6 +1,7 @@
 //! What `quorate status` prints for healthy clusters and for others.
 
 mod goals;
+mod room;
 mod slowness;
 
 use quorate_client::{
