@@ -339,14 +339,15 @@ impl Storage {
     }
 
     /// If this node leads, begins a checkpoint of the current state, unless one is already being taken or
-    /// loaded.
+    /// loaded, or it cannot fit.
     pub(super) fn begin_early_checkpoint(
         &mut self,
         replica: &Replica,
         identity: &Identity,
         effects: &mut impl Effects,
     ) {
-        if replica.is_leader() && self.checkpoints.begin_early(replica.applied()) {
+        let may_fit = self.budget(replica).may_fit_checkpoint();
+        if replica.is_leader() && may_fit && self.checkpoints.begin_early(replica.applied()) {
             self.begin_checkpoint(replica.applied(), replica, identity, effects);
         }
     }
@@ -432,7 +433,7 @@ impl Storage {
                     "checkpoint written"
                 );
                 self.checkpoints.written(info.index, info.bytes);
-                self.checkpoints.skips_regular = self.budget(replica).waits_for_older();
+                self.checkpoints.skips_regular = self.budget(replica).skips_regular();
                 self.pressure = Pressure::None;
                 self.drop_log(replica, false, effects);
             }

@@ -341,7 +341,7 @@ pub(super) enum Command {
     },
     /// Wait until nodes are up, or until one may be stopped
     ///
-    /// Without options, waits until all members are up, connected, and have caught up. Memory at its limit does not
+    /// Without options, waits until all members are up, connected, have caught up, and have disk space. Memory at its limit does not
     /// hold it up. The condition must last for a second.
     ///
     /// The exit code is 4 if the time is over. It is 1 if waiting cannot help: the node is no member, or there are no
