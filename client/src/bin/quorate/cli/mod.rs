@@ -18,6 +18,7 @@ mod output;
 #[cfg(feature = "redis")]
 mod redis;
 mod regions;
+mod room;
 mod safety;
 mod session;
 mod shards;
@@ -141,7 +142,10 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
         choice::spread_members(&chosen, command).await;
         Ok(ExitCode::SUCCESS)
     };
-    let done = choice::at_owner(&client, command, run).await;
+    let mut done = choice::at_owner(&client, command, run).await;
+    if let Err(failure) = &mut done {
+        room::name_full_disks(&chosen, failure).await;
+    }
     match command {
         // An import ends its session itself, so that a signal can cut that short.
         Command::Import { .. } => {}
