@@ -351,10 +351,13 @@ impl Scan {
     /// later batch settles that, so a damaged segment need not fit into memory.
     fn read_beyond_valid(&mut self) -> Result<(), LogError> {
         let segment = self.segments.back().expect("it was begun");
-        let (_, later_from) = self.extent_of_bad();
-        while self.later_batch(later_from).is_none()
-            && self.window.read_more(segment).map_err(LogError::io("read", &segment.path))?
-        {}
+        let (_, mut from) = self.extent_of_bad();
+        while self.later_batch(from).is_none() {
+            from += self.window.rest(from).len();
+            if !self.window.read_more(segment).map_err(LogError::io("read", &segment.path))? {
+                break;
+            }
+        }
         Ok(())
     }
 

@@ -66,7 +66,10 @@ impl Input {
     fn directory(disk: &Arc<dyn Disk>, given: &Path) -> Result<Self, OfflineError> {
         let path = existing_backup(&**disk, given)?.unwrap_or_else(|| given.into());
         if path != given {
-            message::say(PROGRAM, format_args!("reading the backup {}", path.display()));
+            message::say(
+                PROGRAM,
+                format_args!("reading the backup {}, the newest complete one", path.display()),
+            );
         }
         Ok(Self { disk: disk.clone(), path })
     }

@@ -156,7 +156,7 @@ fn delete(world: &mut World, leader: u8, key: u64) {
 }
 
 #[test]
-fn a_leader_reports_an_obstacle_exactly_while_it_refuses_and_names_the_follower() {
+fn a_leader_reports_a_lack_exactly_while_it_refuses_and_names_the_follower() {
     for (free, lack) in [(MIB / 2, Lack::Checkpoint), (4 * MIB, Lack::Growth)] {
         let mut world = World::formed(3, 2);
         (0..32).for_each(|key| _ = put(&mut world, key).receipt());
@@ -173,7 +173,10 @@ fn a_leader_reports_an_obstacle_exactly_while_it_refuses_and_names_the_follower(
         world.isolate(2);
         idle(&mut world, &[3], free);
         assert_eq!(put(&mut world, 32).refusal(), FULL);
-        assert_eq!(reported(&mut world), (Some(Obstacle::DiskFull), lack, vec![node_id(3)]));
+        assert_eq!(
+            reported(&mut world),
+            ((lack == Lack::Checkpoint).then_some(Obstacle::DiskFull), lack, vec![node_id(3)])
+        );
         delete(&mut world, 1, 0);
 
         idle(&mut world, &[3], 1024 * MIB);

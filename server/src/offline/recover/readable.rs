@@ -87,8 +87,8 @@ pub(super) enum Step<'a> {
 /// Reads the entries after `base`, the last entry of a checkpoint, and passes them to `on`. `term` is the
 /// term of `base`. If `may_be_absent` is true, a missing log is not a problem.
 ///
-/// Entries with a lower term than `term` are skipped. The log has such entries if the node has installed a
-/// checkpoint from its leader, but has not replaced its log yet.
+/// Entries with a lower term than `term` are skipped, and so are those that follow another entry at `base`. The log
+/// has such entries if a checkpoint from the leader has replaced it.
 pub(super) fn read(
     disk: &dyn Disk,
     log: &Path,
@@ -98,6 +98,7 @@ pub(super) fn read(
 ) -> Result<Readable, LogError> {
     let (mut last, mut has_begun, mut has_ended) = (base, false, false);
     let (mut damage, mut passed) = (None, Ok(()));
+    let mut differs_at_base = false;
     let inspected = inspect(disk, log, base, may_be_absent, |item| match item {
         LogItem::Segment { .. } => has_begun = true,
         LogItem::Problem(error) => {
@@ -107,7 +108,8 @@ pub(super) fn read(
             has_ended |= has_begun && last > base;
             damage.get_or_insert(error);
         }
-        LogItem::Entry(entry) if entry.index > last && entry.term >= term => {
+        LogItem::Entry(entry) if entry.index == base => differs_at_base = entry.term != term,
+        LogItem::Entry(entry) if entry.index > last && entry.term >= term && !differs_at_base => {
             has_ended |= entry.index > last + 1;
             if !has_ended && passed.is_ok() {
                 last = entry.index;

@@ -12,7 +12,8 @@ pub(super) async fn name_full_disks(client: &Client, failure: &mut Failure) {
     if failure.message.contains(&refusal)
         && let Some(nodes) = blockers(client).await.filter(|nodes| !nodes.is_empty())
     {
-        let named = format!("the disk is full: free some space at {}", safety::nodes(nodes.iter()));
+        let named =
+            format!("the disk is full: free some space at {}, or delete keys", safety::nodes(nodes.iter()));
         failure.message = failure.message.replace(&refusal, &named);
     }
 }

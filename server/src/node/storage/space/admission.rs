@@ -25,9 +25,10 @@ impl Storage {
         if is_refused { Err(Obstacle::DiskFull.into()) } else { Ok(()) }
     }
 
-    /// The write blocker that a leader reports while it refuses for lack of room. Its log still takes entries.
+    /// The write blocker that a leader reports while it sets no key for lack of room. Its log still takes entries.
+    /// A lesser lack is only a problem, as the commands of 0.1.4 take a write blocker for the end of all writes.
     pub(crate) fn space_obstacle(&self) -> Option<Obstacle> {
-        (self.lack_now() != Lack::Nothing).then_some(Obstacle::DiskFull)
+        (self.lack_now() == Lack::Checkpoint).then_some(Obstacle::DiskFull)
     }
 
     #[cold]
