@@ -7,6 +7,7 @@ use quorate_protocol::extension::{Expiry, Record, WriteResult};
 use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
+pub use super::deletion::{Deletion, FirstEntry};
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
 use super::steps::Steps;

@@ -6,6 +6,7 @@ pub(crate) mod builder;
 pub(crate) mod client;
 pub(crate) mod condition;
 mod debug;
+mod deletion;
 pub(crate) mod earlier;
 pub(crate) mod expiry;
 pub(crate) mod increment;

@@ -1,26 +1,17 @@
-//! Changes that the client makes with several calls: updating a value, and deleting a range.
+//! Changes that the client makes with several calls: updating a value, and writing in batches.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use quorate_protocol::shard::slot_of;
-use quorate_protocol::{limits, user};
 
 use super::Data;
 use crate::shards::{HOME, join_all};
-use crate::{Client, Condition, Consistency, Error, KeyRange, Refusal, Value, WriteCall, Written};
+use crate::{Client, Condition, Consistency, Error, Refusal, Value, WriteCall, Written};
 
 /// How long an update gives way to others, or half of its deadline if that is less.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
-
-/// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
-const DELETES_MAX: usize = 1000;
-
-const _: () = assert!(DELETES_MAX <= limits::BATCH_MUTATIONS_MAX);
-const _: () = assert!(
-    limits::SCAN_PAGE_BYTES_MAX + limits::KEY_BYTES_MAX + DELETES_MAX * 32 < limits::REQUEST_BYTES_MAX
-);
 
 impl Client {
     /// Replaces the value of a key by what `change` makes of it, and returns the new value. For both, none means
@@ -124,50 +115,6 @@ impl Client {
                 Timer::after(pause).await;
             }
         }
-    }
-
-    /// Removes the keys that begin with `prefix`, as [`delete_range`](Self::delete_range) does. An empty prefix
-    /// is refused, as it is usually a mistake.
-    pub async fn delete_prefix<'a>(&self, prefix: impl Into<Data<'a>>) -> Result<u64, Error> {
-        let prefix = prefix.into().0;
-        if prefix.is_empty() {
-            return Err(Error::bad_request(
-                "an empty prefix would delete all keys: if you mean that, call `delete_range(..)`",
-            ));
-        }
-        self.delete_range(crate::prefix(&prefix)).await
-    }
-
-    /// Removes the keys of a range, and returns how many it has removed. Keys that are created meanwhile may stay,
-    /// and the cluster's own keys, such as its users, always stay.
-    ///
-    /// This is not atomic: it reads the keys and removes them in batches, each within the client's timeout. After
-    /// an error of any kind some keys may be gone, and it does no harm to call it again.
-    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
-        self.operation(self.delete_pages(range.into())).await
-    }
-
-    async fn delete_pages(&self, range: KeyRange) -> Result<u64, Error> {
-        let keys = || self.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
-        // Without an end, writers of ascending keys could keep the call busy for ever.
-        let last = match keys().reverse().items_per_page(1).next().await {
-            // Releases before 0.1.2 scan only forwards.
-            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => {
-                futures_lite::StreamExt::try_fold(&mut keys(), None, |_, item| Ok(Some(item))).await?
-            }
-            last => last.transpose()?,
-        };
-        let Some(last) = last else { return Ok(0) };
-        let is_within = |key: &[u8]| *key <= *last.key;
-        let (mut scan, mut removed, mut goes_on) = (keys().items_per_page(DELETES_MAX), 0, true);
-        while goes_on && let Some(page) = scan.next_page().await.transpose()? {
-            goes_on = page.items.iter().all(|item| is_within(&item.key));
-            let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();
-            found.retain(|key| is_within(key) && !user::is_reserved(key));
-            let written = write_batches(self, &found, |key| key, |key| self.delete(*key)).await?;
-            removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
-        }
-        Ok(removed)
     }
 }
 

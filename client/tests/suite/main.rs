@@ -21,6 +21,7 @@ mod command_line_settings;
 mod command_line_shards;
 mod command_line_status;
 mod command_line_transcripts;
+mod command_line_undo;
 mod command_line_users;
 mod command_line_watch;
 mod commands;

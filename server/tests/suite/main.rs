@@ -37,4 +37,5 @@ mod testing;
 mod tls;
 mod transcript;
 mod unauthenticated;
+mod undo;
 mod unread_log;

@@ -313,3 +313,27 @@ fn info_has_the_memory_of_all_shards() {
     let info = Proxy::start(&shards[0], &[]).connect().ask("INFO memory");
     assert!(info.contains("used_memory:") && info.contains("maxmemory:8000000"), "{info}");
 }
+
+#[test]
+fn a_flush_logs_its_first_entry_once_for_each_shard_in_which_it_deletes() {
+    let shards = crate::shards::builder(1).start_shards(2).unwrap();
+    let (mut proxy, _) = observed(&shards[0], &["--allow-flush", "--order", "slot"]);
+    let mut log = BufReader::new(proxy.process.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let client = quorate_client::Client::connect([servers(&shards[0])])
+        .unwrap()
+        .with_deadline(crate::programs::PATIENCE);
+    let mut raw = proxy.connect();
+    for (command, name) in [("FLUSHDB", "FLUSHDB of database 0"), ("FLUSHALL", "FLUSHALL")] {
+        // This opens the proxy's sessions. The last key is in the second range of database 0.
+        raw.ask(r#"FLUSHDB ; SET a 0 ; SET b 0 ; SET "\xffz" 0"#);
+        let mut before = ["a", "b"].map(|key| smol::block_on(client.set(key, "1")).unwrap().token());
+        before.sort_by_key(|token| token.shard());
+        assert_eq!(raw.ask(command), "+OK");
+        for (shard, token) in (1..).zip(before) {
+            let entry = token.index() + 1;
+            let expected =
+                format!("quorate: {name}: the deletes in shard {shard} begin at log entry {entry}");
+            assert_eq!(log.next().unwrap(), expected);
+        }
+    }
+}

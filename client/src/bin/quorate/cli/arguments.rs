@@ -182,7 +182,8 @@ pub(super) enum Command {
         #[arg(required_unless_present = "prefix")]
         key: Option<OsString>,
         /// Remove all keys that begin with PREFIX, and print how many. It must not be empty. The keys are
-        /// removed in batches, not all at once. JSON has the number in `deleted`
+        /// removed in batches, not all at once. JSON has the number in `deleted`. Standard error names the first
+        /// log entry, for an undo with `quorate-server export --before`
         #[arg(long, conflicts_with_all = ["key", "acks", "Conditions"])]
         prefix: Option<OsString>,
         #[command(flatten)]

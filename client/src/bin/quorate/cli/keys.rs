@@ -1,12 +1,14 @@
 //! `quorate ttl`, `increment` and `delete --prefix`.
 
+use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
-use quorate_client::{Acks, Client, Error, Refusal, Ttl, internal};
+use quorate_client::internal::{self, Deletion};
+use quorate_client::{Acks, Client, Error, Refusal, Ttl};
 
 use super::arguments::{Acknowledged, Format, TimeToLive};
-use super::exit::{Exit, Failure, absent, exit_of, printed, read_failure};
+use super::exit::{Exit, Failure, absent, exit_of, printed, read_failure, say};
 use super::output::{self, Kind};
 use super::signals::unless_interrupted;
 use super::write;
@@ -57,18 +59,29 @@ pub(super) async fn delete_prefix(
     format: Format,
     out: &mut impl Write,
 ) -> Result<u64, Failure> {
-    const AGAIN: &str = "some keys may be deleted already: run the command again";
     if prefix.is_empty() {
         let message = "the prefix is empty, which would delete all keys: is a variable of the shell not set?";
         return Err(Failure::new(Exit::WrongUse, message));
     }
+    let deletion = Deletion::new(client);
+    let advice = Advice(&deletion);
     let deleted = async {
-        client.delete_prefix(prefix).await.map_err(|error| match error {
+        deletion.delete(quorate_client::prefix(prefix).into(), say).await.map_err(|error| match error {
             // A missing permission is found before the first batch.
             Error::Invalid(_) | Error::Refused(Refusal::BadRequest(_)) => error.into(),
-            error => Failure::new(exit_of(&error), format!("{error}; {AGAIN}")),
+            error => Failure::new(exit_of(&error), format!("{error}; {advice}")),
         })
     };
-    let deleted = unless_interrupted(deleted, AGAIN).await?;
+    let deleted = unless_interrupted(deleted, &advice).await?;
     printed(output::deleted(out, format, deleted, client.session_token()), out).map(|()| deleted)
+}
+
+/// What the user needs to finish or undo a deletion that has ended early.
+struct Advice<'a>(&'a Deletion<'a>);
+
+impl fmt::Display for Advice<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("some keys may be deleted already: run the command again")?;
+        self.0.unconfirmed().iter().try_for_each(|bound| write!(f, "; {bound}"))
+    }
 }

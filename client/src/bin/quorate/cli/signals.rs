@@ -1,5 +1,6 @@
 //! Handles Ctrl-C, SIGTERM and SIGHUP for commands that must print something before they end.
 
+use std::fmt::Display;
 use std::future::{Future, pending};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -98,7 +99,7 @@ pub(super) fn end_if_missed() {
 /// been caught. That way, Ctrl-C also ends a shell loop that runs this command.
 pub(super) async fn unless_interrupted<T>(
     change: impl Future<Output = Result<T, Failure>>,
-    look: &str,
+    look: &(impl Display + ?Sized),
 ) -> Result<T, Failure> {
     let mut stop = StopSignals::new()?;
     let interrupted = async {

@@ -56,8 +56,9 @@ pub(crate) struct Proxy {
     pub(super) is_stopping: Cell<bool>,
     pub(super) stopping: Event,
     pub(super) closed: Event,
-    /// The channel for the advice to use `--order slot`; none if the advice was already given or is not needed.
-    advice: Cell<Option<Sender<String>>>,
+    /// Whether the advice to use `--order slot` is still to be given.
+    owes_advice: Cell<bool>,
+    warnings: Sender<String>,
 }
 
 impl Proxy {
@@ -69,8 +70,8 @@ impl Proxy {
         own_token: Option<&str>,
         warnings: Sender<String>,
     ) -> Result<Rc<Self>, Error> {
-        let advice = Cell::new((settings.order == Order::Connection).then(|| warnings.clone()));
-        let counts = Rc::new(Counts { refusals: Refusals::new(warnings), ..Counts::default() });
+        let owes_advice = Cell::new(settings.order == Order::Connection);
+        let counts = Rc::new(Counts { refusals: Refusals::new(warnings.clone()), ..Counts::default() });
         let common = Common {
             executor: executor.clone(),
             counts: counts.clone(),
@@ -87,7 +88,8 @@ impl Proxy {
             is_stopping: Cell::new(false),
             stopping: Event::new(),
             closed: Event::new(),
-            advice,
+            owes_advice,
+            warnings,
         }))
     }
 
@@ -107,13 +109,16 @@ impl Proxy {
 
     /// Says once what the default order costs, when the cluster turns out to have shards.
     pub(super) fn advise(&self, layout: &Layout) {
-        if layout.is_sharded
-            && let Some(warnings) = self.advice.take()
-        {
+        if layout.is_sharded && self.owes_advice.take() {
             let advice = "the cluster has shards, so a pipeline waits for a round trip at each change of the shard, and a \
                           library that times out may send its writes twice: add --order slot";
-            _ = warnings.try_send(advice.into());
+            self.log(advice.into());
         }
+    }
+
+    /// Logs a line, unless too many wait for standard error.
+    pub(super) fn log(&self, line: String) {
+        _ = self.warnings.try_send(line);
     }
 
     /// Lets the connections answer what they have received, and ends the sessions in the cluster.

@@ -1,6 +1,7 @@
 //! The commands on all keys of a database. No condition covers a range, so they are not atomic, and never part of a group.
 
-use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange, internal};
+use quorate_client::internal::{self, Deletion, FirstEntry};
+use quorate_client::{Client, Entries, Entry, ErrorKind, KeyRange};
 use quorate_command_line::database::{Database, NAMESPACE};
 use quorate_protocol::limits::SCAN_ITEMS_MAX;
 use quorate_protocol::request::{Range, RangeEnd};
@@ -124,8 +125,14 @@ async fn flush(proxy: &Proxy, client: &Client, command: &Command) -> Result<Repl
                    another database, or start `quorate redis` with --allow-flush";
         return Err(Reply::error(why).into());
     }
+    let name =
+        if is_all { "FLUSHALL".into() } else { format!("FLUSHDB of database {}", command.database.number()) };
+    let log = |entry: FirstEntry| proxy.log(format!("{name}: {entry}"));
+    let deletion = Deletion::new(client);
     for range in if is_all { vec![(..).into()] } else { ranges(command.database, b"", None) } {
-        match client.delete_range(range).await {
+        let removed = deletion.delete(range, log).await;
+        deletion.unconfirmed().into_iter().for_each(log);
+        match removed {
             Err(error) if error.kind() == ErrorKind::Retryable => {
                 return Err(Reply::error(format!("UNKNOWN some keys may have been removed: {error}")).into());
             }

@@ -1,0 +1,151 @@
+//! Deletes ranges of keys in batches, and notes where in the log the deletes begin, as an undo needs that entry.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Mutex;
+
+use quorate_protocol::shard::{ShardId, shard_of, slot_of};
+use quorate_protocol::{Index, limits, user};
+
+use super::Data;
+use super::update::write_batches;
+use crate::model::lock;
+use crate::{Client, Consistency, Error, ErrorKind, KeyRange, Refusal, SessionToken, Written};
+
+/// The most keys that one batch of [`Client::delete_range`] removes. A page of a scan is such a batch.
+const DELETES_MAX: usize = 1000;
+
+const _: () = assert!(DELETES_MAX <= limits::BATCH_MUTATIONS_MAX);
+const _: () = assert!(
+    limits::SCAN_PAGE_BYTES_MAX + limits::KEY_BYTES_MAX + DELETES_MAX * 32 < limits::REQUEST_BYTES_MAX
+);
+
+impl Client {
+    /// Removes the keys that begin with `prefix`, as [`delete_range`](Self::delete_range) does. An empty prefix
+    /// is refused, as it is usually a mistake.
+    pub async fn delete_prefix<'a>(&self, prefix: impl Into<Data<'a>>) -> Result<u64, Error> {
+        let prefix = prefix.into().0;
+        if prefix.is_empty() {
+            return Err(Error::bad_request(
+                "an empty prefix would delete all keys: if you mean that, call `delete_range(..)`",
+            ));
+        }
+        self.delete_range(crate::prefix(&prefix)).await
+    }
+
+    /// Removes the keys of a range, and returns how many it has removed. Keys that are created meanwhile may stay,
+    /// and the cluster's own keys, such as its users, always stay.
+    ///
+    /// This is not atomic: it reads the keys and removes them in batches, each within the client's timeout. After
+    /// an error of any kind some keys may be gone, and it does no harm to call it again.
+    pub async fn delete_range(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
+        Deletion::new(self).delete(range.into(), drop).await
+    }
+}
+
+/// Where the deletes begin in the log of one shard.
+#[derive(Clone, Copy, Debug)]
+pub struct FirstEntry {
+    shard: Option<ShardId>,
+    /// The entry that `quorate-server export --before` takes.
+    pub index: Index,
+    /// Without an acknowledgement, the index is only a lower bound.
+    is_confirmed: bool,
+}
+
+impl fmt::Display for FirstEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shard = self.shard.map(|shard| format!(" in shard {shard}")).unwrap_or_default();
+        match self.is_confirmed {
+            true => write!(f, "the deletes{shard} begin at log entry {}", self.index),
+            false => write!(f, "any deletes{shard} begin at log entry {} or later", self.index),
+        }
+    }
+}
+
+/// The deletes of one command, which may cover several ranges.
+#[derive(Debug)]
+pub struct Deletion<'a> {
+    client: &'a Client,
+    first_entries: Mutex<BTreeMap<ShardId, FirstEntry>>,
+}
+
+impl<'a> Deletion<'a> {
+    /// Deletes nothing yet.
+    pub fn new(client: &'a Client) -> Self {
+        Self { client, first_entries: Mutex::default() }
+    }
+
+    /// Like [`Client::delete_range`]. Calls `tell` once for each shard, as soon as the first entry there is known.
+    pub async fn delete(&self, range: KeyRange, tell: impl Fn(FirstEntry)) -> Result<u64, Error> {
+        self.client.operation(self.delete_pages(range, tell)).await
+    }
+
+    /// After an error or an interruption, the bounds for the shards that may have deletes of which nothing was told.
+    pub fn unconfirmed(&self) -> Vec<FirstEntry> {
+        lock(&self.first_entries).values().filter(|entry| !entry.is_confirmed).copied().collect()
+    }
+
+    async fn delete_pages(&self, range: KeyRange, tell: impl Fn(FirstEntry)) -> Result<u64, Error> {
+        let keys = || self.client.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
+        // Without an end, writers of ascending keys could keep the call busy for ever.
+        let last = match keys().reverse().items_per_page(1).next().await {
+            // Releases before 0.1.2 scan only forwards.
+            Some(Err(Error::Refused(Refusal::Unsupported(_)))) => {
+                futures_lite::StreamExt::try_fold(&mut keys(), None, |_, item| Ok(Some(item))).await?
+            }
+            last => last.transpose()?,
+        };
+        let Some(last) = last else { return Ok(0) };
+        let is_within = |key: &[u8]| *key <= *last.key;
+        let (mut scan, mut removed, mut goes_on) = (keys().items_per_page(DELETES_MAX), 0, true);
+        while goes_on && let Some(page) = scan.next_page().await.transpose()? {
+            goes_on = page.items.iter().all(|item| is_within(&item.key));
+            let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();
+            found.retain(|key| is_within(key) && !user::is_reserved(key));
+            let written = self.delete_page(&found).await?;
+            self.confirm(&written).into_iter().for_each(&tell);
+            removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
+        }
+        Ok(removed)
+    }
+
+    async fn delete_page(&self, keys: &[&[u8]]) -> Result<Vec<Written>, Error> {
+        self.note_lower_bounds(keys);
+        let written = write_batches(self.client, keys, |key| key, |key| self.client.delete(*key)).await;
+        // With shards, an error is about only one of several batches.
+        let is_unknown =
+            |error: &Error| error.kind() == ErrorKind::OutcomeUnknown || self.client.is_sharded();
+        if !written.as_ref().is_err_and(is_unknown) {
+            lock(&self.first_entries).retain(|_, entry| entry.is_confirmed);
+        }
+        written
+    }
+
+    /// A delete comes after the entry at which the scan has found the key.
+    fn note_lower_bounds(&self, keys: &[&[u8]]) {
+        let routing = &self.client.handle.routing;
+        let owners: BTreeSet<_> = keys.iter().map(|key| routing.router.owner(slot_of(key))).collect();
+        for owner in owners {
+            let seen = SessionToken(routing.at(owner).sessions.seen());
+            let bound = FirstEntry { shard: seen.shard(), index: seen.index() + 1, is_confirmed: false };
+            lock(&self.first_entries).entry(shard_of(seen.0)).or_insert(bound);
+        }
+    }
+
+    /// Notes and returns the first entries of the shards that had none before these batches.
+    fn confirm(&self, written: &[Written]) -> Vec<FirstEntry> {
+        let mut tokens: Vec<_> = written.iter().map(Written::token).collect();
+        tokens.sort_by_key(|token| (token.shard(), token.index()));
+        let mut new = Vec::new();
+        for token in tokens {
+            let entry = FirstEntry { shard: token.shard(), index: token.index(), is_confirmed: true };
+            if let Entry::Vacant(place) = lock(&self.first_entries).entry(shard_of(token.0)) {
+                place.insert(entry);
+                new.push(entry);
+            }
+        }
+        new
+    }
+}
