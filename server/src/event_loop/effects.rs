@@ -15,6 +15,7 @@ use quorate_protocol::{Index, NodeId, Term, frame};
 
 use super::gathering::Gathering;
 use super::in_flight::InFlight;
+use super::unsent::{SMALL_ANSWER_BYTES, UnsentAnswers};
 use super::{DirectoryWriter, Inbox};
 use crate::checkpoint::{
     Block, BlockPace, CancelledCheckpoint, CheckpointError, CheckpointEvent, CheckpointHeader,
@@ -38,6 +39,7 @@ pub(super) struct IoEffects {
     members: Rc<MemberAddresses>,
     pub(super) clients: BTreeMap<ClientId, Rc<ClientLink>>,
     pub(super) touched: Vec<Rc<ClientLink>>,
+    pub(super) unsent: UnsentAnswers,
     /// The connections on which this node sends to other replicas, each with its protocol version.
     pub(super) peers: BTreeMap<NodeId, (Rc<Stream>, u16)>,
     pub(super) accepted: BTreeMap<NodeId, Rc<Stream>>,
@@ -69,6 +71,7 @@ impl IoEffects {
             members,
             clients: BTreeMap::new(),
             touched: Vec::new(),
+            unsent: UnsentAnswers::default(),
             peers: BTreeMap::new(),
             accepted: BTreeMap::new(),
             checkpoint: None,
@@ -104,6 +107,7 @@ impl IoEffects {
         for link in self.touched.drain(..) {
             link.is_touched.set(false);
             link.stream.flush(self.now);
+            self.unsent.note(&link.stream);
         }
         if !self.gathering.is_holding() {
             self.peers.values().for_each(|(stream, _)| stream.flush(self.now));
@@ -181,7 +185,13 @@ impl Effects for IoEffects {
     }
 
     fn has_room(&self, client: ClientId) -> bool {
-        self.clients.get(&client).is_some_and(|link| link.stream.waiting() < WATCH_OUTPUT_BYTES_MAX)
+        let bytes_max = self.answer_bytes_max().unwrap_or(WATCH_OUTPUT_BYTES_MAX);
+        self.clients.get(&client).is_some_and(|link| link.stream.waiting() < bytes_max)
+    }
+
+    #[inline]
+    fn answer_bytes_max(&self) -> Option<usize> {
+        self.unsent.is_above_limit().then_some(SMALL_ANSWER_BYTES)
     }
 
     fn log(&mut self, command: LogCommand) {

@@ -8,6 +8,7 @@
 //!
 //! - `clients`: connections of clients, with requests and answers.
 //! - `in_flight`: counts the unanswered requests of a connection.
+//! - `unsent`: bounds the memory of the answers that clients have not taken yet.
 //! - `unauthenticated`: notices which connected clients belong to no user.
 //! - `peers`: connections between replicas. Each node connects to every other one and only sends on that
 //!   connection. It only receives on the connections that it has accepted.
@@ -48,6 +49,7 @@ pub(crate) mod peers;
 mod pulse;
 mod stop_request;
 pub(crate) mod unauthenticated;
+mod unsent;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -177,6 +179,9 @@ impl EventLoop {
         effects.gathering.begin_iteration(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
+        if !effects.unsent.is_empty() {
+            self.bound_unsent(&mut effects);
+        }
         self.note_held_back(&mut effects);
         if let Some(at) = effects.gathering.take_alarm() {
             self.reactor.wake_after(at.saturating_sub(self.now()), self.inbox.clone().into());
@@ -190,6 +195,20 @@ impl EventLoop {
         finished?;
         let is_due = self.node.borrow().has_more_to_do() || self.wants_block();
         Ok(if is_due { AfterIteration::Iteration } else { AfterIteration::Event })
+    }
+
+    #[cold]
+    fn bound_unsent(&self, effects: &mut IoEffects) {
+        let bytes_max = self.node.borrow().unsent_bytes_max();
+        for remote in effects.unsent.enforce(bytes_max, effects.now) {
+            if self.guard.may_log_about(remote.ip(), None, effects.now) {
+                tracing::warn!(
+                    %remote,
+                    "closed a client's connection: it does not read its answers, and memory is short; read fewer \
+                     large values at a time, or give the node more memory"
+                );
+            }
+        }
     }
 
     fn note_held_back(&self, effects: &mut IoEffects) {

@@ -7,7 +7,10 @@ use std::path::PathBuf;
 use std::thread;
 
 use quorate_protocol::handshake::{Hello, Role};
-use quorate_protocol::request::{Consistency, Mutation, Operation, Request, Token, Write, WriteOptions};
+use quorate_protocol::request::{
+    Consistency, Mutation, Operation, Range, RangeEnd, Request, Token, Write, WriteOptions,
+};
+use quorate_protocol::response::{Outcome, Response};
 use quorate_protocol::{Incarnation, Leadership, Quorums, frame, limits};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use smol::LocalExecutor;
@@ -48,8 +51,11 @@ fn alone_on(
         leadership: Leadership::Configured(node),
         durability: Durability::Os,
     };
-    let settings =
-        NodeSettings { checkpoint_interval_bytes: 50_000, ..NodeSettings::new([node].into_iter().collect()) };
+    let settings = NodeSettings {
+        checkpoint_interval_bytes: 50_000,
+        memory_bytes_max: 64 << 20,
+        ..NodeSettings::new([node].into_iter().collect())
+    };
     let log = LogSettings::default();
     let opened = node::open(&disk, &path, &identity, Incarnation(1), log, &settings, boot)?;
     let inbox = Arc::new(Inbox::default());
@@ -259,6 +265,71 @@ fn a_client_that_takes_no_answers_gives_its_place_back_when_it_is_closed() {
     serve_until_it_ends(&event_loop, stream.clone(), is_full, || {
         event_loop.guard.sweep(event_loop.now() + TIMEOUT)
     });
+}
+
+/// Makes requests as client 7, numbered from 1. Returns the sorted numbers of all answers up to the end of the iteration.
+fn answered(event_loop: &EventLoop, client: &mut TcpStream, asked: &[Operation<'_>]) -> Vec<u64> {
+    let ask = |id, operation| {
+        let request = Request { id, deadline_ms: 0, operation }.into();
+        event_loop.handle(event_loop.now(), Event::Request { client: 7, request });
+    };
+    (1..).zip(asked).for_each(|(id, operation)| ask(id, operation.clone()));
+    event_loop.iterate(&mut Vec::new()).unwrap();
+    ask(99, Operation::Ping);
+    event_loop.effects.borrow_mut().flush();
+    let mut ids = Vec::new();
+    loop {
+        let mut header = [0; frame::HEADER_BYTES];
+        client.read_exact(&mut header).unwrap();
+        let mut body = vec![0; u32::from_le_bytes(*header.first_chunk().unwrap()) as usize];
+        client.read_exact(&mut body).unwrap();
+        let Response { id, outcome } = quorate_protocol::parse(&body).unwrap();
+        match outcome {
+            Outcome::Pong => break,
+            Outcome::Refused(refusal) => panic!("{refusal}"),
+            Outcome::Changes { changes, .. } if changes.is_empty() => {}
+            _ => ids.push(id),
+        }
+    }
+    ids.sort_unstable();
+    ids
+}
+
+#[test]
+fn only_large_answers_wait_and_only_while_unsent_ones_take_what_the_store_leaves() {
+    let directory = tempfile::tempdir().unwrap();
+    let event_loop = alone(&directory);
+    write(&event_loop, Write::One(Mutation::Set { key: b"large", value: &[7; unsent::SMALL_ANSWER_BYTES] }));
+    write(&event_loop, Write::One(Mutation::Set { key: b"small", value: b"7" }));
+    iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 2);
+    let (mut client, stream) = connected(&event_loop, []);
+    client.set_read_timeout(Some(TIMEOUT)).unwrap();
+    event_loop.add_client(7, Rc::new(ClientLink::new(stream)), Credentials::default());
+    let slow_reader = || {
+        let (client, stream) = connected(&event_loop, []);
+        stream.push(|out| *out = vec![0; 100 << 20]);
+        stream.flush(Time::from_secs(3600)); // It does not count as stalled before then.
+        event_loop.effects.borrow_mut().unsent.note(&stream);
+        event_loop.iterate(&mut Vec::new()).unwrap();
+        (client, stream)
+    };
+    let term = event_loop.node.borrow().replica().unwrap().term();
+    let [large, small] = [b"large", b"small"].map(|key| {
+        let range = Range { start: key, end: RangeEnd::Prefix(key) };
+        [
+            Operation::Get { consistency: Consistency::Local, key },
+            Operation::Scan { consistency: Consistency::Linearizable, range, items_max: 9 },
+            Operation::Watch { range, after: Some(Token { term, index: 1 }) },
+        ]
+    });
+
+    let _first = slow_reader();
+    assert_eq!(answered(&event_loop, &mut client, &large[..1]), [1]);
+    let second = slow_reader();
+    assert_eq!(answered(&event_loop, &mut client, &[large, small].concat()), [4, 5, 6]);
+    drop(second);
+    event_loop.iterate(&mut Vec::new()).unwrap();
+    assert_eq!(answered(&event_loop, &mut client, &[]), [1, 2, 3]);
 }
 
 #[test]

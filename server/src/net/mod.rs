@@ -13,7 +13,7 @@
 //! [`limits::HELLO_BYTES_MAX`] bytes and must be complete within [`HELLO_TIMEOUT`]. Every later frame must
 //! be complete within [`FRAME_TIMEOUT`]. If a client leaves more than [`OUTPUT_BYTES_SOFT`] of answers
 //! unread, the node stops reading from it. If the other side takes none of the queued bytes for
-//! [`OUTPUT_TIMEOUT`], the connection is closed.
+//! [`OUTPUT_TIMEOUT`], the connection is closed. The event loop also bounds the unsent answers of all clients together.
 //!
 //! With TLS, its handshake must be complete within [`HELLO_TIMEOUT`], too. Until then, a connection may take
 //! up to 64 KiB more memory.

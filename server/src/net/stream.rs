@@ -180,7 +180,7 @@ impl Stream {
     }
 
     /// The memory of the output's buffers in bytes.
-    pub(super) fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         let output = self.output.borrow();
         output.bytes.capacity() + output.plain.capacity()
     }

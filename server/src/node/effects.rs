@@ -58,6 +58,12 @@ pub trait Effects {
     /// keys. If not, these answers and changes have to wait.
     fn has_room(&self, client: ClientId) -> bool;
 
+    /// While memory for answers is short, the size from which answers to reads and watches have to wait.
+    /// `None` if memory is not short.
+    fn answer_bytes_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Gives the log a command. The result comes back as [`Event::Log`](super::Event::Log).
     fn log(&mut self, command: LogCommand);
 

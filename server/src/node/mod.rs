@@ -187,6 +187,13 @@ impl Node {
         self.phase.running()?.backlog(after)
     }
 
+    /// The memory that the unsent answers of all clients may take: as much as waiting writes, and what the store does
+    /// not use.
+    pub(crate) fn unsent_bytes_max(&self) -> usize {
+        let unused = self.base.storage.memory.unused_bytes(&self.base.storage.store);
+        usize::try_from(unused).unwrap_or(usize::MAX).saturating_add(self.base.settings.uncommitted_bytes_max)
+    }
+
     /// Tells the metrics that the event loop has held back all entries from `since` until now.
     pub(crate) fn note_held_back(&mut self, since: Time, now: Time) {
         self.base.metrics.lag.held_back(since, now);

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_client::{Client, WriteCall};
+use quorate_protocol::request::{Consistency, Operation};
 
 use crate::command_line::start;
-use crate::support::{PATIENCE, Server};
+use crate::support::{PATIENCE, Raw, Server, client, request};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -67,4 +68,26 @@ fn the_memory_of_deleted_values_goes_back_to_the_system_although_their_neighbour
         );
         assert_follows_estimate(&server, &client, empty_bytes);
     }
+}
+
+#[test]
+#[ignore = "slow: waits until readers count as stalled"]
+fn readers_that_take_no_answers_share_one_limit_and_make_way_for_one_that_does() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut server = start("--listen 127.0.0.1:0 --memory-mib 4", directory.path());
+    let address = server.announced_address();
+    let client = client(address);
+    smol::block_on(client.set("large", vec![7; 1_000_000])).unwrap();
+    let before = server.memory().resident;
+    let get = |id| request(id, Operation::Get { consistency: Consistency::Local, key: b"large" });
+    let mut readers = Vec::new();
+    for _ in 0..150 {
+        let mut reader = Raw::client(address);
+        reader.send(&(1..=8).flat_map(get).collect::<Vec<_>>());
+        readers.push(reader);
+        assert!(smol::block_on(client.get("large")).unwrap().value.is_some());
+        let grown = server.memory().resident.saturating_sub(before);
+        assert!(grown < (68 << 20) + ALLOWANCE_BYTES, "{} MiB for {} readers", grown >> 20, readers.len());
+    }
+    server.wait_logged("does not read its answers");
 }

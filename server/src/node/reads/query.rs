@@ -153,6 +153,31 @@ pub(super) fn answer(
     }
 }
 
+/// Whether the keys and values of the answer would have less than `bytes_max`.
+#[cold]
+pub(super) fn is_smaller(store: &Store, query: &Query<'_>, bytes_max: usize) -> bool {
+    let value_bytes = |key: &[u8]| store.get(key).map_or(0, |found| found.value.len());
+    let bytes = match query {
+        Query::Key(key) => value_bytes(key),
+        Query::Version(key) => value_bytes(key),
+        Query::Keys { values: false, .. } => 0,
+        Query::Keys { keys, .. } => keys.iter().map(|key| value_bytes(key)).sum(),
+        Query::Range(range, paging, slots) => {
+            let mut page = Page::new(*paging, slots.as_ref());
+            for item in visible_items(store, range, *paging) {
+                if page.shows(&item) {
+                    page.add(&item);
+                }
+                if page.is_full() || page.bytes >= bytes_max {
+                    break;
+                }
+            }
+            page.bytes
+        }
+    };
+    bytes < bytes_max
+}
+
 /// The keys that are due at `time`, and that have to go before the read can be answered.
 pub(super) fn due<'a>(
     store: &'a Store,

@@ -4,7 +4,8 @@
 //!
 //! Many reads may become ready at once. To bound the memory for answers, a client with a full output buffer
 //! gets no further answers until it has received earlier ones. Its ready reads are held back in a queue of
-//! their own. So an iteration of the event loop checks each such client once, not each of its reads.
+//! their own. So an iteration of the event loop checks each such client once, not each of its reads. While the
+//! buffers of all clients together are full, reads with large answers are held back in the same way.
 //!
 //! Answers also take time: a scan of many keys needs some milliseconds. After [`ITERATION_BYTES`] of answers, all
 //! further reads wait for the next iteration, which begins with the next client. Otherwise a hundred scans at once
@@ -117,8 +118,12 @@ impl WaitingReads {
         let joins_others = matches!(condition, Condition::Confirmed(_))
             && self.list.last().is_some_and(|last| last.condition == condition);
         let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
+        let fits = |bytes_max| {
+            effects.has_room(requester.client)
+                && query::is_smaller(&context.base.storage.store, query, bytes_max)
+        };
         match state {
-            ReadState::Ready if self.may_answer_more() => {
+            ReadState::Ready if self.may_answer_more() && effects.answer_bytes_max().is_none_or(fits) => {
                 self.answer_ready_read(context, freshness, requester, condition, query, effects)
             }
             // A read that waits for an entry needs a deadline, because the entry may never come.
@@ -129,7 +134,7 @@ impl WaitingReads {
             }
             ReadState::Lost => Err(source.why_not(&condition)),
             ReadState::Ready | ReadState::Waiting => {
-                self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) })
+                self.push(WaitingRead::new(requester, condition, OwnedQuery::new(query)))
             }
         }
     }
@@ -151,7 +156,7 @@ impl WaitingReads {
             self.answered += REMOVAL_BYTES;
             let condition = removal?;
             self.go_on = true; // The replica may have ended its turn already.
-            return self.push(WaitingRead { requester, condition, query: OwnedQuery::new(query) });
+            return self.push(WaitingRead::new(requester, condition, OwnedQuery::new(query)));
         }
         let token = Source { context, freshness }.position(&condition)?;
         self.answered += query::answer(context, token, &requester, query, effects)?;
@@ -178,12 +183,15 @@ impl WaitingReads {
         let mut were_told = false;
         for client in self.held_clients() {
             while self.may_answer_more()
-                && has_room(client, effects)
+                && self.held.get_mut(&client).is_some_and(|held| held[0].has_room(context, effects))
                 && let Some(read) = self.take_held(client)
             {
                 let state = state_of(context, &read);
                 self.answer_read(context, freshness, &read, state, effects);
-                self.first = client + 1;
+                // Large answers that wait for memory keep their turn.
+                if effects.answer_bytes_max().is_none() {
+                    self.first = client + 1;
+                }
                 were_told = true;
             }
         }
@@ -196,11 +204,13 @@ impl WaitingReads {
                 let next = over.as_slice().iter().take(AHEAD);
                 context.base.storage.store.look_ahead_of_reads(next.filter_map(|read| read.query.key()));
             }
-            let Some(read) = over.next() else { break };
+            let Some(mut read) = over.next() else { break };
             let client = read.requester.client;
-            let is_first = !self.held.contains_key(&client);
+            // A small read does not wait behind one that lacks memory, as many callers may share a connection.
+            let is_first = self.held.get(&client).is_none_or(|held| held[0].is_large);
             let state = state_of(context, &read);
-            if state == ReadState::Ready && !(is_first && self.may_answer_more() && has_room(client, effects))
+            if state == ReadState::Ready
+                && !(is_first && self.may_answer_more() && read.has_room(context, effects))
             {
                 self.held.entry(client).or_default().push_back(read);
             } else {
@@ -265,16 +275,30 @@ struct WaitingRead {
     requester: Requester,
     condition: Condition,
     query: OwnedQuery,
+    /// Whether the answer was too large while memory was short. To measure it in each iteration would take long.
+    is_large: bool,
 }
 
 impl WaitingRead {
+    fn new(requester: Requester, condition: Condition, query: OwnedQuery) -> Self {
+        Self { requester, condition, query, is_large: false }
+    }
+
     fn bytes(&self) -> usize {
         size_of::<Self>() + self.query.bytes()
     }
-}
 
-fn has_room(client: ClientId, effects: &impl Effects) -> bool {
-    effects.has_room(client) || is_on(Mutant::ReadsWithoutBound)
+    /// Whether there is memory for the answer now.
+    #[inline]
+    fn has_room(&mut self, context: &Context<'_>, effects: &impl Effects) -> bool {
+        if !effects.has_room(self.requester.client) {
+            return is_on(Mutant::ReadsWithoutBound);
+        }
+        let fits =
+            |bytes_max| query::is_smaller(&context.base.storage.store, &self.query.borrowed(), bytes_max);
+        self.is_large = effects.answer_bytes_max().is_some_and(|bytes_max| self.is_large || !fits(bytes_max));
+        !self.is_large
+    }
 }
 
 #[cfg(test)]
@@ -296,7 +320,7 @@ mod tests {
         };
         let requester = Requester::new(Time::ZERO, client, &request);
         let condition = Condition::Applied(Token { term: 1, index: 1 });
-        WaitingRead { requester, condition, query: OwnedQuery::Key(vec![0; key_bytes].into()) }
+        WaitingRead::new(requester, condition, OwnedQuery::Key(vec![0; key_bytes].into()))
     }
 
     #[test]

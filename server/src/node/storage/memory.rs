@@ -99,6 +99,13 @@ impl MemoryLimit {
         self.bytes_max / 16
     }
 
+    /// What the store and a checkpoint leave of the limit and of the margin for background work.
+    pub(crate) fn unused_bytes(&self, store: &Store) -> u64 {
+        self.bytes_max
+            .saturating_add(self.margin())
+            .saturating_sub(store.memory_bytes() + store.saved_bytes())
+    }
+
     /// Refuses a write for which a leader has no room. Otherwise returns how much it may add to the store.
     #[inline]
     pub(crate) fn admit_write(

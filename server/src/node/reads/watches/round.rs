@@ -173,7 +173,8 @@ impl<E: Effects> Round<'_, E> {
         if its_stage != stage || look.find(watch, after).next().is_none() {
             return 0;
         }
-        if !may_send || !self.effects.has_room(id.0) {
+        let fits = |bytes_max| look.page(watch, after).iter().map(bytes_of).sum::<usize>() < bytes_max;
+        if !(may_send && self.effects.has_room(id.0) && self.effects.answer_bytes_max().is_none_or(fits)) {
             self.watches.table.put(id, (Stage::Parked, after.max(look.after)));
             return 0;
         }
