@@ -78,6 +78,8 @@ fn each_shard_has_its_own_lower_bound() {
     let shards = crate::shards::builder(1).start_shards(2).unwrap();
     let connect = || Client::connect([servers(&shards[0])]).unwrap().with_deadline(PATIENCE);
     let writer = connect();
+    // Without the map, a write for shard 2 would first go to shard 1.
+    smol::block_on(writer.shards().map()).unwrap();
     let expected = [(1, "b"), (2, "a")].map(|(shard, key)| {
         let next = smol::block_on(writer.set(key, "")).unwrap().revision() + 1;
         format!("any deletes in shard {shard} begin at log entry {next} or later")
