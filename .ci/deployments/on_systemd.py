@@ -77,17 +77,19 @@ class Site:
         desk = self.desk
         desk.run("""for key in $(seq 500); do
             echo "SET job/$key $key EX 9999"; echo "HSET job/hash$key field $key"; done >fill""")
-        flush = "printf 'SELECT 1\\nFLUSHDB\\n' | /share/load --send"
-        for database, mistake, search, keys in [
-            (0, "quorate delete --prefix job/", "job/", "job/"),
-            (1, flush, ".xffredis/1/", "--database 1"),
+        # The proxy is killed at the end of the input, and logs in the background.
+        flush = "(printf 'SELECT 1\\nFLUSHDB\\n'; sleep 5) | /share/load --send"
+        for database, mistake, keys in [
+            (0, "quorate delete --prefix job/", "job/"),
+            (1, flush, "--database 1"),
         ]:
             send = f"cat <(echo SELECT {database}) - | /share/load --send"
             before = desk.run(f"cat fill | {send}; quorate export {keys}").splitlines()
-            desk.run(f"{mistake}; echo SET job/1 newer | {send}")
+            entry = desk.run(f"{mistake} 2>&1 | grep -oP 'begin at log entry \\K[0-9]+'")
+            desk.run(f"echo SET job/1 newer | {send}")
             expected = desk.run(f"quorate export {keys}").splitlines() + before[1:]
-            entry = self.moves_data(desk, block(RECOVERY, "Undo a mistake", 1).replace("job/", search)).split()[0]
-            self.moves_data(desk, block(RECOVERY, "Undo a mistake", 2).replace("job/", keys).replace("812", entry))
+            self.moves_data(desk, block(RECOVERY, "Undo a mistake", 1).replace("job/", keys).replace("812", entry))
+            desk.paste(block(RECOVERY, "Undo a mistake", 2))
             after = desk.run(f"quorate export {keys}").splitlines()
             require(len(after) == 1000 and after == expected, "the keys differ after the undo")
 

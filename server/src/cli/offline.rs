@@ -82,7 +82,7 @@ Exit codes:
     ///
     /// Each key keeps its value, kind and time of expiry. This needs as much memory as a node with that data.
     #[command(after_help = "\
-Undo a wrong delete, which 'quorate-server dump backup.tar' shows as entry 812:
+Undo a wrong delete, for which 'quorate delete --prefix' has named entry 812:
 
   quorate-server export backup.tar job/ --before 812 > jobs
   quorate import --if-absent < jobs

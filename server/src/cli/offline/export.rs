@@ -28,7 +28,7 @@ pub(in crate::cli) struct Export {
     /// Print only the keys that begin with this.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
-    /// Print the keys as they were before this log entry, which 'dump' shows.
+    /// Print the keys as they were before this log entry, which 'quorate delete --prefix' or 'dump' shows.
     #[arg(long, value_name = "INDEX")]
     before: Option<Index>,
     /// Print only this database of the Redis proxy. An import puts the keys back into it.
