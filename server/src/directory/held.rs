@@ -24,10 +24,10 @@ use quorate_protocol::{Index, Term, parse};
 use crate::disk::Disk;
 
 use super::error::{DirectoryError, failed};
+use super::log_names::{NEWEST, segment_first};
 use super::small_file::SmallFile;
 use super::{DAMAGED, HELD, HELD_TEMPORARY, LOG};
 use crate::disk::is_shortage;
-use crate::log::{newest, segment_first};
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRMHELD\n",
@@ -115,7 +115,7 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
     let mut names = disk.list(&log).map_err(failed("list", &log))?;
     names.retain(|name| is_log_data(name));
     // The file `newest` moves last, so a move that was interrupted goes on with the same number.
-    let number = free_number(newest::NAME, 1, &taken);
+    let number = free_number(NEWEST, 1, &taken);
     for name in names {
         let free = numbered(&name, free_number(&name, number, &taken));
         disk.rename(&log.join(&name), &aside.join(&free)).map_err(failed("rename", &log.join(&name)))?;
@@ -129,7 +129,7 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
 
 /// Whether a file is needed to read a log.
 fn is_log_data(name: &str) -> bool {
-    segment_first(name).is_some() || name == newest::NAME
+    segment_first(name).is_some() || name == NEWEST
 }
 
 /// Whether [`set_log_aside`] gives this name to a file.
@@ -189,7 +189,7 @@ mod tests {
         let parts = [LOG, DAMAGED].map(|name| path.join(name));
         for part in &parts {
             RealDisk.create_directory(part).unwrap();
-            for name in [FIRST, newest::NAME, "quorate.log", "quorate.log.2"] {
+            for name in [FIRST, NEWEST, "quorate.log", "quorate.log.2"] {
                 std::fs::write(part.join(name), "").unwrap();
             }
         }

@@ -45,6 +45,7 @@ mod held;
 mod identity;
 mod joined;
 mod lock;
+pub(crate) mod log_names;
 mod members;
 mod recovered;
 mod replacement;
@@ -59,8 +60,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::{Durability, Incarnation};
 
+use crate::checkpoint;
 use crate::disk::Disk;
-use crate::{checkpoint, log};
 
 pub use boot::{BootId, begin_run, end_run};
 pub use error::{DirectoryError, DirectoryErrorKind};
@@ -156,7 +157,7 @@ pub(crate) fn is_system_file(name: &str) -> bool {
 /// Whether Quorate makes a file of this name in that subdirectory of a data directory or a backup.
 pub(crate) fn is_own_file(subdirectory: &str, name: &str) -> bool {
     match subdirectory {
-        LOG => log::is_own_file(name),
+        LOG => log_names::is_own_file(name),
         DAMAGED => held::is_set_aside(name),
         CHECKPOINT => {
             checkpoint::named_index(name).is_some()

@@ -15,7 +15,7 @@ use quorate_protocol::{Index, NodeId, Term, frame};
 
 use super::gathering::Gathering;
 use super::in_flight::InFlight;
-use super::unsent::{SMALL_ANSWER_BYTES, UnsentAnswers};
+use super::unsent::{IDLE_BYTES, SMALL_ANSWER_BYTES, UnsentAnswers};
 use super::{DirectoryWriter, Inbox};
 use crate::checkpoint::{
     Block, BlockPace, CancelledCheckpoint, CheckpointError, CheckpointEvent, CheckpointHeader,
@@ -104,9 +104,11 @@ impl IoEffects {
     pub(super) fn flush(&mut self) {
         self.submit_to_log();
         self.touched.iter().for_each(|link| link.stream.encrypt());
+        let idle_bytes_max = IDLE_BYTES / self.clients.len().max(1);
         for link in self.touched.drain(..) {
             link.is_touched.set(false);
             link.stream.flush(self.now);
+            link.stream.trim(idle_bytes_max);
             self.unsent.note(&link.stream);
         }
         if !self.gathering.is_holding() {

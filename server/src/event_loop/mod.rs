@@ -204,7 +204,7 @@ impl EventLoop {
             if self.guard.may_log_about(remote.ip(), None, effects.now) {
                 tracing::warn!(
                     %remote,
-                    "closed a client's connection: it does not read its answers, and memory is short; read fewer \
+                    "closed a client's connection: it reads its answers too slowly, and memory is short; read fewer \
                      large values at a time, or give the node more memory"
                 );
             }

@@ -165,14 +165,14 @@ fn an_iteration_does_not_wait_until_the_files_of_a_damaged_log_are_removed() {
     let event_loop = alone(&directory);
     let damaged = directory.path().join("data/damaged");
     std::fs::create_dir_all(&damaged).unwrap();
-    std::fs::write(damaged.join("1.log"), "log").unwrap();
+    std::fs::write(damaged.join("00000000000000000001.log"), "log").unwrap();
     // The damaged log has a directory in place of a file, so its removal fails. An iteration that waited for the
     // removal would fail, too.
-    std::fs::create_dir(damaged.join("2.log")).unwrap();
+    std::fs::create_dir(damaged.join("00000000000000000002.log")).unwrap();
     event_loop.effects.borrow_mut().store_held(Some((1, 9))).unwrap();
     event_loop.effects.borrow_mut().store_held(None).unwrap();
     assert!(!directory.path().join("data/held").exists());
-    iterate_until(&event_loop, |_| !damaged.join("1.log").exists());
+    iterate_until(&event_loop, |_| !damaged.join("00000000000000000001.log").exists());
     event_loop.stop().unwrap();
 }
 
@@ -267,6 +267,20 @@ fn a_client_that_takes_no_answers_gives_its_place_back_when_it_is_closed() {
     });
 }
 
+#[test]
+fn the_more_clients_there_are_the_smaller_is_the_empty_buffer_that_each_keeps() {
+    for (clients, keeps) in [(1, true), (1000, false)] {
+        let directory = tempfile::tempdir().unwrap();
+        let event_loop = alone(&directory);
+        let (mut client, stream) = connected(&event_loop, []);
+        stream.push(|out| out.reserve(100 << 10));
+        let link = Rc::new(ClientLink::new(stream.clone()));
+        (7..7 + clients).for_each(|id| event_loop.add_client(id, link.clone(), Credentials::default()));
+        answered(&event_loop, &mut client, &[]);
+        assert_eq!(stream.capacity() > 0, keeps);
+    }
+}
+
 /// Makes requests as client 7, numbered from 1. Returns the sorted numbers of all answers up to the end of the iteration.
 fn answered(event_loop: &EventLoop, client: &mut TcpStream, asked: &[Operation<'_>]) -> Vec<u64> {
     let ask = |id, operation| {
@@ -301,7 +315,11 @@ fn only_large_answers_wait_and_only_while_unsent_ones_take_what_the_store_leaves
     let event_loop = alone(&directory);
     write(&event_loop, Write::One(Mutation::Set { key: b"large", value: &[7; unsent::SMALL_ANSWER_BYTES] }));
     write(&event_loop, Write::One(Mutation::Set { key: b"small", value: b"7" }));
-    iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 2);
+    write(
+        &event_loop,
+        Write::One(Mutation::Set { key: b"half", value: &[7; unsent::SMALL_ANSWER_BYTES / 2] }),
+    );
+    iterate_until(&event_loop, |_| event_loop.node.borrow().store().keys() == 3);
     let (mut client, stream) = connected(&event_loop, []);
     client.set_read_timeout(Some(TIMEOUT)).unwrap();
     event_loop.add_client(7, Rc::new(ClientLink::new(stream)), Credentials::default());
@@ -330,6 +348,13 @@ fn only_large_answers_wait_and_only_while_unsent_ones_take_what_the_store_leaves
     drop(second);
     event_loop.iterate(&mut Vec::new()).unwrap();
     assert_eq!(answered(&event_loop, &mut client, &[]), [1, 2, 3]);
+
+    // Two answers fill the client's share, so that a large and a small read are both held back.
+    let _third = slow_reader();
+    let gets = [&b"half"[..], b"half", b"large", b"small"]
+        .map(|key| Operation::Get { consistency: Consistency::Local, key });
+    assert_eq!(answered(&event_loop, &mut client, &gets), [1, 2]);
+    assert_eq!(answered(&event_loop, &mut client, &[]), [4]);
 }
 
 #[test]

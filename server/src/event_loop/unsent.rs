@@ -16,7 +16,10 @@ use crate::replica::Time;
 /// Above the limit, a client gets only answers below this size, and only while it has fewer unsent bytes.
 pub(super) const SMALL_ANSWER_BYTES: usize = 16 << 10;
 
-/// A client has stalled if its socket has taken nothing for this long. That outlasts two retransmissions by TCP.
+/// After an answer, a client keeps its empty buffer only if that is within its equal share of this memory.
+pub(super) const IDLE_BYTES: usize = 8 << 20;
+
+/// A client has stalled if its socket has stayed full for this long. That outlasts two retransmissions by TCP.
 const STALL_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
@@ -50,7 +53,10 @@ impl UnsentAnswers {
         let mut stalled = Vec::new();
         self.blocked.retain(|_, stream| {
             let Some(stream) = stream.upgrade() else { return false };
-            let Some(moved) = stream.output_moved() else { return false };
+            let Some(moved) = stream.output_moved() else {
+                stream.trim(0);
+                return false;
+            };
             bytes += stream.capacity();
             if now > moved + STALL_TIME {
                 stalled.push(stream);

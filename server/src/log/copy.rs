@@ -25,11 +25,11 @@ use quorate_protocol::{Index, Term};
 
 use super::format::{BatchKind, SegmentHeader};
 use super::inspect::{LogItem, check_entries};
-use super::names::segment_first;
 use super::newest;
 use super::pack::Packer;
 use super::scan::{Scan, damaged, open_shared, read_header};
 use super::{LogError, segment_name};
+use crate::directory::log_names::segment_first;
 use crate::disk::{Disk, DiskFile};
 
 /// How often the end of the newest segment is read at most, in one attempt to copy the log. A running node

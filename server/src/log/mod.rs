@@ -6,7 +6,6 @@
 //! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/replication.md`.
 //!
 //! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
-//! - `names`: which files belong to the log.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
 //! - `scan`, `bad_sector`: read the files, and decide which batches are valid, torn or damaged.
 //! - `survey`: reads the log after the checkpoint when a node starts. `covered`: verifies the earlier segments later.
@@ -152,7 +151,6 @@ mod finish;
 mod format;
 pub(crate) mod inspect;
 mod layout;
-mod names;
 pub(crate) mod newest;
 mod pack;
 mod reader;
@@ -183,10 +181,10 @@ use std::time::Duration;
 
 use quorate_protocol::{Durability, Index, Term};
 
+pub(crate) use crate::directory::log_names::segment_first;
 pub use crate::disk_work::{Durable, LogCommand};
 use error::Failure;
 pub use error::LogError;
-pub(crate) use names::{is_own_file, segment_first};
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub(crate) use recovery::recover;
@@ -196,13 +194,13 @@ pub(crate) use survey::Survey;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
 pub use worker::{LogCounters, LogEvent, LogWorker};
 
+use crate::directory::log_names::{ROLL_FILE_NAME, segment_name};
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
 use background::Background;
 use direct::Aligned;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
-use names::{ROLL_FILE_NAME, segment_name};
 use segment::{Point, Segment, Shared, Tail, collect_points};
 
 /// The default size of a segment in bytes.

@@ -26,22 +26,17 @@ use quorate_protocol::{Index, parse};
 use super::error::unreadable;
 use super::{Log, LogError, format, segment_name};
 use crate::directory::DirectoryError;
+use crate::directory::log_names::{NEWEST, NEWEST_TEMPORARY};
 use crate::directory::small_file::SmallFile;
 use crate::disk::{Disk, is_shortage, is_unreadable};
 use crate::mutant::{Mutant, is_on};
-
-/// The name of the file that names the newest segment.
-pub(crate) const NAME: &str = "newest";
-
-/// The temporary name of the file while a new version is written.
-pub(super) const TEMPORARY_NAME: &str = "newest.tmp";
 
 const FILE: SmallFile = SmallFile {
     magic: *b"QRTLOGNW",
     version: format::PACKED_VERSION as u32,
     payload_bytes_max: 10,
-    name: NAME,
-    temporary: TEMPORARY_NAME,
+    name: NEWEST,
+    temporary: NEWEST_TEMPORARY,
     not_one: "it does not begin with the magic number of a 'newest' file",
 };
 
@@ -63,7 +58,7 @@ pub(super) fn load(disk: &dyn Disk, directory: &Path) -> Result<Option<Index>, L
         loaded => loaded.map_err(log_error)?,
     };
     let damaged = |_| LogError::Damaged {
-        file: directory.join(NAME),
+        file: directory.join(NEWEST),
         offset: 0,
         what: "its content is malformed".to_owned(),
     };
@@ -79,7 +74,7 @@ pub(crate) fn store(disk: &dyn Disk, directory: &Path, first: Index) -> Result<(
 /// Reserves disk space for the next version of the file `newest`. If the disk is full, the log continues
 /// without this reserve.
 pub(super) fn keep_room(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
-    let path = directory.join(TEMPORARY_NAME);
+    let path = directory.join(NEWEST_TEMPORARY);
     match disk.create(&path).and_then(|file| file.write_all_at(&[0], 0)) {
         Err(error) if is_shortage(&error) => Ok(()),
         kept => kept.map_err(LogError::io("create", &path)),
@@ -133,7 +128,7 @@ pub(super) fn check(
         (None, _) if may_be_absent || is_on(Mutant::MissingLogBegunAnew) => Ok(()),
         (None, None) => Err(absent(directory)),
         (None, Some(_)) => {
-            missing(directory.join(NAME), "it is missing, so it is unknown where the log ended")
+            missing(directory.join(NEWEST), "it is missing, so it is unknown where the log ended")
         }
         (Some(first), newest) if newest.unwrap_or(0) < first => missing(
             directory.join(segment_name(first)),

@@ -21,9 +21,9 @@ use super::format::{
     batch_bytes, checksum_append,
 };
 use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
-use super::names::{is_own_file, is_temporary, segment_first, segment_name};
 use super::segment::{Point, Segment, Tail, collect_points};
 use super::{BATCH_BYTES_MAX, LogError};
+use crate::directory::log_names::{is_own_file, is_temporary, segment_first, segment_name};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 

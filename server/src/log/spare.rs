@@ -14,11 +14,11 @@
 use std::mem;
 use std::sync::Arc;
 
-use super::names::SPARE_EXTENSION;
 use super::roll::NewFile;
 use super::scan::read_header;
 use super::segment::{Segment, Standing};
 use super::{Log, LogError};
+use crate::directory::log_names::SPARE_EXTENSION;
 use crate::disk::DiskFile;
 use crate::mutant::{Mutant, is_on};
 

@@ -34,7 +34,7 @@ fn a_sector_that_cannot_be_read_is_damage_with_file_position_and_cause() {
     let disk = SimDisk::default();
     let (log, segments) = with_segments(&disk);
     drop(log);
-    let note = Path::new("/log").join(newest::NAME);
+    let note = Path::new("/log").join("newest");
     let (middle, last) = (&segments[1], segments.last().unwrap());
     for (path, lost) in [(middle, 0), (middle, SEGMENT_HEADER_BYTES + 8192), (last, 4096), (&note, 0)] {
         disk.lose_sector(path, lost);

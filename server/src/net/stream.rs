@@ -185,6 +185,14 @@ impl Stream {
         output.bytes.capacity() + output.plain.capacity()
     }
 
+    /// Frees the output's buffers if they are empty, and take more memory than `bytes_max`.
+    #[inline]
+    pub(crate) fn trim(&self, bytes_max: usize) {
+        if self.capacity() > bytes_max && self.waiting() == 0 {
+            self.output.take();
+        }
+    }
+
     /// Encrypts the queued messages, if the connection uses TLS. [`flush`](Self::flush) would also encrypt
     /// them. But with many connections, it is faster to encrypt for all of them first and to send afterwards,
     /// because each send displaces the cipher from the processor's caches.

@@ -89,5 +89,5 @@ fn readers_that_take_no_answers_share_one_limit_and_make_way_for_one_that_does()
         let grown = server.memory().resident.saturating_sub(before);
         assert!(grown < (68 << 20) + ALLOWANCE_BYTES, "{} MiB for {} readers", grown >> 20, readers.len());
     }
-    server.wait_logged("does not read its answers");
+    server.wait_logged("reads its answers too slowly");
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Mutex;
 
 use super::*;
+use crate::directory::log_names::is_temporary;
 use crate::disk::simulated::{Images, Replay};
 use crate::disk::{self, Hook};
 use crate::sim::sample;
@@ -165,7 +166,7 @@ fn whatever_a_crash_keeps_of_a_reuse_no_file_looks_damaged() {
             }
         });
         assert_eq!(open_simulated(&disk, base).unwrap().1.last, inspected.unwrap().last);
-        assert!(!disk.list(Path::new(LOG)).unwrap().iter().any(|name| names::is_temporary(name)));
+        assert!(!disk.list(Path::new(LOG)).unwrap().iter().any(|name| is_temporary(name)));
     }
 }
 
@@ -212,8 +213,7 @@ fn an_unreadable_block_among_stale_ones_is_no_damage_and_the_file_is_not_used_ag
 
 #[test]
 fn spares_are_removed_when_space_is_short() {
-    let has_spare =
-        |disk: &SimDisk| disk.list(Path::new(LOG)).unwrap().iter().any(|name| names::is_temporary(name));
+    let has_spare = |disk: &SimDisk| disk.list(Path::new(LOG)).unwrap().iter().any(|name| is_temporary(name));
     for is_noticed_by_log in [false, true] {
         let (disk, mut log) = wrapped(true);
         assert!(has_spare(&disk));

@@ -93,10 +93,16 @@ impl WaitingReads {
         Ok(())
     }
 
-    /// Removes and returns the first of a client's reads that are held back.
-    fn take_held(&mut self, client: ClientId) -> Option<WaitingRead> {
-        let held = self.held.get_mut(&client)?;
-        let read = held.pop_front();
+    /// Removes and returns the first of a client's held reads for whose answer there is memory now.
+    fn take_held(
+        &mut self,
+        client: ClientId,
+        context: &Context<'_>,
+        effects: &impl Effects,
+    ) -> Option<WaitingRead> {
+        let held = self.held.get_mut(&client).filter(|_| has_room(client, effects))?;
+        let place = held.iter_mut().position(|read| read.fits(context, effects))?;
+        let read = held.remove(place);
         if held.is_empty() {
             self.held.remove(&client);
         }
@@ -183,8 +189,7 @@ impl WaitingReads {
         let mut were_told = false;
         for client in self.held_clients() {
             while self.may_answer_more()
-                && self.held.get_mut(&client).is_some_and(|held| held[0].has_room(context, effects))
-                && let Some(read) = self.take_held(client)
+                && let Some(read) = self.take_held(client, context, effects)
             {
                 let state = state_of(context, &read);
                 self.answer_read(context, freshness, &read, state, effects);
@@ -210,7 +215,10 @@ impl WaitingReads {
             let is_first = self.held.get(&client).is_none_or(|held| held[0].is_large);
             let state = state_of(context, &read);
             if state == ReadState::Ready
-                && !(is_first && self.may_answer_more() && read.has_room(context, effects))
+                && !(is_first
+                    && self.may_answer_more()
+                    && has_room(client, effects)
+                    && read.fits(context, effects))
             {
                 self.held.entry(client).or_default().push_back(read);
             } else {
@@ -288,17 +296,18 @@ impl WaitingRead {
         size_of::<Self>() + self.query.bytes()
     }
 
-    /// Whether there is memory for the answer now.
+    /// Whether the buffers of all clients together have memory for the answer now.
     #[inline]
-    fn has_room(&mut self, context: &Context<'_>, effects: &impl Effects) -> bool {
-        if !effects.has_room(self.requester.client) {
-            return is_on(Mutant::ReadsWithoutBound);
-        }
+    fn fits(&mut self, context: &Context<'_>, effects: &impl Effects) -> bool {
         let fits =
             |bytes_max| query::is_smaller(&context.base.storage.store, &self.query.borrowed(), bytes_max);
         self.is_large = effects.answer_bytes_max().is_some_and(|bytes_max| self.is_large || !fits(bytes_max));
         !self.is_large
     }
+}
+
+fn has_room(client: ClientId, effects: &impl Effects) -> bool {
+    effects.has_room(client) || is_on(Mutant::ReadsWithoutBound)
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ impl<'a> Look<'a> {
         let limit = if needs_its_vote { ", but no leader can be elected while it is down" } else { "" };
         Ok(match with_room(Lack::Nothing) {
             Ok(storing) => format!("writes go on with {}{limit}", nodes(storing.iter())),
-            Err(_) => format!("too few nodes have disk space with it, too, and deletes go on{limit}"),
+            Err(_) => format!("the disks are too full for new data already, and deletes go on{limit}"),
         })
     }
 

@@ -2,21 +2,25 @@
 
 use quorate_protocol::Index;
 
-use super::newest;
+/// The file that names the newest segment.
+pub(crate) const NEWEST: &str = "newest";
+
+/// The name of that file while a new version is written.
+pub(crate) const NEWEST_TEMPORARY: &str = "newest.tmp";
 
 /// The temporary name of a new segment's file.
-pub(super) const ROLL_FILE_NAME: &str = "roll.tmp";
+pub(crate) const ROLL_FILE_NAME: &str = "roll.tmp";
 
 /// Releases up to 0.1.3 prepared the next segment in this file.
 const PREPARED_FILE_NAME: &str = "next.tmp";
 
 const SEGMENT_EXTENSION: &str = "log";
 
-/// A [spare](super::spare) has the name of the dropped segment with this extension.
-pub(super) const SPARE_EXTENSION: &str = "tmp";
+/// A spare has the name of the dropped segment with this extension.
+pub(crate) const SPARE_EXTENSION: &str = "tmp";
 
 /// The file name of the segment whose first entry is `first`.
-pub(super) fn segment_name(first: Index) -> String {
+pub(crate) fn segment_name(first: Index) -> String {
     numbered_name(first, SEGMENT_EXTENSION)
 }
 
@@ -26,15 +30,13 @@ pub(crate) fn segment_first(name: &str) -> Option<Index> {
 }
 
 /// Whether this file was prepared or kept for a future segment.
-pub(super) fn is_temporary(name: &str) -> bool {
+pub(crate) fn is_temporary(name: &str) -> bool {
     [PREPARED_FILE_NAME, ROLL_FILE_NAME].contains(&name) || index_in(name, SPARE_EXTENSION).is_some()
 }
 
 /// Whether a file in the log's directory belongs to the log.
 pub(crate) fn is_own_file(name: &str) -> bool {
-    segment_first(name).is_some()
-        || is_temporary(name)
-        || [newest::NAME, newest::TEMPORARY_NAME].contains(&name)
+    segment_first(name).is_some() || is_temporary(name) || [NEWEST, NEWEST_TEMPORARY].contains(&name)
 }
 
 fn numbered_name(index: Index, extension: &str) -> String {
