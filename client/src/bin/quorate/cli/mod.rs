@@ -144,7 +144,8 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     };
     let mut done = choice::at_owner(&client, command, run).await;
     if let Err(failure) = &mut done {
-        room::name_full_disks(&chosen, failure).await;
+        let builder = builder(arguments, token.as_deref()).servers(internal::servers(&chosen));
+        room::name_full_disks(builder, failure).await;
     }
     match command {
         // An import ends its session itself, so that a signal can cut that short.
