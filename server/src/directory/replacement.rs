@@ -72,6 +72,16 @@ impl<'a> Replacement<'a> {
         self.free_bytes
     }
 
+    /// Fails if a file of this size does not fit beside the old data.
+    pub(crate) fn try_to_reserve(&self, bytes: u64) -> Result<(), DirectoryError> {
+        let path = self.scratch().join("reserve");
+        // The kernel refuses a length of 0.
+        let reserved = self.disk.create(&path).and_then(|file| file.allocate(bytes.max(1)));
+        reserved
+            .and(self.disk.remove(&path))
+            .map_err(failed("reserve room for the new node in", self.directory))
+    }
+
     /// The directories with the bulk of the old data, also that of earlier replacements.
     pub(crate) fn kept_directories(&self) -> Vec<PathBuf> {
         let mut names = self.list(self.directory).unwrap_or_default();

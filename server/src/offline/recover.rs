@@ -217,8 +217,9 @@ impl Survivor {
         refuse_unless_empty(&**disk, &self.backup, &self.to)?;
         let cluster = NewCluster::read(&**disk, &self.backup, changes)?;
         if let Some(replacement) = replacement {
-            cluster.check_room(replacement)?;
+            // The backup has been read, and must not count against the room of the new node.
             disk.remove_directory(&self.backup).map_err(failed("remove", &self.backup))?;
+            cluster.check_room(replacement)?;
         }
         cluster.write(disk, &self.to, &settings, fresh, SEGMENT_BYTES)
     }

@@ -147,10 +147,14 @@ impl NewCluster {
     /// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and
     /// the node at least serves reads.
     pub(crate) fn check_room(&self, replacement: &Replacement<'_>) -> Result<(), OfflineError> {
-        let Some(free) = replacement.free_bytes() else { return Ok(()) };
-        let (data, data_max) = (checkpoint::expected_bytes(&self.state.store), data_bytes_max(free));
-        if data <= data_max || replacement.kept_directories().is_empty() {
+        if replacement.kept_directories().is_empty() {
             return Ok(());
+        }
+        let free = replacement.free_bytes().unwrap_or(u64::MAX);
+        let (data, data_max) = (checkpoint::expected_bytes(&self.state.store), data_bytes_max(free));
+        if data <= data_max {
+            // A quota may not show in the free space. Without room for a second checkpoint, no log could be freed.
+            return Ok(replacement.try_to_reserve(2 * data)?);
         }
         let [free, data, data_max] = [free, data, data_max].map(text::bytes);
         let why = format!(

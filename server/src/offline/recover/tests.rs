@@ -348,6 +348,36 @@ fn a_log_that_was_set_aside_does_not_continue_a_checkpoint_of_another_history() 
 }
 
 #[test]
+fn a_takeover_in_place_notices_a_quota_that_the_free_space_does_not_show() {
+    /// Refuses only the reservation of the room that the new node will need.
+    #[derive(Clone, Debug)]
+    struct Quota;
+    impl Hook for Quota {
+        fn inner(&self) -> &dyn Disk {
+            &RealDisk
+        }
+        fn around<T>(
+            &self,
+            call: Call<'_>,
+            _: &Path,
+            mut pass: impl FnMut() -> io::Result<T>,
+        ) -> io::Result<T> {
+            match call {
+                Call::Allocate(..) => Err(io::ErrorKind::QuotaExceeded.into()),
+                _ => pass(),
+            }
+        }
+    }
+    let directory = copy_with(&member(2, Leadership::Elected), |log| append(log, 1, 1, "value", 1));
+    let data = directory.path().join("data");
+    let disk: Arc<dyn Disk> = Arc::new(Quota);
+    let replacement = Replacement::begin(&*disk, &data).unwrap();
+    let found = Survivor::in_place(&*disk, &data, &replacement).unwrap();
+    let error = found.recover_contents(&disk, Incarnation(99), Some(&replacement)).err().unwrap();
+    assert!(error.to_string().contains("reserve room for the new node"), "{error}");
+}
+
+#[test]
 fn a_second_repair_does_not_hide_the_log_that_the_first_has_set_aside() {
     let identity = member(2, Leadership::Elected);
     let directory = copy_with(&identity, |log| (1..=5).for_each(|index| append(log, 1, index, "value", 1)));
