@@ -302,6 +302,8 @@ pub mod redis;
 #[doc(hidden)]
 pub mod regions;
 #[doc(hidden)]
+pub mod runtime;
+#[doc(hidden)]
 pub mod shards;
 
 /// Replication without a leader. It promises less than the ordinary [`Client`], so it stands apart.

@@ -20,10 +20,10 @@
 
 use std::time::Duration;
 
-use async_io::Timer;
 use futures_lite::{Stream, stream};
 
 use crate::cluster::deadline::within;
+use crate::runtime::Timer;
 
 /// Waits for a future in code that is not async. Do not use this trait in async code, because it blocks the
 /// thread.

@@ -10,6 +10,7 @@ use crate::api::client::Core;
 use crate::cluster::shared::Shared;
 use crate::model::credentials::{AccessToken, TlsFiles};
 use crate::model::settings::{Settings, WhenFull};
+use crate::runtime;
 use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
 
 /// Sets up a [`Client`].
@@ -251,7 +252,7 @@ impl Builder {
     /// Panics if the operating system cannot start the background thread.
     pub fn connect(self) -> Result<Client, Error> {
         let (client, driver) = self.build()?;
-        driver.run_in_background();
+        runtime::spawn(driver);
         Ok(client)
     }
 }

@@ -11,10 +11,9 @@ use std::sync::Mutex;
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
-
 use crate::cluster::deadline::within;
 use crate::model::lock;
+use crate::runtime::Timer;
 
 /// A queue for each key that is being updated.
 #[derive(Default)]

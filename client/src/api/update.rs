@@ -1,12 +1,12 @@
 //! Changes that the client makes with several calls: updating a value, and writing in batches.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_io::Timer;
 use quorate_protocol::shard::slot_of;
 
 use super::Data;
+use crate::runtime::{self, Timer};
 use crate::shards::{HOME, join_all};
 use crate::{Client, Condition, Consistency, Error, Refusal, Value, WriteCall, Written};
 
@@ -53,8 +53,8 @@ impl Client {
         key: &[u8],
         mut change: impl FnMut(Option<&[u8]>) -> Result<Option<V>, E>,
     ) -> Result<Option<V>, E> {
-        let began = Instant::now();
-        let left = || self.deadline.saturating_sub(began.elapsed());
+        let began = runtime::now();
+        let left = || self.deadline.saturating_sub(runtime::elapsed(began));
         let ticket = self.handle.updates.join(key);
         // A write that the deadline cuts short has an unknown outcome, so none begins just before it.
         let check_time = |pause| {
@@ -73,7 +73,7 @@ impl Client {
             let old = match told.take() {
                 Some(old) => old,
                 None => {
-                    let sent = Instant::now();
+                    let sent = runtime::now();
                     let read = self.get(key).consistency(Consistency::Linearizable).deadline(left()).await?;
                     ticket.share_known_value(sent, read.value.clone());
                     read.value
@@ -87,22 +87,23 @@ impl Client {
                 None => self.delete(key),
             };
             check_time(Duration::ZERO)?;
-            let sent = Instant::now();
+            let sent = runtime::now();
             let unmet = match write.only_if(key, Condition::of(&old)).deadline(left()).await? {
                 Ok(written) => {
                     let value = |new: &V| Value { revision: written.revision(), value: new.as_ref().into() };
                     ticket.share_known_value(sent, new.as_ref().map(value));
-                    ticket.note_write_time(sent.elapsed());
+                    ticket.note_write_time(runtime::elapsed(sent));
                     return Ok(new);
                 }
                 Err(unmet) => unmet,
             };
             // Pauses grow, so that few updates race. They stop after `patience`, so that old updates beat new ones.
-            let pause = (sent.elapsed() * (4_u32.pow(losses.min(9)) - 1)).mul_f64(fastrand::f64());
-            let pause = pause.min(match began.elapsed() {
+            let pause =
+                (runtime::elapsed(sent) * (4_u32.pow(losses.min(9)) - 1)).mul_f64(runtime::random_fraction());
+            let pause = pause.min(match runtime::elapsed(began) {
                 age if age < 2 * patience => patience.saturating_sub(age),
                 // The competing updates are old, too. Without a pause, all would race in every round.
-                _ => (patience / 4).mul_f64(fastrand::f64()),
+                _ => (patience / 4).mul_f64(runtime::random_fraction()),
             });
             losses += 1;
             told = match (unmet.revision, unmet.value) {

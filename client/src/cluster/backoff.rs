@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use quorate_protocol::{NodeId, NodeSet};
 
+use crate::runtime;
+
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 
 /// The pauses between retries. Each is twice as long as the one before, up to a maximum. Each is then
@@ -22,7 +24,7 @@ impl Backoff {
     pub(crate) fn next_pause(&mut self) -> Duration {
         let full = FIRST_PAUSE.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
         self.tries += 1;
-        full.mul_f64(0.5 + fastrand::f64() / 2.0)
+        full.mul_f64(0.5 + runtime::random_fraction() / 2.0)
     }
 
     pub(crate) fn reset(&mut self) {
@@ -33,7 +35,9 @@ impl Backoff {
 /// The pause after a refusal for overload: as long as the call has `taken` so far, and at random up to a half more.
 /// So the pauses double, and a request that has waited for long in vain is not sent again soon.
 pub(crate) fn pause_after_overload(taken: Duration) -> Duration {
-    taken.clamp(Duration::from_millis(20), Duration::from_secs(1)).mul_f64(1.0 + fastrand::f64() / 2.0)
+    taken
+        .clamp(Duration::from_millis(20), Duration::from_secs(1))
+        .mul_f64(1.0 + runtime::random_fraction() / 2.0)
 }
 
 pub(crate) struct Pauses {

@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use futures_lite::future;
 
+use crate::runtime;
+
 /// The client tells the server an earlier deadline than its own. So if the server runs out of time, the
 /// server's answer still arrives, and the client learns more than from a timeout. The two deadlines differ by
 /// the round trip, and by a sixteenth of the time that is left, but at most this much.
@@ -48,13 +50,13 @@ impl Deadline {
     /// The deadline that is this far from now.
     pub fn after(left: Duration) -> Self {
         let left = left.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let looked_at = Instant::now();
+        let looked_at = runtime::now();
         Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false, is_bulk: false }
     }
 
     /// Reads the clock again, and returns how much time is left.
     pub fn refresh(&mut self) -> Duration {
-        self.looked_at = Instant::now().min(self.at);
+        self.looked_at = runtime::now().min(self.at);
         self.left = self.at - self.looked_at;
         self.left
     }
@@ -72,7 +74,7 @@ impl Deadline {
 
     /// The deadline for the next step of a call, such as another shard. Bulk work gets its whole timeout again.
     pub(crate) fn for_next_step(self) -> Self {
-        if self.is_bulk { self.until(Instant::now() + self.timeout) } else { self.refreshed() }
+        if self.is_bulk { self.until(runtime::now() + self.timeout) } else { self.refreshed() }
     }
 
     /// Whether no time was left when the clock was last read.

@@ -5,15 +5,10 @@
 //! nothing to do, because calls go to one or a few servers. An executor of smol could do the same, but a write
 //! then took about 5 % more of the client's processor time.
 
-use std::future::{Future, pending};
-use std::panic::catch_unwind;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread;
-
-use smol::Executor;
 
 use crate::model::lock;
 
@@ -37,21 +32,6 @@ impl Driver {
     /// Creates a driver that runs `tasks` until the future `last` has ended.
     pub(crate) fn new(tasks: Arc<Tasks>, last: impl Future<Output = ()> + Send + 'static) -> Self {
         Self { last: Task::new(last, tasks.driver.clone()), running: Vec::new(), tasks }
-    }
-
-    /// Runs the driver on a background thread, which all clients without a driver of their own share.
-    pub(crate) fn run_in_background(self) {
-        static EXECUTOR: Executor<'static> = Executor::new();
-        static THREAD: Once = Once::new();
-        THREAD.call_once(|| {
-            let run = || async_io::block_on(EXECUTOR.run(pending::<()>()));
-            // If a driver panics, its client fails. Go on, so that the thread still runs the drivers of other
-            // clients.
-            let run = move || while catch_unwind(run).is_err() {};
-            let started = thread::Builder::new().name("quorate-client".into()).spawn(run);
-            started.expect("the system lets one more thread start");
-        });
-        EXECUTOR.spawn(self).detach();
     }
 }
 

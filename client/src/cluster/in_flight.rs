@@ -11,12 +11,11 @@ use std::ptr;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
-
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
 use crate::model::lock;
+use crate::runtime::{self, Timer};
 
 pub(crate) struct InFlight {
     state: Mutex<CallsState>,
@@ -73,7 +72,7 @@ impl InFlight {
     pub(crate) fn new() -> Self {
         let state = CallsState {
             open: 0,
-            latest_deadline: Instant::now(),
+            latest_deadline: runtime::now(),
             is_closed: false,
             is_over: false,
             is_bulk: false,
@@ -144,7 +143,7 @@ impl InFlight {
     /// Like [`down_to`](Self::down_to), but ends `grace` after all deadlines: the application may have stopped
     /// polling the calls.
     pub(crate) async fn drain(&self, calls: u64, grace: Duration) {
-        let mut latest = Instant::now();
+        let mut latest = runtime::now();
         // Operations move their deadlines while they go on.
         while within(Timer::at(latest + grace), self.down_to(calls)).await.is_none()
             && latest < self.latest_deadline()

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use quorate_protocol::Index;
 use quorate_protocol::request::{Consistency, Operation, Token};
 
@@ -13,6 +12,7 @@ use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::lock;
 use crate::model::reply::Reply;
+use crate::runtime::{self, Timer};
 
 /// The least time between two requests for the leader's commit index on behalf of watches at stale replicas.
 const LEADER_QUERY_PAUSE: Duration = Duration::from_millis(250);
@@ -44,7 +44,7 @@ impl LeaderPosition {
     /// Whether the caller has to ask the leader for its commit index again, because the last request was at
     /// least `pause` ago.
     fn is_due(&self, pause: Duration) -> bool {
-        let now = Instant::now();
+        let now = runtime::now();
         let mut state = lock(&self.state);
         let is_due =
             !state.is_asking && state.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= pause);

@@ -10,6 +10,7 @@ use crate::cluster::changes::Changes;
 use crate::cluster::retry::{SequenceError, Sequences, WriteId};
 use crate::model::error::Error;
 use crate::model::lock;
+use crate::runtime;
 
 /// A session in which no write has begun for this long is not used again.
 ///
@@ -97,7 +98,7 @@ impl Sessions {
         ack_level: AckLevel,
         now: Instant,
     ) -> Result<SessionSlot<'_>, SequenceError> {
-        let now = Moment { steady: now, wall: SystemTime::now() };
+        let now = Moment { steady: now, wall: runtime::wall_clock() };
         let mut state = lock(&self.state);
         let session = &mut state.by_ack_level[ack_level as usize];
         if session.used.is_some_and(|used| now.since(used) >= IDLE_MAX) {
@@ -141,7 +142,7 @@ impl Sessions {
         let mut state = lock(&self.state);
         let session = &mut state.by_ack_level[ack_level as usize];
         session.opening = None;
-        session.used = Some(Moment { steady: Instant::now(), wall: SystemTime::now() });
+        session.used = Some(Moment { steady: runtime::now(), wall: runtime::wall_clock() });
         opened.into_iter().for_each(|opened| session.sequences.opened(opened));
         drop(state);
         self.changed.tell_all();

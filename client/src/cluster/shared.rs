@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use futures_lite::future;
 use quorate_protocol::handshake::Welcome;
 use quorate_protocol::request::{Consistency, Operation};
@@ -23,6 +22,7 @@ use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
 use crate::model::settings::Settings;
+use crate::runtime::{self, Timer};
 
 /// The time limit of a probe, which checks whether a server that the client avoids is available again. It is
 /// less than the time between two probes.
@@ -215,7 +215,7 @@ impl Shared {
     /// Returns the link for a read that any replica may answer. Also probes a server that the client avoids,
     /// if a probe is due.
     pub(crate) fn read_link(self: &Arc<Self>) -> Arc<Link> {
-        let (now, read_from) = (Instant::now(), self.settings.read_from);
+        let (now, read_from) = (runtime::now(), self.settings.read_from);
         let (at, probe) = self.route(|route| {
             let probe = route.next_probe(now, self.settings.probe_pause).map(|at| (at, route.was_behind(at)));
             (route.for_read(read_from, now), probe)
@@ -284,7 +284,7 @@ impl Shared {
     async fn follow_nodes(self: &Arc<Self>) {
         loop {
             // The pause is random, so that clients which started together do not ask together.
-            Timer::after(self.settings.nodes_pause.mul_f64(1.0 + fastrand::f64())).await;
+            Timer::after(self.settings.nodes_pause.mul_f64(1.0 + runtime::random_fraction())).await;
             self.ask_for_nodes().await;
         }
     }
@@ -414,7 +414,7 @@ impl Shared {
     /// Records the state of a link's server by calling `shown`, a method such as [`Route::avoid`], with the current
     /// time.
     pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, shown: fn(&mut Route, usize, Instant)) {
-        self.note(link, |route, at| shown(route, at, Instant::now()));
+        self.note(link, |route, at| shown(route, at, runtime::now()));
     }
 
     /// Makes reads go to other replicas until this one has applied what the client has seen.
@@ -429,7 +429,7 @@ impl Shared {
 
     /// Notes how long a read took.
     pub(crate) fn note_read_latency(self: &Arc<Self>, link: &Arc<Link>, took: Duration) {
-        self.note(link, |route, at| route.note_read_latency(at, took, Instant::now()));
+        self.note(link, |route, at| route.note_read_latency(at, took, runtime::now()));
     }
 
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
@@ -486,6 +486,6 @@ impl link::Listener for Listener {
     }
 
     fn lost(&self, refusal: Option<Error>) {
-        self.shared.note(&self.link, |route, at| route.lost(at, refusal, Instant::now()));
+        self.shared.note(&self.link, |route, at| route.lost(at, refusal, runtime::now()));
     }
 }

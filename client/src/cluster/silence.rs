@@ -4,9 +4,8 @@
 //! silent one for a new connection. A call sends its request a second time only to a server that can do better.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_io::Timer;
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
@@ -15,6 +14,7 @@ use crate::cluster::link::{Connector, Link, PING_WAIT};
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::reply::Answer;
+use crate::runtime::{self, Timer};
 
 /// The pause between two requests that look for the leader is an eighth of the silence so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
@@ -32,7 +32,7 @@ pub(super) fn spawn_silence_probes(shared: &Arc<Shared>, silent: &Arc<Link>, hea
 async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other: Arc<Link>) {
     // Only a leader that a quorum confirms answers a linearizable read. Any other node names its leader.
     let question = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
-    let began = Instant::now();
+    let began = runtime::now();
     while silent.is_silent_since(heard) {
         let answer = other.exchange(&question, Deadline::after(PROBE_TIMEOUT)).await;
         match &answer {
@@ -48,7 +48,7 @@ async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other
             shared.mark(&silent, Route::mark_silent);
             silent.tell_of_silence();
         }
-        Timer::after((began.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        Timer::after((runtime::elapsed(began) / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 

@@ -109,7 +109,7 @@ pub(crate) fn call_ended(shared: &Shared, target: Target, error: Option<&Error>)
 
 #[cold]
 fn report_outage(shared: &Shared, target: Target, error: Option<&Error>) {
-    let (outage, servers, now) = (&shared.outage, &shared.settings.servers, Instant::now());
+    let (outage, servers, now) = (&shared.outage, &shared.settings.servers, crate::runtime::now());
     if let Some(error) = error {
         if error.kind() != ErrorKind::Refused && *error != Error::TooManyWatches && outage.begin(target, now)
         {

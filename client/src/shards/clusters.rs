@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use quorate_protocol::extension::Operation;
 use quorate_protocol::shard::{Answer, Location, Request, ShardId, Step};
 
@@ -16,6 +15,7 @@ use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
+use crate::runtime::{self, Timer};
 
 pub(crate) struct Clusters {
     /// The cluster whose addresses the application has named. Its driver runs the others, and it counts the open
@@ -97,10 +97,10 @@ impl Network for Clusters {
     }
 
     fn pause(&self, time: Duration) -> Boxed<'_, ()> {
-        Box::pin(async move { _ = Timer::after(time).await })
+        Box::pin(Timer::after(time))
     }
 
     fn now(&self) -> Instant {
-        Instant::now()
+        runtime::now()
     }
 }

@@ -3,9 +3,8 @@
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant, SystemTime};
 
-use async_io::Timer;
-
 use super::{Holder, Terms};
+use crate::runtime::{self, Timer};
 use crate::{Error, ErrorKind};
 
 /// A lock is renewed this many times within its time to live.
@@ -71,8 +70,9 @@ impl Drop for Claim {
 
 /// Retries deleting the lock's key, at most until the key has expired or the client is closed.
 async fn keep_deleting(terms: &Terms) {
-    let (calls, began, mut backoff) = (&terms.client.handle.shared.calls, Instant::now(), terms.backoff());
-    while may_succeed_later(&delete(terms).await) && began.elapsed() < terms.ttl && !calls.is_closed() {
+    let (calls, began, mut backoff) = (&terms.client.handle.shared.calls, runtime::now(), terms.backoff());
+    while may_succeed_later(&delete(terms).await) && runtime::elapsed(began) < terms.ttl && !calls.is_closed()
+    {
         Timer::after(backoff.next_pause()).await;
     }
 }
@@ -98,7 +98,7 @@ pub(super) struct Lease {
 
 impl Lease {
     pub(super) fn begin(ttl: Duration) -> Self {
-        Self { ttl, steady: Instant::now(), wall: SystemTime::now() }
+        Self { ttl, steady: runtime::now(), wall: runtime::wall_clock() }
     }
 
     pub(super) fn left(&self) -> Duration {
@@ -110,7 +110,7 @@ impl Lease {
     }
 
     fn age(&self) -> Duration {
-        self.steady.elapsed().max(self.wall.elapsed().unwrap_or_default())
+        runtime::elapsed(self.steady).max(runtime::wall_clock_elapsed(self.wall))
     }
 }
 

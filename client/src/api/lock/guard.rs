@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_io::Timer;
 use futures_lite::future;
 
 use super::claim::{Claim, Lease};
@@ -13,6 +12,7 @@ use crate::cluster::changes::Changes;
 use crate::cluster::deadline::within;
 use crate::cluster::trace;
 use crate::model::lock;
+use crate::runtime::Timer;
 use crate::{Condition, Error};
 
 /// The longest time between two checks of a lock's lease. Timers stand still while the machine is suspended.
@@ -231,7 +231,7 @@ async fn displaced(terms: &Terms) -> LockTrouble {
             Ok(Some(holder)) if holder == own => backoff.reset(),
             Ok(other) => return LockTrouble::displaced(other.is_some()),
             Err(Error::Closed) => return LockTrouble::NotRenewed(Error::Closed),
-            Err(_) => _ = Timer::after(backoff.next_pause()).await,
+            Err(_) => Timer::after(backoff.next_pause()).await,
         }
     }
     future::pending().await

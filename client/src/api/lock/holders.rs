@@ -2,13 +2,13 @@
 //!
 //! The value of a lock's key is 32 random hexadecimal digits, a space, and the value that the holder has given.
 
-use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_lite::{Stream, StreamExt};
 
 use super::Terms;
+use crate::runtime;
 use crate::{Client, Consistency, Error, Event, Events};
 
 const ID_BYTES: usize = 32;
@@ -22,11 +22,9 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// Returns what to store for a new holder. The digits do not come from `fastrand`: the application may have
-    /// seeded it, in each of its processes alike.
+    /// Returns what to store for a new holder.
     pub(super) fn stamp(value: &[u8]) -> Vec<u8> {
-        let random = RandomState::new();
-        [format!("{:016x}{:016x} ", random.hash_one(0), random.hash_one(1)).as_bytes(), value].concat()
+        [format!("{:016x}{:016x} ", runtime::random(), runtime::random()).as_bytes(), value].concat()
     }
 
     /// A key that was not written as a lock keeps waiters out, too. So it counts as a holder with its whole value.

@@ -18,9 +18,7 @@ mod holders;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
-
-use async_io::Timer;
+use std::time::Duration;
 
 use self::claim::Claim;
 pub use self::guard::{LockGuard, LockTrouble};
@@ -28,6 +26,7 @@ pub use self::holders::{Holder, Holders};
 use super::{CallFuture, Data};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::deadline::within;
+use crate::runtime::{self, Timer};
 use crate::{Client, Consistency, Error, ErrorKind};
 
 /// The default time to live. It is long enough for a guard to outlast several elections in the cluster.
@@ -180,14 +179,14 @@ impl Terms {
         if self.ttl < TTL_MIN {
             return Err(Error::bad_request("the time to live of a lock must be at least 100 ms"));
         }
-        let began = Instant::now();
+        let began = runtime::now();
         while let Some(claim) = Claim::make(self).await? {
             if claim.is_fresh() {
                 return Ok(Some(LockGuard::new(claim)));
             }
             // The answer was so late that the lock may be another's by now, or before it can be renewed.
             claim.release().await?;
-            if began.elapsed() >= self.client.deadline {
+            if runtime::elapsed(began) >= self.client.deadline {
                 return Err(Error::Deadline);
             }
         }
@@ -202,13 +201,13 @@ impl Terms {
                 Ok(Some(guard)) => return Ok(guard),
                 Ok(None) => backoff.reset(),
                 Err(error) if error.kind() == ErrorKind::Refused => return Err(error),
-                Err(_) => _ = Timer::after(backoff.next_pause()).await,
+                Err(_) => Timer::after(backoff.next_pause()).await,
             }
         }
     }
 
     async fn take_when_free(&self) -> Result<Option<LockGuard>, Error> {
-        let (began, mut holders) = (Instant::now(), Holders::fresh(self));
+        let (began, mut holders) = (runtime::now(), Holders::fresh(self));
         while holders.next().await.ok_or(Error::Closed)??.is_some() {}
         // All waiters of this client wake together. One tries, and the others look at the lock again.
         let ticket = self.client.handle.lock_waiters.join(&self.key);
@@ -216,7 +215,7 @@ impl Terms {
         if ticket.known_since(began).is_some() {
             return Ok(None);
         }
-        let sent = Instant::now();
+        let sent = runtime::now();
         self.take().await.inspect(|_| ticket.share_known_value(sent, ()))
     }
 

@@ -8,10 +8,11 @@ use quorate_protocol::handshake::HelloRefusal::{TooManyConnections, WrongRole};
 use quorate_protocol::region::{Conditions, Region, Report, Roster, Step, Survey};
 
 use super::network::Clients;
-use super::{Regions, no_region, random};
+use super::{Regions, no_region};
 use crate::api::shards::{Depth, survey};
 use crate::cluster::link::{ConnectError, ask_for_welcome};
 use crate::regions::{self, Named, Plan, merged, not_removed, refuse, room, seat_of, state};
+use crate::runtime;
 use crate::shards::join_all;
 use crate::{Client, Error, ErrorKind};
 
@@ -57,7 +58,7 @@ impl<'a> Change<'a> {
             _ => {}
         }
         let reports: Vec<_> = met.iter().map(|its| its.report.clone()).collect();
-        let empty = prefix.map(|prefix| Roster::new(random(), prefix.into(), keep_ms));
+        let empty = prefix.map(|prefix| Roster::new(runtime::random(), prefix.into(), keep_ms));
         let mut plan = Plan::to_add(&clusters, &reports, empty)?;
         // Unless they are given, new regions take the conditions of the present ones.
         let present = met.iter().map(|its| its.conditions).find(|its| *its != Conditions::default());

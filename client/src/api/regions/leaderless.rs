@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_protocol::request::{Mutation, Write};
 
 use super::network::Clients;
-use super::random;
 use crate::model::settings::Settings;
 use crate::regions::{Found, Mode, Quorum, Stored};
+use crate::runtime;
 use crate::{Client, Data, Error};
 
 /// Writes shared keys to W and reads them from R of m members, so that no member is needed for any call.
@@ -39,7 +39,7 @@ pub struct Leaderless {
 impl Leaderless {
     /// Creates a client with the settings of one client for each member. A call may take as long as one of the first.
     pub fn new(members: Vec<Client>, w: usize, r: usize, mode: Mode) -> Result<Self, Error> {
-        let quorum = Arc::new(Quorum::new(members.len(), (w, r), mode, random())?);
+        let quorum = Arc::new(Quorum::new(members.len(), (w, r), mode, runtime::random())?);
         // A member that has lost its disk comes back as another cluster. Its answers say whether they count.
         let own = members.iter().map(|its| its.changed(|its| Settings { is_replaceable: true, ..its }));
         let (own, deadline) = (Clients::new(own.collect()), members[0].deadline);

@@ -5,11 +5,9 @@ mod leaderless;
 mod network;
 
 use std::convert::Infallible;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use async_io::Timer;
 use futures_lite::future::{or, pending};
 use quorate_protocol::parse;
 use quorate_protocol::region::{
@@ -18,6 +16,7 @@ use quorate_protocol::region::{
 
 use super::address::all_checked;
 use crate::regions::{self, Named, Until, state};
+use crate::runtime::{self, Timer};
 use crate::shards::join_all;
 use crate::{Client, Error, prefix};
 use network::Clients;
@@ -131,17 +130,17 @@ impl Regions {
     async fn ask_all(&self) -> Result<Vec<RegionReport>, Error> {
         let Some(roster) = self.roster().await? else { return Ok(Vec::new()) };
         let ask = async |(occupant, region): (Occupant, &Region)| {
-            let (mut report, mut asked_at) = (Err(Error::Deadline), SystemTime::now());
+            let (mut report, mut asked_at) = (Err(Error::Deadline), runtime::wall_clock());
             let network =
                 self.client(&region.name, &region.addresses).map(|client| Clients::new(vec![client]));
             // The first answer also waits for the connection, which would distort the time.
             for _ in 0..2 {
-                let began = SystemTime::now();
+                let began = runtime::wall_clock();
                 report = async {
                     regions::survey(network.as_ref().map_err(Error::clone)?, 0, self.home.deadline).await
                 }
                 .await;
-                asked_at = began + began.elapsed().unwrap_or_default() / 2;
+                asked_at = began + runtime::wall_clock_elapsed(began) / 2;
                 if report.is_err() {
                     break;
                 }
@@ -263,9 +262,4 @@ impl std::fmt::Debug for Regions {
 /// The error of a call about regions to a cluster that is none.
 pub fn no_region() -> Error {
     Error::bad_request("this cluster is no region: add it with 'quorate regions add'")
-}
-
-/// The keys of a [`RandomState`] come from the operating system.
-fn random() -> u64 {
-    RandomState::new().hash_one(std::process::id())
 }

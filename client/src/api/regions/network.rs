@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use async_io::Timer;
 use quorate_protocol::extension::Operation;
 use quorate_protocol::region::{Answer, Micros, Request, Step};
 
@@ -10,6 +9,7 @@ use crate::api::client::of_older_server;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::model::reply::Reply;
 use crate::regions::{ClusterIndex, Network};
+use crate::runtime::{self, Timer};
 use crate::shards::Boxed;
 use crate::{Client, Error};
 
@@ -52,15 +52,15 @@ impl Network for Clients {
     }
 
     fn pause(&self, time: Duration) -> Boxed<'_, ()> {
-        Box::pin(async move { _ = Timer::after(time).await })
+        Box::pin(Timer::after(time))
     }
 
     fn now(&self) -> Instant {
-        Instant::now()
+        runtime::now()
     }
 
     fn wall_clock(&self) -> Micros {
-        let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let since = runtime::wall_clock_elapsed(SystemTime::UNIX_EPOCH);
         (since.as_micros() as Micros).saturating_add_signed(self.offset)
     }
 }

@@ -1,15 +1,12 @@
 //! Gathers a [`Survey`]. Nothing here writes, and nothing goes through the client's router, which trusts one map.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io;
-use std::net::Shutdown;
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use async_io::Timer;
-use async_net::TcpStream;
-use futures_lite::{AsyncReadExt, future};
+use futures_lite::future;
 use quorate_protocol::ClusterId;
 use quorate_protocol::extension::Operation;
 use quorate_protocol::reason::Reason;
@@ -23,6 +20,7 @@ use crate::cluster::deadline::{Deadline, within};
 use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
+use crate::runtime::{self, Stream, Timer};
 use crate::shards::join_all;
 use crate::shards::overview::{FlawKind, Seen, Silent, Survey};
 use crate::{Client, Consistency, Error, Refusal, internal};
@@ -62,7 +60,7 @@ pub(super) struct Look {
     silent: Vec<Silent>,
     /// The locations that were followed.
     tried: Vec<(ClusterId, Vec<String>)>,
-    examined: HashSet<ClusterId>,
+    examined: BTreeSet<[u8; 16]>,
 }
 
 impl Look {
@@ -237,7 +235,7 @@ impl Look {
         known.named = BTreeSet::from_iter(known.named.drain(..).chain(named)).into_iter().collect();
         known.is_argument |= is_argument;
         if report.token.index > known.report.token.index {
-            self.examined.remove(&report.cluster);
+            self.examined.remove(&report.cluster.0);
             known.report = report;
         }
     }
@@ -248,7 +246,7 @@ impl Look {
         for its in self
             .seen
             .iter_mut()
-            .filter(|its| self.depth == Depth::Full && self.examined.insert(its.report.cluster))
+            .filter(|seen| self.depth == Depth::Full && self.examined.insert(seen.report.cluster.0))
         {
             let client = connect(&self.client, its.addresses(), Some(its.report.cluster));
             calls.push(async move {
@@ -275,8 +273,12 @@ impl Look {
 
     /// Does not wait a second time for clusters without a leader.
     async fn examine_again(&mut self) {
-        self.examined =
-            self.seen.iter().filter(|its| its.doubt().is_some()).map(|its| its.report.cluster).collect();
+        self.examined = self
+            .seen
+            .iter()
+            .filter(|seen| seen.doubt().is_some())
+            .map(|seen| seen.report.cluster.0)
+            .collect();
         self.examine().await;
     }
 }
@@ -339,7 +341,7 @@ pub(super) async fn unless_closed<T>(
     let closed = async {
         Timer::after(SILENCE_POLL).await;
         for address in addresses {
-            let refusal = TcpStream::connect(address.as_str()).await.err().map(|error| error.kind());
+            let refusal = open_stream(address).await.err().map(|error| error.kind());
             if refusal != Some(io::ErrorKind::ConnectionRefused) {
                 future::pending::<()>().await;
             }
@@ -352,17 +354,29 @@ pub(super) async fn unless_closed<T>(
 /// Whether a paused or hanging process listens at `address`. The kernel accepts connections for such a process, but
 /// only a running one closes them when the client does.
 async fn hangs(address: String) -> bool {
-    let Some(Ok(mut stream)) = within(Timer::after(GRACE_MAX), TcpStream::connect(address)).await else {
+    let Some(Ok(stream)) = within(Timer::after(GRACE_MAX), open_stream(&address)).await else {
         return false;
     };
-    stream.shutdown(Shutdown::Write).is_ok()
-        && within(Timer::after(GRACE_MAX), stream.read(&mut [0])).await.is_none()
+    stream.socket.shutdown_write().is_ok()
+        && within(Timer::after(GRACE_MAX), stream.receive(&mut [0])).await.is_none()
+}
+
+/// Connects to the first address of `server` that accepts. Otherwise returns the last error.
+async fn open_stream(server: &str) -> io::Result<Stream> {
+    let mut opened = Err(io::ErrorKind::NotFound.into());
+    for address in async_net::resolve(server).await? {
+        opened = Stream::connect(address).await;
+        if opened.is_ok() {
+            break;
+        }
+    }
+    opened
 }
 
 /// See [`Seen::clock`].
 async fn clock(client: &Client) -> Option<RangeInclusive<i64>> {
     let ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
-    let (asked, client) = (SystemTime::now(), client.with_consistency(Consistency::Linearizable));
+    let (asked, client) = (runtime::wall_clock(), client.with_consistency(Consistency::Linearizable));
     let now = ms(internal::records(&client, &[RESERVED.into()], false).await.ok()?.now);
-    Some(now - ms(SystemTime::now())..=now - ms(asked))
+    Some(now - ms(runtime::wall_clock())..=now - ms(asked))
 }

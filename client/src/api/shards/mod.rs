@@ -9,7 +9,6 @@ pub(super) mod routing;
 mod safety;
 mod users;
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +19,7 @@ use self::change::{Resharding, tell};
 use self::look::{Look, refused_at};
 use super::address::all_checked;
 use super::client::of_older_server;
+use crate::runtime;
 use crate::shards::overview::{FlawKind, Plan, Seen, Survey, Task, decide};
 use crate::shards::plan::{self, PlannedMove};
 use crate::shards::{HOME, MoveProgress, Router, join_all, unknown};
@@ -267,8 +267,6 @@ fn overtaken() -> Error {
     Error::in_part(&"another command is changing the shards")
 }
 
-/// The keys of this hash come from the operating system.
 fn secret() -> Secret {
-    let random = RandomState::new();
-    (u128::from(random.hash_one(0)) << 64 | u128::from(random.hash_one(1))).to_le_bytes()
+    (u128::from(runtime::random()) << 64 | u128::from(runtime::random())).to_le_bytes()
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_io::Timer;
 use quorate_protocol::request::{self, Operation, Token};
 use quorate_protocol::shard::{Answer, Report, Request, SHARD_MAX, ShardId, Slots, mark, shard_of, unmark};
 use quorate_protocol::{Term, extension};
@@ -17,6 +16,7 @@ use crate::cluster::shared::{PROBE_KEY, Shared};
 use crate::model::lock;
 use crate::model::reply::{NodeStatus, Reply};
 use crate::model::settings::Settings;
+use crate::runtime::{self, Timer};
 use crate::shards::clusters::Clusters;
 use crate::shards::{HOME, Router, join_all};
 use crate::{Consistency, Error, ErrorKind};
@@ -161,7 +161,7 @@ impl Routing {
     async fn refresh(self: Arc<Self>, wanted: Receiver<Duration>) {
         let (home, mut asked) = (self.clusters.at(None), HOME);
         loop {
-            let pause = home.settings.nodes_pause.mul_f64(1.0 + fastrand::f64());
+            let pause = home.settings.nodes_pause.mul_f64(1.0 + runtime::random_fraction());
             if let Some(Ok(delay)) = within(Timer::after(pause), wanted.recv()).await {
                 Timer::after(delay).await;
             }

@@ -1,9 +1,8 @@
 //! Asks the nodes what [`fitness`] needs to know: before a move, and before its source drops the keys.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_io::Timer;
 use futures_lite::future::try_zip;
 use quorate_protocol::reason::Reason;
 use quorate_protocol::response::{FollowerStatus, Role};
@@ -12,6 +11,7 @@ use quorate_protocol::vitals::Usage;
 
 use super::look::{GRACE_MAX, unless_closed};
 use crate::model::settings::Settings;
+use crate::runtime::{self, Timer};
 use crate::shards::join_all;
 use crate::shards::overview::fitness::{self, Inspected};
 use crate::shards::overview::{Seen, Survey};
@@ -27,13 +27,13 @@ pub(super) async fn check_targets(
     moves: &[PlannedMove],
 ) -> Result<(), Error> {
     let (shards, began) =
-        (BTreeSet::from_iter(moves.iter().flat_map(|its| [its.from, its.to])), Instant::now());
+        (BTreeSet::from_iter(moves.iter().flat_map(|its| [its.from, its.to])), runtime::now());
     loop {
         let concerned = survey.members().filter(|its| shards.contains(&its.shard()));
         let calls: Vec<_> = concerned.map(|its| inspect_all(client, its)).collect();
         match fitness::check(survey, &join_all(calls).await.into_iter().collect(), moves) {
-            Err(error) if error.kind() == ErrorKind::Retryable && began.elapsed() < GRACE_MAX => {
-                _ = Timer::after(POLL).await
+            Err(error) if error.kind() == ErrorKind::Retryable && runtime::elapsed(began) < GRACE_MAX => {
+                Timer::after(POLL).await
             }
             checked => return checked,
         }
@@ -72,7 +72,7 @@ pub(super) async fn await_copies(
     is_forced: bool,
 ) -> Result<(), Error> {
     let (source, mut target) = try_zip(leader_of(client, from), leader_of(client, to)).await?;
-    let (last, mut known, mut since) = (target.view().last, Vec::new(), Instant::now());
+    let (last, mut known, mut since) = (target.view().last, Vec::new(), runtime::now());
     loop {
         let lacks = |its: &&FollowerStatus<'_>| its.durable < last;
         let awaited = fitness::awaited(&source.view(), &target.view(), is_forced);
@@ -80,10 +80,10 @@ pub(super) async fn await_copies(
             awaited.iter().filter(lacks).map(|its| (its.node, its.durable, its.checkpoint)).collect();
         let Some(&(node, ..)) = lacking.first() else { return Ok(()) };
         if lacking != known {
-            (known, since) = (lacking, Instant::now());
-        } else if since.elapsed() > client.deadline && is_forced {
+            (known, since) = (lacking, runtime::now());
+        } else if runtime::elapsed(since) > client.deadline && is_forced {
             return Ok(());
-        } else if since.elapsed() > client.deadline {
+        } else if runtime::elapsed(since) > client.deadline {
             return Err(Error::in_part(&format!(
                 "shard {from} keeps its copy of the moved keys, as node {node} of shard {to} lacks them: start that \
                  node, or use --force"
@@ -95,8 +95,8 @@ pub(super) async fn await_copies(
 }
 
 async fn leader_of(client: &Client, shard: ShardId) -> Result<NodeStatus, Error> {
-    let began = Instant::now();
-    while let Some(left) = client.deadline.checked_sub(began.elapsed()) {
+    let began = runtime::now();
+    while let Some(left) = client.deadline.checked_sub(runtime::elapsed(began)) {
         let status =
             client.handle.routing.status(shard, left).await.map_err(|error| error.of_shard(shard))?;
         if status.view().role == Role::Leader {

@@ -3,7 +3,7 @@
 //! Users change in the lowest shard, and are copied from there. If another shard has newer ones, the lowest gets
 //! these first. Each write of a copy holds only if the version is still the one that was read.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use quorate_protocol::reason::Reason;
 use quorate_protocol::shard::{ShardId, USERS_VERSION_KEY};
@@ -11,6 +11,7 @@ use quorate_protocol::user::{USERS_RANGE, User};
 
 use super::look::{Depth, Look};
 use super::overtaken;
+use crate::runtime;
 use crate::shards::join_all;
 use crate::shards::overview::{FlawKind, Seen, Users};
 use crate::{Client, Condition, Consistency, Error, Refusal, WriteCall};
@@ -58,7 +59,7 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
 async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId, Error)>, Error> {
     let highest = all.iter().flat_map(|its| &its.users).map(|its| its.version).max().unwrap_or(0);
     // With the time in it, a version is also above those that only a backup still has.
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    let now_ms = runtime::wall_clock().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let (source, next) = (&look.at(first), now_ms.max(highest.saturating_add(1)));
     let copy_to_all = || {
         let mut copies = Vec::new();

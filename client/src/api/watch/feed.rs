@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
-use async_io::Timer;
 use futures_lite::future;
 use quorate_protocol::Index;
 use quorate_protocol::request::{InvalidRequest, OwnedRange, Token};
@@ -26,6 +25,7 @@ use crate::model::error::passes;
 use crate::model::event::Report;
 use crate::model::lock;
 use crate::model::reply::{Answer, Reply};
+use crate::runtime::Timer;
 use crate::{Client, Error, ErrorKind, Refusal};
 
 /// A watch checks regularly whether its replica still applies entries. This is the number of checks per
@@ -255,7 +255,7 @@ impl WatchState {
     /// lacked committed entries at the last check and has sent nothing since.
     fn is_stuck(&mut self) -> bool {
         let shared = &self.shared;
-        self.next_check.set_after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
+        self.next_check = Timer::after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
         let is_stuck = self.committed_in_silence.is_some_and(|committed| committed > self.through.index);
         self.committed_in_silence = Some(match self.committed_in_silence {
             Some(_) if !is_stuck => position::committed(shared),
@@ -299,7 +299,7 @@ impl WatchState {
         let Reply::Changes { through, changes } = first else { return Err(Error::BadAnswer) };
         self.parts = Some(parts);
         (self.owned, self.target) = (self.owned.is_some().then(Slots::default), Target::Any);
-        self.next_check.set_after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
+        self.next_check = Timer::after(shared.settings.nodes_pause / CHECKS_PER_NODES_PAUSE);
         self.take(through, changes);
         Ok(())
     }

@@ -6,7 +6,6 @@
 
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
 use quorate_protocol::response::Refusal;
 
 use super::Pending;
@@ -15,6 +14,7 @@ use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{BYTE_TIME, Link};
 use crate::cluster::shared::Shared;
 use crate::model::reply::Answer;
+use crate::runtime::{self, Timer};
 
 /// The longest time of a call while others progress. It is enough for all pages of a replicator at 16 kbit/s.
 const CALL_TIME_MAX: Duration = Duration::from_secs(3600);
@@ -43,14 +43,14 @@ pub(super) struct Bulk {
 impl Bulk {
     #[cold]
     pub(super) fn new(timeout: Duration, request_bytes: usize) -> Box<Self> {
-        let now = Instant::now();
+        let now = runtime::now();
         let patience = timeout + BYTE_TIME * request_bytes as u32;
         Box::new(Self { began: now, pushed_back: now, tried: now, patience })
     }
 
     /// Returns the deadline of another try, or none if the call has to give up.
     pub(super) fn begin_try(&mut self, shared: &Shared, deadline: Deadline) -> Option<Deadline> {
-        self.tried = Instant::now();
+        self.tried = runtime::now();
         let goes_on = time_without_progress(shared, self.pushed_back) < self.patience
             && time_without_progress(shared, self.began) < self.patience * BACK_PRESSURE_TIMEOUTS;
         let mut deadline = deadline.until(self.began + CALL_TIME_MAX.max(self.patience));
@@ -61,20 +61,22 @@ impl Bulk {
     /// Ends once the latest try has waited for too long without progress. A live server answers before that.
     pub(super) async fn stalled(self, shared: &Shared) {
         let wait_max = self.patience * ANSWER_TIMEOUTS;
-        while let Some(left) = wait_max.checked_sub(time_without_progress(shared, self.tried)) {
+        while let Some(left) = wait_max.checked_sub(time_without_progress(shared, self.tried))
+            && !left.is_zero()
+        {
             Timer::after(left).await;
         }
     }
 
     pub(super) fn pause_after_overload(&self, timeout: Duration) -> Duration {
-        backoff::pause_after_overload(self.began.elapsed().min(timeout / PAUSES_PER_TIMEOUT))
+        backoff::pause_after_overload(runtime::elapsed(self.began).min(timeout / PAUSES_PER_TIMEOUT))
     }
 
     pub(super) fn note_answer(&mut self, link: &Link, answer: &Answer) {
         match answer {
             Answer::Reply(_) => link.note_progress(),
             Answer::Refused(Refusal::Overloaded(_)) | Answer::Uncommitted(_) => {
-                self.pushed_back = Instant::now();
+                self.pushed_back = runtime::now();
             }
             _ => {}
         }
@@ -87,5 +89,5 @@ pub(super) fn expire(pending: &Pending) -> Answer {
 }
 
 fn time_without_progress(shared: &Shared, since: Instant) -> Duration {
-    shared.links().iter().map(|link| link.progressed()).fold(since, Instant::max).elapsed()
+    runtime::elapsed(shared.links().iter().map(|link| link.progressed()).fold(since, Instant::max))
 }

@@ -13,6 +13,7 @@ use crate::cluster::retry::{RetryDecision, TryFailure};
 use crate::cluster::route::Route;
 use crate::model::error::{Error, why_unreachable};
 use crate::model::reply::{Answer, Awaited};
+use crate::runtime::Timer;
 
 impl Call<'_> {
     /// Handles a try without a result: prepares the next try, or ends the call.
@@ -180,7 +181,7 @@ impl Call<'_> {
             return Err(self.out_of_time());
         }
         if !pause.is_zero() {
-            async_io::Timer::after(pause).await;
+            Timer::after(pause).await;
             self.deadline.refresh();
         }
         Ok(())

@@ -19,7 +19,6 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
 
 use futures_lite::future;
 use quorate_protocol::request::{SessionSequence, Token};
@@ -33,6 +32,7 @@ use crate::cluster::shared::Shared;
 use crate::cluster::trace::CallTrace;
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
+use crate::runtime;
 
 use bulk::Bulk;
 pub(crate) use first::FirstTry;
@@ -195,7 +195,7 @@ impl<'a> Call<'a> {
         loop {
             let mut link = self.choose_link();
             let operation = operation(self.policy.stamp(), is_for_older);
-            let began = (self.target == Target::Any).then(Instant::now);
+            let began = (self.target == Target::Any).then(runtime::now);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if link.why_unreachable().is_some() => {
@@ -214,7 +214,7 @@ impl<'a> Call<'a> {
             match answer.or_else(|error| self.begin_failed(error))? {
                 Answer::Reply(reply) => {
                     match (began, &reply) {
-                        (Some(began), _) => self.shared.note_read_latency(&link, began.elapsed()),
+                        (Some(began), _) => self.shared.note_read_latency(&link, runtime::elapsed(began)),
                         (None, Reply::Status(status)) => self.shared.note_status(&link, status),
                         (None, _) => {}
                     }

@@ -4,9 +4,8 @@
 //! application might stop polling that write, and all other writes would then be stuck.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use async_io::Timer;
 use futures_lite::future;
 use quorate_protocol::SessionId;
 use quorate_protocol::request::Operation;
@@ -21,6 +20,7 @@ use crate::cluster::shared::Shared;
 use crate::model::error::{Error, ErrorKind};
 use crate::model::reply::Reply;
 use crate::model::settings::WhenFull;
+use crate::runtime::{self, Timer};
 
 /// How long the task tries to open a session, whatever the timeouts of the writes. So a session opens even if that
 /// takes longer than each write may, and a write with hours makes no other wait that long. Writes that still wait
@@ -106,7 +106,7 @@ async fn wait_for_slot<'a>(
         }
         let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
         if is_new {
-            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, began.elapsed());
+            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, runtime::elapsed(began));
         }
         let is_in_time = wait_for(changed, deadline).await;
         if let Some(error) = opening.failure() {
@@ -151,7 +151,7 @@ impl OpeningTask {
         waited: Duration,
     ) {
         if !deadline.is_bulk {
-            deadline = deadline.until(Instant::now() + OPENING_MAX + waited);
+            deadline = deadline.until(runtime::now() + OPENING_MAX + waited);
             // The write's timeout decides how soon the task leaves a server that hangs.
             deadline.timeout = deadline.timeout.min(OPENING_MAX);
         }
@@ -173,7 +173,7 @@ impl OpeningTask {
         let mut call = Call { opening: Some(&self.opening), ..call };
         match call.run(&Operation::OpenSession).await? {
             Reply::Written(written) => {
-                self.shared.leader_link().note_commit_time(call.deadline.looked_at().elapsed());
+                self.shared.leader_link().note_commit_time(runtime::elapsed(call.deadline.looked_at()));
                 Ok(written.receipt.index)
             }
             _ => Err(Error::BadAnswer),

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use async_io::Timer;
 use quorate_protocol::request::{Operation, Range, Token};
 use quorate_protocol::response::Refusal;
 use quorate_protocol::shard::Slots;
@@ -14,6 +13,7 @@ use crate::cluster::deadline::within;
 use crate::cluster::link::{Answers, Link, Outgoing, Part, Parts};
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
+use crate::runtime::Timer;
 
 /// How much a watch asks to be told about each change.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -12,15 +12,13 @@
 //!   the lock is released.
 
 use std::future::{Future, poll_fn};
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
-use async_io::{Async, Timer};
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
@@ -35,6 +33,7 @@ use crate::cluster::trace;
 use crate::model::error::{Error, failure_at, is_permanent};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited, Reply};
+use crate::runtime::{self, Socket, Timer};
 
 /// The initial size of the read buffer. It grows for longer responses, up to the longest allowed.
 const INPUT_BYTES: usize = 128 << 10;
@@ -174,7 +173,7 @@ enum EndReason {
 
 struct Connection<'a> {
     link: &'a Link,
-    stream: Arc<Async<TcpStream>>,
+    socket: Box<dyn Socket>,
     /// The encryption of the connection; `None` without TLS.
     channel: Option<Channel>,
     /// Frames that were queued by calls and taken for sending. The socket has taken the first `written`
@@ -206,7 +205,7 @@ impl<'a> Connection<'a> {
         wakers.drain(..).for_each(Waker::wake);
         Self {
             link,
-            stream: connected.stream.into(),
+            socket: connected.stream.socket,
             channel: connected.channel,
             output: Vec::new(),
             written: 0,
@@ -231,7 +230,7 @@ impl<'a> Connection<'a> {
     fn iterate(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
         // Read the server's answers before checking deadlines. An answer that has already arrived then counts
         // as in time, however late this task was polled.
-        let now = Instant::now();
+        let now = runtime::now();
         if let Err(reason) = self.receive(cx, deadlines.are_due(now)) {
             return Poll::Ready((EndReason::Broken, reason));
         }
@@ -262,8 +261,8 @@ impl<'a> Connection<'a> {
             let rest = &self.output[self.written..];
             let taken = match &mut self.channel {
                 None if rest.is_empty() => Ok(0),
-                None => self.stream.get_ref().write(rest),
-                Some(channel) => channel.write(self.stream.get_ref(), rest),
+                None => self.socket.write(rest),
+                Some(channel) => channel.write(&*self.socket, rest),
             };
             match taken {
                 Ok(0) if self.output.is_empty() => return Ok(()),
@@ -274,7 +273,7 @@ impl<'a> Connection<'a> {
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    match self.stream.poll_writable(cx) {
+                    match self.socket.poll_writable(cx) {
                         Poll::Ready(ready) => ready?,
                         Poll::Pending => return Ok(()),
                     }
@@ -290,7 +289,7 @@ impl<'a> Connection<'a> {
         let mut at_once_bytes = if at_once { AT_ONCE_BYTES_MAX } else { 0 };
         loop {
             if at_once_bytes == 0 {
-                match self.stream.poll_readable(cx) {
+                match self.socket.poll_readable(cx) {
                     Poll::Ready(ready) => ready.map_err(|error| error.to_string())?,
                     Poll::Pending => return Ok(()),
                 }
@@ -317,14 +316,14 @@ impl<'a> Connection<'a> {
     fn read(&mut self) -> io::Result<usize> {
         if let Some(channel) = &mut self.channel {
             self.input.truncate(self.filled);
-            let bytes = channel.read(self.stream.get_ref(), &mut self.input);
+            let bytes = channel.read(&*self.socket, &mut self.input);
             self.filled = self.input.len();
             return bytes;
         }
         if self.filled == self.input.len() {
             self.input.resize((self.filled * 2).min(INPUT_BYTES_MAX), 0);
         }
-        let bytes = self.stream.get_ref().read(&mut self.input[self.filled..])?;
+        let bytes = self.socket.read(&mut self.input[self.filled..])?;
         self.filled += bytes;
         Ok(bytes)
     }
@@ -333,7 +332,7 @@ impl<'a> Connection<'a> {
     fn deliver_responses(&mut self) -> Result<(), String> {
         let mut used = 0;
         let mut state = lock(&self.link.state);
-        let now = Instant::now();
+        let now = runtime::now();
         let time = state.lanes.time(now);
         loop {
             let rest = &self.input[used..self.filled];
@@ -473,7 +472,7 @@ impl Deadlines {
             // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
             // the socket. The timer wakes this task again, and the task reads the socket before it ends any
             // call.
-            self.timer.set_at(due.max(now + DEADLINE_GRAIN));
+            self.timer = Timer::at(due.max(now + DEADLINE_GRAIN));
         }
         // Poll the timer only if it was set just now, or is due. In all other cases an earlier poll has
         // already registered this task's waker with the timer.
@@ -488,7 +487,7 @@ impl Deadlines {
                 self.armed = state.due;
                 match state.due {
                     // The due time may already be past, because `now` was read earlier.
-                    Some(due) => self.timer.set_at(due.max(Instant::now() + DEADLINE_GRAIN)),
+                    Some(due) => self.timer = Timer::at(due.max(runtime::now() + DEADLINE_GRAIN)),
                     None => break,
                 }
             }
@@ -501,7 +500,7 @@ impl Deadlines {
 
     /// Waits until a call needs a connection. Returns false if the link accepts no further calls.
     async fn wait_for_call(&mut self) -> bool {
-        poll_fn(|cx| match self.poll(cx, Instant::now()) {
+        poll_fn(|cx| match self.poll(cx, runtime::now()) {
             DeadlineCheck::Finished => Poll::Ready(false),
             _ if lock(&self.link.state).slots.waiting > 0 => Poll::Ready(true),
             _ => Poll::Pending,
@@ -511,7 +510,7 @@ impl Deadlines {
 
     /// Enforces deadlines until the link accepts no further calls.
     async fn enforce_until_finished<T>(&mut self) -> Option<T> {
-        poll_fn(|cx| match self.poll(cx, Instant::now()) {
+        poll_fn(|cx| match self.poll(cx, runtime::now()) {
             DeadlineCheck::Finished => Poll::Ready(None),
             _ => Poll::Pending,
         })
@@ -521,7 +520,8 @@ impl Deadlines {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Shutdown, TcpListener};
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
 
     use async_io::block_on;
     use futures_lite::future::poll_once;
@@ -534,15 +534,10 @@ mod tests {
     /// Returns a client's new connection, and the server's end of it.
     fn connected() -> (Connected, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let client = block_on(runtime::Stream::connect(listener.local_addr().unwrap())).unwrap();
         let (server, _) = listener.accept().unwrap();
         (
-            Connected {
-                stream: client.try_into().unwrap(),
-                channel: None,
-                welcome: welcome(),
-                round_trip: Default::default(),
-            },
+            Connected { stream: client, channel: None, welcome: welcome(), round_trip: Default::default() },
             server,
         )
     }
@@ -561,11 +556,11 @@ mod tests {
             let mut answer = Vec::new();
             frame::encode(&Response { id: request.id, outcome: Outcome::Pong }, &mut answer);
             server.write_all(&answer).unwrap();
-            block_on(connection.stream.readable()).unwrap();
+            block_on(poll_fn(|cx| connection.socket.poll_readable(cx))).unwrap();
 
             assert!(block_on(poll_once(&mut unsent)).is_none());
             match expected {
-                EndReason::Broken => connection.stream.get_ref().shutdown(Shutdown::Write).unwrap(),
+                EndReason::Broken => connection.socket.shutdown_write().unwrap(),
                 _ => link.leave(),
             }
             let mut deadlines = Deadlines::new(link.clone());

@@ -12,9 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
-use async_net::TcpStream;
-use futures_lite::{AsyncReadExt, AsyncWriteExt};
 use quorate_protocol::handshake::{Hello, HelloRefusal, Reply, Role, Welcome};
 use quorate_protocol::health::ProblemKind;
 use quorate_protocol::reason::Reason;
@@ -28,10 +25,11 @@ use super::tls::Channel;
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
 use crate::model::settings::Settings;
+use crate::runtime::{self, Stream, Timer};
 
 /// A connection on which requests may be sent.
 pub(super) struct Connected {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     /// The encryption of the connection; `None` without TLS.
     pub(super) channel: Option<Channel>,
     pub(super) welcome: Welcome,
@@ -99,7 +97,7 @@ impl ServerName {
         let addresses = loop {
             let (found, at) = self.search.get_or_insert_with(|| search(self.server.clone())).await;
             self.search = None;
-            if at.elapsed() < FOUND_AGE_MAX {
+            if runtime::elapsed(at) < FOUND_AGE_MAX {
                 break found?;
             }
         };
@@ -114,7 +112,7 @@ impl ServerName {
 fn search(server: Arc<str>) -> Search {
     Box::pin(smol::unblock(move || {
         let found = server.to_socket_addrs().map(Iterator::collect);
-        (found, Instant::now())
+        (found, runtime::now())
     }))
 }
 
@@ -246,7 +244,7 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
     let asked = async {
         match channel {
             Some(channel) => channel.send(stream, &question).await?,
-            None => stream.write_all(&question).await?,
+            None => stream.send(&question).await?,
         }
         answer(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
     };
@@ -277,25 +275,21 @@ async fn handshake_with(
     accepted: impl FnOnce(),
 ) -> Result<Connected, ConnectError> {
     let authentication = authentication(settings, server)?;
-    let mut stream = TcpStream::connect(server).await?;
-    if is_connected_to_itself(&stream) {
-        return Err(io::Error::from(io::ErrorKind::ConnectionRefused).into());
-    }
+    let stream = Stream::connect(server).await?;
     accepted();
-    stream.set_nodelay(true)?;
     let mut hello = Vec::new();
     Hello { cluster: &settings.cluster, authentication, role: Role::Client }.encode(&mut hello);
     let mut channel = None;
     match &settings.tls {
-        Some(files) => channel.insert(Channel::begin(files).await?).send(&mut stream, &hello).await?,
-        None => stream.write_all(&hello).await?,
+        Some(files) => channel.insert(Channel::begin(files).await?).send(&stream, &hello).await?,
+        None => stream.send(&hello).await?,
     }
-    let sent = Instant::now();
-    let reply = answer(&mut stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
+    let sent = runtime::now();
+    let reply = answer(&stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
     match parse(&reply).map_err(|_| ConnectError::NotQuorate)? {
         Reply::Welcome(welcome) if welcome.version == VERSION => {
             // The server may have been frozen. A long round trip would delay the detection of its next silence.
-            let round_trip = sent.elapsed().min(settings.connect_timeout);
+            let round_trip = runtime::elapsed(sent).min(settings.connect_timeout);
             Ok(Connected { stream, channel, welcome, round_trip })
         }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
@@ -315,24 +309,17 @@ fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], Conn
     }
 }
 
-/// Whether a connection leads back to its own socket. If nothing listens on a port of this machine, the
-/// kernel may choose this very port for the client's end, and TCP then connects the socket to itself. Kept
-/// open, such a connection would take the port from a server that is about to start.
-fn is_connected_to_itself(stream: &TcpStream) -> bool {
-    matches!((stream.local_addr(), stream.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
-}
-
 /// Reads the server's answer, which is exactly one frame. A server sends nothing more before the next
 /// request.
 async fn answer(
-    stream: &mut TcpStream,
+    stream: &Stream,
     mut channel: Option<&mut Channel>,
     bytes_max: usize,
 ) -> Result<Vec<u8>, ConnectError> {
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
     let mut received = Vec::new();
     loop {
-        let read = stream.read(&mut buffer).await?;
+        let read = stream.receive(&mut buffer).await?;
         match &mut channel {
             _ if read == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
             Some(channel) => channel.receive(stream, &mut buffer[..read], &mut received).await??,
@@ -351,8 +338,6 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpListener;
     use std::thread;
-
-    use rustix::net::{self, AddressFamily, SocketType};
 
     use super::super::tests::welcome;
     use super::*;
@@ -435,19 +420,6 @@ mod tests {
         let files = Some(Arc::new(TlsFiles::new("certificates".into())));
         let settings = Settings { tls: files, ..settings };
         assert_eq!(authentication(&settings, other).unwrap(), shown.as_bytes());
-    }
-
-    #[test]
-    fn a_connection_to_itself_is_known() {
-        let stream =
-            std::net::TcpStream::from(net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap());
-        net::bind(&stream, &SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-        net::connect(&stream, &stream.local_addr().unwrap()).unwrap();
-        assert!(is_connected_to_itself(&stream.try_into().unwrap()));
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        assert!(!is_connected_to_itself(
-            &async_io::block_on(TcpStream::connect(listener.local_addr().unwrap())).unwrap()
-        ));
     }
 
     #[test]

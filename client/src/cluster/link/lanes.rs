@@ -23,6 +23,7 @@ use crate::cluster::retry::TryFailure;
 use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
+use crate::runtime;
 
 const WRITE_LANE: usize = 0;
 const READ_LANE: usize = 1;
@@ -78,7 +79,7 @@ impl Lanes {
             read_bytes: FIRST_READ_BYTES,
             cause: None,
             has_refused: false,
-            began: Instant::now(),
+            began: runtime::now(),
         }
     }
 
@@ -117,7 +118,7 @@ impl Lanes {
 
     /// Notes that the connection had no queue at the time `at`. Requests sent by then leave the congestion windows.
     pub(super) fn note_uncongested_at(&mut self, at: Instant) {
-        let (at, now) = (self.time(at), self.time(Instant::now()));
+        let (at, now) = (self.time(at), self.time(runtime::now()));
         for Lane { window, .. } in &mut self.lanes {
             window.pass(now, window.flights().take_while(|(.., entered)| *entered <= at).count());
         }
@@ -135,7 +136,7 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
 impl Link {
     /// Why a request has found no room on this link in time.
     pub(crate) fn why_no_room(&self) -> TryFailure {
-        let (mut state, now) = (lock(&self.state), Instant::now());
+        let (mut state, now) = (lock(&self.state), runtime::now());
         if state.is_server_silent(now) {
             state.lanes.cause = Some((TryFailure::Unsent(failure_at(&self.address, NO_ANSWER)), now));
         }
@@ -147,7 +148,7 @@ impl Link {
 
     /// Notes that the server has refused a request for overload.
     pub(crate) fn note_overload(&self, refusal: &Refusal) {
-        lock(&self.state).lanes.cause = Some((TryFailure::Refused(refusal.clone()), Instant::now()));
+        lock(&self.state).lanes.cause = Some((TryFailure::Refused(refusal.clone()), runtime::now()));
     }
 }
 

@@ -34,6 +34,7 @@ use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
+use crate::runtime;
 
 pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::{ConnectError, Connector, ask_for_welcome};
@@ -151,7 +152,7 @@ impl ConnectionState {
             output: Vec::new(),
             queued_bytes: 0,
             heard: 0,
-            progressed: Instant::now(),
+            progressed: runtime::now(),
             is_owed: false,
             liveness: Liveness::default(),
             look_at: None,
@@ -167,7 +168,7 @@ impl ConnectionState {
             notified: false,
             slot_waiters: 0,
             reserved: 0,
-            reserved_until: Instant::now(),
+            reserved_until: runtime::now(),
             watches_max: limits::WATCHES_MAX,
         }
     }
@@ -179,7 +180,7 @@ impl ConnectionState {
     }
 
     fn has_free_slot(&mut self) -> bool {
-        if self.reserved > 0 && self.reserved_until <= Instant::now() {
+        if self.reserved > 0 && self.reserved_until <= runtime::now() {
             self.reserved = 0;
         }
         self.slots.open() + self.reserved < self.in_flight_max || self.is_abandoned
@@ -298,7 +299,7 @@ impl Link {
         if state.is_over {
             return Err(BeginError::Moved(state.down_reason.clone()));
         }
-        if state.shut_until.is_some_and(|until| Instant::now() < until) {
+        if state.shut_until.is_some_and(|until| runtime::now() < until) {
             return Err(BeginError::Shut(state.down_reason.clone()));
         }
         if !state.has_free_slot() && operation.traffic() != Traffic::Renewal {
@@ -373,7 +374,7 @@ impl Link {
         // Only the first reserved slot sets the time when the reservation ends. If each further slot
         // postponed that time, slots that no call takes could stay reserved for ever.
         if state.reserved == 0 && reserved > 0 {
-            state.reserved_until = Instant::now() + SLOT_RESERVED_MAX;
+            state.reserved_until = runtime::now() + SLOT_RESERVED_MAX;
         }
         state.reserved += reserved;
         drop(state);

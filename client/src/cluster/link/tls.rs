@@ -1,14 +1,13 @@
 //! TLS on the connection to a server.
 
 use std::cell::RefCell;
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, ErrorKind, Write};
 use std::sync::Arc;
 
-use futures_lite::AsyncWriteExt;
 use quorate_tls::{Session, TlsError};
 
 use crate::model::credentials::TlsFiles;
+use crate::runtime::{Socket, Stream};
 
 /// The most bytes that are encrypted at once. More are encrypted only after the socket has taken these.
 const PIECE_BYTES: usize = 64 << 10;
@@ -41,9 +40,9 @@ impl Channel {
     }
 
     /// Sends a message during the handshake.
-    pub(super) async fn send(&mut self, stream: &mut async_net::TcpStream, plain: &[u8]) -> io::Result<()> {
+    pub(super) async fn send(&mut self, stream: &Stream, plain: &[u8]) -> io::Result<()> {
         self.session.send(plain, &mut self.output.bytes)?;
-        let sent = stream.write_all(&self.output.bytes).await;
+        let sent = stream.send(&self.output.bytes).await;
         self.output.bytes.clear();
         sent
     }
@@ -52,7 +51,7 @@ impl Channel {
     /// next message of the handshake. The outer error comes from decrypting, and the inner one from sending.
     pub(super) async fn receive(
         &mut self,
-        stream: &mut async_net::TcpStream,
+        stream: &Stream,
         received: &mut [u8],
         plain: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
@@ -67,7 +66,7 @@ impl Channel {
     /// were encrypted. The socket may not have taken all of them yet, so call this again until it returns 0:
     /// then nothing is left to send. An error means that no byte of `plain` was sent, so the requests that
     /// begin in `plain` can safely be sent again.
-    pub(super) fn write(&mut self, socket: &TcpStream, plain: &[u8]) -> io::Result<usize> {
+    pub(super) fn write(&mut self, socket: &dyn Socket, plain: &[u8]) -> io::Result<usize> {
         self.output.flush(socket)?;
         let piece = &plain[..plain.len().min(PIECE_BYTES)];
         if !piece.is_empty() {
@@ -82,7 +81,7 @@ impl Channel {
 
     /// Receives once, and appends the decrypted bytes to `plain`. Returns the number of encrypted bytes that
     /// were received, 0 if the server has closed the connection.
-    pub(super) fn read(&mut self, mut socket: &TcpStream, plain: &mut Vec<u8>) -> io::Result<usize> {
+    pub(super) fn read(&mut self, socket: &dyn Socket, plain: &mut Vec<u8>) -> io::Result<usize> {
         self.session.prefetch_to_receive();
         INPUT.with_borrow_mut(|input| {
             let bytes = socket.read(input)?;

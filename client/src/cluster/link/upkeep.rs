@@ -15,6 +15,7 @@ use super::{ConnectionState, DEADLINE_GRAIN, Link, Outgoing};
 use crate::model::error::failure_at;
 use crate::model::lock;
 use crate::model::reply::Answer;
+use crate::runtime;
 
 impl Link {
     /// Returns why there is no connection; none if there is one.
@@ -54,7 +55,7 @@ impl Link {
     }
 
     pub(crate) fn note_progress(&self) {
-        lock(&self.state).progressed = Instant::now();
+        lock(&self.state).progressed = runtime::now();
     }
 
     pub(crate) fn note_commit_time(&self, time: Duration) {
@@ -77,7 +78,7 @@ impl Link {
     pub(super) fn failed(&self, error: &ConnectError, pause: Duration) {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
-        state.shut_until = Some(Instant::now() + pause);
+        state.shut_until = Some(runtime::now() + pause);
         state.redirect_waiting_calls(failure_at(&self.address, error), &mut wakers);
         drop(state);
         self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
@@ -221,7 +222,7 @@ impl ConnectionState {
     /// Notes the answer to a ping. The server has received everything before it.
     pub(super) fn note_ping_answered(&mut self, ping: Ping) {
         self.slots.note_frame_answered(ping.start);
-        if self.liveness.is_prompt(ping.sent.elapsed()) {
+        if self.liveness.is_prompt(runtime::elapsed(ping.sent)) {
             self.lanes.note_uncongested_at(ping.sent);
         }
     }

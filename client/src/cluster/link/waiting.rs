@@ -2,8 +2,6 @@
 
 use std::time::Instant;
 
-use async_io::Timer;
-
 use super::liveness::WATCH_CHECK_INTERVAL;
 use super::{Answers, BeginError, Link, Outgoing};
 use crate::cluster::deadline::{Deadline, within};
@@ -11,6 +9,7 @@ use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::model::settings::WhenFull;
+use crate::runtime::{self, Timer};
 
 impl Link {
     /// Handles the error of a call that could not begin. If there was no free slot, waits for one, and tries
@@ -63,7 +62,7 @@ impl Link {
             return Some(waiting);
         }
         loop {
-            let look_at = deadline.min(Instant::now() + WATCH_CHECK_INTERVAL);
+            let look_at = deadline.min(runtime::now() + WATCH_CHECK_INTERVAL);
             if within(Timer::at(look_at), &mut freed).await.is_some() {
                 waiting.was_told = true;
                 return Some(waiting);

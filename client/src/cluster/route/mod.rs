@@ -32,6 +32,7 @@ use quorate_protocol::{ClusterId, NodeId};
 
 use crate::model::error::Error;
 use crate::model::settings::ReadFrom;
+use crate::runtime;
 
 const SERVERS_MAX: usize = 64;
 
@@ -502,7 +503,7 @@ impl Route {
     /// meanwhile. So each server gets its turn. This matters if the client cannot reach the leader at the
     /// address that the nodes report, but only at one that the caller has named.
     fn advance_leader_search(&mut self, at: usize) {
-        let now = Instant::now();
+        let now = runtime::now();
         let (asked, count) = (self.cursor, self.servers.len());
         let others = (1..=count).map(|step| (asked + step) % count).filter(|other| *other != at);
         let mut others = others.chain([at]).filter(|other| !self.is_duplicate(*other));
