@@ -5,6 +5,7 @@
 //! inside it count, and only those of this process, not those of the kernel. Waiting for the disk does not
 //! count either.
 
+mod client_calls;
 mod lone_node;
 #[path = "../samples/mod.rs"]
 mod samples;
@@ -30,7 +31,7 @@ use tempfile::TempDir;
 /// creation of another segment.
 const OPERATIONS: u64 = 64;
 
-const PATHS: [(&str, fn()); 12] = [
+const PATHS: [(&str, fn()); 14] = [
     ("set-request/encode", encode_set_request),
     ("set-request/decode", decode_set_request),
     ("append-of-64-entries/encode", encode_append),
@@ -43,6 +44,8 @@ const PATHS: [(&str, fn()); 12] = [
     ("store-apply/set", apply_set),
     ("node/64-writes", write_to_node),
     ("node/64-writes-in-session", write_in_session),
+    ("client/set", client_calls::set),
+    ("client/get", client_calls::get),
 ];
 
 fn main() -> ExitCode {
