@@ -6,6 +6,8 @@
 //! Virtual time stands still while a task runs, and a timer fires exactly at its instant. So a loop must never count
 //! on time to pass by itself.
 
+#[cfg(test)]
+pub(crate) mod simulation;
 mod socket;
 mod timer;
 

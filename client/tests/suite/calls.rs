@@ -1,13 +1,16 @@
 //! Tests of calls and their results, for every kind of answer.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::fake::calls::{SteppedDriver, TIMEOUT, client, in_time};
+use crate::fake::calls::{client, in_time, patient};
+use crate::fake::simulated::{Simulation, TIMEOUT, is_write, success};
 use crate::fake::{Fake, always, nobody, store, token, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
+use quorate_client::internal::within;
+use quorate_client::runtime::{self, Timer};
 use quorate_client::{
-    Acks, Appended, Client, Error, ErrorKind, Expected, Mutation, Refusal, Role, SessionError, Unknown, Why,
+    Acks, Appended, Error, ErrorKind, Expected, Mutation, Refusal, Role, SessionError, Unknown, Why,
     WriteResult, limits, prefix,
 };
 use quorate_protocol::parse;
@@ -113,12 +116,13 @@ fn not_ready_is_tried_again_until_it_is() {
 
 #[test]
 fn not_ready_is_returned_at_the_deadline() {
-    let (address, refused) = always(Refusal::NotReady("forming".into()));
-    let client = client([address]);
+    let sim = Simulation::start();
+    let server = sim.always(Refusal::NotReady("forming".into()));
+    let client = client([server.address()]);
     let not_ready = Error::Refused(Refusal::NotReady("forming".into()));
-    let error = block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
+    let error = sim.run(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
     assert_eq!(error, not_ready);
-    assert!(refused.try_iter().count() > 1);
+    assert!(server.count(is_write) > 1);
     assert_eq!(not_ready.kind(), ErrorKind::Retryable);
 }
 
@@ -202,64 +206,52 @@ fn a_read_is_tried_again_on_a_new_connection() {
 
 #[test]
 fn the_deadline_makes_a_write_unknown_and_a_read_late() {
-    let server = Fake::start();
-    let client = client([&server.address]);
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = client([server.address()]);
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
-    let (client, began) = (client.with_deadline(TIMEOUT), Instant::now());
-    let ended = block_on(zip(client.set("a", "1"), client.get("a")));
-    assert!(began.elapsed() >= TIMEOUT);
+    let (client, began) = (client.with_deadline(TIMEOUT), runtime::now());
+    let ended = sim.run(zip(client.set("a", "1"), client.get("a")));
+    assert!(runtime::elapsed(began) >= TIMEOUT);
     assert_eq!(ended, (Err(unknown.clone()), Err(Error::Deadline)));
 }
 
 #[test]
 fn a_write_that_lacks_copies_at_the_deadline_has_its_result_also_from_a_distant_server() {
+    let sim = Simulation::start();
     // The server answers such writes only at the deadline that it was told. Its answers travel this long.
     const TRAVEL: Duration = Duration::from_millis(200);
-    let server = Fake::start();
-    let client = client([&server.address]).with_deadline(Duration::from_secs(2));
-    let script = server.script(move |mut peer| {
-        let writes = [(); 2].map(|()| {
-            let body = peer.frame().unwrap();
-            let request = parse::<Request<'_>>(&body).unwrap();
-            (request.id, request.deadline_ms)
-        });
-        let told_ms = writes.iter().map(|(_, deadline_ms)| *deadline_ms).max().unwrap();
-        thread::sleep(Duration::from_millis(told_ms.into()) + TRAVEL);
-        writes.into_iter().for_each(|(id, _)| peer.answer(id, written(20)));
+    let server = sim.script(async |connection| {
+        connection.welcome().await;
+        let bodies = [connection.request().await.unwrap(), connection.request().await.unwrap()];
+        let writes = bodies.each_ref().map(|body| parse::<Request<'_>>(body).unwrap());
+        let told_ms = writes.iter().map(|write| write.deadline_ms).max().unwrap();
+        within(Timer::after(Duration::from_millis(told_ms.into()) + TRAVEL), connection.serve(|_| None))
+            .await;
+        writes.iter().for_each(|write| connection.answer(write.id, written(20)));
     });
+    let client = client([server.address()]).with_deadline(Duration::from_secs(2));
     let mut progress = client.set("b", "2").progress();
-    let ended = block_on(zip(client.set("a", "1").acks(Acks::All), progress.next()));
-    script.join().unwrap();
+    let ended = sim.run(zip(client.set("a", "1").acks(Acks::All), progress.next()));
     assert!(matches!(ended, (Ok(_), Some(Ok(_)))), "{ended:?}");
 }
 
 #[test]
 fn a_write_whose_deadline_passes_before_it_is_polled_again_is_not_sent() {
+    let sim = Simulation::start();
     for exactly_once in [false, true] {
-        let server = Fake::start();
-        let builder = Client::builder().servers([&server.address]).exactly_once(exactly_once);
-        let (client, driver) = SteppedDriver::of(builder);
-        let script = server.script(move |mut peer| {
-            let mut writes = 0;
-            // On a busy machine, the client asks for a session more than once.
-            while let Some(body) = peer.frame() {
-                let request = parse::<Request<'_>>(&body).unwrap();
-                writes += usize::from(matches!(request.operation, Operation::Write { .. }));
-                peer.answer(request.id, written(20));
-            }
-            writes
-        });
+        let server = sim.serve(success);
+        let client = patient([server.address()]).exactly_once(exactly_once).connect().unwrap();
         let mut late = client.set("a", "1").deadline(TIMEOUT);
-        assert_eq!(block_on(poll_once(&mut late)), None);
+        assert_eq!(sim.run(poll_once(&mut late)), None);
         // This write opens the connection and the session. So the late write could be sent now, but it is
         // not polled.
-        driver.run(client.set("b", "2")).unwrap();
-        thread::sleep(TIMEOUT);
-        let error = driver.run(late).unwrap_err();
+        sim.run(client.set("b", "2")).unwrap();
+        sim.sleep(TIMEOUT);
+        let error = sim.run(late).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Retryable, "{error}");
-        driver.step(); // This would send the write if it were queued.
-        drop(driver);
-        assert_eq!(script.join().unwrap(), 1, "only one write is sent");
+        sim.sleep(TIMEOUT); // This would send the write if it were queued.
+        assert_eq!(server.count(is_write), 1, "only one write is sent");
         assert_eq!(error, Error::Deadline);
     }
 }

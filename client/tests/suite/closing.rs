@@ -6,7 +6,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::fake::calls::{SteppedDriver, brief, client, in_time};
-use crate::fake::{Fake, nobody, value};
+use crate::fake::simulated::{Simulation, is_read};
+use crate::fake::{nobody, value};
 use crate::shards::{builder, connect};
 use futures_lite::future::{block_on, poll_once, zip};
 use quorate_client::internal::join_all;
@@ -55,12 +56,13 @@ fn the_first_call_ends_although_its_driver_is_dropped_while_it_begins() {
 
 #[test]
 fn closing_waits_for_calls_that_nobody_polls_until_their_deadlines_and_no_longer() {
-    let server = Fake::start();
-    let client = brief(&client([&server.address]));
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = brief(&client([server.address()]));
     let mut forgotten = Box::pin(client.set("a", "1"));
-    assert!(block_on(poll_once(forgotten.as_mut())).is_none());
-    block_on(client.close());
-    let error = block_on(forgotten).unwrap_err();
+    assert!(sim.run(poll_once(forgotten.as_mut())).is_none());
+    sim.run(client.close());
+    let error = sim.run(forgotten).unwrap_err();
     // `Unreachable` and `Deadline` are the errors of a write that was not sent in time.
     let is_expected =
         matches!(error, Error::Closed | Error::OutcomeUnknown(_) | Error::Unreachable(_) | Error::Deadline);
@@ -69,29 +71,26 @@ fn closing_waits_for_calls_that_nobody_polls_until_their_deadlines_and_no_longer
 
 #[test]
 fn closing_does_not_wait_for_deadlines_of_calls_that_have_ended() {
-    let server = Fake::start();
-    let client = brief(&client([&server.address]));
-    let script = server.script(move |mut peer| {
-        peer.answer_next(value(1, b"v"));
-        peer
-    });
-    block_on(client.get("a").deadline(Duration::from_secs(3600))).unwrap();
-    let _silent = script.join().unwrap();
-    let mut forgotten = Box::pin(client.get("a"));
-    assert!(block_on(poll_once(forgotten.as_mut())).is_none());
-    in_time(client.close());
-    assert!(block_on(forgotten).is_err());
+    let sim = Simulation::start();
+    let server = sim.serve(|request| is_read(&request.operation).then(|| value(1, b"v")));
+    let client = brief(&client([server.address()]));
+    sim.run(client.get("a").deadline(Duration::from_secs(3600))).unwrap();
+    let mut forgotten = Box::pin(client.get("unanswered"));
+    assert!(sim.run(poll_once(forgotten.as_mut())).is_none());
+    sim.run(client.close());
+    assert!(sim.run(forgotten).is_err());
 }
 
 #[test]
 fn who_closes_again_does_not_depend_on_who_has_given_up_closing() {
-    let server = Fake::start();
-    let client = brief(&client([&server.address]));
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = brief(&client([server.address()]));
     let mut forgotten = Box::pin(client.set("a", "1"));
-    assert!(block_on(poll_once(forgotten.as_mut())).is_none());
-    assert!(block_on(poll_once(Box::pin(client.close()))).is_none());
-    block_on(client.close());
-    assert!(block_on(forgotten).is_err());
+    assert!(sim.run(poll_once(forgotten.as_mut())).is_none());
+    assert!(sim.run(poll_once(Box::pin(client.close()))).is_none());
+    sim.run(client.close());
+    assert!(sim.run(forgotten).is_err());
 }
 
 #[test]
@@ -118,11 +117,12 @@ fn closing_finishes_a_move_of_slots() {
 
 #[test]
 fn a_task_that_closes_beside_its_own_update_sleeps_while_it_waits() {
-    let server = Fake::start();
-    let client = brief(&client([&server.address]));
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = brief(&client([server.address()]));
     let update = client.update("a", |_| Some("1"));
     let (mut both, mut polls) = (std::pin::pin!(zip(update, client.close())), 0);
-    let (updated, ()) = in_time(std::future::poll_fn(|cx| {
+    let (updated, ()) = sim.run(std::future::poll_fn(|cx| {
         polls += 1;
         both.as_mut().poll(cx)
     }));

@@ -121,7 +121,7 @@ fn a_lock_that_cannot_be_renewed_ends_the_command_and_all_its_descendants() {
     let (mut cluster, servers) = cluster();
     let holder = hold_with(
         &servers,
-        &["--ttl", "8s", "--timeout", "5s"],
+        &["--ttl", "4s", "--timeout", "2s"],
         &format!("trap 'echo asked; exit 0' TERM; {DAEMON}; sleep 600 & wait"),
     );
     cluster.kill_leader().unwrap();

@@ -1,5 +1,6 @@
 //! Tests of conditions in writes, and of errors by what the caller can do.
 
+use crate::fake::calls::patient;
 use crate::fake::{nobody, store};
 use crate::programs::{cluster_and_client, text_of};
 use quorate_client::blocking::Wait;
@@ -10,7 +11,7 @@ use quorate_client::{
 
 #[test]
 fn a_checked_write_says_by_a_result_of_its_own_whether_its_condition_held() {
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     let take = |expected| client.compare_and_set("lock", expected, "me").checked().wait().unwrap();
     let revision = take(Expected::Absent).unwrap().revision();
     let conflict: Conflict = take(Expected::Absent).unwrap_err();
@@ -100,7 +101,7 @@ struct NotDebug;
 #[test]
 fn what_applications_keep_can_be_shown_and_shows_no_values() {
     let server = nobody();
-    let client = Client::connect([&server]).unwrap();
+    let client = patient([&server]).connect().unwrap();
     let numbers = client.typed::<u8, u8>("n/");
     let application = Application {
         client: client.clone(),

@@ -1,12 +1,13 @@
 //! Tests of writes in a session, with servers that lose connections, answers and sessions.
 
-use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use crate::fake::calls::{TIMEOUT, in_time, patient};
+use crate::fake::calls::{in_time, patient};
+use crate::fake::simulated::{Connection, Simulation, TIMEOUT, success};
 use crate::fake::{Fake, not_leader, store, value, written};
 use futures_lite::future::{block_on, poll_once, zip};
+use quorate_client::runtime::Timer;
 use quorate_client::{
     Acks, Client, Consistency, Error, ErrorKind, ReadFrom, Refusal, SessionError, Unknown, WhenFull, Why,
     limits,
@@ -23,6 +24,13 @@ fn client(servers: &[&Fake]) -> Client {
 
 fn place(session: u64, sequence: u64, lowest_open: u64) -> Option<SessionSequence> {
     Some(SessionSequence { session, sequence, lowest_open })
+}
+
+/// Opens a session and answers one write. Afterwards it answers only pings.
+async fn answer_first_write(connection: Connection) {
+    connection.welcome().await.answer_next(written(9)).await;
+    connection.answer_next(written(20)).await;
+    connection.serve(|_| None).await;
 }
 
 fn expired() -> Outcome<'static> {
@@ -200,20 +208,18 @@ fn a_write_that_may_have_been_done_is_unknown_when_its_session_has_expired_and_t
 
 #[test]
 fn a_write_that_may_have_been_done_is_never_told_as_refused() {
-    let server = Fake::start();
-    let client = client(&[&server]);
-    thread::spawn(move || {
-        let mut peer = server.peer();
-        peer.open_session(9);
-        peer.write();
-        peer.close();
-        let mut peer = server.peer();
-        while let Some(body) = peer.frame() {
-            let id = parse::<Request<'_>>(&body).unwrap().id;
-            peer.answer(id, Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }));
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        connection.welcome().await;
+        if connection.number == 0 {
+            connection.answer_next(written(9)).await;
+            let _write = connection.request().await;
+        } else {
+            connection.serve(|_| Some(Outcome::Refused(Refusal::NoQuorum { have: 1, need: 2 }))).await;
         }
     });
-    let error = block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
+    let client = patient([server.address()]).connect().unwrap();
+    let error = sim.run(client.set("a", "1").deadline(TIMEOUT)).unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown(Unknown { why: Why::ConnectionLost(_), .. })));
 }
 
@@ -273,23 +279,17 @@ fn closing_ends_the_session() {
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
 fn closing_waits_no_hour_for_the_end_of_the_session() {
-    let server = Fake::start();
-    let client = client(&[&server]).with_deadline(Duration::from_secs(3600));
-    let script = server.script(move |mut peer| {
-        peer.open_session(9);
-        peer.answer_write(written(20));
-        peer
-    });
-    block_on(client.set("a", "1")).unwrap();
-    let _silent = script.join().unwrap();
-    in_time(client.close());
+    let sim = Simulation::start();
+    let server = sim.script(answer_first_write);
+    let client = patient([server.address()]).connect().unwrap().with_deadline(Duration::from_secs(3600));
+    sim.run(client.set("a", "1")).unwrap();
+    sim.run(client.close());
 }
 
 #[test]
 fn a_write_that_is_not_polled_holds_up_no_other_before_there_is_a_session() {
-    let client = Client::builder().servers([store()]).deadline(Duration::from_secs(5)).connect().unwrap();
+    let client = patient([store()]).connect().unwrap();
     let mut first = Box::pin(client.set("a", "1"));
     // Usually the first poll only begins to open the session. On a busy machine, it may be answered meanwhile.
     let early = block_on(poll_once(first.as_mut()));
@@ -298,28 +298,23 @@ fn a_write_that_is_not_polled_holds_up_no_other_before_there_is_a_session() {
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
 fn a_write_with_an_hour_has_no_other_wait_that_long_for_the_session() {
-    let server = Fake::start();
-    let client = client(&[&server]).with_deadline(Duration::from_secs(60));
-    let script = server.script(move |mut peer| {
-        // The server does not answer the first request to open a session, like a leader that was cut off from
-        // the other nodes. It still answers pings.
-        peer.request(|operation| assert_eq!(operation, &Operation::OpenSession));
-        peer.open_session(9);
-        peer.answer_write(written(20));
-        peer
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        // The first request for a session gets no answer, as at a leader that is cut off from the other nodes.
+        connection.welcome().await.request().await;
+        connection.serve(success).await;
     });
+    let client = patient([server.address()]).connect().unwrap().with_deadline(Duration::from_secs(60));
     let mut first = Box::pin(client.set("a", "1").deadline(Duration::from_secs(3600)));
-    assert_eq!(block_on(poll_once(first.as_mut())), None);
-    in_time(client.set("b", "2")).unwrap();
-    script.join().unwrap();
+    assert_eq!(sim.run(poll_once(first.as_mut())), None);
+    sim.run(client.set("b", "2")).unwrap();
 }
 
 #[test]
 fn a_write_whose_session_finds_no_place_is_refused_at_once_if_that_is_wanted() {
     let server = Fake::with_in_flight_max(1);
-    let builder = Client::builder().servers([&server.address]).when_full(WhenFull::Refuse);
+    let builder = patient([&server.address]).when_full(WhenFull::Refuse);
     let client = builder.deadline(Duration::from_secs(60)).connect().unwrap();
     let _silent = server.connected(&client);
     let mut open = Box::pin(client.ping());
@@ -329,11 +324,12 @@ fn a_write_whose_session_finds_no_place_is_refused_at_once_if_that_is_wanted() {
 
 #[test]
 fn writes_that_wait_for_a_session_say_nothing_of_the_bound_on_calls_in_flight() {
-    let server = Fake::start();
-    let client = client(&[&server]);
+    let sim = Simulation::start();
+    let server = sim.busy();
+    let client = patient([server.address()]).connect().unwrap();
     let client = client.with_deadline(TIMEOUT);
     let writes = zip(client.set("a", "1"), zip(client.set("b", "2"), client.set("c", "3")));
-    let (first, (second, third)) = in_time(writes);
+    let (first, (second, third)) = sim.run(writes);
     let errors = [first, second, third].map(Result::unwrap_err);
     assert_eq!(errors, [const { Error::Deadline }; 3]);
     assert_eq!(Error::Deadline.kind(), ErrorKind::Retryable);
@@ -341,33 +337,28 @@ fn writes_that_wait_for_a_session_say_nothing_of_the_bound_on_calls_in_flight() 
 
 #[test]
 fn a_write_that_finds_its_sessions_window_full_says_that_too_many_are_in_flight() {
-    let server = Fake::start();
-    let client = client(&[&server]);
-    let script = server.script(move |mut peer| {
-        peer.open_session(9);
-        peer.answer_write(written(20));
-        peer
-    });
-    block_on(client.set("a", "1")).unwrap();
-    let _silent = script.join().unwrap();
+    let sim = Simulation::start();
+    let server = sim.script(answer_first_write);
+    let client = patient([server.address()]).connect().unwrap();
+    sim.run(client.set("a", "1")).unwrap();
     let mut open: Vec<_> = (0..limits::SESSION_WINDOW).map(|_| Box::pin(client.set("a", "1"))).collect();
-    assert!(open.iter_mut().all(|write| block_on(poll_once(write.as_mut())).is_none()));
+    assert!(open.iter_mut().all(|write| sim.run(poll_once(write.as_mut())).is_none()));
     let deadline = Duration::from_millis(100);
-    assert_eq!(block_on(client.set("b", "2").deadline(deadline)), Err(Error::InFlight));
+    assert_eq!(sim.run(client.set("b", "2").deadline(deadline)), Err(Error::InFlight));
 
     let mut late = client.set("c", "3").deadline(deadline);
-    let first_poll = block_on(poll_once(&mut late));
+    assert_eq!(sim.run(poll_once(&mut late)), None);
     drop(open.remove(0));
-    thread::sleep(deadline);
-    let ended = first_poll.unwrap_or_else(|| block_on(late));
+    sim.sleep(deadline);
+    let ended = sim.run(late);
     assert_eq!(ended, Err(Error::InFlight), "it was polled too late to take the free number");
 }
 
 #[test]
 fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_ones_are_refused() {
     let (old, new) = (Fake::start(), Fake::with_in_flight_max(1));
-    let builder = Client::builder().servers([&old.address, &new.address]).read_from(ReadFrom::Spread);
-    let builder = builder.when_full(WhenFull::Refuse).deadline(Duration::from_secs(10));
+    let builder = patient([&old.address, &new.address]).read_from(ReadFrom::Spread);
+    let builder = builder.when_full(WhenFull::Refuse);
     let client = builder.connect().unwrap();
     let script = thread::spawn(move || {
         let [mut old, mut new] = [old, new].map(|server| {
@@ -395,57 +386,40 @@ fn after_a_failover_writes_that_may_have_happened_wait_for_a_place_although_new_
 
 #[test]
 fn a_session_is_opened_also_if_that_takes_longer_than_each_write_may() {
-    let server = Fake::start();
-    let client = client(&[&server]);
-    let (give_up, has_given_up) = channel();
-    let script = server.script(move |mut peer| {
-        peer.pong();
-        has_given_up.recv().unwrap();
-        // Only the last request still counts. Earlier ones belong to tries that the client has given up.
-        loop {
-            let (id, is_opening) = peer.request(|operation| operation == &Operation::OpenSession);
-            if !is_opening {
-                return peer.answer(id, written(6));
-            }
-            peer.answer(id, written(5));
-        }
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        let opening = connection.welcome().await.request().await.unwrap();
+        Timer::after(Duration::from_millis(150)).await;
+        connection.answer(parse::<Request<'_>>(&opening).unwrap().id, written(5));
+        connection.serve(success).await;
     });
-    block_on(client.ping()).unwrap();
+    let client = patient([server.address()]).connect().unwrap();
+    sim.run(client.ping()).unwrap();
     let brief = client.with_deadline(Duration::from_millis(100));
-    assert_eq!(block_on(brief.set("a", "1")).unwrap_err(), Error::Deadline);
-    give_up.send(()).unwrap();
-    block_on(client.set("a", "1")).unwrap();
-    script.join().unwrap();
+    assert_eq!(sim.run(brief.set("a", "1")).unwrap_err(), Error::Deadline);
+    sim.run(brief.set("a", "1")).unwrap();
+    assert_eq!(server.count(|operation| *operation == Operation::OpenSession), 1);
 }
 
 #[test]
 fn a_brief_first_write_passes_by_a_server_that_hangs() {
-    let hung = Fake::hung();
-    let client = Client::builder().servers([hung.address.clone(), store()]).connect().unwrap();
-    block_on(client.set("a", "1").deadline(TIMEOUT)).unwrap();
+    let sim = Simulation::start();
+    let hung = sim.script(async |connection| connection.welcome().await.hang().await);
+    let client = Client::builder().servers([hung.address(), sim.serve(success).address()]).connect().unwrap();
+    sim.run(client.set("a", "1").deadline(TIMEOUT)).unwrap();
 }
 
 #[test]
 fn a_session_is_opened_also_if_that_takes_longer_than_half_the_time_of_each_write() {
+    let sim = Simulation::start();
     const TAKES_MS: u32 = 1200;
-    let server = Fake::start();
-    let client = client(&[&server]).with_deadline(Duration::from_secs(2));
-    let script = server.script(move |mut peer| {
-        // Answer all requests until the client is gone. Some belong to writes that the client has already
-        // given up.
-        while let Some(body) = peer.frame() {
-            let request: Request<'_> = parse(&body).unwrap();
-            match request.operation {
-                // The session is committed too late for this try.
-                Operation::OpenSession if request.deadline_ms < TAKES_MS => {
-                    peer.answer(request.id, Outcome::Unknown { index: 5, copies: 1 });
-                }
-                Operation::OpenSession => peer.answer(request.id, written(9)),
-                _ => peer.answer(request.id, written(20)),
-            }
+    let server = sim.serve(|request| match request.operation {
+        // The session is committed too late for this try.
+        Operation::OpenSession if request.deadline_ms < TAKES_MS => {
+            Some(Outcome::Unknown { index: 5, copies: 1 })
         }
+        _ => success(request),
     });
-    block_on(client.set("a", "1")).unwrap();
-    drop(client);
-    script.join().unwrap();
+    let client = patient([server.address()]).connect().unwrap().with_deadline(Duration::from_secs(2));
+    sim.run(client.set("a", "1")).unwrap();
 }

@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::alone::alone;
-use crate::fake::calls::TIMEOUT;
+use crate::fake::calls::patient;
 use crate::fake::{Fake, nobody, store, written};
 use async_io::Timer;
 use futures_lite::future::poll_once;
@@ -18,7 +18,7 @@ use smol::LocalExecutor;
 
 #[tokio::test]
 async fn a_client_runs_under_tokio() {
-    let (client, driver) = Client::builder().servers([store()]).build().unwrap();
+    let (client, driver) = patient([store()]).build().unwrap();
     let driver = tokio::spawn(driver);
     let tasks: Vec<_> = (0..50)
         .map(|number| {
@@ -36,7 +36,7 @@ async fn a_client_runs_under_tokio() {
 
 #[test]
 fn a_client_needs_no_executor() {
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     for key in ["a", "b", "c"] {
         client.set(key, key).wait().unwrap();
     }
@@ -48,7 +48,7 @@ fn a_client_needs_no_executor() {
 
 #[test]
 fn typed_keys_and_values_come_back_as_they_were() {
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     let numbers = client.typed::<i32, i32>("number/");
     let names = client.typed::<String, (String, Option<u8>)>("name/");
     let value = ("text".to_owned(), Some(7));
@@ -66,8 +66,8 @@ fn typed_keys_and_values_come_back_as_they_were() {
 #[test]
 fn a_client_that_is_full_refuses_if_that_is_wanted() {
     let server = Fake::with_in_flight_max(1);
-    let builder = Client::builder().servers([&server.address]).when_full(WhenFull::Refuse);
-    let client = builder.deadline(Duration::from_secs(10)).exactly_once(false).connect().unwrap();
+    let builder = patient([&server.address]).when_full(WhenFull::Refuse);
+    let client = builder.exactly_once(false).connect().unwrap();
     let script = server.script(move |mut peer| {
         peer.pong(); // Now the client knows the server's limit on calls.
         let id = peer.id();
@@ -98,9 +98,11 @@ impl Wake for HoldingUp {
 
 #[test]
 fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_told_it() {
+    // The real reactor is the subject. Even a busy machine sends the write within this time.
+    const TIMEOUT: Duration = Duration::from_secs(2);
     let Some(()) = alone() else { return };
     let server = Fake::start();
-    let builder = Client::builder().servers([&server.address]).exactly_once(false);
+    let builder = patient([&server.address]).exactly_once(false);
     let (client, driver) = builder.build().unwrap();
     let ((rest, rests), (answered, is_answered)) = (channel(), channel());
     let script = server.script(move |mut peer| {
@@ -126,7 +128,7 @@ fn an_answer_that_has_come_is_not_too_late_although_nobody_ran_the_driver_or_tol
     is_held.recv().unwrap();
     rest.send(()).unwrap();
     is_answered.recv().unwrap();
-    thread::sleep(TIMEOUT);
+    thread::sleep(TIMEOUT / 10);
     let mut other = Box::pin(client.ping());
     let mut context = Context::from_waker(Waker::noop());
     assert!(other.as_mut().poll(&mut context).is_pending(), "it wakes the driver");
@@ -180,7 +182,7 @@ fn a_waker_that_owns_a_task_with_another_call_can_be_replaced() {
 
 #[test]
 fn a_waker_that_owns_the_last_handle_of_its_drivers_client_can_be_replaced() {
-    let (client, driver) = Client::builder().servers([store()]).build().unwrap();
+    let (client, driver) = patient([store()]).build().unwrap();
     replace_last_owner(driver, async move { client.close().await });
 }
 

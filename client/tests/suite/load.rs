@@ -12,11 +12,14 @@ use async_io::Timer;
 use hdrhistogram::Histogram;
 use quorate_client::load::{
     Arrivals, CallError, Clients, Connection, Control, Distribution, Failed, Gap, KeyPrefix, QuorateTarget,
-    Reads, Report, Spacing, Target, Workload, WorkloadError, key, run,
+    Reads, Record, Report, Spacing, Target, Workload, WorkloadError, key, run,
 };
-use quorate_client::{Client, Obstacle, Refusal};
+use quorate_client::{Obstacle, Refusal};
 use smol::LocalExecutor;
 use smol::future::yield_now;
+
+use crate::fake::calls::patient;
+use crate::programs::{PATIENCE, wait_for};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 
@@ -44,6 +47,28 @@ fn open(per_second: f64, spacing: Spacing) -> Workload {
 
 fn measure(workload: &Workload, target: &impl Target) -> Report {
     run(workload, target, &Control::default(), None).unwrap()
+}
+
+/// Measures until there are enough calls to write each key. A fixed duration could pass in a pause of the machine.
+fn measure_enough(
+    workload: Workload,
+    target: &QuorateTarget,
+    control: &Control,
+    record: Option<Record>,
+) -> Report {
+    let workload = Workload { duration: Duration::from_secs(3600), ..workload };
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            wait_for("the warmup ends", || control.measuring_since());
+            let enough = control.acknowledged() + 10 * workload.keys;
+            let end = Instant::now() + PATIENCE;
+            while control.acknowledged() < enough && Instant::now() < end {
+                thread::sleep(MILLISECOND);
+            }
+            control.stop();
+        });
+        run(&workload, target, control, record).unwrap()
+    })
 }
 
 /// Acknowledges every call at once, and records the keys of the first client.
@@ -132,7 +157,7 @@ fn at_least(histogram: &Histogram<u64>, quantile: f64, bound: Duration) {
 fn what_a_run_wrote_is_found_afterwards() {
     let server = crate::fake::store();
     let control = Control::default();
-    let report = run(&closed(), &quorate(server.clone()), &control, None).unwrap();
+    let report = measure_enough(closed(), &quorate(server.clone()), &control, None);
     assert!(report.writes.acknowledged > 0 && report.per_second() > 0.0);
     assert_eq!((report.writes.refused, report.writes.unknown), (0, 0));
     assert_eq!((report.scheduled, report.issued), (report.writes.acknowledged, report.writes.acknowledged));
@@ -140,7 +165,7 @@ fn what_a_run_wrote_is_found_afterwards() {
     assert_eq!(report.writes.service_ns, report.writes.latency_ns);
     assert_eq!(report.seconds.iter().map(|second| second.writes).sum::<u64>(), report.writes.acknowledged);
     assert!(control.acknowledged() >= report.writes.acknowledged);
-    let client = Client::connect([server]).unwrap();
+    let client = patient([server]).connect().unwrap();
     smol::block_on(async {
         assert_eq!(report.record.verify(&client).await, Ok(vec![]));
         client.delete(&key(&KeyPrefix::DEFAULT, 5)).await.unwrap();
@@ -164,12 +189,12 @@ fn runs_on_one_store_continue_one_record_with_other_workloads() {
     };
     let mut record = None;
     for workload in [preload, mixed.clone(), Workload { clients: 1, ..mixed }] {
-        let report = run(&workload, &target, &Control::default(), record).unwrap();
+        let report = measure_enough(workload.clone(), &target, &Control::default(), record);
         assert!(report.writes.acknowledged > 0);
         assert_eq!(report.reads.acknowledged > 0, workload.read_share > 0.0);
         record = Some(report.record);
     }
-    let client = Client::connect([server]).unwrap();
+    let client = patient([server]).connect().unwrap();
     let record = record.unwrap();
     assert_eq!((record.keys(), record.is_kept()), (150, true));
     assert_eq!(smol::block_on(record.verify(&client)), Ok(vec![]));
@@ -206,7 +231,7 @@ fn clients_keep_their_connections_their_record_and_their_place_among_sequential_
         let report = clients.run(&workload, &Control::default(), record).unwrap();
         (written, record) = (written + report.writes.acknowledged, Some(report.record));
     }
-    let client = Client::connect([server]).unwrap();
+    let client = patient([server]).connect().unwrap();
     assert_eq!((target.1.get(), smol::block_on(record.unwrap().verify(&client))), (1, Ok(vec![])));
     assert!(smol::block_on(client.get(&*key(&KeyPrefix::DEFAULT, written - 1))).unwrap().value.is_some());
 }

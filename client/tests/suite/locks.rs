@@ -7,19 +7,23 @@ use std::thread;
 use std::time::Duration;
 
 use futures_lite::future::{block_on, poll_once};
-use quorate_client::internal::join_all;
+use quorate_client::internal::{join_all, within};
+use quorate_client::runtime::Timer;
 use quorate_client::{Builder, Client, Error, ErrorKind, Lock, LockGuard};
+use quorate_protocol::parse_prefix;
 use quorate_server::testing::TestCluster;
 
 use crate::fake::calls::{SteppedDriver, in_time};
-use crate::programs::{PATIENCE, cluster, wait_for};
+use crate::fake::simulated::Simulation;
+use crate::fake::written;
+use crate::programs::{PATIENCE, cluster, patient_cluster, wait_for};
 use crate::proxy::{Network, Proxy};
 
 /// A lock with this time to live neither expires nor is renewed during a test.
 const LONG: Duration = Duration::from_secs(3600);
 
 /// For locks that expire during a test.
-const SHORT: Duration = Duration::from_millis(1500);
+const SHORT: Duration = Duration::from_secs(2);
 
 /// For locks that a test sees renewed, and that a busy machine must not lose.
 const RENEWED: Duration = Duration::from_secs(4);
@@ -28,7 +32,7 @@ const RENEWED: Duration = Duration::from_secs(4);
 const BRIEF: Duration = Duration::from_millis(200);
 
 fn one_node() -> TestCluster {
-    TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap()
+    patient_cluster(1, 1).start().unwrap()
 }
 
 fn builder(servers: &[String]) -> Builder {
@@ -91,20 +95,28 @@ fn a_guard_renews_itself_while_its_thread_blocks_and_waiters_send_nothing_meanwh
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
 fn a_renewal_may_take_longer_than_a_call_and_is_sent_once() {
-    let cluster = one_node();
-    let (direct, proxy) = (connect(&cluster.addresses()), Proxy::to(&cluster));
-    let client = connect(proxy.addresses()).with_deadline(BRIEF);
-    let guard = wait_for("the lock is taken", || in_time(lock(&client, 2 * RENEWED).value("mine")).ok());
-    wait_for("a renewal is nearly due", || (guard.time_left() < RENEWED + 4 * BRIEF).then_some(()));
-    proxy.set(Network::AnswersPaused);
-    wait_for("the renewal arrives", || (revision(&direct) > Some(guard.token())).then_some(()));
-    let sent = proxy.requests_with("mine");
-    in_time(client.get("other").deadline(2 * BRIEF)).unwrap_err();
-    assert_eq!((proxy.requests_with("mine"), guard.trouble()), (sent, None));
-    proxy.set(Network::Whole);
-    wait_for("the answer counts", || (guard.time_left() > RENEWED + SHORT).then_some(()));
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        connection.welcome().await.answer_next(written(1)).await;
+        connection.answer_next(written(2)).await;
+        let next_renewal = async || loop {
+            let body = connection.request().await.unwrap();
+            if String::from_utf8_lossy(&body).contains("mine") {
+                break parse_prefix(&body).unwrap();
+            }
+        };
+        let renewal = next_renewal().await;
+        assert_eq!(within(Timer::after(4 * BRIEF), next_renewal()).await, None);
+        connection.answer(renewal, written(3));
+        connection.serve(|_| None).await;
+    });
+    let client = builder(&[server.address()]).deadline(BRIEF).connect().unwrap();
+    let guard = sim.run(lock(&client, 3 * RENEWED).value("mine")).unwrap();
+    sim.sleep(RENEWED + 3 * BRIEF);
+    assert!(guard.trouble().is_none() && guard.time_left() < 2 * RENEWED);
+    sim.sleep(2 * BRIEF);
+    assert!(guard.time_left() > 2 * RENEWED, "the answer counts");
 }
 
 #[test]
@@ -188,7 +200,7 @@ fn a_removed_lock_is_lost_at_once_and_its_guard_cannot_touch_the_next_with_the_s
 
 #[test]
 fn without_watches_a_renewal_finds_that_the_lock_is_taken_and_leaves_it_alone() {
-    let cluster = TestCluster::builder(1, 1).settings(|node| node.watch_history_bytes = 0).start().unwrap();
+    let cluster = patient_cluster(1, 1).settings(|node| node.watch_history_bytes = 0).start().unwrap();
     let client = connect(&cluster.addresses());
     let guard = in_time(lock(&client, RENEWED)).unwrap();
     wait_for_renewals(&client, 1);
@@ -348,8 +360,7 @@ fn an_answer_that_comes_after_the_time_to_live_gives_no_guard() {
 
 #[test]
 fn at_the_memory_limit_a_lock_is_renewed_and_released() {
-    let cluster =
-        TestCluster::builder(1, 1).settings(|node| node.memory_bytes_max = 1 << 16).start().unwrap();
+    let cluster = patient_cluster(1, 1).settings(|node| node.memory_bytes_max = 1 << 16).start().unwrap();
     let client = connect(&cluster.addresses());
     let guard = in_time(lock(&client, RENEWED)).unwrap();
     for bytes in [4096, 1] {

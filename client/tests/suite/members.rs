@@ -3,9 +3,10 @@
 
 use std::thread;
 
-use crate::fake::calls::{TIMEOUT, client, in_time};
+use crate::fake::calls::{client, in_time};
 use crate::fake::cluster::{address, cluster};
-use crate::fake::{Fake, Peer, always, node, not_leader, status, store};
+use crate::fake::simulated::{Simulation, TIMEOUT};
+use crate::fake::{Fake, Peer, node, not_leader, status, store};
 use quorate_client::blocking::Wait;
 use quorate_client::{ConfigurationChange, Error, ErrorKind, MemberRole, Refusal, Role, Unknown, Why};
 use quorate_protocol::request::Operation;
@@ -86,11 +87,16 @@ fn a_change_is_asked_for_again_on_a_new_connection_and_waits_for_what_passes() {
 
 #[test]
 fn a_change_that_was_only_refused_was_not_made() {
+    let sim = Simulation::start();
     let not_ready = Refusal::NotReady("it has not caught up".into());
-    let (address, _refused) = always(not_ready.clone());
+    let address = sim.always(not_ready.clone()).address();
     let busy = client([address]);
-    let error = in_time(busy.with_deadline(TIMEOUT).configure(CHANGE)).unwrap_err();
+    let error = sim.run(busy.with_deadline(TIMEOUT).configure(CHANGE)).unwrap_err();
     assert_eq!(error, Error::Refused(not_ready.clone()));
+}
+
+#[test]
+fn an_impossible_change_is_refused() {
     let cluster = cluster(3, 2);
     let client = client([&cluster.address]);
     let error = in_time(client.configure(ConfigurationChange::SetQuorum(4))).unwrap_err();
@@ -100,11 +106,12 @@ fn a_change_that_was_only_refused_was_not_made() {
 
 #[test]
 fn a_change_without_any_answer_has_an_unknown_outcome() {
-    let silent = Fake::start();
-    let client = client([&silent.address]);
+    let sim = Simulation::start();
+    let silent = sim.busy();
+    let client = client([silent.address()]);
     let client = client.with_deadline(TIMEOUT);
-    let asked = in_time(client.members()).unwrap_err();
-    let changed = in_time(client.configure(CHANGE)).unwrap_err();
+    let asked = sim.run(client.members()).unwrap_err();
+    let changed = sim.run(client.configure(CHANGE)).unwrap_err();
     let unknown = Error::OutcomeUnknown(Unknown { why: Why::Deadline, appended: None });
     assert_eq!(asked, Error::Deadline);
     assert_eq!(changed, unknown);

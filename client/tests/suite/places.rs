@@ -4,10 +4,11 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{TIMEOUT, brief, client, in_time};
+use crate::fake::calls::{brief, client, in_time, patient};
+use crate::fake::simulated::{Simulation, TIMEOUT, is_write, success};
 use crate::fake::{Fake, store, written};
 use futures_lite::future::{block_on, or, poll_once, zip};
-use quorate_client::{Acks, Client, Error};
+use quorate_client::{Acks, Error};
 use quorate_protocol::parse;
 use quorate_protocol::request::{Operation, Request};
 
@@ -134,32 +135,23 @@ fn a_server_is_told_only_the_time_that_is_left_of_a_call_that_has_waited_for_a_p
 
 #[test]
 fn a_write_that_is_polled_too_late_to_take_its_free_place_is_not_sent() {
-    let server = Fake::with_in_flight_max(1);
-    let client = client([&server.address]);
-    let (polled, are_polled) = channel();
-    let script = server.script(move |mut peer| {
-        peer.pong(); // Now the client knows the server's limit on calls.
-        let id = peer.id();
-        are_polled.recv().unwrap();
-        peer.answer(id, written(1));
-        assert_eq!(peer.frame(), None, "only one write is sent");
-    });
-    block_on(client.ping()).unwrap();
-    let (mut first, mut late) = (client.set("a", "1"), client.set("b", "2").deadline(TIMEOUT));
-    assert_eq!(block_on(poll_once(&mut first)), None);
-    assert_eq!(block_on(poll_once(&mut late)), None);
-    polled.send(()).unwrap();
-    in_time(first).unwrap();
-    thread::sleep(TIMEOUT);
-    let error = in_time(late).unwrap_err();
-    drop(client);
-    script.join().unwrap();
-    assert_eq!(error, Error::InFlight);
+    let sim = Simulation::start();
+    let server = sim.serve(success);
+    let client = patient([server.address()]).exactly_once(false).in_flight_max(1).connect().unwrap();
+    sim.run(client.ping()).unwrap();
+    let mut first = client.set("a", "1");
+    let mut late = client.set("b", "2").deadline(TIMEOUT);
+    assert_eq!(sim.run(poll_once(zip(&mut first, &mut late))), None);
+    sim.run(first).unwrap();
+    sim.sleep(TIMEOUT);
+    assert_eq!(sim.run(late), Err(Error::InFlight));
+    sim.sleep(TIMEOUT);
+    assert_eq!(server.count(is_write), 1);
 }
 
 #[test]
 fn a_call_that_waits_for_a_place_gets_one_although_others_follow_without_a_pause() {
-    let client = Client::builder().servers([store()]).in_flight_max(1).deadline(Duration::from_secs(5));
+    let client = patient([store()]).in_flight_max(1);
     let client = client.connect().unwrap();
     let executor = smol::LocalExecutor::new();
     let _busy = executor.spawn(async {

@@ -19,6 +19,8 @@ pub(crate) enum Network {
     Paused,
     /// Requests arrive, but answers wait.
     AnswersPaused,
+    /// Requests that contain this text wait.
+    Holding(&'static str),
     /// Each connection carries this many bytes a second in each direction.
     Thin(u32),
     /// A connection ends as soon as it carries something.
@@ -100,8 +102,10 @@ impl Shared {
             from.read_exact(&mut bytes)?;
             bytes.resize(frame::HEADER_BYTES + u32::from_le_bytes(*bytes.first_chunk().unwrap()) as usize, 0);
             from.read_exact(&mut bytes[frame::HEADER_BYTES..])?;
-            let waits = |state: &mut State| {
-                state.network == Network::Paused || are_answers && state.network == Network::AnswersPaused
+            let waits = |state: &mut State| match state.network {
+                Network::AnswersPaused => are_answers,
+                Network::Holding(text) => !are_answers && String::from_utf8_lossy(&bytes).contains(text),
+                network => network == Network::Paused,
             };
             let mut state = self.changed.wait_while(self.state.lock().unwrap(), waits).unwrap();
             match (state.network, are_answers) {

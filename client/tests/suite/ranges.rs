@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
+use crate::fake::calls::patient;
 use crate::programs::{cluster_and_client, text_of, wait_for};
 use quorate_client::blocking::{Wait, iter};
 use quorate_client::{
@@ -123,7 +124,7 @@ fn all_keys_are_deleted_only_if_that_is_plainly_asked_for_and_never_those_of_the
     assert_eq!(client.delete_range(..).wait(), Ok(2));
 
     // The fake shows and changes reserved keys like any others.
-    let client = Client::connect([crate::fake::store()]).unwrap();
+    let client = patient([crate::fake::store()]).connect().unwrap();
     fill(&client, &[user::key_of("ada")]);
     assert_eq!(client.delete_prefix(user::RESERVED).wait(), Ok(0));
     assert!(client.get(user::key_of("ada")).wait().unwrap().value.is_some());

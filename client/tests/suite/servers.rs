@@ -3,12 +3,13 @@
 use std::io;
 use std::net::{TcpListener, TcpStream};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::fake::calls::{TIMEOUT, brief, client, in_time, patient};
-use crate::fake::{Fake, always, nobody, not_leader, refusing, store, value, written};
-use async_io::Timer;
+use crate::fake::calls::{brief, client, in_time, patient};
+use crate::fake::simulated::{Simulation, TIMEOUT, is_read, success};
+use crate::fake::{Fake, always, nobody, not_leader, refusing, store, written};
 use futures_lite::future::{block_on, zip};
+use quorate_client::runtime::{Socket, Timer};
 use quorate_client::{Client, Consistency, Error, ErrorKind, ReadFrom, Refusal};
 use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::parse;
@@ -121,32 +122,39 @@ fn writes_that_lack_a_quorum_send_no_later_call_to_a_server_that_hangs() {
 
 #[test]
 fn a_server_that_accepts_and_says_nothing_is_left_also_before_its_connection_has_failed() {
-    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-    let builder = Client::builder().servers([hung.local_addr().unwrap().to_string(), store()]);
+    let sim = Simulation::start();
+    let hung = sim.silent();
+    let builder = Client::builder().servers([hung.address(), sim.serve(success).address()]);
     let builder = builder.connect_timeout(Duration::from_secs(60)).deadline(4 * TIMEOUT);
-    block_on(builder.connect().unwrap().get("a")).unwrap();
+    sim.run(builder.connect().unwrap().get("a")).unwrap();
 }
 
 #[test]
 fn a_handshake_that_outlasts_its_attempt_serves_a_call_with_a_longer_timeout() {
-    let (server, brief) = (Fake::distant(), Duration::from_millis(20));
-    let builder = Client::builder().servers([&server.address]).connect_timeout(brief).deadline(brief);
-    server.connected(&builder.connect().unwrap().with_deadline(10 * TIMEOUT));
+    let sim = Simulation::start();
+    let brief = Duration::from_millis(20);
+    let server = sim.script(async |connection| {
+        Timer::after(if connection.number == 0 { TIMEOUT } else { Duration::MAX }).await;
+        connection.welcome().await.serve(success).await;
+    });
+    let builder = Client::builder().servers([server.address()]).connect_timeout(brief).deadline(brief);
+    sim.run(builder.connect().unwrap().with_deadline(10 * TIMEOUT).ping()).unwrap();
 }
 
 #[test]
 fn a_write_without_a_session_does_not_spend_all_its_time_on_a_server_that_accepts_and_says_nothing() {
-    let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-    let servers = [hung.local_addr().unwrap().to_string(), store()];
+    let sim = Simulation::start();
+    let hung = sim.silent();
+    let servers = [hung.address(), sim.serve(success).address()];
     let builder = Client::builder().servers(&servers).exactly_once(false);
     let client = builder.connect_timeout(Duration::from_secs(60)).deadline(4 * TIMEOUT).connect().unwrap();
-    block_on(client.set("a", "1")).unwrap();
+    sim.run(client.set("a", "1")).unwrap();
 }
 
 #[test]
 fn a_server_that_hangs_is_left_long_before_a_deadline_of_hours() {
     let hung = Fake::hung();
-    let client = Client::builder().servers([hung.address.clone(), store()]).deadline(Duration::MAX);
+    let client = patient([hung.address.clone(), store()]).deadline(Duration::MAX);
     let client = client.connect().unwrap();
     in_time(client.set("a", "1")).unwrap();
     assert!(matches!(hung.peer().request(|operation| operation == &Operation::OpenSession), (_, true)));
@@ -173,22 +181,14 @@ fn a_server_that_takes_long_and_says_that_it_is_there_is_waited_for() {
 
 #[test]
 fn a_connection_that_says_nothing_is_replaced() {
-    let server = Fake::hung();
-    let client = client([&server.address]);
-    let script = thread::spawn(move || {
-        let mut silent = server.peer();
-        silent.pong(); // From here on, this server says nothing.
-        let mut peer = server.used_peer();
-        // A probe may come before the read, or after it.
-        while let Some(body) = peer.frame() {
-            peer.answer(parse::<Request<'_>>(&body).unwrap().id, value(4, b"v"));
-        }
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        connection.welcome().await;
+        if connection.number == 0 { connection.hang().await } else { connection.serve(success).await }
     });
-    block_on(client.ping()).unwrap();
-    assert_eq!(block_on(brief(&client).get("a")), Err(Error::Deadline));
-    in_time(client.get("a")).unwrap();
-    drop(client);
-    script.join().unwrap();
+    let client = client([server.address()]);
+    assert_eq!(sim.run(brief(&client).get("a")), Err(Error::Deadline));
+    sim.run(client.get("a")).unwrap();
 }
 
 #[test]
@@ -229,47 +229,49 @@ fn a_read_goes_where_it_has_waited_for_a_connection() {
 
 #[test]
 fn a_server_that_hung_gets_no_read_before_it_has_shown_that_it_is_back() {
-    let hung = Fake::hung();
-    let client = reader([hung.address.clone(), store()], ReadFrom::Spread);
-    let script = thread::spawn(move || {
-        let mut peer = hung.peer();
-        peer.request(|operation| assert!(matches!(operation, Operation::Get { .. })));
-        while let Some(body) = peer.frame() {
-            let request: Request<'_> = parse(&body).unwrap();
-            assert_eq!(request.operation, Operation::Ping, "a read is no probe");
+    let sim = Simulation::start();
+    let hung = sim.script(async |connection| {
+        // The welcome on a later connection shows that the server is back.
+        if connection.welcome().await.number > 0 {
+            return connection.serve(success).await;
         }
-        let mut peer = hung.used_peer(); // The welcome shows that the server is back.
-        let is_read = |operation: &Operation<'_>| matches!(operation, Operation::Get { .. });
-        let id = (0..2).find_map(|_| Some(peer.request(is_read)).filter(|(_, is_read)| *is_read)).unwrap().0;
-        peer.answer(id, value(1, b"v"));
+        assert!(is_read(&parse::<Request<'_>>(&connection.frame().await.unwrap()).unwrap().operation));
+        while let Some(body) = connection.frame().await {
+            if let Ok(Request { operation, .. }) = parse(&body) {
+                assert_eq!(operation, Operation::Ping, "a read is no probe");
+            }
+        }
     });
-    let began = Instant::now();
-    while !script.is_finished() && began.elapsed() < Duration::from_secs(20) {
-        block_on(client.get("a")).unwrap();
-        block_on(Timer::after(Duration::from_millis(2))); // The application does something else.
-    }
-    script.join().unwrap();
+    let client = reader([hung.address(), sim.serve(success).address()], ReadFrom::Spread);
+    sim.run(async {
+        while hung.count(is_read) == 0 {
+            client.get("a").await.unwrap();
+            Timer::after(Duration::from_millis(10)).await; // The application does something else.
+        }
+    });
 }
 
 #[test]
 fn nobody_there_is_an_error_that_says_what_was_met() {
+    let sim = Simulation::start();
     let address = nobody();
-    let error = block_on(brief(&client([&address])).set("a", "1")).unwrap_err();
+    let error = sim.run(brief(&client([&address])).set("a", "1")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Retryable);
     assert!(error.to_string().contains(&address), "{error}");
 }
 
 #[test]
 fn what_a_server_has_answered_is_said_although_another_one_is_not_there() {
+    let sim = Simulation::start();
     let no_leader = Error::Refused(Refusal::NotLeader { leader: None });
-    let server = Fake::start();
-    let client = client([server.address.clone(), nobody()]);
-    server.script(move |mut peer| {
-        peer.answer_next(not_leader(None));
-        peer.close();
-        // From here on, the server closes each connection at once.
+    let server = sim.script(async |connection| {
+        // The server closes each later connection at once.
+        if connection.number == 0 {
+            connection.welcome().await.answer_next(not_leader(None)).await;
+        }
     });
-    let error = block_on(client.get("a").deadline(TIMEOUT)).unwrap_err();
+    let client = client([server.address(), nobody()]);
+    let error = sim.run(client.get("a").deadline(TIMEOUT)).unwrap_err();
     assert_eq!(error, no_leader);
     assert_eq!(no_leader.kind(), ErrorKind::Retryable);
 }
@@ -319,13 +321,9 @@ fn a_name_that_nobody_knows_is_tried_until_the_deadline() {
 
 #[test]
 fn a_server_by_an_ipv6_address_and_with_spaces_around_it_is_reached() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.set_nonblocking(true).unwrap();
     // Many containers lack the address ::1, but have this one.
-    let client = client([format!(" [::ffff:127.0.0.1]:{} ", listener.local_addr().unwrap().port())]);
-    let error = block_on(client.with_deadline(TIMEOUT).get("a")).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Retryable, "it says nothing");
-    listener.accept().unwrap();
+    let address = store().replace("127.0.0.1", "[::ffff:127.0.0.1]");
+    block_on(client([format!(" {address} ")]).get("a")).unwrap();
 }
 
 #[test]
@@ -337,11 +335,11 @@ fn a_server_of_another_cluster_is_an_error_at_once() {
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
 fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
+    let sim = Simulation::start();
     // This server accepts connections, but never answers.
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+    let listener = sim.silent();
+    let address = listener.address();
     let said = format!("{address}: a program listens at this address, but no Quorate server has answered");
     let is_said = |error: &Error| matches!(error, Error::Unreachable(_)) && error.to_string().contains(&said);
     // In the first case the connection attempt fails before the call ends, and in the second case after it.
@@ -350,9 +348,9 @@ fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
         let builder = Client::builder().servers([&address]).deadline(TIMEOUT);
         let client = builder.connect_timeout(connect_timeout).connect().unwrap();
         let errors = [
-            block_on(client.set("a", "1")).unwrap_err(),
-            block_on(client.get("a")).unwrap_err(),
-            block_on(client.watch_key(b"a").next()).unwrap().unwrap_err(),
+            sim.run(client.set("a", "1")).unwrap_err(),
+            sim.run(client.get("a")).unwrap_err(),
+            sim.run(client.watch_key(b"a").next()).unwrap().unwrap_err(),
         ];
         assert!(errors.iter().all(is_said));
     }
@@ -360,13 +358,16 @@ fn who_accepts_connections_and_says_nothing_is_told_from_who_is_not_there() {
 
 #[test]
 fn the_cause_of_a_failed_attempt_is_not_hidden_by_the_next_one() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let builder = Client::builder().servers([listener.local_addr().unwrap().to_string()]);
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        if connection.number == 0 {
+            connection.endpoint.write(b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
+        }
+        connection.hang().await;
+    });
+    let builder = Client::builder().servers([server.address()]);
     let client =
         builder.deadline(Duration::from_secs(2)).connect_timeout(Duration::from_secs(60)).connect().unwrap();
-    let call = std::thread::spawn(move || block_on(client.get("a")).unwrap_err());
-    let (mut first, _) = listener.accept().unwrap();
-    std::io::Write::write_all(&mut first, b"HTTP/1.1 400 Bad Request\r\n\r\n").unwrap();
-    let error = call.join().unwrap();
+    let error = sim.run(client.get("a")).unwrap_err();
     assert!(error.to_string().contains("another program"), "{error}");
 }

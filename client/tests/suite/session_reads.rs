@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::fake::calls::patient;
+use crate::fake::simulated::{Simulation, is_read, is_write, success};
 use crate::fake::{Fake, Peer, always, changes, nobody, store, value, written};
 use async_io::Timer;
 use futures_lite::future::{block_on, poll_once, zip};
@@ -12,8 +14,7 @@ use quorate_protocol::request::{self, Operation, Request};
 use quorate_protocol::response::Outcome;
 
 fn reader<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Builder {
-    let builder = Client::builder().servers(servers).consistency(Consistency::Session);
-    builder.deadline(Duration::from_secs(10))
+    patient(servers).consistency(Consistency::Session)
 }
 
 /// Makes a client read from two replicas, of which one always refuses.
@@ -92,71 +93,44 @@ fn a_replica_that_was_behind_gets_reads_when_it_has_shown_that_it_has_caught_up(
 
 #[test]
 fn a_replica_that_answers_too_late_gets_no_more_reads_while_another_can_answer() {
-    let late = Fake::start();
-    let servers = [store(), late.address.clone()];
+    let sim = Simulation::start();
+    let late = sim.busy();
+    let servers = [sim.serve(success).address(), late.address()];
     let client =
         reader(servers).read_from(ReadFrom::Spread).deadline(Duration::from_secs(2)).connect().unwrap();
-    // The server answers pings, but nothing else.
-    let script = late.script(move |mut peer| {
-        let bodies = std::iter::from_fn(|| peer.frame());
-        let is_read = |body: &Vec<u8>| match parse::<Request<'_>>(body).unwrap().operation {
-            Operation::Get { key, .. } => key == b"a",
-            _ => false,
-        };
-        bodies.filter(is_read).count()
-    });
-    let failed = (0..8).filter(|_| block_on(client.get("a")).is_err()).count();
-    drop(client);
-    let late = script.join().unwrap();
+    let failed = (0..8).filter(|_| sim.run(client.get("a")).is_err()).count();
+    let late = late.count(is_read);
     assert!(failed <= late && late <= 1, "{late} of 8 reads have waited there");
 }
 
 #[test]
 fn writes_stay_where_the_leader_is_when_it_answers_a_read_too_late() {
-    let leader = Fake::start();
-    let builder = reader([leader.address.clone(), store()]).exactly_once(false);
+    let sim = Simulation::start();
+    let leader = sim.serve(|request| is_write(&request.operation).then(|| written(20)));
+    let builder = reader([leader.address(), sim.serve(success).address()]).exactly_once(false);
     let client = builder.deadline(Duration::from_secs(2)).connect().unwrap();
-    let script = leader.script(move |mut peer| {
-        peer.pong();
-        let (ping, _read) = (peer.id(), peer.id());
-        peer.answer(ping, Outcome::Pong); // This shows that the server is there.
-        let (write, _) = peer.write();
-        peer.answer(write, written(7));
-    });
-    block_on(client.ping()).unwrap();
-    let (ping, read) = block_on(zip(client.ping(), client.get("a")));
+    sim.run(client.ping()).unwrap();
+    let (ping, read) = sim.run(zip(client.ping(), client.get("a")));
     ping.unwrap();
     assert_eq!(read, Err(Error::Deadline));
-    assert_eq!(block_on(client.set("a", "1")).unwrap().receipt.index, 7);
-    script.join().unwrap();
+    assert_eq!(sim.run(client.set("a", "1")).unwrap().receipt.index, 20);
 }
 
 #[test]
 fn writes_stay_where_the_leader_is_when_it_begins_a_watch_too_late() {
-    let (leader, other) = (Fake::start(), Fake::start());
-    let builder = reader([&leader.address, &other.address]).exactly_once(false);
+    let sim = Simulation::start();
+    let leader = sim.serve(|request| is_write(&request.operation).then(|| written(20)));
+    let other = sim.serve(|_| Some(changes(11, &[(11, "a")])));
+    let builder = reader([leader.address(), other.address()]).exactly_once(false);
     let client = builder.deadline(Duration::from_secs(2)).connect().unwrap();
-    let script = leader.script(move |mut peer| {
-        peer.pong();
-        let (ping, _watch) = (peer.id(), peer.id());
-        peer.answer(ping, Outcome::Pong); // This shows that the server is there.
-        peer.request(|operation| assert!(matches!(operation, Operation::Cancel { .. })));
-        let (write, _) = peer.write();
-        peer.answer(write, written(7));
-    });
-    let begun = other.script(move |mut peer| {
-        peer.answer_watch(changes(11, &[(11, "a")]));
-        peer
-    });
-    block_on(client.ping()).unwrap();
+    sim.run(client.ping()).unwrap();
     let mut watch = client.watch(prefix(b""));
-    let (ping, change) = block_on(zip(client.ping(), watch.next()));
+    let (ping, change) = sim.run(zip(client.ping(), watch.next()));
     ping.unwrap();
     assert_eq!(change, Some(Err(Error::Deadline)));
-    assert_eq!(block_on(watch.next()).unwrap().unwrap().index, 11);
-    let _watched = begun.join().unwrap();
-    assert_eq!(block_on(client.set("a", "1")).unwrap().receipt.index, 7);
-    script.join().unwrap();
+    assert_eq!(sim.run(watch.next()).unwrap().unwrap().index, 11);
+    assert_eq!(sim.run(client.set("a", "1")).unwrap().receipt.index, 20);
+    assert_eq!(leader.count(|operation| matches!(operation, Operation::Cancel { .. })), 1);
 }
 
 #[test]

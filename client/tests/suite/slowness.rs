@@ -6,13 +6,17 @@ use std::time::Duration;
 
 use futures_lite::future::{self, block_on, poll_once};
 use quorate_client::internal::join_all;
+use quorate_client::runtime::Timer;
 use quorate_client::{Acks, Client, Consistency, Error, ErrorKind, starting_with};
 
 use crate::fake::calls::in_time;
+use crate::fake::simulated::{Simulation, success};
+use crate::fake::written;
 use crate::proxy::{Network, Proxy};
 use crate::shards::{builder, connect};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// A tenth of this outlasts the pauses of a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 const KINDS: [&str; 10] =
     ["get", "local", "many", "scan", "set", "copies", "progress", "increment", "lock", "watch"];
@@ -57,7 +61,7 @@ fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
         in_time(all(tenths - 1)); // This opens the sessions.
         proxy.set(Network::AnswersPaused);
         let delay = async {
-            async_io::Timer::after(TIMEOUT * tenths / 10).await;
+            Timer::after(TIMEOUT * tenths / 10).await;
             proxy.set(Network::Whole);
         };
         in_time(future::zip(delay, all(tenths)));
@@ -71,7 +75,7 @@ fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
 fn a_write_that_ends_behind_a_full_connection_is_refused_and_never_sent() {
     let cluster = builder(1).start().unwrap();
     let proxy = Proxy::to(&cluster);
-    let client = Client::connect(proxy.addresses()).unwrap().with_deadline(2 * TIMEOUT);
+    let client = Client::connect(proxy.addresses()).unwrap().with_deadline(TIMEOUT);
     in_time(client.set("first", "v")).unwrap();
     proxy.set(Network::Paused);
     let mut large = pin!(client.set("large", vec![0; 1 << 20]).into_future());
@@ -88,19 +92,25 @@ fn a_write_that_ends_behind_a_full_connection_is_refused_and_never_sent() {
 
 #[test]
 fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
-    let cluster = builder(1).start().unwrap();
-    let proxy = Proxy::to(&cluster);
-    let client = Client::connect(proxy.addresses()).unwrap().with_deadline(2 * TIMEOUT);
-    in_time(client.set("first", "v")).unwrap();
-    proxy.set(Network::Paused);
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        if connection.number > 0 {
+            return connection.hang().await;
+        }
+        connection.welcome().await.answer_next(written(1)).await;
+        connection.answer_next(written(2)).await;
+        Timer::after(Duration::from_secs(3)).await;
+        connection.serve(success).await;
+    });
+    let client = Client::connect([server.address()]).unwrap().with_deadline(TIMEOUT);
+    sim.run(client.set("first", "v")).unwrap();
     let mut sent = pin!(client.set("sent", [0; 1000]).into_future());
-    assert!(block_on(poll_once(&mut sent)).is_none());
+    assert!(sim.run(poll_once(&mut sent)).is_none());
     let brief = client.with_deadline(Duration::from_secs(1));
-    in_time(brief.ping()).unwrap_err();
-    let error = in_time(brief.set("held", vec![0; 1 << 20])).unwrap_err();
-    assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&proxy.addresses()[0])), "{error}");
-    proxy.set(Network::Whole);
-    in_time(sent).unwrap();
+    sim.run(brief.ping()).unwrap_err();
+    let error = sim.run(brief.set("held", vec![0; 1 << 20])).unwrap_err();
+    assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&server.address())), "{error}");
+    sim.run(sent).unwrap();
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::fake::calls::{client, in_time, patient};
+use crate::fake::simulated::Simulation;
 use crate::fake::{Fake, changes, node, store, token};
 use futures_lite::future::{block_on, poll_once};
 use quorate_client::blocking::iter;
@@ -153,8 +154,7 @@ fn a_watch_too_many_is_refused_until_another_one_is_dropped() {
 #[ignore = "slow: fills a limit"]
 fn a_watch_goes_to_a_replica_that_has_a_place_for_it() {
     let servers = [Fake::start(), Fake::start()];
-    let client =
-        Client::builder().servers(servers.each_ref().map(|server| &server.address)).connect().unwrap();
+    let client = patient(servers.each_ref().map(|server| &server.address)).connect().unwrap();
     let served = servers.map(serve_watches);
     let watches: Vec<_> = (0..2 * limits::WATCHES_MAX).map(|_| begun_watch(&client)).collect();
     let error = block_on(client.watch(prefix(b"")).next()).unwrap().unwrap_err();
@@ -170,34 +170,17 @@ fn first(mut watch: Watch) -> Error {
 
 #[test]
 fn a_watch_behind_a_token_of_the_future_says_that_the_replicas_are_not_there_yet() {
-    let server = Fake::start();
-    let client = client([&server.address]);
-    let script = server.script(move |mut peer| {
-        peer.pong();
-        let mut told = Vec::new();
-        while let Some(body) = peer.frame() {
-            let request: Request<'_> = parse(&body).unwrap();
-            match request.operation {
-                Operation::Watch { .. } => {
-                    told.push(request.deadline_ms);
-                    peer.answer(request.id, Outcome::Refused(Refusal::Behind { applied: 7 }));
-                }
-                // On a busy machine, a try may run out of time and be cancelled.
-                Operation::Cancel { .. } => peer.answer(request.id, Outcome::Pong),
-                other => panic!("{other:?} is no watch"),
-            }
-        }
-        told
-    });
-    block_on(client.ping()).unwrap(); // After this, the watch need not wait for a connection.
+    let sim = Simulation::start();
+    let server = sim.always(Refusal::Behind { applied: 7 });
+    let client = client([server.address()]);
+    sim.run(client.ping()).unwrap(); // After this, the watch need not wait for a connection.
     let watch = client.with_deadline(Duration::from_millis(500)).watch(prefix(b""));
-    let error = first(watch.after("q1-3-ff".parse().unwrap()));
+    let error = sim.run(watch.after("q1-3-ff".parse().unwrap()).next()).unwrap().unwrap_err();
     assert_eq!(
         (&error, error.kind()),
         (&Error::Refused(Refusal::Behind { applied: 7 }), ErrorKind::Retryable)
     );
-    drop(client);
-    let told = script.join().unwrap();
+    let told = server.deadlines_ms(|operation| matches!(operation, Operation::Watch { .. }));
     assert!(told.iter().all(|ms| (1..500).contains(ms)), "until when a server may wait to begin: {told:?}");
 }
 
@@ -205,7 +188,7 @@ fn a_watch_behind_a_token_of_the_future_says_that_the_replicas_are_not_there_yet
 fn a_watch_that_finds_no_place_ends_as_other_calls_do() {
     for (when_full, patience) in [(WhenFull::Wait, 150), (WhenFull::Refuse, 60_000)] {
         let server = Fake::with_in_flight_max(1);
-        let builder = Client::builder().servers([&server.address]).when_full(when_full);
+        let builder = patient([&server.address]).when_full(when_full);
         let client = builder.deadline(Duration::from_secs(60)).connect().unwrap();
         let mut peer = server.connected(&client);
         let mut open = Box::pin(client.ping());
@@ -266,18 +249,19 @@ fn a_watch_goes_on_where_a_replica_remembers_what_another_has_forgotten() {
 
 #[test]
 fn a_watch_whose_server_hangs_goes_on_elsewhere_whatever_the_deadline() {
-    let (hung, other) = (Fake::hung(), Fake::start());
-    let addresses = [hung.address.clone(), other.address.clone()];
-    let client = Client::builder().servers(addresses).deadline(Duration::from_secs(3600)).connect().unwrap();
-    let script = hung.script(move |mut silent| {
-        silent.answer_watch(changes(4, &[]));
-        let mut peer = other.peer();
-        assert_eq!(peer.answer_watch(changes(5, &[(5, "key")])), Some(4));
-        (silent, peer)
+    let sim = Simulation::start();
+    let hung = sim.script(async |connection| {
+        connection.welcome().await.answer_next(changes(4, &[])).await;
+        connection.hang().await;
     });
+    let other = sim.serve(|request| {
+        assert!(matches!(request.operation, Operation::Watch { after, .. } if after == Some(token(4))));
+        Some(changes(5, &[(5, "key")]))
+    });
+    let addresses = [hung.address(), other.address()];
+    let client = Client::builder().servers(addresses).deadline(Duration::from_secs(3600)).connect().unwrap();
     let mut watch = client.watch(prefix(b""));
-    assert_eq!(block_on(watch.next()).unwrap().unwrap().index, 5);
-    script.join().unwrap();
+    assert_eq!(sim.run(watch.next()).unwrap().unwrap().index, 5);
 }
 
 #[test]
@@ -322,7 +306,7 @@ fn a_call_ends_at_its_deadline_also_while_changes_come_without_a_pause() {
     let server = Fake::hung();
     // This test keeps the driver busy. So the client has a driver of its own, and does not delay clients of
     // other tests.
-    let (client, driver) = Client::builder().servers([&server.address]).build().unwrap();
+    let (client, driver) = patient([&server.address]).build().unwrap();
     let driver = thread::spawn(|| block_on(driver));
     let (ended, has_ended) = channel();
     let script = server.script(move |mut peer| {
@@ -450,7 +434,7 @@ fn a_write_that_is_stored_but_not_committed_says_so() {
 #[test]
 fn session_reads_carry_what_the_client_has_seen_and_what_it_was_given() {
     let server = Fake::start();
-    let builder = Client::builder().servers([&server.address]).consistency(Consistency::Session);
+    let builder = patient([&server.address]).consistency(Consistency::Session);
     let given: SessionToken = "q1-2-5".parse().unwrap();
     let client = builder.session_token(given).connect().unwrap();
     let script = server.script(move |mut peer| {

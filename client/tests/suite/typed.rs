@@ -1,9 +1,10 @@
 //! Tests of typed keys and values, and of the options that they share with untyped calls.
 
-use std::thread;
 use std::time::Duration;
 
-use crate::fake::{Fake, Peer, store};
+use crate::fake::calls::patient;
+use crate::fake::simulated::Simulation;
+use crate::fake::{Fake, store};
 use futures_lite::future::block_on;
 use quorate_client::blocking::{Wait, iter};
 use quorate_client::{Acks, Client, Consistency, Error, Expected, SessionToken, TypedChange, WriteCall};
@@ -13,38 +14,30 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 fn client(server: &Fake) -> Client {
-    Client::builder().servers([&server.address]).exactly_once(false).connect().unwrap()
-}
-
-/// Takes the next request, which must be a read, and returns its consistency.
-fn read(peer: &mut Peer) -> (u64, request::Consistency) {
-    peer.request(|operation| match operation {
-        Operation::Get { consistency, .. } | Operation::Scan { consistency, .. } => *consistency,
-        other => panic!("{other:?} is no read"),
-    })
+    patient([&server.address]).exactly_once(false).connect().unwrap()
 }
 
 #[test]
 fn a_typed_read_is_as_fresh_and_takes_as_long_as_it_says() {
-    let server = Fake::start();
-    let client = client(&server).with_deadline(Duration::from_secs(3600));
-    let numbers = client.typed::<u8, u8>("n/");
-    let script = thread::spawn(move || {
-        let mut peer = server.peer();
-        let (id, get) = read(&mut peer);
-        peer.answer(id, Outcome::Value { token: Token::default(), value: None });
-        let (id, scan) = read(&mut peer);
-        peer.answer(id, Outcome::Page { token: Token::default(), items: Vec::new(), more: false });
-        assert_eq!([get, scan], [request::Consistency::Local; 2]);
-        (server, peer)
+    let sim = Simulation::start();
+    // Only local reads get an answer.
+    let server = sim.serve(|request| match request.operation {
+        Operation::Get { consistency: request::Consistency::Local, .. } => {
+            Some(Outcome::Value { token: Token::default(), value: None })
+        }
+        Operation::Scan { consistency: request::Consistency::Local, .. } => {
+            Some(Outcome::Page { token: Token::default(), items: Vec::new(), more: false })
+        }
+        _ => None,
     });
-    assert_eq!(block_on(numbers.get(&1).consistency(Consistency::Local)), Ok(None));
-    assert_eq!(block_on(numbers.scan().consistency(Consistency::Local).next()), None);
-    let _silent = script.join().unwrap();
+    let client = patient([server.address()]).connect().unwrap().with_deadline(Duration::from_secs(3600));
+    let numbers = client.typed::<u8, u8>("n/");
+    assert_eq!(sim.run(numbers.get(&1).consistency(Consistency::Local)), Ok(None));
+    assert_eq!(sim.run(numbers.scan().consistency(Consistency::Local).next()), None);
     let brief = Duration::from_millis(150);
-    assert_eq!(block_on(numbers.get(&1).deadline(brief)), Err(Error::Deadline));
+    assert_eq!(sim.run(numbers.get(&1).deadline(brief)), Err(Error::Deadline));
     let mut scan = numbers.scan().items_per_page(2).deadline(brief);
-    assert_eq!(block_on(scan.next()), Some(Err(Error::Deadline)));
+    assert_eq!(sim.run(scan.next()), Some(Err(Error::Deadline)));
 }
 
 /// A key that cannot be encoded.
@@ -58,7 +51,7 @@ impl serde::Serialize for Odd {
 
 #[test]
 fn a_key_that_cannot_be_encoded_is_an_error_of_its_call() {
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     let odd = client.typed::<Odd, u8>("odd/");
     assert!(matches!(odd.get(&Odd).deadline(Duration::from_secs(1)).wait(), Err(Error::Typed(_))));
     assert!(matches!(odd.set(&Odd, &1), Err(Error::Typed(_))));
@@ -99,7 +92,7 @@ fn a_typed_watch_tells_changes_of_its_types_and_goes_on_behind_others() {
 
 #[test]
 fn writes_of_several_parts_are_done_together_or_not_at_all() {
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     let (names, ages) = (client.typed::<u8, String>("name/"), client.typed::<u8, u8>("age/"));
     let name = |key, name: &str| names.set(&key, &name.to_owned()).unwrap();
     client.batch_of([name(1, "Ada"), ages.set(&1, &36).unwrap(), client.set("count", "1")]).wait().unwrap();
@@ -125,7 +118,7 @@ fn a_value_that_could_not_be_read_again_is_not_written() {
         #[serde(skip_serializing_if = "Option::is_none")]
         name: Option<u8>,
     }
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     let refused = |set: Result<WriteCall<'_>, Error>| {
         let Err(Error::Typed(reason)) = set else { panic!("it may be written") };
         assert!(reason.contains("it could not be read back"), "{reason}");
@@ -143,7 +136,7 @@ fn a_type_that_is_only_written_needs_no_way_back() {
     fn write<V: Serialize>(client: &Client, value: V) {
         client.typed::<u8, V>("text/").set(&1, &value).unwrap().wait().unwrap();
     }
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     client.typed::<&str, &str>("text/").set(&"a", &"seven").unwrap().wait().unwrap();
     write(&client, "eight");
     let read = client.typed::<u8, String>("text/").get(&1).wait().unwrap().unwrap();
@@ -162,7 +155,7 @@ fn a_version_that_is_added_at_the_end_of_an_enum_reads_what_was_stored() {
         V1 { order: String },
         V2 { order: String, tries: u32 },
     }
-    let client = Client::connect([store()]).unwrap();
+    let client = patient([store()]).connect().unwrap();
     client.typed::<u8, Job>("job/").set(&1, &Job::V1 { command: "wash".into() }).unwrap().wait().unwrap();
     let jobs = client.typed::<u8, Work>("job/");
     assert_eq!(jobs.get(&1).wait().unwrap().unwrap().value, Work::V1 { order: "wash".into() });

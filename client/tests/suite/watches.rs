@@ -2,20 +2,21 @@
 //! entries, or accepts no more watches.
 
 use std::collections::HashSet;
-use std::io;
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::rc::Rc;
 use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::fake::calls::{TIMEOUT, in_time, patient};
-use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, refusing, token, value};
+use crate::fake::calls::{in_time, patient};
+use crate::fake::simulated::{Server, Simulation, TIMEOUT};
+use crate::fake::{Fake, Peer, always, changes, nobody, not_leader, token, value};
 use futures_lite::future::{block_on, or, poll_once};
+use quorate_client::runtime::Timer;
 use quorate_client::{Change, Client, Consistency, Error, ErrorKind, Event, Refusal, Watch, limits, prefix};
-use quorate_protocol::handshake::HelloRefusal;
+use quorate_protocol::handshake::{HelloRefusal, Reply};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Item, Outcome, Versioned};
-use quorate_protocol::{extension, parse};
+use quorate_protocol::{extension, parse, parse_prefix};
 
 fn client<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Client {
     patient(servers).connect().unwrap()
@@ -52,10 +53,11 @@ fn a_watch_goes_on_at_a_replica_whose_connection_broke_if_no_other_remembers() {
 
 #[test]
 fn a_watch_that_only_an_unreachable_replica_could_remember_is_over_at_its_deadline() {
-    let client = client([nobody(), always(forgotten()).0]);
+    let sim = Simulation::start();
+    let client = client([nobody(), sim.always(forgotten()).address()]);
     let mut watch = watch_after_10(&client.with_deadline(TIMEOUT));
-    assert_eq!(next(&mut watch).unwrap_err(), Error::Refused(forgotten()));
-    assert!(block_on(watch.next()).is_none());
+    assert_eq!(sim.run(watch.next()).unwrap().unwrap_err(), Error::Refused(forgotten()));
+    assert!(sim.run(watch.next()).is_none());
 }
 
 /// Accepts as many watches on one connection as a server allows, and sends each the same page.
@@ -68,17 +70,16 @@ fn take_all(server: &Fake, page: fn() -> Outcome<'static>) -> Peer {
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
+#[ignore = "slow: fills a limit"]
 fn a_watch_that_only_an_unreachable_replica_has_a_place_for_can_be_asked_again() {
-    let server = Fake::start();
-    let client = client([nobody(), server.address.clone()]);
-    let script = thread::spawn(move || take_all(&server, || changes(11, &[(11, "a")])));
+    let sim = Simulation::start();
+    let server = sim.serve(|_| Some(changes(11, &[(11, "a")])));
+    let client = client([nobody(), server.address()]);
     let mut watches: Vec<_> = (0..limits::WATCHES_MAX).map(|_| client.watch(prefix(b""))).collect();
-    watches.iter_mut().for_each(|watch| assert_eq!(next(watch).unwrap().index, 11));
-    let _full = script.join().unwrap();
+    watches.iter_mut().for_each(|watch| assert_eq!(sim.run(watch.next()).unwrap().unwrap().index, 11));
     let mut one_more = client.with_deadline(Duration::from_millis(300)).watch(prefix(b""));
     for _ in 0..2 {
-        let error = next(&mut one_more).unwrap_err();
+        let error = sim.run(one_more.next()).unwrap().unwrap_err();
         assert!(matches!(error, Error::Unreachable(_)), "{error}");
     }
 }
@@ -158,134 +159,107 @@ fn a_replica_that_had_no_place_for_a_watch_is_asked_again_while_another_cannot_b
     script.join().unwrap();
 }
 
-/// Lets a thread answer all requests to a server.
-fn serve(server: Fake, answer: impl Fn(&Operation<'_>) -> Outcome<'static> + Send + 'static) {
-    thread::spawn(move || {
-        loop {
-            let mut peer = server.peer();
-            while let Some(body) = peer.frame() {
-                let request = parse::<Request<'_>>(&body).unwrap();
-                peer.answer(request.id, answer(&request.operation));
-            }
-        }
-    });
+/// Starts a replica that has stopped applying entries at `applied`, and names this leader.
+fn follower(sim: &'static Simulation, applied: u64, leader: String) -> Rc<Server> {
+    sim.serve(move |request| match request.operation {
+        Operation::Watch { .. } => Some(changes(applied, &[])),
+        _ => Some(not_leader(Some(&leader))),
+    })
 }
 
-/// Lets one server act as a replica that has applied index 10, and has stopped applying entries. It names the
-/// leader by `address`. The leader has committed index 12, and answers watches with `told`.
-fn serve_stuck(stuck: Fake, leader: Fake, address: String, told: fn() -> Outcome<'static>) {
-    serve(stuck, move |operation| match operation {
-        Operation::Watch { .. } => changes(10, &[]),
-        Operation::Cancel { .. } => Outcome::Pong,
-        _ => not_leader(Some(&address)),
+/// Returns the first item of a watch at a replica that is stuck at index 10. The leader has committed index 12, takes
+/// `delay` for a handshake, and answers watches with `told`.
+fn first_at_a_stuck_replica(delay: Duration, told: fn() -> Outcome<'static>) -> Result<Change, Error> {
+    let sim = Simulation::start();
+    let leader = sim.script(async move |connection| {
+        Timer::after(delay).await;
+        let answer = |request: &Request<'_>| match request.operation {
+            Operation::Watch { .. } => Some(told()),
+            _ => Some(value(12, b"v")),
+        };
+        connection.welcome().await.serve(answer).await;
     });
-    serve(leader, move |operation| match operation {
-        Operation::Watch { .. } => told(),
-        Operation::Get { .. } => value(12, b"v"),
-        _ => Outcome::Pong,
-    });
-}
-
-fn client_at_a_stuck_replica(told: fn() -> Outcome<'static>) -> Client {
-    let (stuck, leader) = (Fake::start(), Fake::start());
-    let builder = patient([&stuck.address, &leader.address]).nodes_pause(Duration::from_millis(50));
-    let address = leader.address.clone();
-    serve_stuck(stuck, leader, address, told);
-    builder.connect().unwrap()
+    let builder = patient([follower(sim, 10, leader.address()).address(), leader.address()]);
+    // The client waits for the leader's position for this time, and for a connection for half of it.
+    let client = builder.nodes_pause(Duration::from_secs(4)).connect().unwrap();
+    sim.run(client.watch(..).next()).unwrap()
 }
 
 #[test]
 fn a_watch_leaves_a_replica_that_has_stopped_applying_entries() {
-    let client = client_at_a_stuck_replica(|| changes(12, &[(12, "a")]));
-    let mut watch = client.watch(prefix(b""));
-    assert_eq!(in_time(watch.next()).unwrap().unwrap().index, 12);
+    let first = first_at_a_stuck_replica(Duration::ZERO, || changes(12, &[(12, "a")]));
+    assert_eq!(first.unwrap().index, 12);
 }
 
 #[test]
 fn a_watch_ends_if_the_changes_that_its_stuck_replica_lacks_are_forgotten_elsewhere() {
-    let client = client_at_a_stuck_replica(|| Outcome::Refused(forgotten()));
-    let mut watch = client.watch(prefix(b""));
-    assert_eq!(in_time(watch.next()).unwrap(), Err(Error::Refused(forgotten())));
+    let first = first_at_a_stuck_replica(Duration::ZERO, || Outcome::Refused(forgotten()));
+    assert_eq!(first, Err(Error::Refused(forgotten())));
 }
 
-/// Returns a client that never guesses whether a replica is stuck.
-fn trusting(servers: &[&String]) -> Client {
-    patient(servers.iter().copied()).nodes_pause(Duration::from_secs(3600)).connect().unwrap()
-}
-
-/// Lets a server act as a replica that warns its watch at index 10, and knows no leader. After some `questions` for
-/// the leader it catches up, with a change at index 11.
-fn serve_stale(stale: Fake, questions: usize) -> thread::JoinHandle<Peer> {
-    stale.script(move |mut peer| {
-        let (watch, _) = peer.watch();
-        (0..2).for_each(|_| peer.answer(watch, changes(10, &[])));
+/// Returns the index of the first change of a watch whose replica warns it at index 10, and knows no leader. After some
+/// `questions` for the leader, that replica catches up with a change at index 11.
+fn first_at_a_stale_replica(sim: &'static Simulation, questions: usize, other: &Server) -> u64 {
+    let stale = sim.script(async move |connection| {
+        let watch = parse_prefix(&connection.welcome().await.request().await.unwrap()).unwrap();
+        (0..2).for_each(|_| connection.answer(watch, changes(10, &[])));
         for _ in 0..questions {
-            let Some(body) = peer.frame() else { return peer };
-            peer.answer(parse::<Request<'_>>(&body).unwrap().id, not_leader(None));
+            connection.answer_next(not_leader(None)).await;
         }
-        peer.answer(watch, changes(11, &[(11, "a")]));
-        peer
-    })
+        connection.answer(watch, changes(11, &[(11, "a")]));
+        connection.serve(|_| None).await;
+    });
+    // With this pause, the client never guesses whether a replica is stuck.
+    let builder = patient([stale.address(), other.address()]).nodes_pause(Duration::from_secs(3600));
+    sim.run(builder.connect().unwrap().watch(..).next()).unwrap().unwrap().index
 }
 
 #[test]
 fn a_watch_leaves_a_replica_that_says_that_it_is_stale() {
-    let (stale, leader) = (Fake::start(), Fake::start());
-    let client = trusting(&[&stale.address, &leader.address]);
-    let _stale = serve_stale(stale, usize::MAX);
-    serve(leader, |operation| match operation {
-        Operation::Watch { after, .. } if *after == Some(token(10)) => changes(12, &[(12, "a")]),
-        _ => value(12, b"v"),
+    let sim = Simulation::start();
+    let leader = sim.serve(|request| match request.operation {
+        Operation::Watch { after, .. } if after == Some(token(10)) => Some(changes(12, &[(12, "a")])),
+        _ => Some(value(12, b"v")),
     });
-    assert_eq!(in_time(client.watch(..).next()).unwrap().unwrap().index, 12);
+    assert_eq!(first_at_a_stale_replica(sim, 1000, &leader), 12);
 }
 
 #[test]
 fn a_watch_stays_at_a_stale_replica_while_no_node_leads() {
-    let (stale, other) = (Fake::start(), Fake::start());
-    let client = trusting(&[&stale.address, &other.address]);
-    let _stale = serve_stale(stale, 3);
-    serve(other, |operation| match operation {
-        Operation::Watch { .. } => changes(12, &[(12, "a")]),
-        _ => not_leader(None),
+    let sim = Simulation::start();
+    let other = sim.serve(|request| match request.operation {
+        Operation::Watch { .. } => Some(changes(12, &[(12, "a")])),
+        _ => Some(not_leader(None)),
     });
-    assert_eq!(in_time(client.watch(..).next()).unwrap().unwrap().index, 11);
+    assert_eq!(first_at_a_stale_replica(sim, 3, &other), 11);
 }
 
 /// Runs `work` while a watch of the client waits for a change, which must not come.
-fn while_silent<T>(client: &Client, work: impl Future<Output = T>) -> T {
+fn while_silent<T>(sim: &Simulation, client: &Client, work: impl Future<Output = T>) -> T {
     let mut watch = client.watch(prefix(b""));
     let change = async {
         let change = watch.next().await;
         panic!("nothing has changed: {change:?}")
     };
-    in_time(or(work, change))
+    sim.run(or(work, change))
 }
 
 /// Waits until a silent watch has asked the leader for its position. Returns whether the client then closes
 /// the connection. Otherwise the next question comes on the same connection.
 fn closes_after_question(is_answered: bool) -> bool {
-    let (replica, leader) = (Fake::start(), Fake::start());
-    let builder = Client::builder().servers([&replica.address, &leader.address]);
-    let builder = builder.deadline(Duration::from_secs(10)).connect_timeout(Duration::from_secs(60));
-    let client = builder.nodes_pause(Duration::from_millis(50)).connect().unwrap();
-    let address = leader.address.clone();
-    serve(replica, move |operation| match operation {
-        Operation::Watch { .. } => changes(12, &[]),
-        _ => not_leader(Some(&address)),
-    });
-    let is_closed = smol::unblock(move || {
-        loop {
-            let mut peer = leader.peer();
-            // The client also connects only to learn which nodes there are, and then sends no request.
-            let Some(question) = peer.frame() else { continue };
-            if is_answered {
-                peer.answer(parse::<Request<'_>>(&question).unwrap().id, value(12, b"v"));
-            }
-            return peer.frame().is_none();
+    let sim = Simulation::start();
+    let (sender, is_closed) = smol::channel::unbounded();
+    let leader = sim.script(async move |connection| {
+        // The client also connects only to learn which nodes there are, and then sends no request.
+        let Some(question) = connection.welcome().await.request().await else { return };
+        if is_answered {
+            connection.answer(parse_prefix(&question).unwrap(), value(12, b"v"));
         }
+        sender.try_send(connection.request().await.is_none()).unwrap();
     });
-    while_silent(&client, is_closed)
+    let builder = patient([follower(sim, 12, leader.address()).address(), leader.address()]);
+    let client = builder.nodes_pause(Duration::from_millis(50)).connect().unwrap();
+    while_silent(sim, &client, is_closed.recv()).unwrap()
 }
 
 #[test]
@@ -300,58 +274,21 @@ fn a_silent_watch_waits_for_the_leader_no_longer_than_until_its_next_question() 
 
 #[test]
 fn a_silent_watch_does_not_ask_again_at_once_if_the_leader_has_too_many_connections() {
-    let (replica, full) = (Fake::start(), refusing(HelloRefusal::TooManyConnections));
-    let client = patient([&replica.address]).nodes_pause(Duration::from_millis(80)).connect().unwrap();
-    let deadlines = smol::unblock(move || {
-        let mut peer = replica.peer();
-        let (id, _) = peer.watch();
-        peer.answer(id, changes(12, &[]));
-        [(); 3].map(|()| {
-            let body = peer.frame().unwrap();
-            let question = parse::<Request<'_>>(&body).unwrap();
-            peer.answer(question.id, not_leader(Some(&full)));
-            question.deadline_ms
-        })
+    let sim = Simulation::start();
+    let full = sim.script(async |connection| {
+        connection.endpoint.send(&Reply::Refused(HelloRefusal::TooManyConnections))
     });
-    let [first, others @ ..] = while_silent(&client, deadlines);
-    assert!(others.iter().all(|ms| *ms >= first), "a question that is repeated has less time than a new one");
-}
-
-/// Passes connections on to a server, each after a delay, like a slow line. Returns the address to connect to.
-fn far_away(server: String, delay: Duration) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    thread::spawn(move || {
-        for near in listener.incoming() {
-            let (near, server) = (near.unwrap(), server.clone());
-            thread::spawn(move || {
-                thread::sleep(delay);
-                let Ok(far) = TcpStream::connect(&server) else { return };
-                let (mut from, mut to) = (near.try_clone().unwrap(), far.try_clone().unwrap());
-                thread::spawn(move || {
-                    let _ = io::copy(&mut from, &mut to);
-                    let _ = to.shutdown(Shutdown::Write);
-                });
-                let _ = io::copy(&mut &far, &mut &near);
-                let _ = near.shutdown(Shutdown::Both);
-            });
-        }
-    });
-    address
+    let replica = follower(sim, 12, full.address());
+    let client = patient([replica.address()]).nodes_pause(Duration::from_millis(80)).connect().unwrap();
+    while_silent(sim, &client, Timer::after(TIMEOUT));
+    let told = replica.deadlines_ms(|operation| matches!(operation, Operation::Get { .. }));
+    assert!(told[1..3].iter().all(|ms| *ms >= told[0]), "a repeated question has less time than a new one");
 }
 
 #[test]
-#[ignore = "slow: waits for real timeouts"]
 fn a_watch_leaves_a_stuck_replica_although_the_leader_is_far_away() {
-    let (stuck, leader) = (Fake::start(), Fake::start());
-    let address = far_away(leader.address.to_string(), Duration::from_millis(1200));
-    let builder = Client::builder().servers([stuck.address.to_string(), address.clone()]);
-    let builder = builder.deadline(Duration::from_secs(20)).connect_timeout(Duration::from_secs(5));
-    // The client waits for the leader's position for this time, and for a connection for half of it.
-    let client = builder.nodes_pause(Duration::from_secs(4)).connect().unwrap();
-    serve_stuck(stuck, leader, address, || changes(12, &[(12, "a")]));
-    let mut watch = client.watch(prefix(b""));
-    assert_eq!(in_time(watch.next()).unwrap().unwrap().index, 12);
+    let first = first_at_a_stuck_replica(Duration::from_millis(1200), || changes(12, &[(12, "a")]));
+    assert_eq!(first.unwrap().index, 12);
 }
 
 /// Acts as a node of release 0.1.1 that has applied index 10, and has no keys. It knows no extension, and accepts 64

@@ -335,13 +335,19 @@ async fn answer(
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
-    use std::net::TcpListener;
-    use std::thread;
-
     use super::super::tests::welcome;
     use super::*;
     use crate::model::credentials::{AccessToken, TlsFiles};
+    use crate::runtime::simulation::Simulation;
+
+    /// Starts a server that accepts each client after a delay.
+    fn welcoming(sim: &'static Simulation, takes: Duration) -> SocketAddr {
+        sim.listen(async move |endpoint| {
+            endpoint.receive(frame::HEADER_BYTES).await;
+            Timer::after(takes).await;
+            endpoint.send(&Reply::Welcome(welcome()));
+        })
+    }
 
     fn settings(connect_timeout: Duration) -> Settings {
         Settings { connect_timeout, ..Settings::default() }
@@ -353,54 +359,43 @@ mod tests {
         connector
     }
 
-    /// Starts a server that accepts one client after a delay.
-    fn welcoming(takes: Duration) -> SocketAddr {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        thread::spawn(move || {
-            let (mut stream, _) = listener.accept().unwrap();
-            assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
-            thread::sleep(takes);
-            let mut out = Vec::new();
-            frame::encode(&Reply::Welcome(welcome()), &mut out);
-            let _ = stream.write_all(&out); // This fails if the client is gone.
-        });
-        address
-    }
-
     #[test]
     fn of_a_name_with_several_addresses_one_that_hangs_and_one_that_is_not_there_are_passed() {
-        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-        let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let addresses = [hung.local_addr().unwrap(), nobody, welcoming(Duration::ZERO)];
+        let sim = Simulation::start();
+        let hung = welcoming(sim, Duration::MAX);
+        let nobody = SocketAddr::from(([127, 0, 0, 1], 0));
+        let addresses = [hung, nobody, welcoming(sim, Duration::ZERO)];
         let settings = Settings::default();
-        let connected = async_io::block_on(connector(&settings, None).connect_to_any(&addresses));
+        let connected = sim.run(connector(&settings, None).connect_to_any(&addresses));
         assert_eq!(connected.unwrap().welcome.node.get(), 3);
     }
 
     #[test]
     fn of_a_name_with_several_addresses_one_that_is_far_away_is_reached() {
+        let sim = Simulation::start();
         let timeout = Duration::from_secs(3);
-        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
-        let addresses = [welcoming(timeout * 3 / 5), hung.local_addr().unwrap()];
-        async_io::block_on(connector(&settings(timeout), None).connect_to_any(&addresses)).unwrap();
+        let hung = welcoming(sim, Duration::MAX);
+        let addresses = [welcoming(sim, timeout * 3 / 5), hung];
+        sim.run(connector(&settings(timeout), None).connect_to_any(&addresses)).unwrap();
     }
 
     #[test]
     fn a_late_welcome_counts_as_a_round_trip_of_one_attempt() {
+        let sim = Simulation::start();
         let timeout = Duration::from_millis(1);
-        let server = welcoming(100 * timeout);
-        let connected = async_io::block_on(handshake_with(server, &settings(timeout), || {}));
+        let server = welcoming(sim, 100 * timeout);
+        let connected = sim.run(handshake_with(server, &settings(timeout), || {}));
         assert_eq!(connected.unwrap().round_trip, timeout);
     }
 
     #[test]
     fn attempts_at_a_silent_address_end_and_leave_few_handshakes_open() {
-        let hung = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sim = Simulation::start();
+        let hung = welcoming(sim, Duration::MAX);
         let settings = settings(Duration::from_millis(1));
         let mut connector = connector(&settings, None);
         for _ in 0..2 * HANDSHAKES_PER_ADDRESS_MAX {
-            assert!(async_io::block_on(connector.connect_to_any(&[hung.local_addr().unwrap()])).is_err());
+            assert!(sim.run(connector.connect_to_any(&[hung])).is_err());
         }
         assert_eq!(connector.handshakes.len(), HANDSHAKES_PER_ADDRESS_MAX);
     }
@@ -424,14 +419,15 @@ mod tests {
 
     #[test]
     fn a_server_whose_address_is_found_too_late_for_one_attempt_is_reached_by_the_next() {
+        let sim = Simulation::start();
         let (found, search) = smol::channel::bounded(1);
-        let search = async move { (Ok(vec![search.recv().await.expect("it is found")]), Instant::now()) };
+        let search = async move { (Ok(vec![search.recv().await.expect("it is found")]), runtime::now()) };
         let [brief, patient] = [Duration::from_millis(10), Duration::from_secs(20)].map(settings);
         let mut connector = connector(&brief, Some(Box::pin(search)));
-        assert!(async_io::block_on(connector.connect()).is_err());
-        found.try_send(welcoming(Duration::ZERO)).unwrap();
+        assert!(sim.run(connector.connect()).is_err());
+        found.try_send(welcoming(sim, Duration::ZERO)).unwrap();
         connector.settings = &patient;
-        async_io::block_on(connector.connect()).unwrap();
+        sim.run(connector.connect()).unwrap();
     }
 
     #[test]
@@ -445,14 +441,15 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "slow: waits for real timeouts"]
     fn a_server_whose_address_is_found_late_has_time_to_answer() {
+        let sim = Simulation::start();
         let timeout = Duration::from_secs(3);
         let takes = timeout * 3 / 5;
+        let server = welcoming(sim, takes);
         let search = async move {
             Timer::after(takes).await;
-            (Ok(vec![welcoming(takes)]), Instant::now())
+            (Ok(vec![server]), runtime::now())
         };
-        async_io::block_on(connector(&settings(timeout), Some(Box::pin(search))).connect()).unwrap();
+        sim.run(connector(&settings(timeout), Some(Box::pin(search))).connect()).unwrap();
     }
 }

@@ -8,9 +8,11 @@ use super::liveness::{Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::*;
 use crate::cluster::deadline::TIMEOUT_MAX;
 use crate::cluster::retry::TryFailure;
+use crate::runtime::simulation::Simulation;
 
-/// Returns a link that accepts calls, but has no driver.
+/// Returns a link that accepts calls, but has no driver. The clock stands still.
 fn open_link() -> Arc<Link> {
+    Simulation::start();
     let link = Link::new("a:1".into(), 0, Arc::default());
     lock(&link.state).open(Duration::ZERO);
     Arc::new(link)
@@ -31,7 +33,7 @@ pub(super) fn welcome() -> Welcome {
 }
 
 pub(super) async fn ping(link: &Link) -> Result<Answer, Error> {
-    link.exchange(&Operation::Ping, Deadline::after(Duration::from_secs(1))).await
+    link.exchange(&Operation::Ping, Deadline::after(TIMEOUT_MAX)).await
 }
 
 fn watch(link: &Arc<Link>) -> Parts {
@@ -52,7 +54,7 @@ fn an_operation_is_sent_as_a_request() {
 fn a_watch_ends_by_no_deadline_as_its_server_would_go_on_with_it() {
     let link = open_link();
     let watch = watch(&link);
-    lock(&link.state).expire(Instant::now() + 2 * TIMEOUT_MAX, &mut Vec::new());
+    lock(&link.state).expire(runtime::now() + 2 * TIMEOUT_MAX, &mut Vec::new());
     assert!(lock(&link.state).slots.is_queued(watch.id));
 }
 
@@ -70,7 +72,7 @@ fn watches_leave_the_slots_to_other_calls() {
 fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let link = open_link();
     let watch = watch(&link);
-    let (mut state, mut now) = (lock(&link.state), Instant::now());
+    let (mut state, mut now) = (lock(&link.state), runtime::now());
     state.slots.answer_part(watch.id, crate::model::reply::Reply::Pong, 0, &mut Vec::new());
     for _ in 0..100_001 {
         now += WATCH_CHECK_INTERVAL;

@@ -13,9 +13,10 @@ use smol::LocalExecutor;
 
 use super::Peer;
 
-/// Returns a builder with a deadline that is long enough for a busy machine.
+/// Returns a builder with timeouts that are long enough for a busy machine.
 pub(crate) fn patient<S: Into<String>>(servers: impl IntoIterator<Item = S>) -> Builder {
-    Client::builder().servers(servers).deadline(Duration::from_secs(10))
+    let patience = Duration::from_secs(10);
+    Client::builder().servers(servers).deadline(patience).connect_timeout(patience)
 }
 
 /// Returns a client without sessions, which sends no write twice.
@@ -36,11 +37,6 @@ impl SteppedDriver {
         (client, Self(executor))
     }
 
-    /// Runs the driver until it has to wait.
-    pub(crate) fn step(&self) {
-        while self.0.try_tick() {}
-    }
-
     /// Runs the driver until the call has its result, which must come within 20 s.
     pub(crate) fn run<T>(&self, call: impl Future<Output = T>) -> T {
         in_time(self.0.run(call))
@@ -50,9 +46,6 @@ impl SteppedDriver {
 pub(crate) fn brief(client: &Client) -> Client {
     client.with_deadline(Duration::from_millis(150))
 }
-
-/// The timeout of a call that a test lets time out. Even a busy machine exchanges a few messages within it.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the result of a call, which must come within 20 s.
 pub(crate) fn in_time<T>(call: impl Future<Output = T>) -> T {

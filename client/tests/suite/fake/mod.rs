@@ -2,6 +2,7 @@
 
 pub(crate) mod calls;
 pub(crate) mod cluster;
+pub(crate) mod simulated;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -68,21 +69,7 @@ impl Peer {
         Hello::parse(&body).expect("a hello");
         let reply = match refusal {
             Some(refusal) => Reply::Refused(refusal),
-            None => Reply::Welcome(Welcome {
-                version: VERSION,
-                node,
-                cluster: "test".into(),
-                cluster_id: Some(quorate_protocol::ClusterId([1; 16])),
-                leader: None,
-                nodes,
-                limits: Limits {
-                    key_bytes_max: limits::KEY_BYTES_MAX as u32,
-                    value_bytes_max: limits::VALUE_BYTES_MAX as u32,
-                    request_bytes_max: limits::REQUEST_BYTES_MAX as u32,
-                    in_flight_max,
-                },
-                replica: None,
-            }),
+            None => Reply::Welcome(Welcome { nodes, ..welcome(node, in_flight_max) }),
         };
         let mut out = Vec::new();
         frame::encode(&reply, &mut out);
@@ -223,11 +210,33 @@ impl Peer {
     }
 }
 
+fn welcome(node: NodeId, in_flight_max: u32) -> Welcome {
+    Welcome {
+        version: VERSION,
+        node,
+        cluster: "test".into(),
+        cluster_id: Some(quorate_protocol::ClusterId([1; 16])),
+        leader: None,
+        nodes: Vec::new(),
+        limits: Limits {
+            key_bytes_max: limits::KEY_BYTES_MAX as u32,
+            value_bytes_max: limits::VALUE_BYTES_MAX as u32,
+            request_bytes_max: limits::REQUEST_BYTES_MAX as u32,
+            in_flight_max,
+        },
+        replica: None,
+    }
+}
+
 /// Returns the node number for a port. Each port of a test gets another number until all are used. Then the
 /// numbers repeat, because tests on a busy machine may start more servers than there are numbers.
 fn node_at(port: u16) -> NodeId {
     static NODES: Mutex<BTreeMap<u16, NodeId>> = Mutex::new(BTreeMap::new());
     thread_local!(static LAST: Cell<u8> = const { Cell::new(0) });
+    // Each simulation counts its ports from 1.
+    if let Ok(simulated) = u8::try_from(port) {
+        return node(simulated);
+    }
     *NODES.lock().unwrap().entry(port).or_insert_with(|| {
         LAST.set(LAST.get() % NodeId::MAX.get() + 1);
         node(LAST.get())
@@ -280,17 +289,6 @@ impl Fake {
         })
     }
 
-    /// Starts a server that answers only the first handshake, and only once the client has begun five more.
-    pub(crate) fn distant() -> Self {
-        let streams = Mutex::new(Vec::new());
-        Self::serving(move |stream| {
-            let mut streams = streams.lock().unwrap();
-            streams.push(stream);
-            let first = (streams.len() == 6).then(|| streams[0].try_clone().unwrap())?;
-            Peer::accept(first, None, 1024).map(Peer::attended)
-        })
-    }
-
     fn serving(accept: impl Fn(TcpStream) -> Option<Peer> + Send + 'static) -> Self {
         let (sender, peers) = channel();
         let address = listen(move |stream| {
@@ -317,20 +315,6 @@ impl Fake {
             peer.pong();
             peer
         })
-    }
-
-    /// Returns the next connection that gets a request. Others only check that the server is there, or ask for the map.
-    pub(crate) fn used_peer(&self) -> Peer {
-        loop {
-            let mut peer = Peer { is_scripted: false, ..self.peer() };
-            if let Some(body) = peer.frame().filter(|body| !asks_for_map(body)) {
-                return Peer {
-                    used: peer.used - frame::HEADER_BYTES - body.len(),
-                    is_scripted: true,
-                    ..peer
-                };
-            }
-        }
     }
 
     /// Returns the next connection.

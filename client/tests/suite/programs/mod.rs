@@ -10,17 +10,22 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_client::blocking::Wait;
-use quorate_server::testing::TestCluster;
+use quorate_server::testing::{TestCluster, TestClusterBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// How long to wait for something that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Starts three replicas, of which two must hold a write. Waits long for them, because other tests use the
-/// machine, too.
+/// Returns a builder whose timeouts outlast the pauses of a busy machine.
+pub(crate) fn patient_cluster(replicas: u8, quorum: u8) -> TestClusterBuilder {
+    let builder = TestCluster::builder(replicas, quorum).patience(PATIENCE);
+    builder.settings(|node| node.election_timeout = Duration::from_secs(2))
+}
+
+/// Starts three replicas, of which two must hold a write.
 pub(crate) fn cluster() -> TestCluster {
     allow_more_files();
-    TestCluster::builder(3, 2).patience(PATIENCE).start().unwrap()
+    patient_cluster(3, 2).start().unwrap()
 }
 
 /// Starts a cluster, and returns it with a client that waits long.

@@ -14,7 +14,8 @@ use super::node;
 use crate::command_line_shards::waits;
 use crate::commands::{ended, quorate_fed};
 use crate::programs::{Program, quorate, servers, wait_for};
-use crate::shards::{builder, connect};
+use crate::proxy::{Network, Proxy};
+use crate::shards::builder;
 
 /// A running `quorate regions exchange`. Dropping it kills it.
 pub(super) struct Replicator {
@@ -193,16 +194,21 @@ fn a_region_that_has_gone_to_other_regions_has_left_and_its_roster_does_not_coun
 
 #[test]
 fn leaderless_commands_need_no_single_member_and_say_if_a_write_is_superseded() {
-    let (mut clusters, addresses) = regions(["a", "b", "c"]);
-    let all = &addresses.join(",");
-    let members = clusters.iter().map(connect).collect();
-    let ahead = Leaderless::new(members, 3, 3, Mode::OneRound).unwrap().clock_offset(900_000);
-    ahead.set("s/raced", "first").wait().unwrap();
-    let (_, printed, said) =
-        ended(command(all, "set s/raced second --leaderless 2,2 --rounds 1 --format json").ended());
+    let (mut clusters, members) = super::clusters::<3>();
+    let proxy = Proxy::to(&clusters[2]);
+    let [a, b, c] = [servers(&clusters[0]), servers(&clusters[1]), proxy.addresses()[0].clone()];
+    run(&a, &format!("regions add a={a} b={b} c={c} --prefix s/"));
+    let all = &format!("{a},{b},{c}");
+    // A later write overtakes that of the command on its way to the last member.
+    proxy.set(Network::Holding("first"));
+    let overtaken = command(all, "set s/raced first --leaderless 3,1 --rounds 1 --format json").start();
+    super::arrives(&members[0], "s/raced", Some("first"));
+    Leaderless::new(members.into(), 3, 3, Mode::TwoRounds).unwrap().set("s/raced", "second").wait().unwrap();
+    proxy.set(Network::Whole);
+    let (_, printed, said) = ended(overtaken.wait_with_output().unwrap());
     assert!(printed.contains(r#""superseded":true"#), "{printed}");
     assert!(said.starts_with("quorate: superseded: "), "{said}");
-    assert_eq!(run(all, "get s/raced --leaderless 2,2"), "first\n");
+    assert_eq!(run(all, "get s/raced --leaderless 2,2"), "second\n");
     assert_eq!(json(all, "set s/raced third --leaderless 2,2")["superseded"], false);
 
     clusters[0].pause(node()).unwrap();

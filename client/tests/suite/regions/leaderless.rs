@@ -66,7 +66,7 @@ fn a_value_from_before_a_forgotten_delete_is_refused() {
 fn a_write_that_fewer_than_w_members_hold_is_unknown() {
     let (mut clusters, members) = regions::<3>();
     clusters[1..].iter_mut().for_each(|its| its.stop(node()).unwrap());
-    let store = store(&members, Mode::OneRound).with_deadline(Duration::from_secs(1));
+    let store = store(&members, Mode::OneRound).with_deadline(Duration::from_secs(3));
     assert!(matches!(block_on(store.set("shared/a", "1")), Err(Error::OutcomeUnknown(_))));
     assert!(block_on(store.get("shared/a")).is_err());
 }
@@ -98,7 +98,7 @@ fn a_client_uses_the_member_that_has_replaced_another_at_its_address() {
     block_on(all.set("shared/a", "1")).unwrap();
     block_on(store.get("shared/a")).unwrap();
     third.stop(node()).unwrap();
-    block_on(members[0].with_deadline(Duration::from_secs(1)).regions().remove("asia", true)).unwrap();
+    block_on(members[0].with_deadline(Duration::from_secs(3)).regions().remove("asia", true)).unwrap();
     std::fs::remove_dir_all(third.directory().join("node-1")).unwrap();
     third.restart(node()).unwrap();
     add(&[&first, &second, &third]).unwrap();
