@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
-use crate::programs::patient_cluster;
 use futures_lite::future;
 use quorate_client::blocking::Wait;
 use quorate_client::{
@@ -22,7 +21,7 @@ const HISTORY_BYTES: usize = 256 << 10;
 const KEYS: usize = 2500;
 
 fn start(replicas: u8, quorum: u8) -> (TestCluster, Client) {
-    let builder = patient_cluster(replicas, quorum).durability(Durability::Os).patience(PATIENCE);
+    let builder = TestCluster::builder(replicas, quorum).durability(Durability::Os).patience(PATIENCE);
     let cluster = builder.settings(|node| node.watch_history_bytes = HISTORY_BYTES).start().unwrap();
     let client = Client::builder().servers(cluster.addresses()).deadline(PATIENCE).connect().unwrap();
     (cluster, client)

@@ -238,7 +238,10 @@ fn each_job_is_finished_once_when_a_worker_and_the_leader_are_killed() {
 #[test]
 #[ignore = "slow: makes many writes"]
 fn writes_at_one_copy_are_found_to_be_kept() {
-    let cluster = crate::shards::builder(3).start().unwrap();
+    // An election may drop such writes, so the timeout is above the pauses of a busy machine.
+    let builder =
+        crate::shards::builder(3).settings(|node| node.election_timeout = std::time::Duration::from_secs(2));
+    let cluster = builder.start().unwrap();
     let servers = servers(&cluster);
     let printed = example("low_latency", &[&servers, "write"]).printed();
     let [times, token] = printed.lines().collect::<Vec<_>>()[..] else { panic!("{printed}") };

@@ -16,7 +16,7 @@ use quorate_server::testing::TestCluster;
 use crate::fake::calls::{SteppedDriver, in_time};
 use crate::fake::simulated::Simulation;
 use crate::fake::written;
-use crate::programs::{PATIENCE, cluster, patient_cluster, wait_for};
+use crate::programs::{PATIENCE, cluster, wait_for};
 use crate::proxy::{Network, Proxy};
 
 /// A lock with this time to live neither expires nor is renewed during a test.
@@ -32,7 +32,7 @@ const RENEWED: Duration = Duration::from_secs(4);
 const BRIEF: Duration = Duration::from_millis(200);
 
 fn one_node() -> TestCluster {
-    patient_cluster(1, 1).start().unwrap()
+    TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap()
 }
 
 fn builder(servers: &[String]) -> Builder {
@@ -200,7 +200,7 @@ fn a_removed_lock_is_lost_at_once_and_its_guard_cannot_touch_the_next_with_the_s
 
 #[test]
 fn without_watches_a_renewal_finds_that_the_lock_is_taken_and_leaves_it_alone() {
-    let cluster = patient_cluster(1, 1).settings(|node| node.watch_history_bytes = 0).start().unwrap();
+    let cluster = TestCluster::builder(1, 1).settings(|node| node.watch_history_bytes = 0).start().unwrap();
     let client = connect(&cluster.addresses());
     let guard = in_time(lock(&client, RENEWED)).unwrap();
     wait_for_renewals(&client, 1);
@@ -360,7 +360,8 @@ fn an_answer_that_comes_after_the_time_to_live_gives_no_guard() {
 
 #[test]
 fn at_the_memory_limit_a_lock_is_renewed_and_released() {
-    let cluster = patient_cluster(1, 1).settings(|node| node.memory_bytes_max = 1 << 16).start().unwrap();
+    let cluster =
+        TestCluster::builder(1, 1).settings(|node| node.memory_bytes_max = 1 << 16).start().unwrap();
     let client = connect(&cluster.addresses());
     let guard = in_time(lock(&client, RENEWED)).unwrap();
     for bytes in [4096, 1] {

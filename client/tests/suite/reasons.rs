@@ -6,10 +6,10 @@ use quorate_client::blocking::Wait;
 use quorate_client::{Client, Error, Reason, limits};
 use quorate_server::testing::{TestCluster, TestClusterBuilder};
 
-use crate::programs::{PATIENCE, patient_cluster, servers, users, wait_for};
+use crate::programs::{PATIENCE, servers, users, wait_for};
 
 fn one_node() -> TestClusterBuilder {
-    patient_cluster(1, 1)
+    TestCluster::builder(1, 1).patience(PATIENCE)
 }
 
 fn client_of(cluster: &TestCluster) -> Client {

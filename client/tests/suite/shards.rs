@@ -13,12 +13,12 @@ use quorate_client::{
 use quorate_server::testing::{TestCluster, TestClusterBuilder};
 use smol::block_on;
 
-use crate::programs::{Program, patient_cluster, quorate, servers};
+use crate::programs::{Program, quorate, servers};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn builder(replicas: u8) -> TestClusterBuilder {
-    patient_cluster(replicas, replicas / 2 + 1).durability(Durability::Os).patience(PATIENCE)
+    TestCluster::builder(replicas, replicas / 2 + 1).durability(Durability::Os).patience(PATIENCE)
 }
 
 pub(crate) fn connect(cluster: &TestCluster) -> Client {

@@ -15,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::programs::users::{add, quorate_as};
-use crate::programs::{PATIENCE, Program, patient_cluster, servers};
+use crate::programs::{PATIENCE, Program, servers};
 
 fn start() -> (TestCluster, Client) {
-    let cluster = patient_cluster(1, 1).start().unwrap();
+    let cluster = TestCluster::builder(1, 1).patience(PATIENCE).start().unwrap();
     let client = Client::connect(cluster.addresses()).unwrap().with_deadline(PATIENCE);
     (cluster, client)
 }

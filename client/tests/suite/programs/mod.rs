@@ -10,22 +10,31 @@ use std::time::{Duration, Instant};
 
 use quorate_client::Client;
 use quorate_client::blocking::Wait;
-use quorate_server::testing::{TestCluster, TestClusterBuilder};
+use quorate_server::server::ServerSettings;
+use quorate_server::testing::TestCluster;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// How long to wait for something that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Returns a builder whose timeouts outlast the pauses of a busy machine.
-pub(crate) fn patient_cluster(replicas: u8, quorum: u8) -> TestClusterBuilder {
-    let builder = TestCluster::builder(replicas, quorum).patience(PATIENCE);
-    builder.settings(|node| node.election_timeout = Duration::from_secs(2))
-}
-
-/// Starts three replicas, of which two must hold a write.
+/// Starts three replicas, of which two must hold a write. Waits long for them, because other tests use the
+/// machine, too. The leader and one follower have an election timeout that outlasts the pauses of a busy machine.
 pub(crate) fn cluster() -> TestCluster {
     allow_more_files();
-    patient_cluster(3, 2).start().unwrap()
+    // Node 3 keeps the short default, so that the first election does not take seconds. Alone, it cannot depose a leader.
+    let lengthen_timeout = |server: &mut ServerSettings| {
+        if server.identity.node.get() != 3 {
+            server.node.election_timeout = Duration::from_secs(2);
+        }
+    };
+    let cluster = TestCluster::builder(3, 2).patience(PATIENCE).start_with(lengthen_timeout).unwrap();
+    let client = Client::connect(cluster.addresses()).unwrap().with_deadline(PATIENCE);
+    wait_for("node 3 hands over", || {
+        _ = client.hand_over(cluster.nodes().next()).wait();
+        (cluster.leader().unwrap().get() != 3).then_some(())
+    });
+    cluster.wait_until_ready().unwrap();
+    cluster
 }
 
 /// Starts a cluster, and returns it with a client that waits long.
