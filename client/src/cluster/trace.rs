@@ -109,7 +109,9 @@ pub(crate) fn call_ended(shared: &Shared, target: Target, error: Option<&Error>)
 
 #[cold]
 fn report_outage(shared: &Shared, target: Target, error: Option<&Error>) {
-    let (outage, servers, now) = (&shared.outage, &shared.settings.servers, crate::runtime::now());
+    let outage = &shared.outage;
+    let servers = &shared.settings.servers;
+    let now = crate::runtime::now();
     if let Some(error) = error {
         if error.kind() != ErrorKind::Refused && *error != Error::TooManyWatches && outage.begin(target, now)
         {

@@ -6,7 +6,7 @@ pub(crate) mod simulated;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::mem;
 use std::net::{Ipv4Addr, Shutdown, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -113,6 +113,8 @@ impl Peer {
             self.input.drain(..mem::take(&mut self.used));
             let mut buffer = [0; 64 << 10];
             match self.stream.read(&mut buffer) {
+                // A read with a timeout is interrupted when a stopped process continues.
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Ok(0) | Err(_) => return None,
                 Ok(bytes) => self.input.extend_from_slice(&buffer[..bytes]),
             }
@@ -355,7 +357,10 @@ pub(crate) fn always(refusal: Refusal) -> (String, Receiver<()>) {
             while let Some(body) = peer.frame() {
                 let id =
                     parse::<Request<'_>>(&body).map_or_else(|_| extension_id(&body), |request| request.id);
-                let _ = sender.send(());
+                // The client sends pings of its own when answers are late.
+                if !matches!(parse(&body), Ok(Request { operation: Operation::Ping, .. })) {
+                    let _ = sender.send(());
+                }
                 peer.answer(id, Outcome::Refused(refusal.clone()));
             }
         });
