@@ -280,7 +280,8 @@ impl Connection for Slow {
 fn a_short_run_of_slow_calls_has_no_more_of_them_in_a_second_than_can_be() {
     for arrivals in [Arrivals::Closed, Arrivals::Open { per_second: 1000.0, spacing: Spacing::Constant }] {
         let mut writes = 0;
-        for duration_ms in [10, 50, 100] {
+        // A busy machine may miss the short runs. The last one goes on until it has made some writes.
+        for duration_ms in [10, 50, 100, 3_600_000] {
             let duration = duration_ms * MILLISECOND;
             let workload =
                 Workload { clients: 2, in_flight: 1, warmup: Duration::ZERO, duration, arrivals, ..closed() };
@@ -289,8 +290,10 @@ fn a_short_run_of_slow_calls_has_no_more_of_them_in_a_second_than_can_be() {
                 let load = scope.spawn(|| run(&workload, &Slow, &control, None).unwrap());
                 // An open loop that is behind its schedule goes on after its planned end, so the test has
                 // to stop it.
-                while control.measuring_since().is_none_or(|since| since.elapsed() < duration) {
-                    thread::yield_now();
+                while control.measuring_since().is_none_or(|since| since.elapsed() < duration)
+                    && control.acknowledged() < 6
+                {
+                    thread::sleep(MILLISECOND);
                 }
                 control.stop();
                 load.join().unwrap()
