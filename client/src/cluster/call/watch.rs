@@ -174,12 +174,14 @@ impl MissingHistory {
         true
     }
 
-    /// Returns the error to report when a watch fails with `error`. If `error` is only a timeout or says that
-    /// no server was reached, and a replica has refused the watch because it lacks the needed changes,
-    /// returns that more useful refusal.
+    /// Returns the error to report when a watch fails with `error`. If the only replicas that might have the needed
+    /// changes are silent or gone, the history counts as lost. A removed node says that it stops, for as long as it runs.
     fn instead_of(&self, error: Error) -> Error {
         match (&self.error, &error) {
-            (Some(missing_history), Error::Unreachable(_) | Error::Deadline) => missing_history.clone(),
+            (
+                Some(missing_history),
+                Error::Unreachable(_) | Error::Deadline | Error::Refused(Refusal::Stopping),
+            ) => missing_history.clone(),
             _ => error,
         }
     }
