@@ -184,9 +184,15 @@ fn a_connection_that_says_nothing_is_replaced() {
     let sim = Simulation::start();
     let server = sim.script(async |connection| {
         connection.welcome().await;
-        if connection.number == 0 { connection.hang().await } else { connection.serve(success).await }
+        if connection.number > 0 {
+            return connection.serve(success).await;
+        }
+        let ping = connection.frame().await.unwrap();
+        connection.answer(parse::<Request<'_>>(&ping).unwrap().id, Outcome::Pong);
+        connection.hang().await;
     });
     let client = client([server.address()]);
+    sim.run(client.ping()).unwrap();
     assert_eq!(sim.run(brief(&client).get("a")), Err(Error::Deadline));
     sim.run(client.get("a")).unwrap();
 }
