@@ -270,6 +270,13 @@ impl LogWorker {
         self.blocked.is_some()
     }
 
+    /// Whether a step would do nothing.
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        let writes = !self.queue.is_empty() || self.batch.is_some() || self.owes_mark || self.is_blocked();
+        !writes && self.drop_before.is_none() && self.reported_next.is_none()
+    }
+
     /// Whether more entries are durable than the log records. [`push_mark`](Self::push_mark) lets the next
     /// step record them.
     pub fn needs_mark(&self) -> bool {

@@ -35,6 +35,7 @@ pub(crate) enum Effect {
     },
     Log(LogCommand),
     ReadLog(LogRequest),
+    MeasureDisk,
     /// The node has waited for its disk. `changes` are the numbers of the disk's recorded changes meanwhile.
     Store {
         what: Stored,
@@ -68,6 +69,8 @@ pub(crate) enum Stored {
     Members,
     Diverged,
     Versions,
+    /// The mark in the identity that keeps older releases out.
+    Format,
 }
 
 /// A read of the log for a follower.
@@ -89,8 +92,8 @@ pub(crate) struct Recorder {
     pub(super) checkpoint: Option<CheckpointJob>,
     /// Clients that do not read their answers.
     pub(crate) slow: BTreeSet<ClientId>,
-    /// Replicas of an older release, which get no postscript.
-    pub(super) older: BTreeSet<NodeId>,
+    /// The protocol version of each link; the newest if it is not here.
+    pub(super) versions: BTreeMap<NodeId, u16>,
     /// When the node next stores something, the power fails after this number of changes to the disk.
     pub(crate) torn_after: Option<u64>,
     /// How often the node has asked whether a client has room.
@@ -112,7 +115,7 @@ impl Recorder {
             transfers: VecDeque::new(),
             checkpoint: None,
             slow: BTreeSet::new(),
-            older: BTreeSet::new(),
+            versions: BTreeMap::new(),
             torn_after: None,
             looks_for_room: Cell::new(0),
             snapshots_discarded: 0,
@@ -149,7 +152,8 @@ pub(crate) fn encoded(message: &impl serde::Serialize) -> Vec<u8> {
 
 impl Effects for Recorder {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
-        let postscript = postscript.filter(|_| !self.older.contains(&to));
+        let postscript = postscript
+            .filter(|postscript| self.versions.get(&to).is_none_or(|known| *known >= postscript.version()));
         let message = postscript.map_or_else(|| encoded(message), |its| encoded(&(message, its)));
         self.recorded.push(Effect::Send { to, message });
     }
@@ -192,6 +196,10 @@ impl Effects for Recorder {
         self.recorded.push(Effect::Transfer);
     }
 
+    fn measure_disk(&mut self) {
+        self.recorded.push(Effect::MeasureDisk);
+    }
+
     fn discard(&mut self, store: Store) {
         self.recorded.push(Effect::Discard { keys: store.keys() });
     }
@@ -218,6 +226,14 @@ impl Effects for Recorder {
 
     fn store_diverged(&mut self) -> Result<(), DirectoryError> {
         self.store(Stored::Diverged, |own| directory::store_diverged(&own.disk, Path::new(DATA)))
+    }
+
+    fn store_extended(&mut self) -> Result<(), DirectoryError> {
+        self.store(Stored::Format, |own| directory::store_extended(&own.disk, Path::new(DATA)))
+    }
+
+    fn store_upgraded(&mut self) -> Result<(), DirectoryError> {
+        self.store(Stored::Format, |own| directory::store_upgraded(&own.disk, Path::new(DATA)))
     }
 
     fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {

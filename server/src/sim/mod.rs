@@ -11,10 +11,8 @@
 //! - `bit_rot`: flips bits, loses blocks and truncates files.
 //! - `installs`: cuts the power while a follower installs a checkpoint from its leader.
 //! - `io_errors`: makes every call to the disk fail.
-//! - `cluster`: runs all nodes of a cluster, with network, disks, clocks, clients and faults.
-//! - `world`: runs several clusters together. In `shards` they are shards, with the client's router and mover. In
-//!   `regions` they are regions, with the client's exchange and its leaderless calls.
-//! - `slow`: runs a cluster with slow links and disks under a steady load, and checks who leads.
+//! - `world`: the simulator of machines, disks and links, on which clusters and the real client library run. Its
+//!   scenarios are `cluster`, `shards` and `regions`. `clusters` has what the last two share.
 //! - `mutants`: switches on known bugs, each of which one of these tests must find.
 //!
 //! A seed determines everything. By default the tests try a sample. `QUORATE_EXHAUSTIVE=1` makes them try
@@ -23,6 +21,7 @@
 mod bit_rot;
 mod checkpoint;
 mod cluster;
+mod clusters;
 mod crash_points;
 pub(crate) mod effects;
 mod history;
@@ -36,7 +35,6 @@ mod regions;
 mod script;
 mod sessions;
 mod shards;
-mod slow;
 mod vanished;
 mod world;
 

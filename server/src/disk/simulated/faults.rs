@@ -113,9 +113,23 @@ pub(crate) enum Room {
 }
 
 impl DiskState {
-    /// Returns an error if the disk is full and the call needs a new block.
-    pub(super) fn find_room(&self, needs: bool) -> io::Result<()> {
-        if self.room != Room::Any && needs { Err(Failure::Full.error()) } else { Ok(()) }
+    /// Returns an error if a file cannot get the blocks that it needs for this length.
+    pub(super) fn find_room(&self, file: Inode, length: usize) -> io::Result<()> {
+        let needed = (length.next_multiple_of(BLOCK_BYTES) as u64).saturating_sub(self.file_bytes(file));
+        let fits = || self.room == Room::Any && self.free_bytes().is_none_or(|free| needed <= free);
+        if needed == 0 || fits() { Ok(()) } else { Err(Failure::Full.error()) }
+    }
+
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        Some(self.size?.saturating_sub(self.used_bytes()))
+    }
+
+    fn used_bytes(&self) -> u64 {
+        self.images.live.names.values().map(|file| self.file_bytes(*file)).sum()
+    }
+
+    fn file_bytes(&self, file: Inode) -> u64 {
+        self.images.live.length(file).next_multiple_of(BLOCK_BYTES) as u64
     }
 
     /// The number of bytes that can be read from the range `start..end` of a file. Reading ends before a
@@ -159,7 +173,16 @@ impl SimDisk {
         state.calls.clear();
     }
 
-    /// Sets the free space.
+    /// Sets the bytes that all files together may take.
+    pub(crate) fn resize(&self, bytes: u64) {
+        self.lock_state().size = Some(bytes);
+    }
+
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.lock_state().used_bytes()
+    }
+
+    /// Makes the disk full or not, whatever its size is.
     pub(crate) fn fill(&self, room: Room) {
         self.lock_state().room = room;
     }

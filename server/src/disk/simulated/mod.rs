@@ -50,6 +50,8 @@ struct DiskState {
     /// The number of changes that still succeed before the power is cut; `None` if it is not cut.
     power: Option<u64>,
     room: Room,
+    /// The bytes that all files together may take; `None` if the disk is endless, and does not say so.
+    size: Option<u64>,
     /// The block that cannot be read, because one of its sectors is lost: its file and its offset in the
     /// file.
     lost: Option<(Inode, usize)>,
@@ -186,6 +188,10 @@ impl Disk for SimDisk {
         Ok(())
     }
 
+    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
+        self.lock_state().free_bytes().ok_or_else(|| io::ErrorKind::Unsupported.into())
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let (mut state, _) = self.call(Call::Lock)?;
         match state.inode(path) {
@@ -221,8 +227,7 @@ impl DiskFile for SimFile {
         let (mut state, failure) = self.disk.call(Call::Write)?;
         let written = if failure.is_some() { half(start, bytes.len()) } else { bytes.len() };
         let written = state.writable(self.inode, start, start + written)?;
-        let blocks = |bytes: usize| bytes.div_ceil(BLOCK_BYTES);
-        state.find_room(blocks(start + written) > blocks(state.images.live.length(self.inode)))?;
+        state.find_room(self.inode, start + written)?;
         state.change(Change::Write { inode: self.inode, offset, bytes: bytes[..written].into() });
         drop(state);
         if self.is_direct {
@@ -259,7 +264,7 @@ impl DiskFile for SimFile {
     fn allocate(&self, length: u64) -> io::Result<()> {
         let (mut state, _) = self.disk.call(Call::Allocate)?;
         let length = length.max(state.images.live.length(self.inode) as u64);
-        state.find_room(length > state.images.live.length(self.inode) as u64)?;
+        state.find_room(self.inode, length as usize)?;
         state.change(Change::Length { inode: self.inode, length });
         Ok(())
     }

@@ -1,53 +1,39 @@
-//! Compares the results that clients get with the committed entries and the model.
+//! Compares each answer of a node with the committed entries and the model, when the node sends it.
 
-use quorate_client::retry::WriteId;
 use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::extension::{self, Item, Record, WriteResult};
+use quorate_protocol::extension::{self, Item, Record, Write, WriteResult};
 use quorate_protocol::parse;
-use quorate_protocol::request::{SessionSequence, Token};
-use quorate_protocol::response::{self, Outcome, Receipt, Versioned};
+use quorate_protocol::request::{Acks, Consistency, SessionSequence, Token, WriteOptions};
+use quorate_protocol::response::{Obstacle, Outcome, Receipt, Refusal, SessionError, Versioned};
 
-use super::Cluster;
-use super::deeds::{Deed, OperationKind, PREFIX};
-use super::machine::host_of;
+use super::counts::Happened;
 use super::oracle::Came;
-use super::text::{Text, shown_items};
-use super::trace::Happened;
-
-/// An answer in either form of the protocol.
-#[derive(Debug)]
-pub(super) enum Answer<'a> {
-    Released(Outcome<'a>),
-    Extension(extension::Outcome<'a>),
-}
+use super::plan::key;
+use super::requests::{Asked, Query, Question, is_in};
+use super::{Cluster, host_of};
+use crate::node::ClientId;
+use crate::sim::world::answer::Answer;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{count, count_if};
+use crate::sim::world::text::{Text, shown_items, shown_payload};
 
 /// The result of a committed write.
 #[derive(Clone, Copy)]
 pub(super) struct Written<'a> {
     pub(super) receipt: Receipt,
-    pub(super) result: WriteResult,
+    result: WriteResult,
     found: Option<&'a [u8]>,
 }
 
 /// The result of a read.
-pub(super) struct Read<'a> {
-    pub(super) token: Token,
+struct Read<'a> {
+    token: Token,
     /// The keys that are there.
-    pub(super) items: Vec<Item<'a>>,
-    pub(super) more: bool,
+    items: Vec<Item<'a>>,
+    more: bool,
 }
 
 impl<'a> Answer<'a> {
-    /// The id of the request, and the answer.
-    pub(super) fn parse(message: &'a [u8]) -> (u64, Self) {
-        if let Ok(response::Response { id, outcome }) = parse(message) {
-            return (id, Self::Released(outcome));
-        }
-        let extension::Response { id, outcome, .. } =
-            parse(message).expect("what a node answers can be read");
-        (id, Self::Extension(outcome))
-    }
-
     pub(super) fn written(&self) -> Option<Written<'a>> {
         match *self {
             Self::Released(Outcome::Written { receipt, result }) => {
@@ -60,101 +46,190 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// The result of the read `deed`.
-    pub(super) fn read(&self, deed: &'a Deed) -> Option<Read<'a>> {
+    fn read(&self, query: &Query<'a>) -> Read<'a> {
         let plain = |key, Versioned { revision, value }| Item::plain(key, revision, value);
-        let (token, items, more) = match self {
-            Self::Released(Outcome::Value { token, value }) => {
-                (token, value.iter().map(|value| plain(&deed.key, *value)).collect(), false)
+        let (token, items, more) = match (self, query) {
+            (Self::Released(Outcome::Value { token, value }), Query::Keys { keys, .. }) => {
+                (token, value.iter().map(|value| plain(keys[0], *value)).collect(), false)
             }
-            Self::Released(Outcome::Page { token, items, more }) => {
+            (Self::Released(Outcome::Page { token, items, more }), Query::Range { .. }) => {
                 (token, items.iter().map(|item| plain(item.key, item.versioned)).collect(), *more)
             }
-            Self::Extension(extension::Outcome::Records { token, records, .. }) => {
-                assert_eq!(records.len(), deed.keys().len(), "the number of records");
-                let items = deed.keys().into_iter().zip(records);
-                (
-                    token,
-                    items.filter_map(|(key, record)| Some(Item { key, record: (*record)? })).collect(),
-                    false,
-                )
+            (
+                Self::Extension(extension::Outcome::Records { token, records, .. }),
+                Query::Keys { keys, .. },
+            ) => {
+                assert_eq!(records.len(), keys.len(), "the number of records");
+                let items = keys
+                    .iter()
+                    .zip(records)
+                    .filter_map(|(key, record)| Some(Item { key, record: (*record)? }));
+                (token, items.collect(), false)
             }
-            Self::Extension(extension::Outcome::Page { token, items, more, .. }) => {
+            (Self::Extension(extension::Outcome::Page { token, items, more, .. }), Query::Range { .. }) => {
                 (token, items.clone(), *more)
             }
-            _ => return None,
+            _ => panic!("{self:?} is no answer to this read"),
         };
-        Some(Read { token: *token, items, more })
+        Read { token: *token, items, more }
     }
 }
 
 impl Cluster {
-    /// Checks an acknowledged write: it must be committed at the index in its receipt, with the effect in its
-    /// result.
-    pub(super) fn check_written(&mut self, deed: &Deed, Written { receipt, result, found }: Written<'_>) {
-        let index = receipt.index;
-        self.check_increment(deed, index, result);
-        let entry = self.oracle.committed(index);
-        let entry = entry.unwrap_or_else(|| panic!("entry {index} is acknowledged, but not committed"));
-        let parsed = Entry::parse(&entry.bytes).unwrap();
-        if let Some((_, session, write)) = parsed.any_write() {
-            let slot = session.map(|SessionSequence { session, sequence, .. }| WriteId { session, sequence });
-            assert_eq!((slot, Some(parse(write).unwrap())), (deed.slot, deed.write()), "entry {index}");
-        } else {
-            match (parsed.payload(), deed.what) {
-                (Ok(Payload::OpenSession), OperationKind::OpenSession) => {}
-                (Ok(Payload::EndSessions(ended)), OperationKind::CloseSession(session)) => {
-                    assert_eq!(ended.iter().map(|ended| ended.session).collect::<Vec<_>>(), [session]);
+    pub(super) fn check_answer(&mut self, host: Host, client: ClientId, message: &[u8]) {
+        let (id, answer) = Answer::parse(message);
+        let mut asked =
+            self.asked.remove(&(client, id)).unwrap_or_else(|| panic!("nobody has asked for {answer:?}"));
+        self.check_copies(&answer);
+        self.check_time_of_answer(host, &answer);
+        let request = asked.message.clone();
+        let is_write = |question: &Question<'_>| !matches!(question, Question::Read(..));
+        match (Question::parse(&request), &answer) {
+            (Question::Cancel(_) | Question::Other, _) => {}
+            (Question::Configure, _) => self.change_answered(host, client, message),
+            (Question::Watch(range, after), _) => self.check_watch(&mut asked, range, after, &answer),
+            (question, Answer::Released(Outcome::Refused(refusal))) => {
+                self.check_refusal(&asked, &question, refusal)
+            }
+            (question, Answer::Released(Outcome::Unknown { .. } | Outcome::Progress { .. }))
+                if is_write(&question) => {}
+            (Question::Write(options, _), Answer::Released(Outcome::Stored { receipt })) => {
+                self.stored(options, receipt)
+            }
+            _ if matches!(answer, Answer::Extension(_)) != asked.is_extension => {
+                panic!("{answer:?} has the wrong form")
+            }
+            (Question::Read(consistency, query), _) => {
+                let read = answer.read(&query);
+                self.check_freshness(host, &asked, consistency, &query, &read);
+                self.check_read(&asked, &query, &read);
+            }
+            (question, _) => {
+                let written =
+                    answer.written().unwrap_or_else(|| panic!("{answer:?} is no answer to a write"));
+                self.check_entry(&question, written);
+                match &question {
+                    Question::Write(options, write) => {
+                        self.check_write(host, &asked, *options, write, written)
+                    }
+                    _ => assert!(
+                        written.receipt.index > asked.floor,
+                        "a session has an entry from before its request"
+                    ),
                 }
-                other => panic!("entry {index} is acknowledged: {other:?}"),
             }
         }
-        assert_eq!(receipt.term, entry.term, "the term of the receipt of entry {index}");
-        assert_eq!(Came::To(result), entry.came, "what entry {index} did");
-        let mark = self.oracle.mark(index);
-        for holder in receipt.holders.iter() {
-            let held = self.members[host_of(holder)].has_ever_held(index, mark);
-            assert!(held, "node {holder} is said to hold entry {index}");
-        }
-        if let Some(found) = found {
-            let WriteResult::ConditionFailed { step, .. } = result else { panic!("{result:?} has a value") };
-            let step = deed.write().and_then(|write| write.steps().nth(step as usize));
-            let wanted = step.and_then(|step| self.oracle.keys.get(step.key, index));
-            assert_eq!(Some(Text(found)), wanted.map(|its| Text(its.value)), "what entry {index} found");
-            self.counts.add(Happened::ValuesFoundByConditions);
+        if !answer.is_last() {
+            self.asked.insert((client, id), asked);
         }
     }
 
-    /// Checks the result of a read: it must be what the keys held after the entry that its token names.
-    pub(super) fn check_read(&mut self, deed: &Deed, read: &Read<'_>) {
-        let (keys, index) = (&self.oracle.keys, read.token.index);
-        let (mut wanted, mut more, mut values): (Vec<_>, _, _) = (Vec::new(), false, true);
-        if let OperationKind::Scan(_, paging) = deed.what {
-            wanted.extend(keys.items(index).filter(|item| item.key.starts_with(PREFIX)));
-            if paging.reverse {
-                wanted.reverse();
-                self.counts.add(Happened::ReverseScans);
+    /// An acknowledged write must be committed at the index in its receipt, with the effect in its result.
+    fn check_entry(&self, question: &Question<'_>, Written { receipt, result, .. }: Written<'_>) {
+        let index = receipt.index;
+        let entry = self.oracle.committed(index);
+        let entry = entry.unwrap_or_else(|| panic!("entry {index} is acknowledged, but not committed"));
+        let parsed = Entry::parse(&entry.bytes).unwrap();
+        let number = |at: Option<SessionSequence>| at.map(|at| (at.session, at.sequence));
+        let is_asked = match (question, parsed.any_write(), parsed.payload()) {
+            (Question::Write(options, write), Some((_, session, logged)), _) => {
+                number(session) == number(options.session) && parse::<Write<'_>>(logged).unwrap() == *write
             }
-            (more, values) = (wanted.len() > paging.items_max as usize, paging.values);
-            wanted.truncate(paging.items_max as usize);
-        }
-        if let OperationKind::GetMany(_, with_values) = deed.what {
-            values = with_values;
-            self.counts.add(Happened::ReadsOfMany);
-        }
-        wanted.extend(
-            deed.keys().into_iter().filter_map(|key| Some(Item { key, record: keys.get(key, index)? })),
-        );
-        for Item { record, .. } in &mut wanted {
-            if !deed.is_extension {
-                *record = Record::plain(record.revision, record.value);
+            (Question::OpenSession, _, Ok(Payload::OpenSession)) => true,
+            (Question::CloseSession(session), _, Ok(Payload::EndSessions(ended))) => {
+                ended.iter().map(|ended| ended.session).eq([*session])
             }
-            if !values {
-                record.value = &[];
-            }
+            _ => false,
+        };
+        assert!(is_asked, "entry {index} is acknowledged, but is another write: {}", shown_payload(&parsed));
+        assert_eq!(receipt.term, entry.term, "the term of the receipt of entry {index}");
+        assert_eq!(Came::To(result), entry.came, "what entry {index} did");
+        for holder in receipt.holders.iter() {
+            let held = self.machines[host_of(holder)].has_ever_held(index, self.oracle.mark(index));
+            assert!(held, "node {holder} is said to hold entry {index}");
         }
-        if !values {
-            self.counts.add(Happened::ReadsWithoutValues);
+    }
+
+    fn check_write(
+        &mut self,
+        host: Host,
+        asked: &Asked,
+        options: WriteOptions,
+        write: &Write<'_>,
+        written: Written<'_>,
+    ) {
+        let Written { receipt, result, found } = written;
+        let index = receipt.index;
+        count_if(options.session.is_some(), Happened::SessionWrites);
+        self.check_increment(write, index, result);
+        self.check_wish(options, (asked.arrived, asked.timeout), host, &receipt);
+        if let Some(found) = found {
+            let WriteResult::ConditionFailed { step, .. } = result else { panic!("{result:?} has a value") };
+            let wanted =
+                write.steps().nth(step as usize).and_then(|step| self.oracle.keys.get(step.key, index));
+            assert_eq!(
+                Some(Text(found)),
+                wanted.map(|record| Text(record.value)),
+                "what entry {index} found"
+            );
+            count(Happened::ValuesFoundByConditions);
+        }
+        if index > asked.floor {
+            return self.check_conditions(asked.arrived, index, write, result);
+        }
+        assert!(options.session.is_some(), "entry {index} was committed before it was asked for");
+        count(Happened::Repeats);
+        count_if(matches!(result, WriteResult::Counted(_)), Happened::RepeatedIncrements);
+        count_if(self.machines[host].model.term > receipt.term, Happened::RepeatsAfterFailover);
+        count_if(self.life(host).process.log.reader().first() > index, Happened::RepeatsOfLogThatIsGone);
+    }
+
+    fn check_freshness(
+        &mut self,
+        host: Host,
+        asked: &Asked,
+        consistency: Consistency,
+        query: &Query<'_>,
+        read: &Read<'_>,
+    ) {
+        let index = read.token.index;
+        self.oracle.check_token(read.token);
+        match consistency {
+            Consistency::Linearizable => {
+                let floor = asked.floor;
+                assert!(
+                    index >= floor,
+                    "a read saw the entries up to {index}, but {floor} were committed when it arrived"
+                );
+                let covered: Vec<Vec<u8>> = match query {
+                    Query::Keys { keys, .. } => keys.iter().map(|key| key.to_vec()).collect(),
+                    Query::Range { range, .. } => (0..self.workload.clients.keys)
+                        .map(key)
+                        .filter(|key| !read.more && is_in(range, key))
+                        .collect(),
+                };
+                self.check_linearizable(asked.arrived, (host, index), &covered, &read.items);
+            }
+            Consistency::Session(seen) => {
+                assert!(
+                    index >= seen.index,
+                    "a read saw the entries up to {index}, but its session {}",
+                    seen.index
+                );
+                count(Happened::SessionReads);
+            }
+            Consistency::Local => {}
+        }
+    }
+
+    /// The result of a read must be what the keys held after the entry that its token names.
+    fn check_read(&self, asked: &Asked, query: &Query<'_>, read: &Read<'_>) {
+        let index = read.token.index;
+        let (mut wanted, more) = self.oracle.read(query, index);
+        if !asked.is_extension {
+            wanted
+                .iter_mut()
+                .for_each(|item| item.record = Record::plain(item.record.revision, item.record.value));
         }
         assert!(
             (&read.items, read.more) == (&wanted, more),
@@ -163,5 +238,38 @@ impl Cluster {
             read.more,
             shown_items(&wanted)
         );
+        count_if(matches!(query, Query::Keys { keys, .. } if keys.len() > 1), Happened::ReadsOfMany);
+        count_if(matches!(query, Query::Keys { values: false, .. }), Happened::ReadsWithoutValues);
+        count_if(matches!(query, Query::Range { reverse: true, .. }), Happened::ReverseScans);
+    }
+
+    fn check_refusal(&self, asked: &Asked, question: &Question<'_>, refusal: &Refusal) {
+        let options =
+            if let Question::Write(options, _) = question { *options } else { WriteOptions::default() };
+        match refusal {
+            // This number of copies is impossible with the present members, or with those that a leader was about to
+            // append to its log.
+            Refusal::BadRequest(_)
+                if matches!(options.acks, Acks::Copies(_)) && self.workload.changes.is_some() => {}
+            // A leader knows of an upgrade only when that node has connected again.
+            Refusal::Unsupported(_) if asked.is_extension && self.older.has_run => {
+                count(Happened::RefusedForOlder)
+            }
+            Refusal::BadRequest(_) | Refusal::Unsupported(_) | Refusal::BadFrame(_) | Refusal::TokenLost => {
+                panic!("a good request is refused: {refusal}");
+            }
+            Refusal::Session(error) => {
+                let at = options.session.unwrap_or_else(|| panic!("{error}, but no session was named"));
+                self.oracle.check_session_error(at.session, at.sequence, *error);
+                count(match error {
+                    SessionError::Expired => Happened::ExpiredWrites,
+                    SessionError::SequencePassed => Happened::SequencesPassed,
+                    _ => Happened::SequencesReused,
+                });
+            }
+            Refusal::Blocked(Obstacle::MemoryFull) => count(Happened::FullMemory),
+            Refusal::Behind { .. } => count(Happened::Behind),
+            _ => {}
+        }
     }
 }

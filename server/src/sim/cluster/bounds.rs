@@ -6,8 +6,8 @@
 use quorate_protocol::limits::APPEND_BYTES_MAX;
 
 use super::Cluster;
-use super::schedule::Host;
 use crate::replica::Replica;
+use crate::sim::world::network::Host;
 
 /// Bytes by which a queue may exceed its limit: the last accepted entry, and the entries that leaders append
 /// by themselves.
@@ -15,8 +15,7 @@ const OVER_BYTES_MAX: usize = 3 << 10;
 
 impl Cluster {
     pub(super) fn check_bounds(&self, host: Host) {
-        let Some(replica) = self.members[host].life.as_ref().and_then(|life| life.process.node.replica())
-        else {
+        let Some(replica) = self.machines[host].replica() else {
             return;
         };
         match replica.is_leader() {
@@ -27,7 +26,7 @@ impl Cluster {
 
     fn check_leader(&self, host: Host, replica: &Replica) {
         let (id, settings) = (host + 1, &self.plan.settings);
-        let inherited = self.members[host].life.as_ref().map_or(0, |life| life.inherited_bytes);
+        let inherited = self.machines[host].model.inherited_bytes;
         let bytes_max = settings.uncommitted_bytes_max + inherited + OVER_BYTES_MAX;
         let uncommitted = replica.bytes_above(replica.commit());
         assert!(

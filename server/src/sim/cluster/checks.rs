@@ -8,15 +8,15 @@ use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::{Ack, Append, PeerMessage, RequestVote, Vote};
 use quorate_protocol::{Index, Leadership, Member, NodeSet, Term};
 
-use super::Cluster;
 use super::configurations::{Configurations, MemberSet};
+use super::counts::Happened;
 use super::holdings::Mark;
-use super::machine::{Machine, host_of};
-use super::schedule::Host;
-use super::trace::Happened;
+use super::{Cluster, Machine, host_of};
 use crate::checkpoint;
 use crate::sim::node::node_id;
 use crate::sim::process::CHECKPOINTS;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::count;
 use crate::store::Store;
 
 impl Cluster {
@@ -34,7 +34,7 @@ impl Cluster {
         if members.quorums().quorum() == 1 || self.plan.configured_leader().is_some() {
             let (leader, mark) = (self.oracle.leader(term).map(host_of), self.oracle.mark(index));
             assert!(
-                leader.is_some_and(|leader| self.members[leader].has_ever_held(index, mark)),
+                leader.is_some_and(|leader| self.machines[leader].has_ever_held(index, mark)),
                 "entry {index} is committed without its leader's disk"
             ); // R13
         }
@@ -54,7 +54,7 @@ impl Cluster {
         let is_on_quorum = |members: &MemberSet| {
             self.holders(index, members).len() >= usize::from(members.quorums().quorum())
         };
-        let mut later = self.members.iter().filter_map(|member| self.known_change(member.host, index));
+        let mut later = self.machines.iter().filter_map(|member| self.known_change(member.host, index));
         is_on_quorum(self.oracle.configurations.at(index)) || later.any(|(_, members)| is_on_quorum(&members))
     }
 
@@ -71,7 +71,7 @@ impl Cluster {
     /// new members. Then every election needs the vote of a node that holds the change, so no node that lacks
     /// the change can be elected (R27).
     pub(super) fn known_change(&self, host: Host, index: Index) -> Option<(Index, MemberSet)> {
-        let members = self.members[host].replica()?.members();
+        let members = self.machines[host].replica()?.members();
         let change = members.last_committed(0);
         if change <= index {
             return None;
@@ -101,17 +101,17 @@ impl Cluster {
 
     pub(super) fn holders_of(&self, index: Index, mark: Option<Mark>, members: &MemberSet) -> Vec<Host> {
         let holds = |member: &&Machine| {
-            let counts = members.incarnation(member.id());
+            let counts = members.incarnation(member.id);
             counts.is_some_and(|incarnation| member.has_held(incarnation, index, mark))
         };
-        self.members.iter().filter(holds).map(|member| member.host).collect()
+        self.machines.iter().filter(holds).map(|member| member.host).collect()
     }
 
     /// Checks a change of the members that has just been committed: a read quorum of the old voting members
     /// and a quorum of the new ones must hold it (R27). An admitted disk does not count among the old ones.
     pub(super) fn check_change(&mut self, index: Index, change: &MembershipChange) {
         let newcomer = match change {
-            MembershipChange::Settle => return self.counts.add(Happened::ConfigurationsSettled),
+            MembershipChange::Settle => return count(Happened::ConfigurationsSettled),
             MembershipChange::Admit(member) => Some(host_of(member.node)),
             MembershipChange::Configure(_) => None,
         };
@@ -127,18 +127,18 @@ impl Cluster {
             "entry {index} is committed ({change:?}), but is only on the disks at {of_old:?} of {old:?}, and at \
              {of_new:?} of {new:?}"
         );
-        self.counts.add(match newcomer {
+        count(match newcomer {
             None => Happened::Configurations,
-            Some(_) if self.plan.admits_replaced => Happened::AdmissionsByLeader,
+            Some(_) if self.plan.settings.admits_replaced => Happened::AdmissionsByLeader,
             Some(_) => Happened::AdmissionsByOperator,
         });
     }
 
     /// Checks that a message is true when it is sent.
     pub(super) fn check_said(&mut self, host: Host, to: Host, said: &PeerMessage<'_>) {
-        let machine = &self.members[host];
+        let machine = &self.machines[host];
         let (id, member, hard_state, held) =
-            (machine.id(), machine.member(), machine.hard_state, machine.held);
+            (machine.id, machine.member(), machine.model.hard_state, machine.model.held);
         match *said {
             PeerMessage::Append(Append { term, .. }) => {
                 assert_eq!(hard_state.term, term, "node {id} appends in a term that it has not promised");
@@ -149,13 +149,13 @@ impl Cluster {
                     hard_state.term, term,
                     "node {id} acknowledges in a term that it has not promised"
                 ); // R12
-                let held = machine.holdings.last();
+                let held = machine.model.holdings.last();
                 assert!(durable <= held, "node {id} acknowledges entry {durable}, but holds {held}");
                 let leads = self
                     .replicas()
                     .find(|(at, replica)| *at == to && replica.is_leader() && replica.term() == term);
                 if let Some((_, leader)) = leads {
-                    let held = machine.holdings.get(durable).map_or(0, |(term, _)| term);
+                    let held = machine.model.holdings.get(durable).map_or(0, |(term, _)| term);
                     let wanted = leader.terms().term(durable);
                     assert_eq!(Some(held), wanted, "node {id} acknowledges entry {durable} of another term");
                 }
@@ -190,7 +190,7 @@ impl Cluster {
                     "node {id} says what it does not have, but its log is damaged: it held {held:?}"
                 ); // R19
             }
-            PeerMessage::TimeoutNow(_) => self.counts.add(Happened::HandOvers),
+            PeerMessage::TimeoutNow(_) => count(Happened::HandOvers),
             _ => {}
         }
     }
@@ -199,15 +199,14 @@ impl Cluster {
     /// members. A disk that was admitted may do so once its node knows that the admission is committed (R26,
     /// R27).
     fn check_permission(&self, host: Host, does: &str, may: fn(&Configurations, Member, Index) -> bool) {
-        let machine = &self.members[host];
-        let life = machine.life.as_ref();
-        let replica = life.and_then(|life| life.process.node.replica());
+        let machine = &self.machines[host];
+        let replica = machine.replica();
         let commit = replica.map_or(0, |replica| replica.commit());
         // A `Settle` in the node's log says that a change is committed, even if the node's commit index is
         // still lower.
         let known = replica.map_or(0, |replica| replica.members().last_committed(commit));
         // The node may have sent the message before it knew the last entries of this turn to be committed.
-        let before = life.map_or(0, |life| life.commit);
+        let before = machine.model.commit;
         let (applied, member) = (&self.oracle.configurations, machine.member());
         // The node may know a committed change that no node has applied yet. The oracle lacks this change, so
         // it is added here.
@@ -226,19 +225,19 @@ impl Cluster {
 
     /// Checks the rules that hold after every iteration.
     pub(super) fn check_state(&mut self, host: Host) {
-        let Some(life) = &mut self.members[host].life else { return };
+        let Machine { life: Some(life), model, .. } = &mut self.machines[host] else { return };
         let Some(replica) = life.process.node.replica() else { return };
         let (term, commit, is_leader) = (replica.term(), replica.commit(), replica.is_leader());
-        assert!(commit >= life.commit, "the commit index goes back from {} to {commit}", life.commit); // R16
-        assert!(term >= life.term, "the term goes back from {} to {term}", life.term);
-        assert_eq!(replica.applied(), life.applied, "what is applied");
+        assert!(commit >= model.commit, "the commit index goes back from {} to {commit}", model.commit); // R16
+        assert!(term >= model.term, "the term goes back from {} to {term}", model.term);
+        assert_eq!(replica.applied(), model.applied, "what is applied");
         assert_eq!(life.process.node.divergence(), None, "node {} finds replicas that differ", host + 1); // R31
-        let becomes_leader = is_leader && (!life.is_leader || term > life.term);
-        let steps_down = !is_leader && life.is_leader;
+        let becomes_leader = is_leader && (!model.is_leader || term > model.term);
+        let steps_down = !is_leader && model.is_leader;
         if becomes_leader {
-            life.inherited_bytes = replica.bytes_above(commit.min(replica.durable()));
+            model.inherited_bytes = replica.bytes_above(commit.min(replica.durable()));
         }
-        (life.commit, life.term, life.is_leader) = (commit, term, is_leader);
+        (model.commit, model.term, model.is_leader) = (commit, term, is_leader);
         if becomes_leader {
             self.becomes_leader(host);
         }
@@ -247,10 +246,9 @@ impl Cluster {
         }
         self.check_bounds(host);
         self.check_time(host);
-        self.shut_out_older(host);
         self.notice_intact(host);
         if steps_down {
-            self.counts.add(Happened::StepDowns);
+            count(Happened::StepDowns);
             self.node_note(host, || "leads no longer".to_owned());
         }
     }
@@ -258,10 +256,10 @@ impl Cluster {
     /// Checks the entries that a leader believes to be durable on the followers of its term. These entries
     /// must be on the followers' disks, or have been there before the disks were harmed (R12).
     fn check_beliefs(&self, host: Host) {
-        let Some(leader) = self.members[host].replica() else { return };
+        let Some(leader) = self.machines[host].replica() else { return };
         for (node, progress) in leader.followers() {
-            let Some(follower) = self.members.get(host_of(node)) else { continue };
-            let is_of_term = follower.hard_state.term == leader.term();
+            let Some(follower) = self.machines.get(host_of(node)) else { continue };
+            let is_of_term = follower.model.hard_state.term == leader.term();
             let is_this_disk = progress.incarnation == Some(follower.incarnation);
             if progress.durable == 0 || !is_of_term || !is_this_disk {
                 continue;
@@ -280,7 +278,7 @@ impl Cluster {
     /// committed in later terms do not count: a slow node may begin to lead when another node already leads a
     /// later term.
     fn becomes_leader(&mut self, host: Host) {
-        let Some(replica) = self.members[host].replica() else { return };
+        let Some(replica) = self.machines[host].replica() else { return };
         let term = replica.term();
         let is_earlier = |index: &Index| self.oracle.committed(*index).is_some_and(|entry| entry.by < term);
         let earlier = (1..=self.oracle.last()).rev().find(is_earlier);
@@ -291,9 +289,9 @@ impl Cluster {
             let wanted = Some(self.oracle.term(index));
             assert_eq!(held, wanted, "node {} leads term {term} with another entry {index}", host + 1);
         }
-        self.oracle.leads(term, self.members[host].member());
+        self.scenario.oracle.leads(term, self.machines[host].member());
         if self.oracle.wins(term) {
-            self.counts.add(Happened::LeaderChanges);
+            count(Happened::LeaderChanges);
             // A leader that leads again in its term needs no votes (R10a), and the members may have changed.
             self.check_votes(host, term, last);
         }
@@ -323,7 +321,7 @@ impl Cluster {
     /// Checks the content of a checkpoint that a node has just written.
     pub(super) fn check_checkpoint(&self, host: Host, index: Index) {
         let (path, mut store) = (checkpoint::path(CHECKPOINTS.as_ref(), index), Store::default());
-        checkpoint::read_intact(&self.members[host].disk, &path, index, |item| {
+        checkpoint::read_intact(&self.machines[host].disk, &path, index, |item| {
             item.expect("a new checkpoint can be read").restore(&mut store);
         });
         store.restored(index);
@@ -331,7 +329,7 @@ impl Cluster {
     }
 
     pub(super) fn check_store(&self, host: Host, applied: Index) {
-        let Some(life) = self.members[host].life.as_ref().filter(|life| life.process.node.has_keys()) else {
+        let Some(life) = self.machines[host].life.as_ref().filter(|life| life.process.node.has_keys()) else {
             return;
         };
         let what = format!("the store of node {}", host + 1);

@@ -12,9 +12,10 @@ use quorate_protocol::{
     NodeSet, Quorums,
 };
 
-use super::machine::{founder, host_of};
-use super::schedule::Host;
+use super::host_of;
 use crate::sim::node::node_id;
+use crate::sim::world::machine::founder;
+use crate::sim::world::network::Host;
 
 /// The members of the cluster at one index of the log.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -5,19 +5,18 @@ use quorate_protocol::Quorums;
 use quorate_protocol::request::{Acks, WriteOptions};
 use quorate_protocol::response::{Outcome, Receipt};
 
-use super::Cluster;
-use super::answers::Answer;
-use super::machine::host_of;
-use super::schedule::{Host, Moment};
-use super::trace::Happened;
-use crate::sim::Random;
+use super::counts::Happened;
+use super::{Cluster, host_of};
+use crate::sim::world::answer::Answer;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{Moment, below, count, now};
 
 /// Chooses how many replicas must hold a write before it is acknowledged: usually the quorum, sometimes
 /// another allowed number. Some writes also ask for an answer after each new copy.
-pub(super) fn choose(is_conditional: bool, quorums: Quorums, random: &mut Random) -> WriteOptions {
+pub(super) fn choose(is_conditional: bool, quorums: Quorums) -> WriteOptions {
     let lowest = if is_conditional { quorums.quorum() } else { 1 };
-    let copies = lowest + random.below(u64::from(quorums.replicas() - lowest) + 1) as u8;
-    let (acks, progress) = match random.below(16) {
+    let copies = lowest + below(u64::from(quorums.replicas() - lowest) + 1) as u8;
+    let (acks, progress) = match below(16) {
         0..2 => (Acks::Copies(copies), false),
         2 => (Acks::All, false),
         3 => (Acks::Copies(copies), true),
@@ -43,7 +42,7 @@ impl Cluster {
     pub(super) fn check_copies(&mut self, answer: &Answer<'_>) {
         let receipt = match (answer, answer.written()) {
             (Answer::Released(Outcome::Progress { receipt }), _) => {
-                self.counts.add(Happened::Progresses);
+                count(Happened::Progresses);
                 *receipt
             }
             (Answer::Released(Outcome::Stored { receipt }), _) => *receipt,
@@ -52,8 +51,8 @@ impl Cluster {
         };
         let Receipt { term, index, survives_failover, survivable_losses, .. } = receipt;
         for holder in receipt.holders.iter() {
-            let member = &self.members[host_of(holder)];
-            let holds = member.hard_state.term > term || member.has_ever_had(index, term);
+            let member = &self.machines[host_of(holder)];
+            let holds = member.model.hard_state.term > term || member.has_ever_had(index, term);
             assert!(holds, "node {holder} is said to hold entry {index} of term {term}");
         }
         let is_committed = self.oracle.committed(index).is_some_and(|entry| entry.term == term);
@@ -76,26 +75,31 @@ impl Cluster {
         };
         assert!(known.iter().any(is_right), "a write is stored that was to be committed: {receipt:?}");
         assert!(!receipt.survives_failover, "{receipt:?}");
-        self.counts.add(Happened::StoredBelowN);
+        count(Happened::StoredBelowN);
     }
 
     /// Checks that a receipt names as many replicas that hold the write as the client has asked for. There
     /// may be fewer only at the deadline, or if the node is stopping or no longer leads.
-    pub(super) fn check_wish(&mut self, options: WriteOptions, began: Moment, from: Host, receipt: &Receipt) {
+    pub(super) fn check_wish(
+        &mut self,
+        options: WriteOptions,
+        (arrived, deadline): (Moment, Moment),
+        from: Host,
+        receipt: &Receipt,
+    ) {
         let quorums = self.oracle.configurations.newest().quorums();
         let wanted = wanted(options, quorums);
         if wanted <= quorums.quorum() {
             return;
         }
         if receipt.holders.len() >= usize::from(wanted) {
-            return self.counts.add(Happened::WrittenAboveN);
+            return count(Happened::WrittenAboveN);
         }
-        self.counts.add(Happened::WrittenWithFewerCopies);
-        let deadline = self.plan.clients.deadline;
-        let is_early = self.schedule.now - began < deadline - deadline / 50; // The node's clock may be fast.
+        count(Happened::WrittenWithFewerCopies);
+        let is_early = now() - arrived < deadline - deadline / 50; // The node's clock may be fast.
         // If the quorums have changed, the leader may have waited for another number of copies.
         let is_certain = is_early && self.oracle.configurations.quorums().len() == 1;
-        let Some(life) = self.members[from].life.as_ref().filter(|_| is_certain) else { return };
+        let Some(life) = self.machines[from].life.as_ref().filter(|_| is_certain) else { return };
         let leads = life.process.node.replica().is_some_and(|it| it.is_leader() && it.term() == receipt.term);
         assert!(
             !leads || life.process.node.is_stopping(),

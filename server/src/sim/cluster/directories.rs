@@ -7,18 +7,18 @@
 use std::mem::replace;
 
 use quorate_protocol::peer::PeerMessage;
-use quorate_protocol::request::{Operation, Request};
+use quorate_protocol::request::Operation;
 use quorate_protocol::{Incarnation, Index, Member, Term};
 
-use super::Cluster;
-use super::clients::OPERATOR;
-use super::faults::{Fault, Repair};
+use super::counts::Happened;
 use super::holdings::Holdings;
-use super::machine::{Machine, founder};
-use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
-use super::trace::Happened;
+use super::{Cluster, Machine};
 use crate::disk::simulated::SimDisk;
 use crate::replica::{HardState, Replica};
+use crate::sim::world::faults::some_kept;
+use crate::sim::world::machine::founder;
+use crate::sim::world::network::{Host, network};
+use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, now, one_of};
 
 /// The difference between the incarnations of two successive directories of a node.
 const NEXT_DIRECTORY: u64 = 100;
@@ -76,7 +76,7 @@ pub(super) struct Shuffle {
 impl Machine {
     /// A directory with which the node has never run.
     fn empty_directory(&self) -> Unused {
-        let number = self.unused.len() as u64 + 1;
+        let number = self.model.unused.len() as u64 + 1;
         Unused {
             incarnation: Incarnation(founder(self.host).0 + number * NEXT_DIRECTORY),
             disk: SimDisk::default(),
@@ -95,14 +95,14 @@ impl Machine {
         let last = Unused {
             incarnation: replace(&mut self.incarnation, next.incarnation),
             disk: replace(&mut self.disk, next.disk),
-            holdings: replace(&mut self.holdings, next.holdings),
-            hard_state: replace(&mut self.hard_state, next.hard_state),
-            promising: replace(&mut self.promising, next.promising),
-            held: replace(&mut self.held, next.held),
+            holdings: replace(&mut self.model.holdings, next.holdings),
+            hard_state: replace(&mut self.model.hard_state, next.hard_state),
+            promising: replace(&mut self.model.promising, next.promising),
+            held: replace(&mut self.model.held, next.held),
             has_formed: replace(&mut self.has_formed, next.has_formed),
-            has_rotted: replace(&mut self.has_rotted, next.has_rotted),
+            has_rotted: replace(&mut self.model.has_rotted, next.has_rotted),
         };
-        self.unused.push(last);
+        self.model.unused.push(last);
         self.regains_what_it_held();
     }
 }
@@ -114,26 +114,33 @@ impl Cluster {
         if !self.bears_harm(host, true) {
             return;
         }
-        self.crash_to_rot(host);
-        let member = &mut self.members[host];
-        let (happened, next) = match (next, member.unused.len()) {
+        self.crash(host, Some(some_kept()));
+        let member = &mut self.machines[host];
+        let (happened, next) = match (next, member.model.unused.len()) {
             (Next::Empty, _) | (_, 0) => (Happened::ReplacedDisks, member.empty_directory()),
-            (Next::Previous, count) => (Happened::ReturnedDisks, member.unused.remove(count - 1)),
+            (Next::Previous, count) => (Happened::ReturnedDisks, member.model.unused.remove(count - 1)),
             (Next::Earlier, count) => {
-                (Happened::ReturnedDisks, member.unused.remove(self.random.below(count as u64) as usize))
+                (Happened::ReturnedDisks, member.model.unused.remove(below(count as u64) as usize))
             }
         };
         let incarnation = next.incarnation;
         member.use_directory(next);
-        self.counts.add(happened);
+        count(happened);
         self.node_note(host, || format!("has another disk: {incarnation} ({happened:?})"));
+    }
+
+    /// Gives an earlier directory back to a node that has one, or to this one.
+    pub(super) fn return_directory(&mut self, host: Host) {
+        let replaced = self.machines.iter().filter(|machine| !machine.model.unused.is_empty());
+        let hosts: Vec<Host> = replaced.map(|machine| machine.host).chain([host]).collect();
+        self.exchange_directory(one_of(&hosts), Next::Earlier);
     }
 
     /// Lets the operator ask a leader to admit a directory that is no member.
     pub(super) fn operator_looks(&mut self) {
-        let pause = 50 * MILLISECOND + self.random.below(300 * MILLISECOND);
-        self.schedule.after(pause, Happening::Operator);
-        let waits = |host: &Host| self.is_mute(*host) && !self.members[*host].unused.is_empty();
+        let pause = 50 * MILLISECOND + below(300 * MILLISECOND);
+        self.after(pause, Self::operator_looks);
+        let waits = |host: &Host| self.is_mute(*host) && !self.machines[*host].model.unused.is_empty();
         let waiting = self.oracle.configurations.newest().hosts().find(waits);
         if let Some((host, leader)) = waiting.zip(self.leader()) {
             self.ask_to_admit(leader, host);
@@ -141,34 +148,32 @@ impl Cluster {
     }
 
     fn ask_to_admit(&mut self, leader: Host, host: Host) {
-        let operation = Operation::Admit { node: self.members[host].id() };
-        let message = postcard::to_stdvec(&Request { id: 0, deadline_ms: 0, operation }).unwrap().into();
-        self.request_arrives(OPERATOR, leader, message);
+        self.ask(leader, 0, Operation::Admit { node: self.machines[host].id });
     }
 
     /// Begins a shuffle with any follower that may lose its directory.
     pub(super) fn shuffle_directories(&mut self) {
         let Some(leader) = self.leader().filter(|_| self.shuffle.is_none()) else { return };
         let may_lose = |host: &Host| *host != leader && self.bears_harm(*host, true);
-        let followers: Vec<Host> = (0..self.plan.members()).filter(may_lose).collect();
+        let followers: Vec<Host> = (0..self.machines.len()).filter(may_lose).collect();
         if followers.is_empty() {
             return;
         }
-        let follower = self.random.of(&followers);
-        let (left, stalls_others) = self.random.of(&SHUFFLES);
+        let follower = one_of(&followers);
+        let (left, stalls_others) = one_of(&SHUFFLES);
         self.shuffle = Some(Shuffle { leader, follower, left, stalls_others, cut: Vec::new(), until: 0 });
         self.go_on_shuffling();
     }
 
     /// Checks the progress of the shuffle, and does its next step.
-    pub(super) fn go_on_shuffling(&mut self) {
+    fn go_on_shuffling(&mut self) {
         let Some(mut shuffle) = self.shuffle.take() else { return };
-        let (now, leader, follower) = (self.schedule.now, shuffle.leader, shuffle.follower);
+        let (now, leader, follower) = (now(), shuffle.leader, shuffle.follower);
         let is_stored = |replica: &Replica| {
             let members = replica.members();
-            members.has(self.members[follower].member()) && members.change_after(replica.durable()).is_none()
+            members.has(self.machines[follower].member()) && members.change_after(replica.durable()).is_none()
         };
-        if now < shuffle.until && !self.members[leader].replica().is_some_and(is_stored) {
+        if now < shuffle.until && !self.machines[leader].replica().is_some_and(is_stored) {
             self.ask_to_admit(leader, follower);
         } else if let [next, left @ ..] = shuffle.left {
             self.exchange_directory(follower, *next);
@@ -178,42 +183,44 @@ impl Cluster {
             return self.end_shuffle(shuffle);
         }
         let is_stalled = |host| shuffle.stalls_others && ![leader, follower].contains(&host);
-        for other in self.members.iter_mut().filter(|its| is_stalled(its.host)) {
-            other.stalled_until = other.stalled_until.max(now + 2 * STEP);
+        for other in self.machines.iter_mut().filter(|its| is_stalled(its.host)) {
+            other.drive.log_stalled_until = other.drive.log_stalled_until.max(now + 2 * STEP);
         }
         self.shuffle = Some(shuffle);
-        self.schedule.after(STEP, Happening::Repair(Repair::Shuffle));
+        self.during_faults(STEP, Self::go_on_shuffling);
     }
 
     /// Silences the leader at the first acknowledgement of the last directory of a shuffle. So that directory learns
     /// nothing new, and only the leader can have its admission.
     pub(super) fn hears_shuffled(&mut self, from: Member, to: Host, message: &[u8]) {
-        if let Some(shuffle) = &mut self.shuffle
+        if let Some(shuffle) = &mut self.scenario.shuffle
             && shuffle.left.is_empty()
             && shuffle.leader == to
-            && from == self.members[shuffle.follower].member()
+            && from == self.machines[shuffle.follower].member()
             && matches!(PeerMessage::parse(message), Ok((PeerMessage::Ack(_), _)))
             && !shuffle.stalls_others
             && shuffle.cut.is_empty()
             && self.is_faulty
         {
-            shuffle.cut = (0..self.plan.members()).map(|other| (to, other)).collect();
-            shuffle.cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
+            shuffle.cut = (0..self.machines.len()).map(|other| (to, other)).collect();
+            network(|network| network.cut(&shuffle.cut));
         }
     }
 
     /// Restarts the leader, and leaves it just enough nodes for an election, with the follower among them. It
     /// may win only if the follower's directory is a member.
     fn end_shuffle(&mut self, Shuffle { leader, follower, cut, .. }: Shuffle) {
-        self.counts.add(Happened::Shuffles);
-        self.end_life(leader, None, "is killed after a shuffle");
-        self.mend_links(cut);
+        count(Happened::Shuffles);
+        self.kill(leader, None);
+        network(|network| {
+            cut.iter().for_each(|&(from, to)| network.break_connections(from, to));
+            network.mend(&cut);
+        });
         let members = self.oracle.configurations.newest();
         let others = members.hosts().filter(|host| ![leader, follower].contains(host));
         let reached = usize::from(members.quorums().election_quorum()).saturating_sub(2);
         let side: Vec<Host> = others.take(reached).chain([leader, follower]).collect();
-        let links = self.links_across(|host| side.contains(&host));
-        self.cut_links(Fault::Shuffle, links, SECOND);
+        self.cut_for(self.links_across(&side), SECOND);
         self.start(leader);
     }
 }

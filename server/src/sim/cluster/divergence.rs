@@ -3,40 +3,33 @@
 
 use std::rc::Rc;
 
+use quorate_protocol::NodeSet;
 use quorate_protocol::entry::{self, Payload};
-use quorate_protocol::peer::{Append, PeerMessage, Postscript};
-use quorate_protocol::{Leadership, NodeSet};
+use quorate_protocol::peer::{Append, PeerMessage};
 
-use super::Cluster;
-use super::machine::Machine;
-use super::plan::Plan;
-use super::schedule::{Doing, Happening, Host, SECOND};
-use super::trace::Happened;
-use crate::sim::effects::Effect;
 use crate::sim::sample;
+use crate::sim::world::network::Host;
+use crate::sim::world::plan::Plan;
+use crate::sim::world::seed::{SECOND, one_of};
+use crate::sim::world::tasks::sleep;
+use crate::sim::world::{Notice, Scenario, World, seed, with};
 
-impl Cluster {
-    /// Counts a message whose checksums cover any entries.
-    pub(super) fn count_comparison(&mut self, message: &[u8]) {
-        if matches!(PeerMessage::parse(message), Ok((_, Some(Postscript::WideChecksums { samples, .. }))) if samples.len() > 1)
+/// The first node that is sent entry 1 gets another one.
+#[derive(Default)]
+struct Falsifier {
+    odd: Option<Host>,
+}
+
+impl Scenario for Falsifier {
+    type Model = ();
+
+    fn notice(world: &mut World<Self>, host: Host, notice: Notice<'_>) {
+        if let Notice::Message(_, message) = notice
+            && let Some(other) = falsified(message)
+            && *world.odd.get_or_insert(host) == host
         {
-            self.counts.add(Happened::Comparisons);
+            *message = other;
         }
-    }
-
-    /// Runs an iteration, and hides its entries from the oracle, which would notice a difference first.
-    fn iterate_unseen(&mut self, host: Host) {
-        let now = self.schedule.now;
-        let (effects, done) = self.members[host].iterate(now);
-        done.unwrap();
-        for (delay, effect) in effects {
-            match effect {
-                Effect::Log(command) => self.members[host].ask_log(now + delay, command),
-                Effect::Applied { .. } => {}
-                effect => self.carry_out(host, vec![(delay, effect)]),
-            }
-        }
-        self.drive_log(host);
     }
 }
 
@@ -49,40 +42,29 @@ fn falsified(message: &[u8]) -> Option<Rc<[u8]>> {
     Some(postcard::to_stdvec(&PeerMessage::Append(Append { entries: &entries, ..append })).unwrap().into())
 }
 
+fn check_reports(world: &mut World<Falsifier>) {
+    let odd = world.odd.expect("a leader sends its first entry");
+    for machine in &world.machines {
+        let is_odd = machine.host == odd;
+        let differing = world.machines.iter().filter(|other| (other.host == odd) != is_odd);
+        let differing: NodeSet = differing.map(|other| other.id).collect();
+        let found = machine.node().and_then(|node| node.divergence());
+        assert_eq!(
+            found.map(|found| (found.nodes, found.is_outvoted)),
+            Some((differing, is_odd)),
+            "{machine}"
+        );
+    }
+}
+
 #[test]
 fn a_replica_that_applies_another_entry_is_named_by_all_within_ten_seconds() {
-    // On slow disks the leader changes, and the odd replica may pass its entry on to others.
-    let is_calm = |plan: &Plan| plan.older.is_none() && plan.disk.hard_state_sync == 0;
-    let is_fit = |plan: &Plan| plan.m > 2 && plan.leadership == Leadership::Elected && is_calm(plan);
-    for plan in sample((0..24).map(Plan::new).filter(is_fit), 2) {
-        let (seed, members) = (plan.seed, plan.members());
-        let mut cluster = Cluster::new(plan, false);
-        (cluster.is_faulty, cluster.network.is_faulty) = (false, false);
-        (0..members).for_each(|host| cluster.start(host));
-        let (mut odd, mut until) = (None, 60 * SECOND);
-        while let Some(mut happening) = cluster.schedule.next(until) {
-            if let Happening::Arrival { to, message, .. } = &mut happening
-                && let Some(other) = falsified(message)
-                && *odd.get_or_insert(*to) == *to
-            {
-                (*message, until) = (other, until.min(cluster.schedule.now + 10 * SECOND));
-            }
-            match happening {
-                Happening::Node(host, _, Doing::Iteration) => cluster.iterate_unseen(host),
-                happening => cluster.happens(happening),
-            }
-        }
-        let odd = odd.expect("a leader sends its first entry");
-        for member in &cluster.members {
-            let is_odd = member.host == odd;
-            let differing = cluster.members.iter().filter(|other| (other.host == odd) != is_odd);
-            let found = member.life.as_ref().and_then(|life| life.process.node.divergence());
-            assert_eq!(
-                found.map(|its| (its.nodes, its.is_outvoted)),
-                Some((differing.map(Machine::id).collect::<NodeSet>(), is_odd)),
-                "seed {seed}, node {}",
-                member.id()
-            );
-        }
+    for seed in sample(0..24, 2) {
+        seed::begin(seed, false);
+        World::run(Plan::new(vec![Plan::some_quorums(one_of(&[3, 4, 5]))]), Falsifier::default(), async {
+            with(World::<Falsifier>::start_all);
+            sleep(10 * SECOND).await;
+            with(check_reports);
+        });
     }
 }

@@ -14,13 +14,15 @@ use quorate_protocol::extension::{
 };
 use quorate_protocol::{Index, parse};
 
-use super::Cluster;
-use super::answers::Answer;
+use super::counts::Happened;
+use super::healing::wait;
 use super::oracle::time_of;
-use super::schedule::{Host, Moment};
-use super::text::Text;
-use super::trace::Happened;
+use super::{Cluster, cluster};
 use crate::sim::keys::has_passed;
+use crate::sim::world::answer::Answer;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{Moment, count, now, seconds};
+use crate::sim::world::text::Text;
 
 /// For each key: the moments at which a client has learnt that all its revisions below some index are gone. Both
 /// numbers ascend.
@@ -37,11 +39,11 @@ impl Cluster {
     /// confirmed. But it must not have a later time, from before the clock jumped back.
     pub(super) fn check_time_of_entry(&self, host: Host, entry: &Entry<'_>) {
         let Some(time) = time_of(entry) else { return };
-        let (times, now) = (&self.members[host].times, self.schedule.now);
-        let last: Vec<_> = times.since(times.iteration_before(now)).collect();
+        let (clock, now) = (&self.machines[host].clock, now());
+        let last: Vec<_> = clock.used_since(clock.iteration_before(now)).collect();
         let is_right = match entry.any_write() {
-            Some(_) => times.since(now).any(|shown| shown == time),
-            None => last.iter().any(|last| time <= *last) && times.since(0).any(|shown| shown == time),
+            Some(_) => clock.used_since(now).any(|shown| shown == time),
+            None => last.iter().any(|last| time <= *last) && clock.used_since(0).any(|shown| shown == time),
         };
         assert!(
             is_right,
@@ -52,22 +54,24 @@ impl Cluster {
 
     /// Checks the time in an answer, when the answer is sent.
     pub(super) fn check_time_of_answer(&self, host: Host, answer: &Answer<'_>) {
-        if let Answer::Extension(Outcome::Records { now, .. } | Outcome::Page { now, .. }) = answer {
-            let mut times = self.members[host].times.since(self.schedule.now);
-            assert!(times.any(|time| time == *now), "{now} is not the time of node {}", host + 1);
+        if let Answer::Extension(Outcome::Records { now: told, .. } | Outcome::Page { now: told, .. }) =
+            answer
+        {
+            let mut times = self.machines[host].clock.used_since(now());
+            assert!(times.any(|time| time == *told), "{told} is not the time of node {}", host + 1);
         }
     }
 
-    /// Checks what a linearizable read that `began` has `found` of the keys that it `covers`, after the entry
+    /// Checks what a linearizable read has `found` of the keys that it `covers`, after the entry
     /// `index`. It `arrived` at the leader `from`. A clock that has jumped back since counts with its lowest time.
     pub(super) fn check_linearizable(
         &mut self,
-        (began, arrived): (Moment, Moment),
+        arrived: Moment,
         (from, index): (Host, Index),
         covers: &[Vec<u8>],
         found: &[Item<'_>],
     ) {
-        let time = self.members[from].times.since(arrived).min().expect("it has answered in a turn");
+        let time = self.machines[from].clock.used_since(arrived).min().expect("it has answered in a turn");
         for Item { key, record } in found {
             // The older form of an answer has no expiries.
             let deadline = record.deadline.or_else(|| self.oracle.keys.get(key, record.revision)?.deadline);
@@ -76,13 +80,13 @@ impl Cluster {
                 "a read that arrived at {time} shows {:?}, whose deadline is {deadline:?}",
                 Text(key)
             );
-            self.has_seen(began, key, record.revision);
+            self.has_seen(arrived, key, record.revision);
         }
         let before = self.oracle.last_at(arrived);
         for key in covers.iter().filter(|key| found.iter().all(|item| item.key != *key)) {
             self.has_gone(key, index + 1);
             if self.oracle.keys.get(key, before).is_some_and(|record| has_passed(record.deadline, time)) {
-                self.counts.add(Happened::ReadsOfDueKeys);
+                count(Happened::ReadsOfDueKeys);
             }
         }
     }
@@ -117,7 +121,7 @@ impl Cluster {
                 revision >= *below,
                 "revision {revision} of {:?} is back, although it was found gone after {:.6} s",
                 Text(key),
-                *when as f64 / 1e9
+                seconds(*when)
             );
         }
         self.has_gone(key, revision);
@@ -125,19 +129,22 @@ impl Cluster {
 
     fn has_gone(&mut self, key: &[u8], below: Index) {
         if self.gone.0.get(key).and_then(|known| known.last()).is_none_or(|(_, known)| *known < below) {
-            self.gone.0.entry(key.to_vec()).or_default().push((self.schedule.now, below));
+            self.gone.0.entry(key.to_vec()).or_default().push((now(), below));
         }
     }
 
     /// Checks that a watcher is told of no expiry before the time that it was told.
-    pub(super) fn check_watched(&mut self, watcher: usize, Change { index, key, event }: Change<'_>) {
-        let WatchedExpiries(expiries) = &mut self.watchers[watcher].expiries;
+    pub(super) fn check_watched(
+        &self,
+        WatchedExpiries(expiries): &mut WatchedExpiries,
+        Change { index, key, event }: Change<'_>,
+    ) {
         let deadline = match event {
             Event::Set { deadline, .. } => expiries.insert(key.to_vec(), deadline),
             _ => expiries.remove(key),
         };
         let (Event::Expired, Some(deadline)) = (event, deadline) else { return };
-        self.counts.add(Happened::WatchedExpiries);
+        count(Happened::WatchedExpiries);
         let entry = Entry::parse(&self.oracle.committed(index).expect("its token is checked").bytes).unwrap();
         let time = time_of(&entry).unwrap_or(0);
         let sets_passed = |step: Step<'_>| match step.action {
@@ -154,21 +161,6 @@ impl Cluster {
         );
     }
 
-    /// Checks that a healed cluster removes the due keys although no client asks for them. Then all expiries pass,
-    /// and it must do so again.
-    pub(super) fn check_sweeps(&mut self) {
-        if self.plan.steps.is_none() {
-            return;
-        }
-        let is_swept = |cluster: &Self| {
-            let Some(leader) = cluster.leader() else { return false };
-            cluster.is_swept(cluster.members[leader].clock.at(cluster.schedule.now))
-        };
-        self.wait("a due key is not removed", is_swept);
-        (0..self.plan.members()).for_each(|host| self.set_clock(host, 2));
-        self.wait("a key outlasts its deadline", is_swept);
-    }
-
     /// Whether no key is left that was due at `time`.
     pub(super) fn is_swept(&self, time: Timestamp) -> bool {
         self.oracle.keys.items(self.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
@@ -177,7 +169,7 @@ impl Cluster {
     /// Counts an event if a key has an expiry after the entry `index`.
     pub(super) fn count_if_expiring(&mut self, index: Index, what: Happened) {
         if self.oracle.keys.items(index).any(|item| item.record.deadline.is_some()) {
-            self.counts.add(what);
+            count(what);
         }
     }
 
@@ -185,11 +177,22 @@ impl Cluster {
     pub(super) fn count_expiries(&mut self, entry: &Entry<'_>) {
         let is_write = entry.any_write().is_some();
         if is_write && entry.is_extension() {
-            self.counts.add(Happened::TimedWrites);
+            count(Happened::TimedWrites);
         }
         let changes = self.oracle.keys.changes(entry.index - 1, entry.index);
         for _ in changes.filter(|change| change.event == Event::Expired) {
-            self.counts.add(if is_write { Happened::ExpiriesByWrites } else { Happened::ExpiriesByLeader });
+            count(if is_write { Happened::ExpiriesByWrites } else { Happened::ExpiriesByLeader });
         }
     }
+}
+
+/// Checks that a healed cluster removes the due keys although no client asks for them. Then all expiries pass, and it
+/// must do so again.
+pub(super) async fn check_sweeps() {
+    let is_swept = |cluster: &Cluster| {
+        cluster.leader().is_some_and(|leader| cluster.is_swept(cluster.machines[leader].clock.shows()))
+    };
+    wait("a due key is not removed", is_swept).await;
+    cluster(|cluster| (0..cluster.machines.len()).for_each(|host| cluster.set_clock(host, 2)));
+    wait("a key outlasts its deadline", is_swept).await;
 }

@@ -8,9 +8,12 @@ use std::ops::Range;
 
 use quorate_protocol::Leadership;
 
-use super::Cluster;
-use super::absence::SETTLING;
-use super::schedule::{Host, MILLISECOND, Moment};
+use super::absence::{SETTLING, lasting_leadership};
+use super::healing::heal_these;
+use super::{Cluster, cluster};
+use crate::sim::world::network::{Host, network};
+use crate::sim::world::seed::{MILLISECOND, Moment, among, below, micros, now, one_of};
+use crate::sim::world::tasks::sleep;
 
 /// Length of the disturbance, which is close to the time of an election.
 const LENGTH: Range<Moment> = 250 * MILLISECOND..900 * MILLISECOND;
@@ -30,56 +33,48 @@ enum Blip {
     StalledDisk,
 }
 
+/// Leaves a leader with too few other nodes for an election, and disturbs the leader.
+pub(super) async fn leave_few() {
+    let quorums = cluster(|cluster| cluster.oracle.configurations.newest().quorums());
+    let (n, e) = (quorums.quorum(), quorums.election_quorum());
+    if n >= e || cluster(|cluster| cluster.plan.leadership) != Leadership::Elected {
+        return;
+    }
+    let (leader, _) = lasting_leadership().await;
+    let size = usize::from(n) + among(usize::from(e - n));
+    let Some(few) = cluster(|cluster| cluster.group_around(leader, size)) else { return };
+    heal_these(&few).await;
+    // After this time, the leader has noticed that the other nodes are gone.
+    sleep(SETTLING).await;
+    sleep(cluster(|cluster| cluster.disturb(leader))).await;
+    heal_these(&few).await;
+}
+
 impl Cluster {
-    /// Leaves a leader with too few other nodes for an election, and disturbs the leader.
-    pub(super) fn leave_few(&mut self) {
-        let quorums = self.oracle.configurations.newest().quorums();
-        let (n, e) = (quorums.quorum(), quorums.election_quorum());
-        if n >= e || self.plan.leadership != Leadership::Elected {
-            return;
-        }
-        let (leader, _) = self.lasting_leadership();
-        let count = n + self.random.below(u64::from(e - n)) as u8;
-        let is_intact = |host: &Host| *host != leader && self.members[*host].harm.is_none();
+    /// None if too few nodes are admitted yet, or if a fault still waits for the leader's disk.
+    fn group_around(&mut self, leader: Host, size: usize) -> Option<Vec<Host>> {
+        let is_intact = |host: &Host| *host != leader && self.machines[*host].model.harm.is_none();
         let others = self.oracle.configurations.newest().hosts().filter(is_intact);
-        let mut few: Vec<Host> = others.take(usize::from(count) - 1).chain([leader]).collect();
-        if few.len() < usize::from(count) {
-            return; // Some nodes are not admitted yet.
-        }
-        if self.members[leader].may_die {
-            return; // A fault still waits for its disk, and these nodes could elect no other leader.
-        }
-        few.sort_unstable();
-        self.heal_these(few.clone());
-        // After this time, the leader has noticed that the other nodes are gone.
-        self.run_until(self.schedule.now + SETTLING);
-        let blip =
-            self.random.of(&[Blip::Silence, Blip::Pause, Blip::HandOver, Blip::FullDisk, Blip::StalledDisk]);
-        let length = LENGTH.start + self.random.below(LENGTH.end - LENGTH.start);
-        let length = match blip {
-            // A longer stall stops the node, as it should.
-            Blip::StalledDisk => length.min(self.plan.settings.disk_timeout.as_nanos() as Moment / 3 * 2),
-            _ => length,
-        };
-        self.node_note(leader, || format!("leads {} nodes, and then: {blip:?}", few.len()));
-        self.pass(blip, leader, length);
-        self.run_until(self.schedule.now + length);
-        self.heal_these(few);
+        let few: Vec<Host> = others.take(size - 1).chain([leader]).collect();
+        (few.len() == size && !self.life(leader).may_die).then_some(few)
     }
 
-    fn pass(&mut self, blip: Blip, leader: Host, length: Moment) {
-        let until = self.schedule.now + length;
+    /// Returns the length of the disturbance, which lasts until the next healing.
+    fn disturb(&mut self, leader: Host) -> Moment {
+        let blip = one_of(&[Blip::Silence, Blip::Pause, Blip::HandOver, Blip::FullDisk, Blip::StalledDisk]);
+        let length = LENGTH.start + below(LENGTH.end - LENGTH.start);
+        self.node_note(leader, || format!("leads few nodes, and then: {blip:?}"));
         match blip {
-            Blip::Silence => {
-                for other in (0..self.plan.members()).filter(|other| *other != leader) {
-                    self.network.cut(leader, other);
-                    self.network.cut(other, leader);
-                }
-            }
-            Blip::Pause => self.members[leader].paused_until = until,
-            Blip::FullDisk => self.members[leader].full_until = until,
-            Blip::StalledDisk => self.members[leader].stalled_until = until,
+            Blip::Silence => network(|network| network.cut(&self.links_across(&[leader]))),
+            Blip::Pause => self.machines[leader].paused_until = now() + length,
+            Blip::FullDisk => self.machines[leader].drive.full_until = now() + length,
             Blip::HandOver => self.transfer_leadership(leader, None),
+            Blip::StalledDisk => {
+                self.machines[leader].drive.stalled_until = now() + length;
+                // A longer stall stops the node, as it should.
+                return length.min(micros(self.plan.settings.disk_timeout) / 3 * 2);
+            }
         }
+        length
     }
 }

@@ -36,18 +36,19 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::{Incarnation, Index, Leadership, Term};
 
-use super::Cluster;
 use super::configurations::MemberSet;
+use super::counts::Happened;
 use super::holdings::Mark;
-use super::machine::{Machine, founder};
 use super::oracle::Oracle;
-use super::schedule::Host;
-use super::trace::Happened;
+use super::{Cluster, Machine};
 use crate::directory;
 use crate::disk::simulated::{Images, SimDisk};
 use crate::replica::{Membership, Replica};
-use crate::sim::Random;
 use crate::sim::process::DATA;
+use crate::sim::world::faults::some_kept;
+use crate::sim::world::machine::founder;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{below, count};
 
 const SECTOR_BYTES: usize = 512;
 
@@ -65,15 +66,15 @@ impl Machine {
     /// Whether the disk with this incarnation holds an entry, or held the entry before the disk was harmed.
     pub(super) fn has_held(&self, incarnation: Incarnation, index: Index, mark: Option<Mark>) -> bool {
         let Some(mark) = mark else { return false };
-        let holds = self.incarnation == incarnation && self.holdings.get(index) == Some(mark);
-        let lost = self.harm.iter().flat_map(|harm| &harm.lost);
+        let holds = self.incarnation == incarnation && self.model.holdings.get(index) == Some(mark);
+        let lost = self.model.harm.iter().flat_map(|harm| &harm.lost);
         let had = |marks: &[Mark]| marks.get(index as usize - 1) == Some(&mark);
         holds || lost.into_iter().any(|(of, marks)| *of == incarnation && had(marks))
     }
 
     /// Whether an earlier disk of this node, which has been replaced, held an entry.
     fn has_lost_with_disk(&self, index: Index, mark: Option<Mark>) -> bool {
-        let lost = self.harm.iter().flat_map(|harm| &harm.lost).map(|(incarnation, _)| *incarnation);
+        let lost = self.model.harm.iter().flat_map(|harm| &harm.lost).map(|(incarnation, _)| *incarnation);
         lost.filter(|disk| *disk != self.incarnation).any(|disk| self.has_held(disk, index, mark))
     }
 
@@ -85,35 +86,30 @@ impl Machine {
 
     /// Whether the present disk has an entry of this term at `index`, or had it before the disk was harmed.
     pub(super) fn has_had(&self, index: Index, term: Option<Term>) -> bool {
-        let lost = self.harm.iter().flat_map(|harm| &harm.lost);
+        let lost = self.model.harm.iter().flat_map(|harm| &harm.lost);
         let mut lost = lost.filter(|(incarnation, _)| *incarnation == self.incarnation);
         let is_of_term = |mark: Option<&Mark>| mark.map(|(term, _)| *term) == term;
-        is_of_term(self.holdings.get(index).as_ref())
+        is_of_term(self.model.holdings.get(index).as_ref())
             || lost.any(|(_, marks)| is_of_term(marks.get(index as usize - 1)))
     }
 
     /// Whether any disk of this node has an entry of this term at `index`, or had it before the disk was
     /// harmed or replaced.
     pub(super) fn has_ever_had(&self, index: Index, term: Term) -> bool {
-        let lost = self.harm.iter().flat_map(|harm| &harm.lost);
+        let lost = self.model.harm.iter().flat_map(|harm| &harm.lost);
         let mut lost = lost.filter_map(|(_, marks)| marks.get(index as usize - 1));
         self.has_had(index, Some(term)) || lost.any(|(of, _)| *of == term)
     }
 
     fn harmed(&mut self) -> &mut Harm {
-        let harm = self.harm.get_or_insert(Harm { lost: Vec::new(), intact_at: None });
+        let harm = self.model.harm.get_or_insert(Harm { lost: Vec::new(), intact_at: None });
         harm.intact_at = None;
         harm
     }
 
     /// The index of the node's newest checkpoint.
     fn newest_checkpoint(&self) -> Index {
-        let directory = Path::new(DATA).join("checkpoint");
-        let images = self.disk.images();
-        let names = images.names().filter(|name| name.parent() == Some(&directory));
-        let indexes =
-            names.filter_map(|name| name.file_name()?.to_str()?.strip_suffix(".ckpt")?.parse().ok());
-        indexes.max().unwrap_or(0)
+        self.indexes_in("checkpoint", ".ckpt").pop().unwrap_or(0)
     }
 
     /// Whether the node knows all members, itself included, even without its log. The entry `admitted` has
@@ -171,7 +167,7 @@ impl Machine {
 
     /// Records that the whole content of the disk may be lost.
     pub(super) fn loses_what_it_held(&mut self) {
-        let lost = (self.incarnation, self.holdings.everything());
+        let lost = (self.incarnation, self.model.holdings.everything());
         self.harmed().lost.push(lost);
     }
 
@@ -185,7 +181,7 @@ impl Machine {
     }
 
     /// Flips a bit of the log, or destroys a sector of an older segment.
-    fn rot_log(&mut self, random: &mut Random) {
+    fn rot_log(&mut self) {
         let mut images = self.disk.images();
         let log = Path::new(DATA).join("log");
         let is_segment = |name: &&Path| {
@@ -193,25 +189,25 @@ impl Machine {
         };
         let segments: Vec<PathBuf> = images.names().filter(is_segment).map(Path::to_owned).collect();
         let Some(newest) = segments.last() else { return };
-        let segment = match random.below(2) {
+        let segment = match below(2) {
             0 => newest,
-            _ => &segments[random.below(segments.len() as u64) as usize],
+            _ => &segments[below(segments.len() as u64) as usize],
         };
-        let takes_sector = segment != newest && random.below(3) == 0;
-        rot(&mut images, segment, takes_sector, random);
+        let takes_sector = segment != newest && below(3) == 0;
+        rot(&mut images, segment, takes_sector);
         self.disk = SimDisk::with(images);
-        self.has_rotted = true;
+        self.model.has_rotted = true;
     }
 
     /// Flips a bit in one copy of the vote, if both copies are the same. Returns whether it did.
-    fn rot_vote(&mut self, random: &mut Random) -> bool {
+    fn rot_vote(&mut self) -> bool {
         let mut images = self.disk.images();
         let votes = ["vote-a", "vote-b"].map(|name| Path::new(DATA).join(name));
         let [one, other] = [&votes[0], &votes[1]].map(|vote| images.contents(vote));
         if one.is_none() || one != other {
             return false;
         }
-        rot(&mut images, &votes[random.below(2) as usize], false, random);
+        rot(&mut images, &votes[below(2) as usize], false);
         self.disk = SimDisk::with(images);
         true
     }
@@ -219,7 +215,7 @@ impl Machine {
 
 /// Flips a bit in a written sector, or destroys the whole sector. It skips sectors with a single set bit,
 /// because without that bit they would look as if they had never been written.
-fn rot(images: &mut Images, path: &Path, takes_sector: bool, random: &mut Random) {
+fn rot(images: &mut Images, path: &Path, takes_sector: bool) {
     let mut bytes = images.contents(path).unwrap_or_default().to_vec();
     let is_written = |number: &usize| {
         let sector = bytes.chunks(SECTOR_BYTES).nth(*number).unwrap_or_default();
@@ -229,11 +225,11 @@ fn rot(images: &mut Images, path: &Path, takes_sector: bool, random: &mut Random
     if written.is_empty() {
         return;
     }
-    let start = SECTOR_BYTES * written[random.below(written.len() as u64) as usize];
+    let start = SECTOR_BYTES * written[below(written.len() as u64) as usize];
     let end = bytes.len().min(start + SECTOR_BYTES);
     match takes_sector {
         true => bytes[start..end].fill(0),
-        false => bytes[start + random.below((end - start) as u64) as usize] ^= 1 << random.below(8),
+        false => bytes[start + below((end - start) as u64) as usize] ^= 1 << below(8),
     }
     images.replace(path, bytes);
 }
@@ -242,17 +238,17 @@ impl Cluster {
     /// Whether a harmed node may be unable to vote, or to tell which replicas' answers count. The log entry
     /// that names the members may be in the log that the node has lost.
     pub(super) fn is_mute(&self, host: Host) -> bool {
-        self.members[host].harm.is_some() && !self.knows_members(host)
+        self.machines[host].model.harm.is_some() && !self.knows_members(host)
     }
 
     fn knows_members(&self, host: Host) -> bool {
-        self.admitted_by(host).is_some_and(|index| self.members[host].knows_members(index, &self.oracle))
+        self.admitted_by(host).is_some_and(|index| self.machines[host].knows_members(index, &self.oracle))
     }
 
     /// The entry that has made a node's present disk a member. `None` if there is none, or if another disk of
     /// the node may still take its place: a log has that admission, or a leader may append it.
     fn admitted_by(&self, host: Host) -> Option<Index> {
-        let (member, configurations) = (self.members[host].member(), &self.oracle.configurations);
+        let (member, configurations) = (self.machines[host].member(), &self.oracle.configurations);
         let sees_another = |(_, replica): (Host, &Replica)| {
             let seen = replica.follower(member.node).and_then(|progress| progress.incarnation);
             seen.is_some_and(|seen| seen != member.incarnation)
@@ -264,9 +260,9 @@ impl Cluster {
 
     /// Whether the cluster survives if this node is harmed now.
     pub(super) fn bears_harm(&self, host: Host, is_replaced: bool) -> bool {
-        let mut others = self.members.iter().filter(|member| member.host != host);
+        let mut others = self.machines.iter().filter(|member| member.host != host);
         let has_formed = others.all(|member| member.has_formed || member.incarnation != founder(member.host));
-        if !has_formed || !self.members[host].has_formed {
+        if !has_formed || !self.machines[host].has_formed {
             return false;
         }
         let counting = self.may_count();
@@ -279,10 +275,10 @@ impl Cluster {
     /// quorums.
     fn bears_harm_with(&self, roster: &MemberSet, host: Host, is_replaced: bool) -> bool {
         let is_other = |member: &&Machine| member.host != host && roster.votes(member.host);
-        let others = || self.members.iter().filter(is_other);
-        let harmed = 1 + others().filter(|other| other.harm.is_some()).count();
+        let others = || self.machines.iter().filter(is_other);
+        let harmed = 1 + others().filter(|other| other.model.harm.is_some()).count();
         let (n, m) = (roster.quorums().quorum(), roster.quorums().replicas());
-        let own = &self.members[host];
+        let own = &self.machines[host];
         // A mute node (see `is_mute`) is no member, or possibly does not know that it is a member.
         let becomes_mute = is_replaced || !self.knows_members(host);
         let is_alone = !others().any(|other| self.is_mute(other.host));
@@ -298,14 +294,15 @@ impl Cluster {
             return false;
         }
         // A node repairs its log only if more than one replica holds each write, as far as the node knows.
-        let is_repaired = own.known_quorum().unwrap_or(self.plan.n) > 1;
-        let needs_all_others =
-            |member: &Machine| (member.host == host || member.harm.is_some()) && member.may_have_one_copy();
-        if harmed > 1 && self.members.iter().any(needs_all_others) {
+        let is_repaired = own.known_quorum().unwrap_or(self.plan.quorums().quorum()) > 1;
+        let needs_all_others = |member: &Machine| {
+            (member.host == host || member.model.harm.is_some()) && member.may_have_one_copy()
+        };
+        if harmed > 1 && self.machines.iter().any(needs_all_others) {
             return false;
         }
         match self.plan.leadership {
-            Leadership::Configured(leader) => is_replaced && leader != own.id() && bears_mute,
+            Leadership::Configured(leader) => is_replaced && leader != own.id && bears_mute,
             Leadership::Elected => {
                 harmed < usize::from(n)
                     && (is_replaced || is_repaired)
@@ -316,8 +313,8 @@ impl Cluster {
 
     /// Whether the cluster survives the present damage if the members in `roster` count for quorums.
     pub(super) fn bears_present_harm(&self, roster: &MemberSet) -> bool {
-        let is_harmed = |member: &&Machine| member.harm.is_some() && roster.votes(member.host);
-        let harmed = || self.members.iter().filter(is_harmed);
+        let is_harmed = |member: &&Machine| member.model.harm.is_some() && roster.votes(member.host);
+        let harmed = || self.machines.iter().filter(is_harmed);
         let mute = harmed().filter(|member| self.is_mute(member.host)).count();
         let (n, m) = (roster.quorums().quorum(), roster.quorums().replicas());
         match harmed().count() {
@@ -328,21 +325,21 @@ impl Cluster {
 
     /// Crashes a node and lets its log rot.
     pub(super) fn rot_log(&mut self, host: Host) {
-        self.crash_to_rot(host);
-        if self.members[host].life.is_some() || !self.bears_harm(host, false) {
+        self.crash(host, Some(some_kept()));
+        if !self.bears_harm(host, false) {
             return;
         }
-        self.counts.add(Happened::RottenLogs);
-        self.members[host].harmed();
-        self.members[host].rot_log(&mut self.random);
+        count(Happened::RottenLogs);
+        self.machines[host].harmed();
+        self.machines[host].rot_log();
         self.node_note(host, || "has a log that rots".to_owned());
     }
 
     /// Crashes a node and lets one copy of its vote rot.
     pub(super) fn rot_vote(&mut self, host: Host) {
-        self.crash_to_rot(host);
-        if self.members[host].life.is_none() && self.members[host].rot_vote(&mut self.random) {
-            self.counts.add(Happened::RottenVotes);
+        self.crash(host, Some(some_kept()));
+        if self.machines[host].rot_vote() {
+            count(Happened::RottenVotes);
             self.node_note(host, || "has a vote of which one copy rots".to_owned());
         }
     }
@@ -350,32 +347,32 @@ impl Cluster {
     /// Checks whether a harmed node is whole again. It must vote and consider its log undamaged, and hold all
     /// entries that were committed when it first did both.
     pub(super) fn notice_intact(&mut self, host: Host) {
-        if self.members[host].harm.is_none() {
+        if self.machines[host].model.harm.is_none() {
             return;
         }
         let (committed, admitted) = (self.oracle.last(), self.admitted_by(host));
-        let member = &mut self.members[host];
+        let member = &mut self.machines[host];
         let Some(replica) = member.replica() else { return };
         let knows = |admitted| replica.commit() >= admitted || member.has_noted_admission(admitted);
-        let is_member = member.held.is_none() && admitted.is_some_and(knows);
-        let Some(harm) = member.harm.as_mut().filter(|_| is_member) else { return };
+        let is_member = member.model.held.is_none() && admitted.is_some_and(knows);
+        let Some(harm) = member.model.harm.as_mut().filter(|_| is_member) else { return };
         let wanted = *harm.intact_at.get_or_insert(committed);
-        if wanted == 0 || self.oracle.mark(wanted) == member.holdings.get(wanted) {
-            member.harm = None;
-            self.counts.add(Happened::IntactAgain);
+        if wanted == 0 || self.scenario.oracle.mark(wanted) == member.model.holdings.get(wanted) {
+            member.model.harm = None;
+            count(Happened::IntactAgain);
             self.node_note(host, || format!("is whole again, and holds entry {wanted}"));
         }
     }
 
     /// Records the last entry that a damaged log may have had; `None` once the log counts as whole.
     pub(super) fn held(&mut self, host: Host, held: Option<(Term, Index)>) {
-        let member = &self.members[host];
+        let member = &self.machines[host];
         let committed = (1..=self.oracle.last()).rev();
         let last = committed
             .map(|index| (self.oracle.term(index), index))
-            .find(|(term, _)| *term < member.hard_state.term);
+            .find(|(term, _)| *term < member.model.hard_state.term);
         let last = last.unwrap_or_default();
-        let id = member.id();
+        let id = member.id;
         match held {
             Some(held) => {
                 // The node may have missed a change of the configuration after which far fewer copies of an
@@ -393,35 +390,36 @@ impl Cluster {
                     last.1,
                     last.0
                 ); // R19
-                self.counts.add(Happened::DeniedEntries);
+                count(Happened::DeniedEntries);
             }
             None => self.check_needs_no_lost_copy(host),
         }
-        self.members[host].held = held;
+        self.machines[host].model.held = held;
         self.node_note(host, || format!("counts as having held {held:?}"));
     }
 
     /// Checks a damaged log that now counts as whole. Every committed entry that it lacks must be on n other
     /// disks. Disks count, too, that had the entry before they were damaged or replaced.
     fn check_needs_no_lost_copy(&self, host: Host) {
-        let member = &self.members[host];
+        let member = &self.machines[host];
         let quorums = self.oracle.configurations.quorums();
         let needed = quorums.iter().map(|quorums| quorums.quorum()).min().map_or(1, usize::from);
         for index in 1..=self.oracle.last() {
             let mark = self.oracle.mark(index);
-            if member.holdings.get(index) == mark || !member.has_held(member.incarnation, index, mark) {
+            if member.model.holdings.get(index) == mark || !member.has_held(member.incarnation, index, mark) {
                 continue;
             }
             let counts = |other: &&Machine| {
-                let is_missed = other.held.is_some() && other.has_held(other.incarnation, index, mark);
-                let has_or_had = other.holdings.get(index) == mark || other.has_lost_with_disk(index, mark);
+                let is_missed = other.model.held.is_some() && other.has_held(other.incarnation, index, mark);
+                let has_or_had =
+                    other.model.holdings.get(index) == mark || other.has_lost_with_disk(index, mark);
                 other.host != host && (is_missed || has_or_had)
             };
-            let copies = self.members.iter().filter(counts).count();
+            let copies = self.machines.iter().filter(counts).count();
             assert!(
                 copies >= needed,
                 "node {} counts as whole without entry {index}, which it had, and which only {copies} others have",
-                member.id()
+                member.id
             );
         }
     }

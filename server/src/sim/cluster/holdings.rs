@@ -125,11 +125,6 @@ impl Holdings {
         )
     }
 
-    /// Whether the log has taken commands that it has not completed.
-    pub(super) fn is_at_work(&self) -> bool {
-        self.taken > 0
-    }
-
     /// Records that a step of the log has completed.
     pub(super) fn done(&mut self, event: &LogEvent) {
         match event {

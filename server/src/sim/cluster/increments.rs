@@ -10,9 +10,9 @@ use quorate_protocol::Index;
 use quorate_protocol::extension::{Action, Timestamp, Write, WriteResult};
 
 use super::Cluster;
-use super::deeds::Deed;
-use super::text::Text;
-use super::trace::Happened;
+use super::counts::Happened;
+use crate::sim::world::seed::count;
+use crate::sim::world::text::Text;
 
 pub(super) const SUM: &[u8] = b"sum";
 pub(super) const HOT: &[u8] = b"hot";
@@ -45,21 +45,23 @@ impl Increments {
 
 impl Cluster {
     /// Checks a client's result of the write in entry `index`, if it is an increment.
-    pub(super) fn check_increment(&mut self, deed: &Deed, index: Index, result: WriteResult) {
+    pub(super) fn check_increment(&self, write: &Write<'_>, index: Index, result: WriteResult) {
         match result {
             WriteResult::Counted(sum) => {
-                self.counts.add(Happened::Increments);
-                self.check_sum(&deed.key, index, sum);
+                count(Happened::Increments);
+                self.check_sum(write.steps().next().unwrap().key, index, sum);
             }
-            WriteResult::NotANumber => self.counts.add(Happened::IncrementsOfNoNumber),
-            WriteResult::Overflow => self.counts.add(Happened::IncrementsThatOverflow),
-            WriteResult::WrongKind => self.counts.add(Happened::IncrementsOfWrongKind),
+            WriteResult::NotANumber => count(Happened::IncrementsOfNoNumber),
+            WriteResult::Overflow => count(Happened::IncrementsThatOverflow),
+            WriteResult::WrongKind => count(Happened::IncrementsOfWrongKind),
             _ => {}
         }
     }
 
-    fn check_sum(&mut self, key: &[u8], index: Index, sum: i64) {
-        let (Some(all), Some(plan)) = (self.oracle.increments.0.get(key), self.plan.steps) else { return };
+    fn check_sum(&self, key: &[u8], index: Index, sum: i64) {
+        let (Some(all), Some(plan)) = (self.oracle.increments.0.get(key), self.workload.steps) else {
+            return;
+        };
         let name = Text(key);
         let Ok(own) = all.binary_search_by_key(&index, |its| its.index) else {
             panic!("entry {index} increments {name:?} to {sum}, but its session does not allow that");
@@ -74,7 +76,7 @@ impl Cluster {
             all[first].index
         );
         if first == own && own > 0 {
-            self.counts.add(Happened::CountersBegunAgain);
+            count(Happened::CountersBegunAgain);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A node that begins with an earlier release, and is upgraded during the run.
 //!
-//! No earlier release knows entries with the leader's time. The first one does not know entries that set a
+//! Releases before 0.1.2 know no entries with the leader's time. The first one does not know entries that set a
 //! configuration either. Its links carry no postscripts, and their hellos name no node. No other node sends the
 //! older one an entry that it does not know. A node whose log has one does not connect to it until it is upgraded.
 
@@ -10,50 +10,39 @@ use quorate_protocol::{CONFIGURATION_VERSION, REPLICA_VERSION, STEPS_VERSION, pa
 
 use super::Cluster;
 use super::configurations::MemberSet;
-use super::plan::Plan;
-use super::schedule::Host;
-use super::trace::Happened;
+use super::counts::Happened;
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{SECOND, below, count};
 
 /// What has happened to the older node.
+#[derive(Default)]
 pub(super) struct Older {
+    /// None once the node is upgraded.
+    plan: Option<OlderPlan>,
     /// Whether the run began with such a node.
     pub(super) has_run: bool,
     /// Whether a leader has appended a configuration without it.
     may_have_left: bool,
 }
 
-impl Older {
-    pub(super) fn new(plan: &Plan) -> Self {
-        Self { has_run: plan.older.is_some(), may_have_left: false }
-    }
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OlderPlan {
+    pub(super) host: Host,
+    /// The protocol version of the release.
+    pub(super) version: u16,
 }
 
 impl Cluster {
-    /// The protocol version that a node speaks with other replicas.
-    pub(super) fn version(&self, host: Host) -> u16 {
-        self.members[host].life.as_ref().map_or(REPLICA_VERSION, |life| life.version)
-    }
-
-    /// Whether one of two nodes runs a release that cannot read all entries in the other node's log.
-    pub(super) fn is_too_old(&self, one: Host, other: Host) -> bool {
-        let version = self.version(one).min(self.version(other));
-        let mut lives = [one, other].into_iter().filter_map(|host| self.members[host].life.as_ref());
-        lives.any(|life| life.process.node.replica_version_min() > version)
-    }
-
-    /// Ends the connections between the older node and one that has become extended, as the event loop does.
-    pub(super) fn shut_out_older(&mut self, host: Host) {
-        let (Some(older), Some(life)) = (self.plan.older, &self.members[host].life) else { return };
-        if life.process.node.replica_version_min() >= STEPS_VERSION {
-            assert_ne!(host, older.host, "a node of an older release has entries with a time");
-            self.hang_up(host, older.host);
-            self.hang_up(older.host, host);
-        }
+    /// Gives a node an earlier release for its first start, and upgrades it within some seconds.
+    pub(super) fn begin_with_older(&mut self, plan: OlderPlan) {
+        self.older = Older { plan: Some(plan), has_run: true, may_have_left: false };
+        self.machines[plan.host].version = plan.version;
+        self.after(below(5 * SECOND), Self::upgrade);
     }
 
     /// Checks a new entry: it must have no time while the older node is a member.
     pub(super) fn check_entry_for_older(&mut self, entry: &Entry<'_>) {
-        let Some(older) = self.plan.older else { return };
+        let Some(older) = self.older.plan.filter(|older| older.version < STEPS_VERSION) else { return };
         if let Some(MembershipChange::Configure(configuration)) = entry.membership_change() {
             self.older.may_have_left |= !MemberSet::of(&configuration).has_host(older.host);
         }
@@ -67,7 +56,7 @@ impl Cluster {
 
     /// Checks that the older node receives nothing that its release cannot read.
     pub(super) fn check_older(&self, to: Host, message: &[u8]) {
-        let version = self.version(to);
+        let version = self.machines[to].version;
         let message = match version {
             REPLICA_VERSION => return,
             POSTSCRIPT_VERSION.. => {
@@ -96,10 +85,9 @@ impl Cluster {
 
     /// Upgrades the older node. Its process is stopped, and starts again later.
     pub(super) fn upgrade(&mut self) {
-        let Some(older) = self.plan.older.take() else { return };
-        self.counts.add(Happened::Upgrades);
-        if self.members[older.host].life.is_some() {
-            self.stopped(older.host, "is upgraded", false);
-        }
+        let Some(older) = self.older.plan.take() else { return };
+        count(Happened::Upgrades);
+        self.machines[older.host].version = REPLICA_VERSION;
+        self.crash(older.host, None);
     }
 }

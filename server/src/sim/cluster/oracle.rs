@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_protocol::entry::{self, EndedSession, Entry, MembershipChange, Payload};
-use quorate_protocol::extension::{self, Action, Timestamp, Write, WriteResult};
+use quorate_protocol::extension::{self, Action, Item, Timestamp, Write, WriteResult};
 use quorate_protocol::request::{Range, RangeEnd, SessionSequence, Token};
 use quorate_protocol::response::SessionError;
 use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumber, SessionId, Term, parse};
@@ -29,13 +29,16 @@ use quorate_protocol::{Incarnation, Index, Member, NodeId, Quorums, SequenceNumb
 use super::configurations::{Configurations, MemberSet};
 use super::holdings::Mark;
 use super::increments::Increments;
-use super::schedule::{Host, Moment};
-use super::text::{shown_items, shown_payload};
+use super::locks::LOCK;
+use super::requests::{Query, is_in};
 use crate::replica::HardState;
 use crate::sim::history::checksum_of;
 use crate::sim::keys::Keys;
 use crate::sim::node::node_id;
 use crate::sim::sessions::{self, First, Sessions, Verdict};
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{Moment, seconds};
+use crate::sim::world::text::{shown_items, shown_payload};
 use crate::store::Store;
 
 /// An entry that a node has applied.
@@ -44,6 +47,7 @@ pub(super) struct Committed {
     /// The term of the node that applied the entry first. The entry was committed in this term or earlier.
     pub(super) by: Term,
     pub(super) bytes: Bytes,
+    checksum: u32,
     /// The entry's result according to the model.
     pub(super) came: Came,
     /// The digest of the model's sessions after this entry.
@@ -80,15 +84,17 @@ pub(super) struct Oracle {
     /// The members at each index (R27).
     pub(super) configurations: Configurations,
     checkpoints: BTreeMap<Index, [u8; 32]>,
-    /// The numbers of operations: `done` has those that were committed, `changed` those that have also
+    /// The numbers of operations: `done` has those that were committed, with their entries, `changed` those that have also
     /// written their value, and `refused` those that were refused.
-    done: BTreeSet<u64>,
+    done: BTreeMap<u64, Index>,
     changed: BTreeSet<u64>,
     refused: BTreeSet<u64>,
     sessions: Sessions,
     /// The index at which the write with each sequence number of each session was executed. The sessions may
     /// have ended.
     firsts: BTreeMap<(SessionId, SequenceNumber), Index>,
+    /// The writes in sessions that the leader of each term has appended.
+    appended: BTreeSet<(Term, SessionId, SequenceNumber)>,
     /// A session that was used within this time must not end.
     session_timeout: Moment,
 }
@@ -96,7 +102,7 @@ pub(super) struct Oracle {
 /// The value that an operation writes: its number, and dots. It contains no zero bytes, because a sector of
 /// zeros would look as if it had never been written.
 pub(super) fn value_of(operation: u64, dots: usize) -> Vec<u8> {
-    format!("{operation} {:.<dots$}", "").into()
+    [format!("{operation} ").into_bytes(), vec![b'.'; dots]].concat()
 }
 
 /// The value that an operation writes when it increments a counter to `count`.
@@ -113,7 +119,7 @@ pub(super) fn count_of(value: &[u8]) -> u64 {
 /// The number of the operation that a write belongs to. Its values begin with it, and its amount has it in the
 /// lower half of its bits. `None` if it has neither.
 pub(super) fn operation_of(write: &Write<'_>) -> Option<u64> {
-    write.steps().find_map(|step| match step.action {
+    write.steps().filter(|step| step.key != LOCK).find_map(|step| match step.action {
         Action::Put { value, .. } => {
             let digits = value.split(|byte| *byte == b' ').next().unwrap_or_default();
             Some(String::from_utf8_lossy(digits).parse().expect("a value begins with a number"))
@@ -152,7 +158,7 @@ impl Oracle {
     }
 
     pub(super) fn mark(&self, index: Index) -> Option<Mark> {
-        self.committed(index).map(|entry| (entry.term, checksum_of(&entry.bytes)))
+        self.committed(index).map(|entry| (entry.term, entry.checksum))
     }
 
     pub(super) fn term(&self, index: Index) -> Term {
@@ -177,7 +183,7 @@ impl Oracle {
         assert!(term >= self.term(index - 1), "entry {index} is of an older term than the one before it");
         let came = self.apply(entry, at);
         let (bytes, sessions) = (Bytes::copy_from_slice(bytes), self.sessions.digest());
-        self.committed.push(Committed { term, by, bytes, came, sessions, at });
+        self.committed.push(Committed { term, by, checksum: checksum_of(&bytes), bytes, came, sessions, at });
         true
     }
 
@@ -249,7 +255,7 @@ impl Oracle {
             assert!(
                 now - used >= self.session_timeout / 10 * 9,
                 "session {session} ends {} s after entry {last_used} has used it",
-                (now - used) as f64 / 1e9
+                seconds(now - used)
             );
         }
     }
@@ -269,6 +275,20 @@ impl Oracle {
         );
     }
 
+    /// The entry that has executed an operation.
+    pub(super) fn entry_of(&self, operation: u64) -> Option<Index> {
+        self.done.get(&operation).copied()
+    }
+
+    /// Whether the write with this sequence number was executed.
+    pub(super) fn has_executed(&self, at: SessionSequence) -> bool {
+        self.firsts.contains_key(&(at.session, at.sequence))
+    }
+
+    pub(super) fn has_appended(&self, term: Term, at: SessionSequence) -> bool {
+        self.appended.contains(&(term, at.session, at.sequence))
+    }
+
     /// Whether the value of an operation was written.
     pub(super) fn has_changed(&self, operation: u64) -> bool {
         self.changed.contains(&operation)
@@ -279,7 +299,10 @@ impl Oracle {
         let result = self.keys.write(index, now, &write);
         self.increments.executed(index, now, &write);
         if let Some(operation) = operation_of(&write) {
-            assert!(self.done.insert(operation), "operation {operation} is committed for the second time");
+            assert!(
+                self.done.insert(operation, index).is_none(),
+                "operation {operation} is committed for the second time"
+            );
             assert!(
                 !self.refused.contains(&operation),
                 "operation {operation} is committed, but was refused"
@@ -312,6 +335,30 @@ impl Oracle {
         );
     }
 
+    /// What a read finds after an entry, and whether its range has more.
+    pub(super) fn read<'a>(&'a self, query: &Query<'a>, index: Index) -> (Vec<Item<'a>>, bool) {
+        let (mut items, limit, values): (Vec<_>, _, _) = match *query {
+            Query::Keys { ref keys, values } => {
+                let item = |key: &&'a [u8]| Some(Item { key, record: self.keys.get(key, index)? });
+                (keys.iter().filter_map(item).collect(), keys.len(), values)
+            }
+            Query::Range { range, items_max, values, .. } => (
+                self.keys.items(index).filter(|item| is_in(&range, item.key)).collect(),
+                items_max as usize,
+                values,
+            ),
+        };
+        if matches!(query, Query::Range { reverse: true, .. }) {
+            items.reverse();
+        }
+        if !values {
+            items.iter_mut().for_each(|item| item.record.value = &[]);
+        }
+        let more = items.len() > limit;
+        items.truncate(limit);
+        (items, more)
+    }
+
     pub(super) fn check_token(&self, token: Token) {
         assert!(token.index <= self.last(), "a read saw entry {}, which nobody has committed", token.index);
         assert_eq!(token.term, self.term(token.index), "the term of a token at entry {}", token.index);
@@ -319,7 +366,7 @@ impl Oracle {
 
     /// Records that an operation was refused. It must never take effect.
     pub(super) fn refused(&mut self, operation: u64) {
-        assert!(!self.done.contains(&operation), "operation {operation} was refused, but is committed");
+        assert!(!self.done.contains_key(&operation), "operation {operation} was refused, but is committed");
         self.refused.insert(operation);
     }
 
@@ -380,9 +427,12 @@ impl Oracle {
         );
     }
 
-    /// Records the changes of the members among entries that a node has given to its log.
+    /// Records the writes in sessions and the changes of the members among entries that a node has given to its log.
     pub(super) fn appended(&mut self, entries: &[u8]) {
         for entry in entry::iterate(entries).flatten() {
+            if let Some((_, Some(at), _)) = entry.any_write() {
+                self.appended.insert((entry.term, at.session, at.sequence));
+            }
             match entry.membership_change() {
                 Some(MembershipChange::Configure(its)) => self.configurations.append(entry.index, &its),
                 Some(MembershipChange::Admit(its)) => self.configurations.append_admission(entry.index, its),

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use quorate_protocol::{Leadership, Member};
 
 use super::Cluster;
-use super::faults::Repair;
-use super::schedule::{Happening, Host, MILLISECOND, Moment, SECOND};
-use super::trace::Happened;
+use super::counts::Happened;
 use crate::sim::node::node_id;
+use crate::sim::world::network::{Host, network};
+use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, now};
 
-/// The maximum number of the follower's messages that are recorded, and later delivered again.
+/// About this many of the follower's messages are delivered again, each twice.
 const HEARD_MAX: usize = 16;
 
 /// The progress of the fault.
@@ -49,15 +49,15 @@ impl Cluster {
             && quorums.quorum() > 2;
         let Some(leader) = self.leader().filter(|_| is_possible && self.returning.is_none()) else { return };
         let Some(at) = voters.iter().position(|host| *host == leader) else { return };
-        let next = at + 1 + self.random.below(voters.len() as u64 - 1) as usize;
+        let next = at + 1 + below(voters.len() as u64 - 1) as usize;
         let follower = voters[next % voters.len()];
-        let cut = self.links_across(|host| [leader, follower].contains(&host));
-        cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
+        let cut = self.links_across(&[leader, follower]);
+        network(|network| network.cut(&cut));
         self.node_note(leader, || format!("reaches only node {}", follower + 1));
-        let until = self.schedule.now + 3 * SECOND;
+        let until = now() + 3 * SECOND;
         self.returning =
             Some(Return { leader, follower, stage: Stage::Deposed, cut, heard: Vec::new(), until });
-        self.schedule.after(10 * MILLISECOND, Happening::Repair(Repair::Return));
+        self.during_faults(10 * MILLISECOND, Self::return_leadership);
     }
 
     /// Records a message from the follower to the old leader.
@@ -65,32 +65,31 @@ impl Cluster {
         if let Some(returning) = &mut self.returning
             && (returning.leader, returning.stage) == (to, Stage::Deposed)
             && from.node == node_id(returning.follower as u8 + 1)
-            && returning.heard.len() < HEARD_MAX
         {
             returning.heard.push((from, message.clone()));
         }
     }
 
     /// Checks the progress, and does the next step.
-    pub(super) fn return_leadership(&mut self) {
+    fn return_leadership(&mut self) {
         let Some(mut returning) = self.returning.take() else { return };
-        let now = self.schedule.now;
+        let now = now();
         let leader = self.leader();
         let is_back = returning.stage == Stage::Succeeded && leader == Some(returning.leader);
         if now >= returning.until || is_back {
-            self.mend_links(std::mem::take(&mut returning.cut));
+            network(|network| network.mend(&std::mem::take(&mut returning.cut)));
             if is_back {
                 self.hears_again(returning);
             }
             return;
         }
         if let Some(other) = leader.filter(|other| *other != returning.leader) {
-            self.mend_links(std::mem::take(&mut returning.cut));
+            network(|network| network.mend(&std::mem::take(&mut returning.cut)));
             returning.stage = Stage::Succeeded;
             self.transfer_leadership(other, Some(node_id(returning.leader as u8 + 1)));
         }
         self.returning = Some(returning);
-        self.schedule.after(10 * MILLISECOND, Happening::Repair(Repair::Return));
+        self.during_faults(10 * MILLISECOND, Self::return_leadership);
     }
 
     /// Delivers the follower's messages from the earlier term to the leader. Also cuts links, so that the
@@ -98,18 +97,17 @@ impl Cluster {
     /// that too few replicas hold.
     fn hears_again(&mut self, returning: Return) {
         let Return { leader, follower, heard, .. } = returning;
-        self.counts.add(Happened::Returns);
+        count(Happened::Returns);
         self.node_note(leader, || format!("leads again, and hears what node {} said before", follower + 1));
-        for (from, message) in heard.iter().chain(&heard) {
-            let after = self.random.below(200 * MILLISECOND);
+        for (from, message) in heard.iter().chain(heard.iter().rev()).step_by(heard.len() / HEARD_MAX + 1) {
+            let after = below(200 * MILLISECOND);
             let (from, message) = (*from, message.clone());
-            self.schedule.after(after, Happening::Arrival { from, to: leader, connection: None, message });
+            self.during_faults(after, move |cluster| cluster.deliver(from, leader, message));
         }
         let members = self.oracle.configurations.newest();
         let others = members.hosts().filter(|host| ![leader, follower].contains(host));
         let reached = usize::from(members.quorums().quorum()).saturating_sub(2);
         let cut: Vec<_> = others.skip(reached).chain([follower]).map(|other| (leader, other)).collect();
-        cut.iter().for_each(|(from, to)| self.network.cut(*from, *to));
-        self.schedule.after(300 * MILLISECOND, Happening::Repair(Repair::Mend(cut)));
+        self.cut_for(cut, 300 * MILLISECOND);
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use quorate_protocol::Term;
 use quorate_protocol::peer::{PeerMessage, RejectReason};
 
-use super::schedule::Host;
+use crate::sim::world::network::Host;
 
 /// The last round in which a leader has asked each replica, by term.
 #[derive(Default)]

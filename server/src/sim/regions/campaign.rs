@@ -1,23 +1,17 @@
 //! Runs the regions with many seeds, and with known bugs.
-//!
-//! ```text
-//! QUORATE_SEED=7 cargo test -p quorate-server --lib sim::regions::campaign::many -- --ignored --nocapture
-//! QUORATE_EXHAUSTIVE=1 cargo test --profile exhaustive -p quorate-server --lib sim::regions -- --include-ignored --nocapture
-//! ```
-//!
-//! The first command prints the lines of one run. The second is a whole campaign, and prints the first seed that finds
-//! each known bug. The variables are those of the simulation of one cluster.
 
+use super::World;
 use crate::mutant::Mutant;
+use crate::sim::clusters::{self, faults::LATE_COPIES};
 use crate::sim::world::campaign::Campaign;
 
 const CAMPAIGN: Campaign = Campaign {
-    name: "regions",
+    test: "sim::regions::campaign::many",
     run: super::run,
     sample: 8,
     seconds: 3,
     common_events: COMMON_EVENTS,
-    events: EVENTS,
+    events: || [&World::all_events(), clusters::COUNTED, EVENTS].concat(),
     mutants: &MUTANTS,
 };
 
@@ -27,7 +21,7 @@ const COMMON_EVENTS: &[&str] = &[
     "conflicts",
     "removed tombstones",
     "replaced regions",
-    "cuts",
+    "cuts between sites",
     "dead exchanges",
     "pages that come early",
     "pages that come late",
@@ -52,46 +46,25 @@ const EVENTS: &[&str] = &[
     "writes at the same time",
     "stamps ahead of their clock",
     "stamps that are too far ahead",
-    "jumps of a clock",
     "reads with one round",
     "superseded writes",
     "refused leaderless writes",
     "unknown outcomes",
-    "full disks during an exchange",
-    "stalled disks during an exchange",
-    "refusals for lack of memory during an exchange",
-    "leadership transfers during an exchange",
-    "changes of members during an exchange",
-    "changes of n",
-    "members that are removed and added again",
     "merges at n = 1 of 3",
     "merges at n = 3 of 3",
-    "kills",
-    "power cuts",
-    "power cuts of a whole cluster",
-    "pauses",
-    "isolations",
-    "stale followers",
-    "starts of a region's node",
-    "checkpoints in a region",
-    "installs in a region",
-    "requests that a cut stops",
-    "requests that others overtake",
-    "late copies of requests",
-    "lost requests",
-    "lost answers",
-    "late answers",
+    "parcels that others overtake",
+    LATE_COPIES,
 ];
 
-const MUTANTS: [(Mutant, u64); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, 0),
-    (Mutant::LatePageMerged, 6),
-    (Mutant::NoFloor, 111),
-    (Mutant::StampFromWallClock, 1),
-    (Mutant::PositionBeforePage, 0),
-    (Mutant::NoWriterInOrder, 11),
-    (Mutant::NoWriteBack, 425),
-    (Mutant::EmptyMemberCounts, 53),
+const MUTANTS: [(Mutant, Option<u64>); 8] = [
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(0)),
+    (Mutant::LatePageMerged, Some(7)),
+    (Mutant::NoFloor, Some(168)),
+    (Mutant::StampFromWallClock, Some(0)),
+    (Mutant::PositionBeforePage, Some(0)),
+    (Mutant::NoWriterInOrder, Some(0)),
+    (Mutant::NoWriteBack, Some(17)),
+    (Mutant::EmptyMemberCounts, Some(18)),
 ];
 
 #[test]

@@ -1,227 +1,268 @@
 //! The course of a run: the regions are added, exchanges and regions come and go during the faults, and then all
 //! must be well.
 
-use quorate_client::Error;
-use quorate_client::regions::{self, ClusterIndex, Mode, Named, Until, replicate};
-use quorate_protocol::extension::{Action, Expiry, ValueKind};
-use quorate_protocol::region::Roster;
+use std::time::Duration;
 
-use super::clients::{call_members, fill_region, some_value, write_in_region};
-use super::site::{Site, cluster};
-use super::{KEYS, PREFIX, REGIONS, World, copies, key, world};
-use crate::sim::world::network::Kind;
+use futures_lite::future::zip;
+use quorate_client::leaderless::Mode;
+use quorate_client::{Error, Regions};
+use quorate_protocol::region::Conditions;
+
+use super::clients::{call_members, check_service, fill_region, some_value, write_in_region};
+use super::{KEYS, PREFIX, SITES, World, connect, copies, key, new_machine, some_site, world};
+use crate::sim::clusters::{SOON, succeed};
+use crate::sim::world::network::{Host, network};
 use crate::sim::world::seed::{
-    MILLISECOND, Moment, SECOND, among, any, below, count, note, now, one_in, one_of,
+    MILLISECOND, Moment, SECOND, below, count, count_if, note, now, one_in, one_of,
 };
-use crate::sim::world::tasks::{sleep, spawn, spawn_until, within};
+use crate::sim::world::tasks::{Task, sleep, within};
+use crate::sim::world::{ClusterNumber, wait};
 
 const POLL: Moment = 20 * MILLISECOND;
 
-pub(super) async fn run() {
-    let site = Site::new(0);
-    for number in 0..one_of(&[0, KEYS]) {
-        let set = Action::Put { value: &some_value(), kind: ValueKind::STRING, expiry: Expiry::Never };
-        while site.write(Kind::Read, &[(number, set)]).await.is_err() {}
-    }
-    for pair in (0..REGIONS).flat_map(|from| others(from).map(move |to| (from, to))) {
-        (0..one_of(&[1, 1, 2])).for_each(|_| _ = spawn(run_replicators(pair)));
-    }
-    let adds_during_faults = one_in(4);
-    if !adds_during_faults {
-        add(None).await;
-    }
-    let end = now() + world(|world| world.plan.faulty);
-    for home in 0..REGIONS {
-        spawn_until(end, write_in_region(home));
-        spawn_until(end, call_members(home, Mode::TwoRounds));
-        if world(|world| world.habits.fills_memory) {
-            spawn_until(end, fill_region(home));
+/// How long a removal by force waits for the region's answer.
+const REMOVAL_PATIENCE: Moment = 10 * SECOND;
+
+/// How long the regions may take for each step towards the end of a run.
+pub(super) const SETTLING_MAX: Moment = 30 * SECOND;
+
+/// The machine on which the commands run.
+#[derive(Clone, Copy)]
+pub(super) struct Operator(pub(super) Host);
+
+impl Operator {
+    pub(super) async fn run(self, faulty: Moment) {
+        world(|world| world.start_clusters(world.habits.skew_ms));
+        wait(SOON, "the clusters do not form", |world: &World| {
+            SITES.iter().all(|site| world.leader_of(*site).is_some())
+        })
+        .await;
+        if one_in(2) {
+            let client = connect(1);
+            let sets = || (0..KEYS).map(|number| client.set(key(number), some_value()));
+            succeed("the first write", async || client.batch_of(sets()).await).await;
+        }
+        let adds_during_faults = one_in(4);
+        if !adds_during_faults {
+            within(SETTLING_MAX, self.add(None)).await.expect("the regions are added");
+        }
+        let replaces_regions = world(|world| world.habits.replaces_regions);
+        let evicted = (replaces_regions && !adds_during_faults && one_in(6)).then(some_site);
+        // Such a removal begins long before the applications, so that it takes effect while they run.
+        let lead = if evicted.is_some() { REMOVAL_PATIENCE - below(SECOND) } else { 0 };
+        let end = now() + lead + faulty;
+        let changes = async {
+            if adds_during_faults {
+                self.add(None).await;
+            }
+            if let Some(site) = evicted {
+                self.evict(site).await;
+            }
+            if replaces_regions {
+                self.replace_until(end).await;
+            }
+        };
+        let faults = async {
+            sleep(lead).await;
+            run_faults(end, evicted).await
+        };
+        let ended = within(lead + faulty + SETTLING_MAX, zip(changes, faults)).await;
+        let ((), applications) = ended.expect("the last region is added");
+        check_end(&applications).await;
+        if one_in(5) {
+            copies::put_back().await;
         }
     }
-    spawn_until(end, call_members(among(REGIONS), Mode::OneRound));
-    world(|world| {
-        world.begin_faults();
-        if world.habits.has_absence {
-            count("long absences");
-            world.cut_off(among(REGIONS), world.plan.faulty);
+
+    /// Runs a command with a client of one cluster. During the faults it may be dropped.
+    async fn command(self, home: ClusterNumber, run: impl AsyncFnOnce(Regions) -> Result<(), Error>) -> bool {
+        let life = world(|world| {
+            let links = world.plan.network;
+            let usual = 60 * (links.delay + links.jitter + links.distance);
+            if world.is_faulty && one_in(3) { below(usual) } else { 2 * REMOVAL_PATIENCE }
+        });
+        let ended = within(life, run(connect(home).regions())).await;
+        note(|| format!("a command ends: {ended:?}"));
+        count_if(ended.is_none(), "dropped commands");
+        if ended != Some(Ok(())) {
+            // Otherwise its requests would outlast a cut, and meet the next command.
+            let nodes = world(|world| world.machines.len());
+            network(|network| (0..nodes).for_each(|node| network.break_connections(self.0, node)));
+            sleep(below(10 * POLL)).await;
         }
-        world.after(below(SECOND), World::disturb);
-    });
-    let changes = spawn(async move {
-        if adds_during_faults {
-            add(None).await;
+        ended == Some(Ok(()))
+    }
+
+    /// Adds all regions, or the one that was taken out.
+    async fn add(self, returning: Option<ClusterNumber>) {
+        let habits = world(|world| world.habits);
+        let add = async |regions: Regions| {
+            let named = SITES.map(|site| (name(site), world(|world| world.client_addresses(site))));
+            let mut regions = regions.keep_tombstones(Duration::from_millis(habits.keep_ms));
+            // Renewals need this setting, which release 0.1.2 lacks.
+            if habits.fills_memory && habits.upgrades.iter().all(|upgrade| *upgrade <= now()) {
+                regions = regions.conditions(Conditions::Local);
+            }
+            regions.add(named.into(), Some(PREFIX)).await
+        };
+        loop {
+            if let Some(site) = returning {
+                delete_former_keys(site).await;
+            }
+            if self.command(some_site(), add).await {
+                return world(|world| world.oracle.check_all_serve());
+            }
         }
-        while world(|world| world.habits.replaces_regions) {
-            sleep(below(2 * SECOND)).await;
-            if now() > end {
+    }
+
+    /// Takes a region out, and returns once it is an ordinary cluster.
+    async fn remove(self, site: ClusterNumber, is_forced: bool) {
+        note(|| format!("region {site} is removed (by force: {is_forced})"));
+        world(|world| world.oracle.begins_to_leave(site, is_forced));
+        let name = &name(site);
+        let mut homes = SITES;
+        // A region that is removed by force may not answer, so it is asked last.
+        homes.sort_by_key(|home| (*home == site) == is_forced);
+        while let Some(home) = world(|world| homes.into_iter().find(|home| world.oracle.lists(*home, name))) {
+            self.command(home, async |regions| regions.remove(name, is_forced).await).await;
+            homes.rotate_left(1);
+        }
+        while world(|world| world.oracle.store(site).region().is_some()) {
+            sleep(POLL).await;
+        }
+    }
+
+    /// Replaces a region that runs on, but that the operator does not reach.
+    async fn evict(self, site: ClusterNumber) {
+        count("regions that are removed by force while they run");
+        world(|world| {
+            let links = world.hosts(site).map(|node| (self.0, node)).collect();
+            world.cut_for(links, REMOVAL_PATIENCE + SECOND / 2 + below(SECOND));
+        });
+        self.replace(site, true).await;
+    }
+
+    async fn replace_until(self, end: Moment) {
+        loop {
+            let pause = below(2 * SECOND);
+            if now() + pause > end {
                 return;
             }
-            replace(among(REGIONS)).await;
+            sleep(pause).await;
+            let site = some_site();
+            let is_lost = !one_in(3);
+            count(if is_lost { "lost disks" } else { "regions that hand over their writes" });
+            if is_lost {
+                world(|world| world.lose_disks(site));
+            }
+            self.replace(site, is_lost).await;
+        }
+    }
+
+    /// Takes a region out, and adds its cluster again, or a new one in its place.
+    async fn replace(self, site: ClusterNumber, is_forced: bool) {
+        self.remove(site, is_forced).await;
+        if one_in(4) {
+            world(|world| world.lose_disks(site));
+        }
+        self.add(Some(site)).await;
+        count("replaced regions");
+    }
+}
+
+fn name(site: ClusterNumber) -> String {
+    format!("r{site}")
+}
+
+async fn delete_former_keys(site: ClusterNumber) {
+    let left: Vec<_> = world(|world| {
+        let store = world.oracle.store(site);
+        (0..KEYS).map(key).filter(|key| store.region().is_none() && store.get(key).is_some()).collect()
+    });
+    if !left.is_empty() {
+        let client = connect(site);
+        _ = client.batch_of(left.into_iter().map(|key| client.delete(key))).await;
+    }
+}
+
+/// Starts the exchanges and the applications, and lets faults come and go until `end`. Returns the applications.
+async fn run_faults(end: Moment, evicted: Option<ClusterNumber>) -> Vec<Task> {
+    let leaderless = |site, mode| {
+        let machine = new_machine(site);
+        machine.spawn(call_members(machine.host, mode, end))
+    };
+    let mut applications = vec![leaderless(some_site(), Mode::OneRound)];
+    for site in SITES {
+        let machine = new_machine(site);
+        (0..one_of(&[1, 1, 2])).for_each(|_| machine.spawn(run_exchanges(site, end)).detach());
+        applications.push(leaderless(site, Mode::TwoRounds));
+        applications
+            .push(machine.spawn(async move { check_service(write_in_region(site, end).await, site).await }));
+        if world(|world| world.habits.fills_memory) {
+            applications.push(machine.spawn(fill_region(site, end)));
+        }
+    }
+    world(|world| {
+        world.begin_faults(World::some_faults());
+        world.cut_sites_at_times();
+        if let Some(site) = evicted {
+            world.cut_off(site, below(2 * SECOND));
+        } else if world.habits.has_absence {
+            count("long absences");
+            world.cut_off(some_site(), end - now());
         }
     });
     sleep(end - now()).await;
-    world(World::heal);
-    wait("the last region is added", |_| changes.has_ended()).await;
-    wait("each region has merged all changes, and no key expires", |world| world.oracle.is_replicated())
-        .await;
-    world(|world| world.oracle.check_end());
-    wait("all tombstones are gone", |world| world.oracle.is_tidy() && world.is_applied()).await;
+    world(World::heal_clusters);
+    applications
+}
+
+/// Runs one exchange after the other. During the faults they die wherever they wait, and some are replaced late.
+async fn run_exchanges(site: ClusterNumber, end: Moment) {
+    if world(|world| world.habits.has_partial_writes) {
+        sleep(end - now()).await;
+    }
+    loop {
+        let regions = connect(site).regions().on_progress(|exchanged| note(|| format!("{exchanged:?}")));
+        let death = async {
+            sleep(below(one_of(&[300, 2000, 8000]) * MILLISECOND)).await;
+            if !world(|world| world.is_faulty) {
+                std::future::pending::<()>().await;
+            }
+            count("dead exchanges");
+            one_of(&[1, 100, 1500])
+        };
+        let exchange = async move {
+            let Err(error) = regions.exchange().await;
+            note(|| format!("the exchange of region {site} ends: {error}"));
+            400
+        };
+        let pause_ms_max = futures_lite::future::or(death, exchange).await;
+        sleep(below(pause_ms_max * MILLISECOND)).await;
+    }
+}
+
+async fn check_end(applications: &[Task]) {
+    let is_replicated = |world: &World| world.oracle.is_replicated();
+    // New writes would hide what the faults have done to a key.
+    wait(SETTLING_MAX, "the regions do not merge all changes", is_replicated).await;
     world(|world| {
         world.oracle.check_end();
-        (0..world.machines.len()).for_each(|host| world.check_store(host));
+        world.has_recovered = true;
     });
-    if one_in(5) {
-        copies::put_back().await;
-    }
-}
-
-fn others(than: ClusterIndex) -> impl Iterator<Item = ClusterIndex> {
-    (0..REGIONS).filter(move |other| *other != than)
-}
-
-pub(super) async fn wait(what: &'static str, has_happened: impl Fn(&World) -> bool) {
-    world(|world| world.awaited = what);
-    while !world(|world| has_happened(world)) {
-        sleep(POLL).await;
-    }
-}
-
-/// Runs one replicator after the other. During the faults they die wherever they wait, and some are replaced late.
-async fn run_replicators(pair: (ClusterIndex, ClusterIndex)) {
-    let site = Site::new(pair.0);
-    loop {
-        let life = below(one_of(&[100, 1000, 8000]) * MILLISECOND);
-        let life = if world(|world| world.is_faulty) { life } else { life.max(4 * SECOND) };
-        if let Some(ended) = within(life, replicate(&site, pair, Until::Dropped, &|_| {})).await {
-            note(|| format!("the exchange {pair:?} ends: {ended:?}"));
-            sleep(below(200 * MILLISECOND)).await;
-        } else if world(|world| world.is_faulty) {
-            count("dead exchanges");
-            sleep(below(one_of(&[1, 100, 1500]) * MILLISECOND)).await;
-        }
-    }
-}
-
-fn named() -> Vec<Named> {
-    (0..REGIONS).map(|host| (format!("r{host}"), vec![format!("nodes-{host}:1")])).collect()
-}
-
-/// Runs a command at some site. During the faults it may be dropped, or give up on a region early.
-async fn command(run: impl AsyncFnOnce(&Site) -> Result<(), Error>) -> Option<Result<(), Error>> {
-    sleep(below(POLL)).await;
-    let (mut site, mut life) = (Site::new(among(REGIONS)), 10 * SECOND);
-    if world(|world| world.is_faulty) {
-        site.patience = one_of(&[100, 400, 1000]) * MILLISECOND;
-        life =
-            if one_in(3) { below(20 * world(|world| world.plan.delay + world.plan.distance)) } else { life };
-    }
-    let ended = within(life, run(&site)).await;
-    note(|| format!("a command ends: {ended:?}"));
-    if ended.is_none() {
-        count("dropped commands");
-    }
-    ended
-}
-
-/// Adds all regions, or the one that was taken out.
-async fn add(returning: Option<ClusterIndex>) {
-    loop {
-        if let Some(host) = returning {
-            let left = world(|world| {
-                let store = world.oracle.store(cluster(host));
-                let left = (0..KEYS).filter(|number| store.get(&key(*number)).is_some());
-                left.filter(|_| store.region().is_none())
-                    .map(|number| (number, Action::Delete))
-                    .collect::<Vec<_>>()
-            });
-            if !left.is_empty() {
-                _ = Site::new(host).write(Kind::Read, &left).await;
-            }
-        }
-        let empty = Roster::new(any(), PREFIX.into(), world(|world| world.habits.keep_ms));
-        let add = async |site: &Site| regions::add(site, &named(), Some(empty), &|_, _, _| {}).await;
-        if command(add).await == Some(Ok(())) {
-            return world(|world| world.oracle.check_all_serve());
-        }
-    }
-}
-
-/// Takes a region out, and returns once it is an ordinary cluster.
-async fn remove(host: ClusterIndex, is_forced: bool) {
-    note(|| format!("region {} is removed (by force: {is_forced})", cluster(host)));
-    world(|world| world.oracle.begins_to_leave(cluster(host), is_forced));
-    let remove = async |site: &Site| regions::remove(site, &named(), (host, is_forced), &|_, _, _| {}).await;
-    while command(remove).await != Some(Ok(())) || world(|world| world.oracle.is_region(cluster(host))) {}
-    while world(|world| world.oracle.store(cluster(host)).region().is_some()) {
-        sleep(POLL).await;
-    }
-}
-
-/// Takes a region out in one of three ways, and adds its cluster again, or a new one in its place.
-async fn replace(host: ClusterIndex) {
-    match below(4) {
-        0 | 1 => {
-            count("lost disks");
-            world(|world| world.lose_disks(host));
-            remove(host, true).await;
-        }
-        2 => {
-            count("regions that are removed by force while they run");
-            world(|world| world.cut_off(host, below(SECOND)));
-            remove(host, true).await;
-        }
-        _ => {
-            count("regions that hand over their writes");
-            remove(host, false).await;
-        }
-    }
-    if one_in(4) {
-        world(|world| world.lose_disks(host));
-    }
-    add(Some(host)).await;
-    count("replaced regions");
-}
-
-impl World {
-    /// Now and then cuts the links between sites, or sets a clock.
-    fn disturb(&mut self) {
-        if !self.is_faulty {
-            return;
-        }
-        self.after(below(self.plan.fault_pause), Self::disturb);
-        let (host, time) = (among(REGIONS), below(one_of(&[200, 1500]) * MILLISECOND));
-        match below(4) {
-            0 => self.cut_off(host, time),
-            1 => {
-                count("jumps of a clock");
-                let node = among(self.machines.len());
-                self.machines[node].skew_ms = below(self.plan.skew_ms);
-            }
-            _ => self.cut(host, (host + 1 + among(REGIONS - 1)) % REGIONS, time),
-        }
-    }
-
-    fn cut_off(&mut self, host: ClusterIndex, time: Moment) {
-        for other in others(host) {
-            self.cut(host, other, time);
-            self.cut(other, host, time);
-        }
-    }
-
-    fn cut(&mut self, from: ClusterIndex, to: ClusterIndex, time: Moment) {
-        note(|| format!("nothing gets from site {} to {} for {time} µs", cluster(from), cluster(to)));
-        count("cuts");
-        let until = self.network.cuts.entry((cluster(from), cluster(to))).or_default();
-        *until = (now() + time).max(*until);
-    }
-
-    fn lose_disks(&mut self, host: ClusterIndex) {
-        note(|| format!("region {} loses its disks", cluster(host)));
-        self.oracle.forget(cluster(host));
-        self.wipe(cluster(host));
-    }
-
-    fn is_applied(&self) -> bool {
-        self.machines.iter().all(|machine| machine.applied() == Some(self.oracle.last(machine.cluster)))
-    }
+    wait(SETTLING_MAX, "the applications do not end", |_: &World| applications.iter().all(Task::has_ended))
+        .await;
+    wait(SETTLING_MAX, "tombstones stay, or replicas do not catch up", |world: &World| {
+        world.oracle.is_tidy()
+            && world
+                .machines
+                .iter()
+                .all(|machine| machine.applied() == Some(world.oracle.last(machine.cluster)))
+    })
+    .await;
+    world(|world| {
+        world.oracle.check_end();
+        world.oracle.check_leaderless_writes();
+        (0..world.machines.len()).for_each(|host| world.check_store_of(host));
+    });
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::regions::Found;
+use quorate_client::leaderless::Found;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::extension::{self, Action, Expiry, Payload, Timestamp};
 use quorate_protocol::region::{
@@ -16,10 +16,10 @@ use quorate_protocol::region::{
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::{Index, parse, user};
 
-use super::clients::client_of;
 use super::register::Register;
-use super::{KEYS, REGIONS, TWO_ROUNDS_KEYS, is_followed, key, number_of};
-use crate::sim::world::Cluster;
+use super::{KEYS, REGIONS, TWO_ROUNDS_KEYS, at, is_followed, key, number_of};
+use crate::sim::world::ClusterNumber;
+use crate::sim::world::network::Host;
 use crate::sim::world::seed::{count, count_if, note};
 use crate::store::{Applied, Region, Store};
 
@@ -33,8 +33,6 @@ pub(super) type Rank = (Micros, u64, bool);
 pub(super) struct Oracle {
     logs: [Log; REGIONS],
     keys: [History; KEYS],
-    /// The write that each leaderless client has sent in its present call.
-    offers: BTreeMap<u64, Rank>,
     /// Whether a full region has forgotten tombstones early. Its later writes may not include them.
     has_purged: bool,
     /// Whether logs may go back from now on, so that the oracle cannot follow them.
@@ -83,6 +81,8 @@ struct Write {
     content: Option<Content>,
     /// What its region had seen. This is empty for a leaderless client.
     past: BTreeSet<Id>,
+    /// The machine of the leaderless client that has sent it first.
+    sender: Option<Host>,
     is_stored: bool,
     has_expired: bool,
     /// Whether its end is no secret: it was overwritten knowingly, was kept as a conflict, or was a last tombstone.
@@ -97,11 +97,7 @@ fn rank(version: &Version) -> Rank {
     (version.stamp.time, version.stamp.writer, version.content.is_none())
 }
 
-fn at(cluster: Cluster) -> usize {
-    usize::from(cluster) - 1
-}
-
-fn check_no_alarm(cluster: Cluster, store: &Store) {
+fn check_no_alarm(cluster: ClusterNumber, store: &Store) {
     let Some(own) = store.region() else { return };
     assert!(!own.is_earlier_copy(), "region {cluster} takes itself for an earlier copy (R42)");
     for (other, _) in own.roster().regions() {
@@ -128,7 +124,7 @@ impl History {
     }
 
     fn write(&mut self, (time, writer, _): Rank) -> &mut Write {
-        self.writes.get_mut(&(time, writer)).expect("each version is from a write that was not refused")
+        self.writes.get_mut(&(time, writer)).expect("each version is from a write")
     }
 
     fn add(&mut self, version: &Version, past: BTreeSet<Id>) {
@@ -143,30 +139,36 @@ impl History {
 }
 
 impl Oracle {
-    pub(super) fn store(&self, cluster: Cluster) -> &Store {
+    pub(super) fn store(&self, cluster: ClusterNumber) -> &Store {
         &self.logs[at(cluster)].store
     }
 
     /// The last entry that any node of a cluster has applied.
-    pub(super) fn last(&self, cluster: Cluster) -> Index {
+    pub(super) fn last(&self, cluster: ClusterNumber) -> Index {
         self.logs[at(cluster)].checksums.len() as Index
     }
 
-    pub(super) fn is_region(&self, cluster: Cluster) -> bool {
+    pub(super) fn is_region(&self, cluster: ClusterNumber) -> bool {
         self.logs[at(cluster)].stage().is_some()
     }
 
-    pub(super) fn begins_to_leave(&mut self, cluster: Cluster, is_forced: bool) {
+    /// Whether a cluster is a region, and its roster has this name.
+    pub(super) fn lists(&self, cluster: ClusterNumber, name: &str) -> bool {
+        let state = self.logs[at(cluster)].state();
+        state.is_some_and(|state| state.roster.regions().any(|(_, region)| region.name == name))
+    }
+
+    pub(super) fn begins_to_leave(&mut self, cluster: ClusterNumber, is_forced: bool) {
         self.logs[at(cluster)].leaves = Some(is_forced);
     }
 
     /// Notes that a new cluster takes this one's place.
-    pub(super) fn forget(&mut self, cluster: Cluster) {
+    pub(super) fn forget(&mut self, cluster: ClusterNumber) {
         self.logs[at(cluster)] = Log::default();
     }
 
     /// Takes an entry that a node has applied.
-    pub(super) fn applied(&mut self, cluster: Cluster, entry: &Entry<'_>) {
+    pub(super) fn applied(&mut self, cluster: ClusterNumber, entry: &Entry<'_>) {
         if self.has_ended {
             return;
         }
@@ -187,7 +189,9 @@ impl Oracle {
         match (stage, log.stage(), entry.extension().transpose().unwrap()) {
             (None, Some(_), _) => self.joined(host),
             (Some(_), None, _) => self.left(host),
-            (Some(stage), _, Some(Payload::Write { now, write, .. })) => {
+            (Some(stage), _, Some(Payload::Write { now, write, .. }))
+                if matches!(applied, Applied::Written(_)) =>
+            {
                 assert_eq!(stage, Stage::Serving, "region {cluster} takes a write");
                 write
                     .steps()
@@ -400,39 +404,44 @@ impl Oracle {
         self.logs[host].keys[number].seen.extend(write.past.iter().chain([&loser]));
     }
 
-    pub(super) fn call_begins(&mut self, client: u64, number: usize) {
-        self.offers.remove(&client);
-        self.keys[number].register.begins(client);
+    pub(super) fn register(&mut self, number: usize) -> &mut Register {
+        &mut self.keys[number].register
     }
 
-    /// Takes a version that a leaderless client sends. It is a new write, or one that a read has found.
-    pub(super) fn offered(&mut self, version: &Version) {
-        let (number, client) = (number_of(&version.key), client_of(version.stamp.writer));
-        let history = &mut self.keys[number];
+    /// Takes a version that a leaderless client sends. It is a new write, or one that a read has found. Returns whether
+    /// this client has written it.
+    pub(super) fn offered(&mut self, client: Host, version: &Version) -> bool {
+        let history = &mut self.keys[number_of(&version.key)];
         if !history.writes.contains_key(&id(&version.stamp)) {
             history.add(version, BTreeSet::new());
-            self.offers.insert(client, rank(version));
-            if TWO_ROUNDS_KEYS.contains(&number) {
-                history.register.writes(client, rank(version));
-            }
+            history.write(rank(version)).sender = Some(client);
         }
+        history.write(rank(version)).sender == Some(client)
     }
 
-    pub(super) fn acknowledged(&mut self, client: u64, number: usize, w: usize) {
-        let (history, rank) = (&mut self.keys[number], self.offers[&client]);
+    pub(super) fn is_stored(&self, version: &Version) -> bool {
+        self.keys[number_of(&version.key)].writes[&id(&version.stamp)].is_stored
+    }
+
+    pub(super) fn acknowledged(&mut self, client: Host, number: usize, stamp: &Stamp, w: usize) {
+        let history = &mut self.keys[number];
+        let rank = history.register.acknowledge_write(client, stamp);
         history.acknowledged = history.acknowledged.max((w > 1).then_some(rank));
-        history.register.has_written(rank);
     }
 
-    pub(super) fn refused(&mut self, client: u64, number: usize) {
-        if let Some(&rank) = self.offers.get(&client) {
-            count("refused leaderless writes");
-            let write = self.keys[number].writes.remove(&(rank.0, rank.1)).expect("it was offered");
-            assert!(!write.is_stored, "the write {rank:?} of key {number} is refused, but has happened");
+    pub(super) fn check_leaderless_writes(&self) {
+        for History { writes, register, .. } in &self.keys {
+            let mut stored_by_client = BTreeMap::<_, Vec<_>>::new();
+            for (&(time, writer), write) in writes {
+                let Some(client) = write.sender.filter(|_| write.is_stored) else { continue };
+                let value = write.content.as_ref().map(|content| &content.value[..]);
+                stored_by_client.entry(client).or_default().push(((time, writer, value.is_none()), value));
+            }
+            stored_by_client.into_iter().for_each(|(client, stored)| register.check_stored(client, stored));
         }
     }
 
-    pub(super) fn found(&mut self, client: u64, number: usize, Found { value, stamp, .. }: &Found) {
+    pub(super) fn found(&mut self, client: Host, number: usize, Found { value, stamp, .. }: &Found) {
         let History { writes, register, .. } = &mut self.keys[number];
         let rank = stamp.filter(|_| value.is_some()).map(|stamp| (stamp.time, stamp.writer, false));
         let written = rank.and_then(|(time, writer, _)| writes[&(time, writer)].content.as_ref());
@@ -452,7 +461,7 @@ impl Oracle {
     }
 
     /// Compares the store of a node with that of the oracle, if it has applied as much.
-    pub(super) fn check_store(&self, cluster: Cluster, applied: Index, store: &Store) {
+    pub(super) fn check_store(&self, cluster: ClusterNumber, applied: Index, store: &Store) {
         if self.has_ended {
             return;
         }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use futures_lite::future::{block_on, poll_once};
 use quorate_client::Error;
 use quorate_client::regions::{ClusterIndex, Mode, Named, Network, Quorum, Until, add, remove, replicate};
-use quorate_client::retry::{Attempts, RetryDecision, RetryPolicy, TryFailure};
 use quorate_client::shards::Boxed;
 use quorate_protocol::extension::ValueKind;
 use quorate_protocol::region::{
@@ -235,16 +234,15 @@ fn a_slow_read_does_not_find_a_value_whose_tombstone_has_gone_meanwhile() {
     }
 }
 
+/// After such a refusal, a client that has lost an earlier try says that the outcome is unknown.
 #[test]
-fn a_write_below_the_floor_is_unknown_if_an_earlier_try_may_have_been_stored() {
-    let ([mut log], mut attempts) = (regions(), Attempts::new(RetryPolicy::Idempotent));
+fn the_repetition_of_a_stored_write_is_refused_for_good_once_it_is_below_the_floor() {
+    let [mut log] = regions();
     log.step(of_client(1, Some("seen")));
-    assert_eq!(attempts.failed(TryFailure::Late), RetryDecision::Retry);
     log.write(None);
     log.tidy();
     let refusal = log.answer(Request::Step(of_client(1, Some("seen")))).unwrap_err();
-    let decision = attempts.failed(TryFailure::Refused(refusal));
-    assert!(matches!(decision, RetryDecision::Fail(Error::OutcomeUnknown(_))), "{decision:?}");
+    assert!(matches!(refusal, Refusal::BadRequest(_)), "{refusal:?}");
 }
 
 #[test]

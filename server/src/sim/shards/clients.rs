@@ -1,38 +1,40 @@
-//! Applications that write, read and scan through the client's router, and check each answer.
+//! Applications that write, read and scan with the client library, and check each result.
 
 use std::cell::Cell;
 use std::ops::Range;
-use std::sync::Arc;
+use std::time::Duration;
 
-use quorate_client::shards::{HOME, Router, ShardPage, items_per_shard, merge};
-use quorate_client::{Consistency, Error};
-use quorate_protocol::Index;
-use quorate_protocol::extension::{
-    self, Action, Expiry, Item, Keys, Record, Step, ValueKind, Write, WriteResult,
+use quorate_client::{
+    Acks, Client, Condition, Consistency, Error, ErrorKind, IncrementError, Progress, ReadFrom, Written,
 };
-use quorate_protocol::request::{self, Acks, Expected, Mutation, Operation, RangeEnd, Token, WriteOptions};
-use quorate_protocol::response::Outcome;
-use quorate_protocol::shard::{ShardId, Slots, shard_of, unmark};
+use quorate_protocol::Index;
+use quorate_protocol::extension::WriteResult;
+use quorate_protocol::shard::ShardId;
 
-use super::calls::Caller;
-use super::plan::{KEYS, Revisions, TAGS, key, number_of, slot, tag_of, tags_in};
+use super::oracle::Call;
+use super::plan::{KEYS, Revisions, TAGS, absent_key, key, number_of, tags_in, value};
 use super::world;
 use crate::mutant::{Mutant, is_on};
-use crate::sim::world::calls::{extended, extended_outcome, outcome, plain};
+use crate::sim::clusters::succeed;
+use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{
-    MILLISECOND, Moment, among, any, below, count, count_if, instant, note, now, one_in, one_of,
+    MILLISECOND, Moment, among, below, count, count_if, note, now, one_in, one_of,
 };
 use crate::sim::world::tasks::sleep;
 
-const TIMEOUT: Moment = 1500 * MILLISECOND;
-
-pub(super) struct Client {
-    pub(super) caller: Caller,
-    pub(super) router: Router,
-    /// Whether the client is of a release without shards: it sends plain requests, and only to its home.
-    is_released: bool,
+pub(super) struct Application {
+    pub(super) client: Client,
+    machine: ClientMachine,
     /// What its session reads have to see.
     seen: Cell<Revisions>,
+}
+
+/// A read that is under way.
+struct Read {
+    began: Moment,
+    /// What it has to see.
+    wanted: Revisions,
+    kind: &'static str,
 }
 
 /// A tag, often one that is moving.
@@ -45,33 +47,27 @@ fn some_key(tag: usize) -> usize {
     among(KEYS / TAGS) * TAGS + tag
 }
 
-fn some_value() -> Vec<u8> {
-    format!("{:.<1$}", any(), among(100)).into()
-}
-
-impl Client {
-    pub(super) fn new(home: ShardId, is_released: bool) -> Self {
-        let caller = Caller::new(home, false);
-        Self { router: Router::new(Arc::new(caller.clone())), caller, is_released, seen: Cell::default() }
+impl Application {
+    pub(super) fn new(machine: ClientMachine, home: ShardId) -> Self {
+        let builder = world(|world| world.client(home))
+            .deadline(Duration::from_millis(one_of(&[300, 1500, 1500])))
+            .read_from(one_of(&[ReadFrom::Nearest, ReadFrom::Spread, ReadFrom::Spread]));
+        Self { client: builder.connect().unwrap(), machine, seen: Cell::default() }
     }
 
     /// Makes one call after the other, for ever.
     pub(super) async fn work(&self) {
+        use Consistency::{Linearizable, Local, Session};
         loop {
             sleep(below(100 * MILLISECOND)).await;
-            let consistency = one_of(&[
-                Consistency::Linearizable,
-                Consistency::Session,
-                Consistency::Session,
-                Consistency::Local,
-            ]);
+            let consistency = one_of(&[Linearizable, Session, Session, Local]);
             let done = match below(16) {
                 0..8 => self.change(some_tag()).await,
-                8..12 => self.get(some_key(some_tag()), consistency).await,
-                12 if !self.is_released => self.get_many(consistency).await,
-                13 if !self.is_released => {
-                    self.take_token();
-                    self.get(some_key(some_tag()), Consistency::Session).await
+                8..13 => self.get(some_key(some_tag()), consistency).await,
+                13 => self.get_many(consistency).await,
+                14 => {
+                    self.swap_tokens();
+                    self.get(some_key(some_tag()), Session).await
                 }
                 _ => {
                     let first = among(KEYS);
@@ -79,10 +75,19 @@ impl Client {
                         .await
                 }
             };
-            let is_moved = done.is_err_and(|error| error.is_moved());
-            assert!(!is_moved || self.is_released, "a call of a routing client ends as moved");
-            count_if(is_moved, "refusals of a released client");
+            if let Err(error) = done {
+                assert!(!error.is_moved() && error != Error::BadAnswer, "a call ends with {error:?}");
+            }
         }
+    }
+
+    /// Reads all slots, and writes to every tag. The scan comes first, as writes replace what a move may have lost.
+    pub(super) async fn check_service(&self) {
+        succeed("a scan", async || self.scan(0..KEYS, Consistency::Linearizable, KEYS).await).await;
+        for tag in 0..TAGS {
+            succeed("a write", async || self.fill(tag).await).await;
+        }
+        succeed("a session read", async || self.get_many(Consistency::Session).await).await;
     }
 
     /// Notes that later session reads have to see a tag at this revision.
@@ -92,256 +97,199 @@ impl Client {
         self.seen.set(seen);
     }
 
-    /// Gets a token from another client, as in `Client::see`. In a divided cluster, the client then has to see all that
-    /// is committed.
-    fn take_token(&self) {
-        count("tokens of other clients");
-        self.router.doubt();
-        let latest = world(|world| world.oracle.latest);
-        (0..TAGS).for_each(|tag| self.has_seen(tag, latest[tag]));
+    /// Takes the token of another client. If that knows of shards, this client then has to see all that is committed.
+    fn swap_tokens(&self) {
+        let token = world(|world| std::mem::replace(&mut world.token, self.client.session_token()));
+        if token.shard().is_some() {
+            count("tokens of other clients");
+            if !is_on(Mutant::NoProbe) {
+                self.client.see(token);
+            }
+            let latest = world(|world| world.oracle.latest);
+            (0..TAGS).for_each(|tag| self.has_seen(tag, latest[tag]));
+        }
     }
+}
 
+/// Writes.
+impl Application {
     /// Gives all keys of a tag but its counter a value.
-    pub(super) async fn fill(&self, tag: usize) -> Result<(), Error> {
-        let pairs: Vec<_> =
-            (tag..KEYS - TAGS).step_by(TAGS).map(|number| (key(number), some_value())).collect();
-        let sets = pairs.iter().map(|(key, value)| Mutation::Set { key, value });
-        self.write(WriteOptions::default(), &Write::Batch(sets.collect())).await
+    async fn fill(&self, tag: usize) -> Result<(), Error> {
+        let call = world(|world| world.oracle.next_call());
+        let sets =
+            (tag..KEYS - TAGS).step_by(TAGS).map(|number| self.client.set(key(number).to_vec(), value(call)));
+        let written = self.client.batch_of(sets).await;
+        self.check_write(call, tag, written)
     }
 
     async fn change(&self, tag: usize) -> Result<(), Error> {
-        let (one, other, counter) = (key(some_key(tag)), key(some_key(tag)), key(KEYS - TAGS + tag));
-        let (key, value, expiry) = (&one[..], &some_value()[..], Expiry::After(1 + below(600)));
-        let step = |key, action| Write::Steps(vec![Step { key, condition: None, action }]);
-        let write = match below(if self.is_released { 6 } else { 10 }) {
-            0 | 1 => Write::One(Mutation::Set { key, value }),
-            2 => Write::One(Mutation::Delete { key }),
-            3 => Write::Batch(vec![Mutation::Set { key, value }, Mutation::Delete { key: &other }]),
+        let client = &self.client;
+        let call = world(|world| world.oracle.next_call());
+        let [one, other] = [(); 2].map(|()| key(some_key(tag)));
+        let ttl = Duration::from_millis(1 + below(600));
+        let set = client.set(&one[..], value(call));
+        let write = match below(10) {
+            0 | 1 => set,
+            2 => client.batch_of([client.delete(absent_key(tag, call)), client.delete(&other[..])]),
+            3 => client.batch_of([set, client.delete(&other[..])]),
             4 | 5 => {
                 // The key as it is now, or as this client has last seen it.
                 let at = one_of(&[Index::MAX, self.seen.get()[tag]]);
                 let revision =
-                    world(|world| world.oracle.keys[tag].get(key, at).map(|record| record.revision));
-                let expected = revision.map_or(Expected::Absent, Expected::Revision);
-                Write::One(Mutation::CompareAndSet { key, expected, value })
+                    world(|world| world.oracle.keys[tag].get(&one, at).map(|record| record.revision));
+                let written =
+                    set.only_if(&one[..], revision.map_or(Condition::Absent, Condition::Revision)).await;
+                return self.check_write(
+                    call,
+                    tag,
+                    written.map(|met| met.unwrap_or_else(|unmet| unmet.written)),
+                );
             }
-            6 => step(&counter[..], Action::Add { amount: 1, expiry: one_of(&[Expiry::Never, expiry]) }),
-            _ => step(key, Action::Put { value, kind: ValueKind::STRING, expiry }),
+            6 => return self.increment(call, tag, ttl).await,
+            _ => set.ttl(ttl),
         };
-        let options = match below(8) {
-            0 | 1 if !write.is_conditional() => {
-                WriteOptions { acks: Acks::Copies(1), ..WriteOptions::default() }
-            }
-            2 => WriteOptions { progress: true, ..WriteOptions::default() },
-            _ => WriteOptions::default(),
+        let written = match below(8) {
+            0 | 1 => write.acks(Acks::Copies(1)).await,
+            2 => last_receipt(call, write.progress()).await,
+            _ => write.await,
         };
-        self.write(options, &write).await
+        self.check_write(call, tag, written)
     }
 
-    async fn write(&self, options: WriteOptions, write: &Write<'_>) -> Result<(), Error> {
-        let (call, until, tag) = (any(), now() + TIMEOUT, tag_of(write.steps().next().unwrap().key));
-        let attempt = |shard| self.caller.write(shard, until, call, options, write);
-        let written = match self.is_released {
-            true => attempt(HOME).await,
-            false => self.router.write(Some(slot(tag)), instant(until), attempt).await,
+    async fn increment(&self, call: Call, tag: usize, ttl: Duration) -> Result<(), Error> {
+        let increment = self.client.increment(key(KEYS - TAGS + tag).to_vec(), call.cast_signed());
+        let result = match if one_in(2) { increment.ttl(ttl) } else { increment }.await {
+            Ok(sum) => WriteResult::Counted(sum),
+            Err(IncrementError::NotANumber) => WriteResult::NotANumber,
+            Err(error) => return self.check_write(call, tag, Err(error.into())),
         };
-        note(|| format!("client {self:p}: write {call} to tag {tag} ends with {written:?}"));
+        assert_eq!(result, self.acknowledged(call, tag).1, "increment {call} has another result");
+        Ok(())
+    }
+
+    fn check_write(&self, call: Call, tag: usize, written: Result<Written, Error>) -> Result<(), Error> {
+        note(|| format!("machine {}: write {call} to tag {tag} ends with {written:?}", self.machine.host));
         match &written {
-            Ok((receipt, None)) if !receipt.survives_failover => {
-                count("writes that are answered before their commit")
+            Ok(Written { receipt, result: Some(result) }) => {
+                let wanted = self.acknowledged(call, tag);
+                assert_eq!((receipt.index, (*result).into()), wanted, "write {call} has another outcome");
             }
-            Ok((receipt, result)) => {
-                let (revision, wanted) = world(|world| world.oracle.outcome(call));
-                if let Some(result) = result {
-                    assert_eq!(
-                        (receipt.index, *result),
-                        (revision, wanted),
-                        "write {call} has another outcome"
-                    );
+            Ok(Written { receipt, result: None }) => {
+                world(|world| world.oracle.received(call, *receipt, true));
+                count_if(!receipt.survives_failover, "writes that are answered before their commit");
+                if receipt.survives_failover {
+                    self.acknowledged(call, tag);
                 }
-                count(match wanted {
-                    WriteResult::ConditionFailed { .. } => "failed conditions",
-                    WriteResult::Counted(_) => "increments",
-                    _ => "other writes",
-                });
-                self.has_seen(tag, revision);
             }
-            Err(Error::OutcomeUnknown(_)) => count("unknown outcomes"),
-            Err(_) => {
+            Err(error) if matches!(error.kind(), ErrorKind::Refused | ErrorKind::Retryable) => {
                 count("refused writes");
                 world(|world| world.oracle.refused(call));
             }
+            Err(_) => count("unknown outcomes"),
         }
         written.map(drop)
     }
 
-    /// Reads at the owners of some slots, and checks their tokens. Returns their answers.
-    async fn read(
-        &self,
-        slots: &Slots,
-        consistency: Consistency,
-        request: impl Fn(&Slots, request::Consistency) -> Vec<u8>,
-    ) -> Result<Vec<(Slots, Vec<u8>)>, Error> {
+    /// Returns the revision and the result of a write that must have happened.
+    fn acknowledged(&self, call: Call, tag: usize) -> (Index, WriteResult) {
+        let (revision, result) = world(|world| world.oracle.outcome(call));
+        count(match result {
+            WriteResult::ConditionFailed { .. } => "failed conditions",
+            WriteResult::Counted(_) => "increments",
+            _ => "other writes",
+        });
+        self.has_seen(tag, revision);
+        (revision, result)
+    }
+}
+
+async fn last_receipt(call: Call, mut progress: Progress<'_>) -> Result<Written, Error> {
+    let mut receipt = progress.next().await.expect("a write has a receipt")?;
+    while let Some(next) = progress.next().await {
+        count("receipts of progress");
+        world(|world| world.oracle.received(call, receipt, false));
+        receipt = next?;
+    }
+    Ok(Written { receipt, result: progress.result() })
+}
+
+/// Reads.
+impl Application {
+    fn begin_read(&self, consistency: Consistency) -> Read {
         let (wanted, kind) = match consistency {
             Consistency::Linearizable => (world(|world| world.oracle.latest), "linearizable reads"),
             Consistency::Session => (self.seen.get(), "session reads"),
             Consistency::Local => (Revisions::default(), "local reads"),
         };
-        let (until, request, was_refused) = (now() + TIMEOUT, &request, &Cell::new(false));
-        let attempt = |shard, part: Slots, raised| async move {
-            let its = if is_on(Mutant::NoProbe) && !was_refused.get() { consistency } else { raised };
-            let answer = self.caller.read(shard, its, until, |its| request(&part, its)).await;
-            let answer = answer.inspect_err(|_| was_refused.set(true))?;
-            self.caller.saw(shard, token_of(&answer));
-            Ok(answer)
+        Read { began: now(), wanted, kind }
+    }
+
+    /// Checks that some node has given this answer during the read, and at a revision that is not stale.
+    fn check_key(&self, read: &Read, number: usize, found: Option<(Index, &[u8])>) {
+        let tag = number % TAGS;
+        let revision = world(|world| {
+            let keys = &world.oracle.keys[tag];
+            let is_right = |revision: &Index| {
+                let missed = keys.changes(*revision, read.wanted[tag].max(*revision)).next();
+                let record = keys.get(&key(number), *revision);
+                missed.is_none() && found == record.map(|record| (record.revision, record.value))
+            };
+            let recent = world.oracle.reads[tag].iter().rev().take_while(|(at, ..)| *at >= read.began);
+            let own = recent.filter(|(_, reader, _)| *reader == self.machine.host);
+            own.map(|(.., revision)| *revision).filter(is_right).min()
+        });
+        let Some(revision) = revision else {
+            panic!(
+                "one of the {} of machine {} is stale or wrong: key {number} has {:?}, and it has to see {}",
+                read.kind,
+                self.machine.host,
+                found.map(|(revision, _)| revision),
+                read.wanted[tag],
+            );
         };
-        let parts = match self.is_released {
-            true => vec![(slots.clone(), attempt(HOME, slots.clone(), consistency).await?)],
-            false => self.router.read(slots, consistency, instant(until), attempt).await?,
-        };
-        count(kind);
-        count_if(was_refused.get(), "reads that are sent on");
-        assert_eq!(&parts.iter().fold(Slots::default(), |all, (part, _)| all.difference(part)), slots);
-        for (part, answer) in &parts {
-            let token = token_of(answer);
-            note(|| {
-                let (shard, term, tags) =
-                    (shard_of(token), unmark(token.term).0, Vec::from_iter(tags_in(part)));
-                format!("client {self:p}: {kind} of tags {tags:?} at shard {shard}, {term}:{}", token.index)
-            });
-            world(|world| world.oracle.check_token(token, part, &wanted));
-            tags_in(part).for_each(|tag| self.has_seen(tag, token.index));
-        }
-        Ok(parts)
+        count(read.kind);
+        self.has_seen(tag, revision);
     }
 
     async fn get(&self, number: usize, consistency: Consistency) -> Result<(), Error> {
-        let (key, slots) = (&key(number), [slot(number % TAGS)].into_iter().collect());
-        let parts = self
-            .read(&slots, consistency, |_, consistency| plain(Operation::Get { consistency, key }))
-            .await?;
-        let Some(Outcome::Value { token, value }) = outcome(&parts[0].1) else {
-            panic!("a get has no value")
-        };
-        world(|world| {
-            let wanted = world.oracle.keys[tag_of(key)].get(key, token.index);
-            assert_eq!(value, wanted.map(Into::into), "a get of {} is wrong", key.escape_ascii());
-        });
+        let read = self.begin_read(consistency);
+        let found = self.client.get(key(number).to_vec()).consistency(consistency).await?.value;
+        self.check_key(&read, number, found.as_ref().map(|found| (found.revision, &found.value[..])));
         Ok(())
     }
 
     async fn get_many(&self, consistency: Consistency) -> Result<(), Error> {
-        let keys = [(); 3].map(|()| key(some_key(some_tag())));
-        let keys_in = |part: &Slots| {
-            keys.iter().map(|key| &key[..]).filter(|key| part.has_key(key)).collect::<Vec<_>>()
-        };
-        let request = |part: &Slots, consistency| {
-            extended(extension::Operation::GetMany { consistency, keys: Keys(keys_in(part)), values: true })
-        };
-        let slots = keys.iter().map(|key| slot(tag_of(key))).collect();
-        for (part, answer) in self.read(&slots, consistency, request).await? {
-            let extension::Outcome::Records { token, records, .. } = extended_outcome(&answer) else {
-                panic!("a read of keys has no records")
-            };
-            world(|world| {
-                let wanted = keys_in(&part)
-                    .into_iter()
-                    .map(|key| world.oracle.keys[tag_of(key)].get(key, token.index));
-                assert_eq!(records, wanted.collect::<Vec<_>>(), "a read of several keys is wrong");
-            });
+        let read = self.begin_read(consistency);
+        let numbers = [(); 3].map(|()| some_key(some_tag()));
+        let keys = numbers.map(|number| key(number).to_vec());
+        let found = self.client.with_consistency(consistency).get_many(keys).await?;
+        for (number, entry) in numbers.into_iter().zip(found.entries) {
+            self.check_key(&read, number, entry.as_ref().map(|entry| (entry.revision, &entry.value[..])));
         }
         Ok(())
     }
 
-    /// Scans the keys with some numbers. Each page must have exactly those that exist in the part that it covers, and
-    /// the next one goes on after it. So the scan is in order, has no key twice, and lacks none that has stayed.
-    pub(super) async fn scan(
+    /// Scans the keys with some numbers. The scan must be in order, have no key twice, and pass over absent keys only.
+    async fn scan(
         &self,
         mut rest: Range<usize>,
         consistency: Consistency,
         items: usize,
     ) -> Result<(), Error> {
-        let (reverse, slots) = (!self.is_released && one_in(2), &Slots::all());
-        while !rest.is_empty() {
-            let (start, end) = (key(rest.start), key(rest.end));
-            let range = request::Range { start: &start, end: RangeEnd::Before(&end) };
-            let request = |part: &Slots, consistency| {
-                let (items_max, values) = (items_per_shard(items, part, slots) as u32, true);
-                if self.is_released {
-                    return plain(Operation::Scan { consistency, range, items_max });
-                }
-                extended(match self.router.map().map(|_| part.clone()) {
-                    Some(slots) => extension::Operation::ScanSlots {
-                        consistency,
-                        range,
-                        items_max,
-                        reverse,
-                        values,
-                        slots,
-                    },
-                    None => extension::Operation::Scan { consistency, range, items_max, reverse, values },
-                })
-            };
-            let parts = self.read(slots, consistency, request).await?;
-            count_if(parts.len() > 1, if reverse { "merged pages in reverse" } else { "merged pages" });
-            let page = merge(
-                parts.into_iter().map(|(part, answer)| (part, page_of(&answer))).collect(),
-                reverse,
-                items,
-            );
-            let last = page.last.as_deref().map(number_of);
-            let covered = |number: &usize| {
-                last.is_none_or(|last| if reverse { *number >= last } else { *number <= last })
-            };
-            world(|world| {
-                let record = |key: [u8; 5]| {
-                    let record = world.oracle.keys[tag_of(&key)].get(&key, page.seen.of(&key))?;
-                    Some((number_of(&key), record.revision, record.value))
-                };
-                let mut wanted: Vec<_> = rest.clone().filter(covered).map(key).filter_map(record).collect();
-                if reverse {
-                    wanted.reverse();
-                }
-                let found = page
-                    .entries
-                    .iter()
-                    .map(|entry| (number_of(&entry.key), entry.revision, &entry.value[..]));
-                assert_eq!(found.collect::<Vec<_>>(), wanted, "a page of a scan of {rest:?} is wrong");
-            });
-            let Some(last) = last else { break };
-            let last = page.entries.last().map_or(last, |entry| number_of(&entry.key));
-            assert!(rest.contains(&last), "a page ends outside its range");
-            rest = if reverse { rest.start..last } else { last + 1..rest.end };
+        let read = self.begin_read(consistency);
+        let reverse = one_in(2);
+        let scan =
+            self.client.scan(key(rest.start)..key(rest.end)).consistency(consistency).items_per_page(items);
+        let mut scan = if reverse { scan.reverse() } else { scan };
+        let mut next = scan.next().await.transpose()?;
+        while let Some(number) = if reverse { rest.next_back() } else { rest.next() } {
+            let found = next.take_if(|item| number_of(&item.key) == number);
+            self.check_key(&read, number, found.as_ref().map(|item| (item.revision, &item.value[..])));
+            if found.is_some() {
+                next = scan.next().await.transpose()?;
+            }
         }
+        assert_eq!(next, None, "a scan leaves its range or its order");
         Ok(())
-    }
-}
-
-fn token_of(answer: &[u8]) -> Token {
-    use extension::Outcome::{Page, Records, SlotsPage};
-    match outcome(answer) {
-        Some(Outcome::Value { token, .. } | Outcome::Page { token, .. }) => token,
-        _ => match extended_outcome(answer) {
-            Records { token, .. } | Page { token, .. } | SlotsPage { token, .. } => token,
-            other => panic!("a read is answered with {other:?}"),
-        },
-    }
-}
-
-fn page_of(answer: &[u8]) -> ShardPage {
-    let whole = |token, items: &[Item<'_>], more: bool| {
-        ShardPage::new(token, items, items.last().filter(|_| more).map(|item| item.key))
-    };
-    if let Some(Outcome::Page { token, items, more }) = outcome(answer) {
-        let items = items.iter().map(|its| Item {
-            key: its.key,
-            record: Record::plain(its.versioned.revision, its.versioned.value),
-        });
-        return whole(token, &items.collect::<Vec<_>>(), more);
-    }
-    match extended_outcome(answer) {
-        extension::Outcome::Page { token, items, more, .. } => whole(token, &items, more),
-        extension::Outcome::SlotsPage { token, items, last } => ShardPage::new(token, &items, last),
-        other => panic!("a scan is answered with {other:?}"),
     }
 }

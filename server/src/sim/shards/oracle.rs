@@ -11,17 +11,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use quorate_client::retry::WriteId;
-use quorate_protocol::entry::Entry;
+use quorate_protocol::entry::{Entry, Payload};
 use quorate_protocol::extension::{self, Timestamp, Write, WriteResult};
 use quorate_protocol::request::{SessionSequence, Token};
 use quorate_protocol::response::Receipt;
-use quorate_protocol::shard::{ShardId, Slots, Step, shard_of, unmark};
-use quorate_protocol::{Index, SequenceNumber, SessionId, Term, parse};
+use quorate_protocol::shard::{MoveId, ShardId, Slots, Step, mark, shard_of, unmark};
+use quorate_protocol::{Index, Term, parse};
 
-use super::plan::{KEYS, Revisions, TAGS, key, slot, tag_of, tags_in};
+use super::plan::{KEYS, Revisions, TAGS, call_of, key, slot, tag_of, tags_in};
 use crate::sim::keys::Keys;
-use crate::sim::world::seed::{count, count_if, note};
+use crate::sim::sessions::{First, Sessions, Verdict};
+use crate::sim::world::network::Host;
+use crate::sim::world::seed::{Moment, count, count_if, note};
 use crate::store::Store;
 
 /// The number of an application's write. It may be sent to several shards.
@@ -39,11 +40,13 @@ pub(super) struct Oracle {
     pub(super) keys: [Keys; TAGS],
     /// The last change of each tag.
     pub(super) latest: Revisions,
-    calls: BTreeMap<(ShardId, SessionId, SequenceNumber), Call>,
+    /// For each tag: when a node has answered a read of it, to which machine, and at which revision.
+    pub(super) reads: [Vec<(Moment, Host, Index)>; TAGS],
+    last_call: Call,
     executed: BTreeMap<Call, (Index, WriteResult)>,
     refused: BTreeSet<Call>,
     /// The receipts without a result, each with whether it has ended its call before the commit.
-    receipts: Vec<(ShardId, Call, Receipt, bool)>,
+    receipts: Vec<(Call, Receipt, bool)>,
 }
 
 #[derive(Default)]
@@ -53,8 +56,9 @@ struct Log {
     /// The slots of the shard, each time from an index on.
     owned: Vec<(Index, Slots)>,
     has_joined: bool,
-    /// For each session, the lowest number for which its client waits, and the numbers that have a result.
-    sessions: BTreeMap<SessionId, (SequenceNumber, BTreeSet<SequenceNumber>)>,
+    sessions: Sessions,
+    /// The revisions after which watches go on here, when they follow slots from another shard.
+    departures: BTreeSet<Index>,
 }
 
 struct Committed {
@@ -72,7 +76,7 @@ struct Move {
 }
 
 pub(super) enum OwnerChange {
-    Released { from: ShardId, to: ShardId },
+    Released { id: MoveId, to: ShardId },
     Taken { by: ShardId },
 }
 
@@ -103,6 +107,15 @@ impl Oracle {
         self.logs[&shard].entries.len() as Index - 1
     }
 
+    pub(super) fn last_token(&self, shard: ShardId) -> Token {
+        let last = &self.logs[&shard].entries[self.last(shard) as usize];
+        Token { term: mark(last.term, shard), index: last.revision }
+    }
+
+    pub(super) fn is_departure(&self, to: ShardId, after: Token) -> bool {
+        self.logs[&to].departures.contains(&after.index)
+    }
+
     pub(super) fn owned(&self, shard: ShardId) -> &Slots {
         self.logs[&shard].owned_at(Index::MAX)
     }
@@ -120,8 +133,12 @@ impl Oracle {
         }
         assert_eq!(index, self.last(shard) + 1, "shard {shard} skips an entry");
         let (mut change, mut call) = (None, None);
-        if let Some((now, Some(host), write)) = entry.any_write() {
-            call = Some(self.write(shard, index, now, host, write));
+        if let Some((now, session, write)) = entry.any_write() {
+            call = self.write(shard, index, now, session, write);
+        } else if let Ok(Payload::OpenSession) = entry.payload() {
+            self.log(shard).sessions.open(index);
+        } else if let Ok(Payload::EndSessions(ended)) = entry.payload() {
+            self.log(shard).sessions.end(&ended);
         } else if let Some(step) = entry.shard_step() {
             change = self.step(shard, index, step);
         } else if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
@@ -150,16 +167,22 @@ impl Oracle {
         shard: ShardId,
         index: Index,
         now: Timestamp,
-        host: SessionSequence,
+        session: Option<SessionSequence>,
         bytes: &[u8],
-    ) -> Call {
-        let call = self.calls[&(shard, host.session, host.sequence)];
-        let (lowest, done) = self.log(shard).sessions.entry(host.session).or_default();
-        *lowest = host.lowest_open.max(*lowest);
-        if host.sequence < *lowest || !done.insert(host.sequence) {
-            return call;
+    ) -> Option<Call> {
+        let write = parse::<Write<'_>>(bytes).unwrap();
+        let call = call_of(&write)?;
+        if let Some(session) = session {
+            let sessions = &mut self.log(shard).sessions;
+            if sessions.judge(index, session, bytes) != Verdict::Do {
+                count("writes that are repeated after a lost try");
+                return Some(call);
+            }
+            // The true result is kept by call, as a call may go to several shards.
+            let result = WriteResult::Applied { existed: 0 };
+            sessions.done(session, First { index, write: bytes.to_vec(), result });
         }
-        let (write, revision) = (parse::<Write<'_>>(bytes).unwrap(), index + self.logs[&shard].offset);
+        let revision = index + self.logs[&shard].offset;
         let tag = tag_of(write.steps().next().unwrap().key);
         let mut result = WriteResult::Moved;
         if self.owned(shard).contains(slot(tag)) {
@@ -169,7 +192,7 @@ impl Oracle {
             assert_eq!(first, None, "write {call} happens again, at shard {shard}");
         }
         note(|| format!("shard {shard} commits write {call} to tag {tag} at {revision}: {result:?}"));
-        call
+        Some(call)
     }
 
     fn change<T>(&mut self, tag: usize, revision: Index, change: impl FnOnce(&mut Keys) -> T) -> T {
@@ -200,7 +223,7 @@ impl Oracle {
                 count("aborted moves");
                 self.moves.remove(&(shard, id.number));
             }
-            Step::Release { id, .. } => {
+            Step::Release { id, target, .. } => {
                 let its = self.moves.get_mut(&(shard, id.number)).filter(|its| its.released.is_none())?;
                 its.released = Some(revision);
                 let (slots, to) = (its.slots.clone(), its.to);
@@ -208,7 +231,8 @@ impl Oracle {
                 tags_in(&slots).for_each(|tag| _ = self.former_owners[tag].insert(shard));
                 let owned = self.owned(shard).without(&slots);
                 self.log(shard).owned.push((index, owned));
-                return Some(OwnerChange::Released { from: shard, to });
+                self.log(to).departures.insert(target.index);
+                return Some(OwnerChange::Released { id, to });
             }
             Step::Take(ticket) => {
                 let Move { slots, to, released } = self.moves.remove(&(ticket.id.from, ticket.id.number))?;
@@ -264,22 +288,18 @@ impl Oracle {
         }
     }
 
-    /// Checks that a read of some slots may be answered at this token, if it has to see the revisions `wanted`.
-    pub(super) fn check_token(&self, token: Token, slots: &Slots, wanted: &Revisions) {
+    /// Checks that a read of some slots may be answered at this token.
+    pub(super) fn check_token(&self, token: Token, slots: &Slots) {
         let (shard, revision) = (shard_of(token), token.index);
         let log = &self.logs[&shard];
         let (index, _) = log.find(token).unwrap_or_else(|| panic!("{token:?} names no committed entry"));
         assert!(log.owned_at(index).covers(slots), "shard {shard} answers at {revision} for slots of others");
         count_if(!self.owned(shard).covers(slots), "reads at a former owner");
-        for tag in tags_in(slots).filter(|tag| wanted[*tag] > revision) {
-            let missed = self.keys[tag].changes(revision, wanted[tag]).next();
-            assert_eq!(missed, None, "a read of tag {tag} at revision {revision} of shard {shard} is stale");
-        }
     }
 
-    /// Notes the number that a write has got in its session with a shard.
-    pub(super) fn numbered(&mut self, shard: ShardId, WriteId { session, sequence }: WriteId, call: Call) {
-        assert_eq!(self.calls.insert((shard, session, sequence), call), None);
+    pub(super) fn next_call(&mut self) -> Call {
+        self.last_call += 1;
+        self.last_call
     }
 
     /// The revision and the result of a write that must have happened.
@@ -295,15 +315,16 @@ impl Oracle {
         self.refused.insert(call);
     }
 
-    pub(super) fn received(&mut self, shard: ShardId, call: Call, receipt: Receipt, is_last: bool) {
-        self.receipts.push((shard, call, receipt, is_last && !receipt.survives_failover));
+    pub(super) fn received(&mut self, call: Call, receipt: Receipt, is_last: bool) {
+        self.receipts.push((call, receipt, is_last && !receipt.survives_failover));
     }
 
     /// Only a failover may undo what a receipt has said: a move must neither send the write on, nor renumber it.
     pub(super) fn check_receipts(&self) {
-        for (shard, call, Receipt { term, index, .. }, is_early) in &self.receipts {
-            let log = &self.logs[shard];
-            if let Some((_, entry)) = log.find(Token { term: *term, index: *index }) {
+        for (call, Receipt { term, index, .. }, is_early) in &self.receipts {
+            let token = Token { term: *term, index: *index };
+            let log = &self.logs[&shard_of(token)];
+            if let Some((_, entry)) = log.find(token) {
                 assert_eq!(entry.call, Some(*call), "the receipt of write {call} names another entry");
                 assert!(self.outcome(*call).0 <= *index, "write {call} is sent on after its receipt");
             }

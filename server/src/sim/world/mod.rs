@@ -1,177 +1,179 @@
-//! Several clusters of real nodes in one thread, from one seed. The simulations of shards and of regions run in it.
+//! The simulator: clusters of real nodes and the real client library, in one thread and from one seed.
 //!
-//! - `seed`: the time, the random numbers and the counts of a run. `tasks`: runs futures in simulated time.
-//! - `nodes`: the processes of all clusters. `faults`: what happens to them. `members`: what operators
-//!   do to a cluster.
-//! - `network`: the connections of clients, with requests that are lost, late or sent twice. `calls`: their retries.
-//! - `campaign`: many seeds, and the known bugs.
+//! Only time, machines, disks, links and applications are simulated. A [`Plan`] says what these are like. A
+//! [`Scenario`] brings the applications, and checks what happens.
+//!
+//! - `seed`: the time, the random numbers and the trace of a run. `tasks`: runs futures in simulated time.
+//! - `network`: links with latency, jitter and bandwidth. `stream`: the connections on them.
+//! - `machine`: a node's machine, and the start and end of its process. `clock`: its wall clock. `drive`: its disk.
+//! - `event_loop`, `threads`, `peers`, `clients`: stand in for the reactor and the threads around a node.
+//! - `runtime`: gives the client library its clock, its random numbers and its sockets.
+//! - `faults`: what can happen to any cluster.
+//! - `answer`, `text`: messages for checks, and for people. `campaign`: many seeds, and the known bugs.
+//!
+//! # Omissions
+//!
+//! - Damaged messages. Frames have checksums, and a wrong checksum ends the connection.
+//! - The node's reactor with its limits on connections, TLS, DNS, and the time that computing takes.
 
-pub(super) mod calls;
+pub(super) mod answer;
 pub(super) mod campaign;
-mod faults;
-mod members;
+mod clients;
+pub(super) mod clock;
+pub(super) mod drive;
+pub(super) mod event_loop;
+pub(super) mod faults;
+pub(super) mod machine;
 pub(super) mod network;
-pub(super) mod nodes;
+mod peers;
+pub(super) mod plan;
+pub(super) mod runtime;
 pub(super) mod seed;
+mod stream;
 pub(super) mod tasks;
+pub(super) mod text;
+mod threads;
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Deref, DerefMut, RangeInclusive};
+use std::ops::{Deref, DerefMut, Range};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::rc::Rc;
 
-use quorate_protocol::entry::Entry;
-use quorate_protocol::{Index, Quorums};
+use quorate_protocol::Member;
+use quorate_protocol::handshake::HelloRefusal;
+use quorate_protocol::response::Refusal;
 
-use crate::store::Store;
-use network::Network;
-use nodes::{Host, Link, Machine};
-use seed::{Moment, SECOND, below, now, one_in};
-use tasks::Tasks;
-
-/// How long a run may take besides its faults.
-const HEALING_MAX: Moment = 30 * SECOND;
+use crate::node::{ClientId, Event, Opened};
+use crate::sim::effects::Effect;
+use faults::Fault;
+use machine::Machine;
+use network::Host;
+use plan::Plan;
+use seed::{MILLISECOND, Moment, SECOND, note, now};
 
 /// The number of a cluster, from 1.
-pub(crate) type Cluster = quorate_protocol::shard::ShardId;
+pub(crate) type ClusterNumber = quorate_protocol::shard::ShardId;
 
 /// What the clusters are to each other, and what is checked.
 pub(crate) trait Scenario: Sized + 'static {
-    /// Whether each cluster is to become the shard with its number. A shard has no reason to refuse a request as bad.
-    const HAS_SHARDS: bool;
+    /// What the checks remember about each machine.
+    type Model: Default;
 
-    /// Takes an entry that a node has applied. Returns whether the node's store is to be checked.
-    fn applied(world: &mut World<Self>, cluster: Cluster, entry: &Entry<'_>) -> bool;
+    /// Whether each cluster is to become the shard with its number.
+    const HAS_SHARDS: bool = false;
 
-    /// Checks the store of a node. This is also called after each start and each install.
-    fn check_store(&self, cluster: Cluster, applied: Index, store: &Store);
+    /// The faults that need this scenario's knowledge, besides those of any cluster.
+    const FAULTS: &'static [Fault<Self>] = &[];
 
-    fn notice(world: &mut World<Self>, notice: Notice);
+    /// Learns what happens at a node. To end the node's process in return, use [`World::after`].
+    fn notice(world: &mut World<Self>, host: Host, notice: Notice<'_>);
 
-    /// The memory limit that all nodes have without faults.
-    fn memory_bytes_max(&self) -> u64 {
-        u64::MAX
+    /// May change a request on its way from a client's machine to a node, or refuse it in the node's place.
+    fn intercept(
+        _: &mut World<Self>,
+        _from: Host,
+        _to: Host,
+        _request: &mut Rc<[u8]>,
+    ) -> Result<(), Refusal> {
+        Ok(())
     }
 }
 
-/// What a scenario may count, or answer with a fault.
-#[derive(Clone, Copy)]
-pub(crate) enum Notice {
-    Started(Host),
-    Installed(Host),
-    Checkpointed(Host),
-    /// The node is about to fail.
-    Struck(Host),
-    /// This has had an effect on the node.
-    Troubled(Host, Trouble),
-    StepSent(Cluster),
+/// What happens at a node.
+pub(crate) enum Notice<'a> {
+    /// Its directory was opened, and its process is about to start.
+    Opened(&'a Opened),
+    Started,
+    /// A fault is about to hit it.
+    Fault,
+    /// A request has arrived, and waits for the next iteration.
+    Request(ClientId, &'a Rc<[u8]>),
+    /// The same for a message of another node, which the scenario may replace.
+    Message(Member, &'a mut Rc<[u8]>),
+    /// Another thread has done some work. The event may reach the node much later.
+    Worked(&'a Event<'static>),
+    /// The log has taken all commands so far.
+    LogTakes,
+    /// It has refused the hello of another node, or the answer to its own.
+    Refuses(&'a HelloRefusal),
+    /// The effects of an iteration or of a handshake, before they are carried out.
+    Effects(&'a [Effect]),
+    Iterated,
 }
 
-/// A fault that leaves the nodes running.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Trouble {
-    FullDisk,
-    StalledDisk,
-    MemoryLimit,
-    LeadershipTransfer,
-    ChangeOfMembers,
-}
-
-/// The parts of a run that are fixed at its start.
-#[derive(Clone, Debug)]
-pub(crate) struct Plan {
-    /// The m and n with which each cluster begins.
-    pub(crate) quorums: Vec<Quorums>,
-    pub(crate) has_lease: bool,
-    pub(crate) checkpoint_bytes: u64,
-    /// The longest usual time of a message, and of a write to a log.
-    pub(crate) delay: Moment,
-    /// What a message takes in addition, from the site of one cluster to that of another.
-    pub(crate) distance: Moment,
-    /// The most by which a wall clock is ahead.
-    pub(crate) skew_ms: u64,
-    /// One in so many requests is lost or late, and as many answers.
-    pub(crate) losses: u64,
-    /// The longest time between two faults of nodes.
-    pub(crate) fault_pause: Moment,
-    /// How long the faults last.
-    pub(crate) faulty: Moment,
-}
-
-impl Plan {
-    /// Draws any n. A majority is the most likely, as such a cluster gets most done during faults.
-    pub(crate) fn some_quorums(replicas: u8) -> Quorums {
-        let quorum = if one_in(2) { replicas / 2 + 1 } else { 1 + below(replicas.into()) as u8 };
-        Quorums::new(replicas, quorum).unwrap()
-    }
-
-    pub(crate) fn clusters(&self) -> RangeInclusive<Cluster> {
-        1..=self.quorums.len() as Cluster
-    }
-}
-
-/// Everything outside the clients. It also has the fields of its scenario.
-pub(crate) struct World<S> {
+/// The machines of all nodes. It also has the fields of its scenario.
+pub(crate) struct World<S: Scenario> {
     pub(crate) plan: Plan,
-    pub(crate) machines: Vec<Machine>,
-    /// The connections between nodes, by sender and receiver.
-    links: BTreeMap<(Host, Host), Link>,
-    pub(crate) network: Network,
-    /// The clusters whose members an operator is changing.
-    changing: BTreeSet<Cluster>,
+    pub(crate) machines: Vec<Machine<S::Model>>,
     pub(crate) is_faulty: bool,
-    /// What the operator waits for, for the error of a run that does not end.
-    pub(crate) awaited: &'static str,
-    scenario: S,
+    pub(crate) scenario: S,
+    /// The highest number that a connection of a client has had, at any node.
+    last_client: ClientId,
 }
 
 thread_local! {
-    /// The futures of the client's crate must be `Send`, so they cannot hold a reference to the world.
     static WORLD: RefCell<Option<Box<dyn Any>>> = const { RefCell::new(None) };
 }
 
 /// Lets a task act on the world.
 pub(crate) fn with<S: Scenario, T>(act: impl FnOnce(&mut World<S>) -> T) -> T {
     WORLD.with_borrow_mut(|world| {
-        act(world.as_mut().and_then(|its| its.downcast_mut()).expect("a run has begun"))
+        act(world.as_mut().and_then(|world| world.downcast_mut()).expect("a run has begun"))
     })
 }
 
-impl<S: Scenario> World<S> {
-    /// Runs the seed that has [begun](seed::begin), until its operator ends.
-    pub(crate) fn run(plan: Plan, scenario: S, operator: impl Future<Output = ()> + 'static) {
-        seed::note(|| format!("{plan:?}"));
-        let (end, machines) = (plan.faulty + HEALING_MAX, Machine::all(&plan));
-        let (links, network, awaited) = (BTreeMap::new(), Network::default(), "the clusters are added");
-        WORLD.set(Some(Box::new(Self {
-            plan,
-            machines,
-            links,
-            network,
-            changing: BTreeSet::new(),
-            is_faulty: false,
-            awaited,
-            scenario,
-        })));
-        let mut tasks = Tasks::new();
-        with(|world: &mut Self| (0..world.machines.len()).for_each(|host| world.start(host)));
-        let operator = tasks::spawn(operator);
-        loop {
-            tasks.run_ready();
-            if operator.has_ended() {
-                return;
-            }
-            assert!(now() < end, "this does not happen: {}", with(|world: &mut Self| world.awaited));
-            tasks::advance();
-        }
-    }
-
-    pub(crate) fn after(&mut self, delay: Moment, happening: impl FnOnce(&mut Self) + 'static) {
-        tasks::schedule(delay, || with(happening));
+/// Waits until something is `done`. Fails the run with `otherwise` if that takes longer than `bound`.
+pub(crate) async fn wait<S: Scenario>(bound: Moment, otherwise: &str, done: impl Fn(&World<S>) -> bool) {
+    let until = now() + bound;
+    while !with(|world| done(world)) {
+        assert!(now() < until, "{otherwise} within {} s", bound / SECOND);
+        tasks::sleep(10 * MILLISECOND).await;
     }
 }
 
-impl<S> Deref for World<S> {
+impl<S: Scenario> World<S> {
+    /// Runs the seed that has [begun](seed::begin), until the script ends. All nodes are down until the script
+    /// [starts](Self::start_all) them.
+    pub(crate) fn run(plan: Plan, scenario: S, script: impl Future<Output = ()> + 'static) {
+        note(|| format!("{plan:?}"));
+        network::begin(plan.network);
+        runtime::begin();
+        let machines = Machine::all(&plan);
+        WORLD.set(Some(Box::new(Self { plan, machines, is_faulty: false, scenario, last_client: 0 })));
+        let ran = catch_unwind(AssertUnwindSafe(|| tasks::run(script)));
+        note(|| with(|world: &mut Self| world.machines.iter().map(Machine::describe).collect()));
+        // Clients and connections use the runtime and the network when they are dropped.
+        drop(WORLD.take());
+        tasks::end();
+        runtime::end();
+        ran.unwrap_or_else(|panic| resume_unwind(panic));
+    }
+
+    pub(crate) fn after(&self, delay: Moment, happening: impl FnOnce(&mut Self) + 'static) {
+        tasks::schedule(delay, || with(happening));
+    }
+
+    pub(crate) fn hosts(&self, cluster: ClusterNumber) -> Range<Host> {
+        let first = self.machines.partition_point(|machine| machine.cluster < cluster);
+        first..self.machines.partition_point(|machine| machine.cluster <= cluster)
+    }
+
+    /// The leader of the highest term.
+    pub(crate) fn leader_of(&self, cluster: ClusterNumber) -> Option<Host> {
+        let term = |host: Host| {
+            let replica = self.machines[host].replica()?;
+            replica.is_leader().then(|| (replica.term(), host))
+        };
+        self.hosts(cluster).filter_map(term).max().map(|(_, host)| host)
+    }
+
+    pub(crate) fn node_note(&self, host: Host, text: impl FnOnce() -> String) {
+        note(|| format!("{} {}", self.machines[host], text()));
+    }
+}
+
+impl<S: Scenario> Deref for World<S> {
     type Target = S;
 
     fn deref(&self) -> &S {
@@ -179,7 +181,7 @@ impl<S> Deref for World<S> {
     }
 }
 
-impl<S> DerefMut for World<S> {
+impl<S: Scenario> DerefMut for World<S> {
     fn deref_mut(&mut self) -> &mut S {
         &mut self.scenario
     }

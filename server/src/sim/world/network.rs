@@ -1,171 +1,229 @@
-//! The connections of clients. Each try of a call has its own. Requests and answers are lost or late, and copies of
-//! requests arrive when they could do most harm.
+//! The links between all machines: how long a packet takes, and whether it gets through.
+//!
+//! A packet needs the bandwidth of its sender, of its link and of its receiver. Each [connection](super::stream)
+//! reserves that for one packet at a time, so all get a fair share, as in TCP.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::net::SocketAddr;
 
-use quorate_protocol::response::{Obstacle, Outcome};
-use smol::channel::{self, Receiver, Sender};
+use super::ClusterNumber;
+use super::seed::{MICROSECOND, MILLISECOND, Moment, SECOND, below, now, one_in, one_of};
+use super::stream::{Connections, SEND_BUFFER_BYTES};
 
-use super::calls::outcome;
-use super::nodes::{Arrived, Host};
-use super::seed::{self, MILLISECOND, Moment, SECOND, among, below, count, now, one_in, one_of};
-use super::{Cluster, Notice, Scenario, Trouble, World};
-use crate::node::{ClientId, Event};
+/// The index of a machine. Those of the nodes come first, and then those of applications.
+pub(crate) type Host = usize;
 
-/// The answers to a request. The channel closes when the connection ends.
-pub(crate) type Answers = Receiver<Vec<u8>>;
+/// On a quick link, a packet stands for all that is sent in this time.
+const PACKET_TIME: Moment = 2 * MILLISECOND;
+const PACKET_BYTES_MIN: usize = 1000;
 
-/// What a request does, as far as its faults depend on that.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Read,
-    /// A read that a node may answer only after a second.
-    WaitingRead,
-    Write,
-    /// A request that must do no harm, however late and often it arrives.
-    Step,
+pub(super) const RETRANSMISSION_TIMEOUT: Moment = 200 * MILLISECOND;
+
+/// The behaviour of all links. The shares of 1000 apply only while there are faults.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NetworkPlan {
+    /// The shortest time from one machine to another, and the longest random addition.
+    pub(crate) delay: Moment,
+    pub(crate) jitter: Moment,
+    /// What a packet takes in addition, from the site of one cluster to that of another.
+    pub(crate) distance: Moment,
+    /// A connection ends if nothing gets through for this time.
+    pub(crate) timeout: Moment,
+    /// Whether a link that is cut both ways refuses connections, as a firewall may. A node then seems gone.
+    pub(crate) cuts_refuse: bool,
+    /// What the kernel of a client takes from it at once.
+    pub(crate) send_buffer_bytes: usize,
+    /// Packets that take much longer.
+    pub(crate) slow_in_1000: u64,
+    /// Requests at which a client's connection stalls or breaks.
+    pub(crate) disturbed_in_1000: u64,
+    /// Messages of nodes that arrive once more, even after their connection has ended, and those that overtake
+    /// others. TCP does neither, but the core must survive both.
+    pub(crate) copied_in_1000: u64,
+    pub(crate) overtaking_in_1000: u64,
+}
+
+impl Default for NetworkPlan {
+    fn default() -> Self {
+        Self {
+            delay: 100 * MICROSECOND,
+            jitter: 50 * MICROSECOND,
+            distance: 0,
+            timeout: 20 * SECOND,
+            cuts_refuse: false,
+            send_buffer_bytes: SEND_BUFFER_BYTES,
+            slow_in_1000: 0,
+            disturbed_in_1000: 0,
+            copied_in_1000: 0,
+            overtaking_in_1000: 0,
+        }
+    }
+}
+
+impl NetworkPlan {
+    pub(crate) fn draw() -> Self {
+        Self {
+            delay: one_of(&[20, 100, 1000]) * MICROSECOND,
+            jitter: one_of(&[50, 500, 5000]) * MICROSECOND,
+            distance: 0,
+            timeout: one_of(&[300, 2000, 20_000]) * MILLISECOND,
+            cuts_refuse: one_in(2),
+            send_buffer_bytes: one_of(&[100, 1000, SEND_BUFFER_BYTES]),
+            slow_in_1000: one_of(&[0, 0, 5, 30]),
+            disturbed_in_1000: one_of(&[0, 5, 25, 60]),
+            copied_in_1000: one_of(&[0, 0, 10, 100]),
+            overtaking_in_1000: one_of(&[0, 0, 20, 200]),
+        }
+    }
+}
+
+/// A token bucket.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Bandwidth {
+    /// None if there is no limit.
+    pub(crate) bytes_per_second: Option<u64>,
+    /// The bytes of this time pass at once, if they were saved up.
+    pub(crate) burst: Moment,
+    used_until: Moment,
+}
+
+impl Bandwidth {
+    /// Returns when these bytes have passed.
+    fn reserve(&mut self, bytes: usize) -> Moment {
+        let Some(rate) = self.bytes_per_second else { return now() };
+        self.used_until =
+            now().saturating_sub(self.burst).max(self.used_until) + bytes as u64 * SECOND / rate;
+        self.used_until
+    }
+}
+
+/// What all links of a machine share.
+#[derive(Default)]
+pub(crate) struct Interface {
+    pub(crate) site: ClusterNumber,
+    pub(crate) outgoing: Bandwidth,
+    pub(crate) incoming: Bandwidth,
+    /// A packet takes the greater distance of its two machines in addition.
+    pub(crate) distance: Moment,
+    pub(crate) loss_percent: u64,
+    /// A machine without power is silent.
+    pub(super) is_off: bool,
+}
+
+/// The way from one machine to another.
+#[derive(Default)]
+pub(crate) struct Link {
+    pub(crate) bandwidth: Bandwidth,
+    pub(crate) loss_percent: u64,
+    /// Until then, all packets take much longer.
+    pub(super) slow_until: Moment,
+    /// The number of faults that cut it now.
+    cuts: u32,
 }
 
 #[derive(Default)]
 pub(crate) struct Network {
-    connections: BTreeMap<ClientId, Connection>,
-    last: ClientId,
-    /// The steps that each cluster was sent, in order.
-    pub(crate) steps: BTreeMap<Cluster, Vec<Rc<[u8]>>>,
-    /// Until when nothing gets from the site of one cluster to that of another.
-    pub(crate) cuts: BTreeMap<(Cluster, Cluster), Moment>,
+    pub(super) plan: NetworkPlan,
+    pub(super) is_faulty: bool,
+    pub(crate) interfaces: Vec<Interface>,
+    links: BTreeMap<(Host, Host), Link>,
+    /// The machine to which each address leads.
+    pub(crate) addresses: BTreeMap<SocketAddr, Host>,
+    pub(super) connections: Connections,
 }
 
-struct Connection {
-    /// The cluster at whose site the client runs.
-    site: Cluster,
-    to: Host,
-    answers: Sender<Vec<u8>>,
-    /// When its last answer arrives.
-    busy_until: Moment,
+thread_local! {
+    /// The network is apart from the world, as the client's sockets use it whenever they are polled or dropped.
+    static NETWORK: RefCell<Network> = RefCell::default();
+}
+
+pub(super) fn begin(plan: NetworkPlan) {
+    NETWORK.set(Network { plan, ..Network::default() });
+}
+
+pub(crate) fn network<T>(act: impl FnOnce(&mut Network) -> T) -> T {
+    NETWORK.with_borrow_mut(act)
 }
 
 impl Network {
-    pub(crate) fn close_all(&mut self, to: Host) {
-        self.connections.retain(|_, connection| connection.to != to);
+    pub(super) fn add_host(&mut self, site: ClusterNumber) -> Host {
+        self.interfaces.push(Interface { site, ..Interface::default() });
+        self.interfaces.len() - 1
     }
 
-    fn is_cut(&self, from: Cluster, to: Cluster) -> bool {
-        self.cuts.get(&(from, to)).is_some_and(|until| *until > now())
+    pub(crate) fn link(&mut self, from: Host, to: Host) -> &mut Link {
+        self.links.entry((from, to)).or_default()
     }
 
-    /// The id of a new connection.
-    pub(crate) fn next(&mut self) -> ClientId {
-        self.last += 1;
-        self.last
+    /// Cuts links, each in one direction. Their connections keep what is sent, until the cut or the connection ends.
+    pub(crate) fn cut(&mut self, links: &[(Host, Host)]) {
+        links.iter().for_each(|&(from, to)| self.link(from, to).cuts += 1);
+    }
+
+    /// Takes back one cut of each link.
+    pub(crate) fn mend(&mut self, links: &[(Host, Host)]) {
+        links.iter().for_each(|&(from, to)| self.link(from, to).cuts -= 1);
+        self.connections.resume();
+    }
+
+    /// Ends all faults and limits of links.
+    pub(super) fn heal(&mut self) {
+        self.is_faulty = false;
+        self.links.clear();
+        for interface in &mut self.interfaces {
+            *interface = Interface { site: interface.site, is_off: interface.is_off, ..Interface::default() };
+        }
+        self.connections.resume();
+    }
+
+    pub(super) fn is_cut(&mut self, from: Host, to: Host) -> bool {
+        self.link(from, to).cuts > 0
+    }
+
+    pub(super) fn carries(&mut self, from: Host, to: Host) -> bool {
+        !self.is_cut(from, to) && !self.interfaces[from].is_off && !self.interfaces[to].is_off
+    }
+
+    /// The lowest limit on the way, in bytes per second.
+    pub(super) fn bottleneck(&mut self, from: Host, to: Host) -> Option<u64> {
+        let limits =
+            [self.interfaces[from].outgoing, self.link(from, to).bandwidth, self.interfaces[to].incoming];
+        limits.iter().filter_map(|limit| limit.bytes_per_second).min()
+    }
+
+    /// Reserves the bandwidth for the next packet of these bytes. Returns its size, and when it has left.
+    pub(super) fn reserve(&mut self, from: Host, to: Host, bytes: usize) -> (usize, Moment) {
+        let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
+        let repeated = now() + retransmission_time(loss_percent.max(self.link(from, to).loss_percent));
+        let Some(rate) = self.bottleneck(from, to) else { return (bytes, repeated) };
+        let bytes = bytes.min(PACKET_BYTES_MIN.max((rate * PACKET_TIME / SECOND) as usize));
+        let passed = [
+            self.interfaces[from].outgoing.reserve(bytes),
+            self.link(from, to).bandwidth.reserve(bytes),
+            self.interfaces[to].incoming.reserve(bytes),
+        ];
+        (bytes, passed.into_iter().fold(repeated, Moment::max))
+    }
+
+    /// Draws the time that a packet is under way.
+    pub(super) fn latency(&mut self, from: Host, to: Host) -> Moment {
+        let (sender, receiver) = (&self.interfaces[from], &self.interfaces[to]);
+        let mut latency =
+            self.plan.delay + below(self.plan.jitter + 1) + sender.distance.max(receiver.distance);
+        if sender.site != receiver.site {
+            latency += self.plan.distance;
+        }
+        if self.is_faulty && (self.link(from, to).slow_until > now() || below(1000) < self.plan.slow_in_1000)
+        {
+            latency += below(200 * MILLISECOND);
+        }
+        latency
     }
 }
 
-impl<S: Scenario> World<S> {
-    /// Sends a request to one of the replicas of a cluster. Returns none if that is down.
-    pub(crate) fn request(
-        &mut self,
-        (site, cluster): (Cluster, Cluster),
-        replica: usize,
-        kind: Kind,
-        request: &[u8],
-    ) -> Option<Answers> {
-        let hosts = self.hosts(cluster);
-        let to = hosts.start + replica % hosts.len();
-        self.machines[to].life.as_ref()?;
-        let (client, request) = (self.network.next(), Rc::<[u8]>::from(request));
-        let (sender, answers) = channel::unbounded();
-        self.network.connections.insert(client, Connection { site, to, answers: sender, busy_until: 0 });
-        if self.network.is_cut(site, cluster) {
-            count("requests that a cut stops");
-            self.break_connection(client);
-            return Some(answers);
-        }
-        if kind == Kind::Step {
-            self.network.steps.entry(cluster).or_default().push(request.clone());
-            S::notice(self, Notice::StepSent(cluster));
-        }
-        // A write has a late copy only if a try was not answered, as TCP doubles nothing. A refusal relies on that.
-        if kind == Kind::Step && self.is_unlucky() {
-            self.repeat(below(one_of(&[20 * MILLISECOND, 3 * SECOND])), cluster, vec![request.clone()]);
-        }
-        if self.is_unlucky() {
-            count("lost requests");
-            self.break_connection(client);
-            if matches!(kind, Kind::Write | Kind::Step) && one_in(2) {
-                self.repeat(below(3 * SECOND), cluster, vec![request]);
-            }
-        } else {
-            self.after(self.delay() + self.distance(site, cluster), move |world| {
-                world.arrives(to, Arrived::Request(client, request))
-            });
-        }
-        Some(answers)
-    }
-
-    pub(crate) fn respond(&mut self, from: Host, client: ClientId, answer: Vec<u8>) {
-        seed::hash(&answer);
-        if self.machines[from].memory_bytes_max.is_some()
-            && matches!(outcome(&answer), Some(Outcome::Refused(refusal)) if refusal == Obstacle::MemoryFull.into())
-        {
-            S::notice(self, Notice::Troubled(from, Trouble::MemoryLimit));
-        }
-        let (mut delay, is_unlucky) = (self.delay(), self.is_unlucky());
-        let Some(&Connection { site, .. }) = self.network.connections.get(&client) else { return };
-        let cluster = self.machines[from].cluster;
-        let (is_cut, distance) = (self.network.is_cut(cluster, site), self.distance(cluster, site));
-        let connection = self.network.connections.get_mut(&client).expect("it was just found");
-        if connection.answers.is_closed() || is_cut || is_unlucky && !one_in(3) {
-            seed::count_if(is_unlucky, "lost answers");
-            self.break_connection(client);
-            return self.after(delay, move |world| world.tell(from, Event::ClientClosed(client)));
-        }
-        if is_unlucky {
-            count("late answers");
-            delay = below(400 * MILLISECOND);
-        }
-        connection.busy_until = connection.busy_until.max(now() + delay + distance);
-        let (answers, delay) = (connection.answers.clone(), connection.busy_until - now());
-        self.after(delay, move |_| _ = answers.try_send(answer));
-    }
-
-    /// Now and then repeats some of the steps that a cluster was sent.
-    pub(crate) fn repeat_old_steps(&mut self) {
-        if !self.is_faulty {
-            return;
-        }
-        self.after(below(SECOND), Self::repeat_old_steps);
-        let cluster = self.machines[among(self.machines.len())].cluster;
-        if let Some(steps) = self.network.steps.get(&cluster) {
-            let part = steps[among(steps.len())..].iter().take(12).cloned().collect();
-            self.repeat(0, cluster, part);
-        }
-    }
-
-    /// Lets requests arrive at the leader of a cluster, on connections that their clients have given up.
-    pub(crate) fn repeat(&mut self, delay: Moment, cluster: Cluster, requests: Vec<Rc<[u8]>>) {
-        self.after(delay, move |world| {
-            let Some(leader) = world.leader(cluster).filter(|_| world.is_faulty) else { return };
-            for request in requests {
-                count("late copies of requests");
-                let client = world.network.next();
-                world.arrives(leader, Arrived::Request(client, request));
-            }
-        });
-    }
-
-    fn distance(&self, from: Cluster, to: Cluster) -> Moment {
-        if from == to { 0 } else { self.plan.distance }
-    }
-
-    fn is_unlucky(&self) -> bool {
-        self.is_faulty && one_in(self.plan.losses)
-    }
-
-    /// The client notices some time later.
-    fn break_connection(&mut self, client: ClientId) {
-        let connection = self.network.connections.remove(&client);
-        self.after(below(one_of(&[5, 300]) * MILLISECOND), move |_| drop(connection));
-    }
+/// For how long a packet stalls its connection. TCP repeats a lost one at once, and then after timeouts that double.
+fn retransmission_time(loss_percent: u64) -> Moment {
+    let losses = (0..6).take_while(|_| loss_percent > 0 && below(100) < loss_percent).count();
+    RETRANSMISSION_TIMEOUT * ((1 << losses.saturating_sub(1)) - 1)
 }

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use quorate_protocol::extension::Timestamp;
-
 use crate::sim::Random;
 
 /// Microseconds since the beginning of the run.
 pub(crate) type Moment = u64;
 
+pub(crate) const MICROSECOND: Moment = 1;
 pub(crate) const MILLISECOND: Moment = 1000;
 pub(crate) const SECOND: Moment = 1000 * MILLISECOND;
 
@@ -20,7 +19,7 @@ pub(crate) const SECOND: Moment = 1000 * MILLISECOND;
 pub(crate) struct Trace {
     /// How often each kind of event has happened.
     pub(crate) counts: BTreeMap<&'static str, u64>,
-    /// A hash of all answers to clients, and of their times.
+    /// A hash of all packets, and of their times.
     hash: u32,
 }
 
@@ -54,12 +53,15 @@ pub(crate) fn instant(moment: Moment) -> Instant {
     *EPOCH + Duration::from_micros(moment)
 }
 
-/// What a wall clock shows that is ahead by this much.
-pub(crate) fn wall_clock(skew_ms: u64) -> Timestamp {
-    1_000_000_000_000 + now() / MILLISECOND + skew_ms
+pub(crate) fn micros(time: Duration) -> Moment {
+    time.as_micros() as Moment
 }
 
-pub(crate) fn advance_to(moment: Moment) {
+pub(crate) fn seconds(time: Moment) -> f64 {
+    time as f64 / SECOND as f64
+}
+
+pub(super) fn advance_to(moment: Moment) {
     NOW.set(moment);
 }
 
@@ -84,11 +86,11 @@ pub(crate) fn one_of<T: Copy>(these: &[T]) -> T {
     these[among(these.len())]
 }
 
-pub(crate) fn count(what: &'static str) {
-    TRACE.with_borrow_mut(|trace| *trace.counts.entry(what).or_default() += 1);
+pub(crate) fn count(what: impl Into<&'static str>) {
+    TRACE.with_borrow_mut(|trace| *trace.counts.entry(what.into()).or_default() += 1);
 }
 
-pub(crate) fn count_if(has_happened: bool, what: &'static str) {
+pub(crate) fn count_if(has_happened: bool, what: impl Into<&'static str>) {
     if has_happened {
         count(what);
     }
@@ -101,6 +103,6 @@ pub(crate) fn hash(bytes: &[u8]) {
 /// Prints a line, if this run prints.
 pub(crate) fn note(line: impl FnOnce() -> String) {
     if PRINTS.get() {
-        eprintln!("{:10.6}  {}", now() as f64 / SECOND as f64, line());
+        eprintln!("{:10.6}  {}", seconds(now()), line());
     }
 }

@@ -1,0 +1,101 @@
+//! What the runs of a cluster count. A campaign must see each of these.
+
+macro_rules! happened {
+    ($($name:ident),* $(,)?) => {
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Happened { $($name),* }
+
+        pub(super) const ALL: &[&str] = &[$(stringify!($name)),*];
+    };
+}
+
+happened!(
+    Writes,
+    Reads,
+    UnknownOutcomes,
+    Refusals,
+    Commits,
+    Restarts,
+    Returns,
+    Comparisons,
+    WritesWithoutRoom,
+    FullMemory,
+    CheckpointsGivenUp,
+    LoadsWithoutKeys,
+    Truncations,
+    SyncsOvertaken,
+    Checkpoints,
+    LogDrops,
+    LogReads,
+    Installs,
+    Terms,
+    LeaderChanges,
+    StepDowns,
+    HandOvers,
+    Behind,
+    SessionReads,
+    SessionsOpened,
+    SessionsClosed,
+    SessionsExpired,
+    SessionWrites,
+    Copies,
+    CopiesBeforeTheCommit,
+    Repeats,
+    RepeatsAfterFailover,
+    RepeatsOfLogThatIsGone,
+    ExpiredWrites,
+    RottenLogs,
+    LogsSetAside,
+    DeniedEntries,
+    RottenVotes,
+    ReplacedDisks,
+    ReturnedDisks,
+    Shuffles,
+    AdmissionsByOperator,
+    AdmissionsByLeader,
+    ConfigurationsRefused,
+    Configurations,
+    ConfigurationsSettled,
+    Upgrades,
+    IntactAgain,
+    StoredBelowN,
+    WrittenAboveN,
+    WrittenWithFewerCopies,
+    Progresses,
+    WatchedPages,
+    HistoriesLost,
+    ClockJumpsForward,
+    ClockJumpsBack,
+    TimedWrites,
+    RefusedForOlder,
+    ValuesFoundByConditions,
+    Increments,
+    RepeatedIncrements,
+    IncrementsOfNoNumber,
+    IncrementsThatOverflow,
+    IncrementsOfWrongKind,
+    CountersBegunAgain,
+    ExpiriesByWrites,
+    ExpiriesByLeader,
+    WatchedExpiries,
+    ReadsOfDueKeys,
+    ReadsOfMany,
+    ReadsWithoutValues,
+    ReverseScans,
+    RestartsWithExpiries,
+    InstallsWithExpiries,
+    SequencesPassed,
+    SequencesReused,
+    WatchesResumed,
+    WatchedChanges,
+    CallsDropped,
+    LocksTaken,
+    LocksLost,
+    CheckpointsThatCannotFit,
+);
+
+impl From<Happened> for &'static str {
+    fn from(happened: Happened) -> Self {
+        ALL[happened as usize]
+    }
+}

@@ -1,0 +1,46 @@
+//! What seeds have found, each as a script that needs no luck.
+
+use quorate_client::{ConfigurationChange, Reason};
+use quorate_protocol::Quorums;
+
+use super::oracle::value_of;
+use super::plan::Workload;
+use super::{Cluster, cluster};
+use crate::sim::world::plan::Plan;
+use crate::sim::world::runtime::ClientMachine;
+use crate::sim::world::seed::{self, MILLISECOND, SECOND};
+use crate::sim::world::tasks::sleep;
+
+fn two_of_three() -> Plan {
+    Plan::new(vec![Quorums::new(3, 2).unwrap()])
+}
+
+/// Runs an application beside a cluster that has no faults but those of the script. All checks of the oracle apply.
+fn play(plan: Plan, script: impl Future<Output = ()> + 'static) {
+    seed::begin(0, false);
+    super::run(plan, Workload::default(), async {
+        cluster(Cluster::start_all);
+        let application = ClientMachine::new(1, 0).spawn(script);
+        while !application.has_ended() {
+            sleep(10 * MILLISECOND).await;
+        }
+    });
+}
+
+#[test]
+fn a_removed_node_that_still_runs_does_not_hide_that_a_watch_has_lost_its_history() {
+    let mut plan = two_of_three();
+    plan.settings.watch_history_bytes = 2 << 10;
+    play(plan, async {
+        let client = cluster(|cluster| cluster.client(1)).connect().unwrap();
+        let token = client.set("key", "0").await.unwrap().token();
+        let node = cluster(|cluster| cluster.machines[(cluster.leader().unwrap() + 1) % 3].id);
+        client.configure(ConfigurationChange::Remove { node }).await.unwrap();
+        for operation in 1..9 {
+            client.set("key", value_of(operation, 1000)).await.unwrap();
+        }
+        sleep(3 * SECOND).await;
+        let error = client.watch(..).after(token).begin().await.unwrap_err();
+        assert_eq!(error.reason(), Reason::HistoryLost);
+    });
+}

@@ -1,0 +1,41 @@
+//! Plans that check what `docs/guarantees.md` promises about overload and slow machines. Nodes and clients have their
+//! default timings, and the oracle checks each step as in any other run.
+//!
+//! - `ordinary`: a load that fits does not fail. `overload`: goodput during an overload, and the recovery from it.
+//! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many lone writes.
+//! - `application`: makes the calls, and records how they end. `bottleneck`: what limits the capacity.
+//!
+//! # Omissions
+//!
+//! Processors never limit the capacity. Connections take turns on a link, so the queues of others are only a delay.
+
+mod application;
+mod bottleneck;
+mod hour;
+mod leaders;
+mod ordinary;
+mod overload;
+
+use quorate_protocol::Quorums;
+
+use super::plan::Workload;
+use super::{Cluster, cluster, healing};
+use crate::sim::world::plan::Plan;
+
+/// A cluster on good links and disks, which writes checkpoints even in a short run.
+fn healthy_plan(quorums: Quorums) -> Plan {
+    let mut plan = Plan::new(vec![quorums]);
+    plan.settings.checkpoint_interval_bytes = 512 << 10;
+    plan
+}
+
+/// Runs a script on a cluster that has a leader. Afterwards, all nodes must reach the state of the oracle.
+fn run(plan: Plan, script: impl Future<Output = ()> + 'static) {
+    super::run(plan, Workload::default(), async {
+        cluster(Cluster::start_all);
+        healing::wait("the cluster does not form", |cluster| cluster.oracle.last() > 0).await;
+        script.await;
+        cluster(Cluster::heal);
+        healing::come_to_rest().await;
+    });
+}

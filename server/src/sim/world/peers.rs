@@ -1,0 +1,279 @@
+//! The connections between nodes, as in `event_loop/peers.rs`. Each node dials the other members until it is
+//! connected, and sends only on these connections.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
+use quorate_protocol::peer::{POSTSCRIPT_VERSION, PeerMessage};
+use quorate_protocol::{Member, NodeId, NodeSet, parse};
+use serde::{Deserialize, Serialize};
+
+use super::event_loop::{Arrived, running};
+use super::machine::replica_address;
+use super::network::{Host, network};
+use super::seed::{MILLISECOND, Moment, SECOND, below, count, count_if, micros, now, one_of};
+use super::stream::Stream;
+use super::tasks::{Task, sleep, spawn, within};
+use super::text::shown_peer_message;
+use super::{Notice, Scenario, World, with};
+use crate::net::HELLO_TIMEOUT;
+use crate::node::{Event, LinkFault, LinkState};
+use crate::sim::effects::encoded;
+use crate::sim::process::Process;
+
+/// The pause between two attempts to connect doubles from the first of these to the second.
+const REDIAL_MIN: Moment = 50 * MILLISECOND;
+const REDIAL_MAX: Moment = SECOND;
+
+pub(super) const COUNTED: [&str; 4] = [COPIES, REORDERINGS, STRAY_HELLOS, THIN_CHECKPOINTS];
+const COPIES: &str = "late copies of messages";
+const REORDERINGS: &str = "messages that overtake others";
+const STRAY_HELLOS: &str = "hellos at another node than the wanted one";
+const THIN_CHECKPOINTS: &str = "chunks of checkpoints over a thin link";
+
+#[derive(Default)]
+pub(super) struct Peers {
+    /// The tasks that keep the node connected.
+    dialers: BTreeMap<NodeId, Task>,
+    outgoing: BTreeMap<NodeId, Rc<Stream>>,
+    accepted: BTreeMap<NodeId, Rc<Stream>>,
+    has_accepted: event_listener::Event,
+}
+
+/// What each side of a handshake says.
+#[derive(Serialize, Deserialize)]
+struct Greeting {
+    identity: ReplicaIdentity,
+    version: u16,
+    address: String,
+    /// The node for which it is meant.
+    wanted: NodeId,
+}
+
+impl Greeting {
+    fn member(&self) -> Member {
+        Member { node: self.identity.node, incarnation: self.identity.incarnation }
+    }
+}
+
+type Meet = fn(&mut Process, &ReplicaIdentity) -> Result<(), HelloRefusal>;
+
+async fn keep_link<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) {
+    let down = |fault| {
+        let state = LinkState::Down { address: address.to_string(), fault, why: format!("{fault:?}") };
+        with(|world: &mut World<S>| world.arrives(host, Arrived::Link(to, Some(state))));
+    };
+    let mut pause = REDIAL_MIN;
+    loop {
+        let has_accepted = with(|world: &mut World<S>| world.life(host).peers.has_accepted.listen());
+        let dialed = within(micros(HELLO_TIMEOUT), dial::<S>(host, to, address)).await;
+        match dialed.unwrap_or(Err(LinkFault::NotReached)) {
+            Ok(stream) => {
+                let connected = now();
+                stream.receive().await;
+                with(|world: &mut World<S>| world.hang_up(host, to));
+                down(LinkFault::NotReached);
+                if now() - connected >= REDIAL_MAX {
+                    pause = MILLISECOND;
+                }
+                sleep(pause).await;
+            }
+            Err(fault) => {
+                down(fault);
+                sleep(pause.min(REDIAL_MIN)).await;
+                within(pause.saturating_sub(REDIAL_MIN), has_accepted).await;
+            }
+        }
+        pause = (2 * pause).min(REDIAL_MAX);
+    }
+}
+
+async fn dial<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) -> Result<Rc<Stream>, LinkFault> {
+    let stream = Stream::connect(host, address).await.map_err(|error| match error.kind() {
+        ErrorKind::ConnectionRefused => LinkFault::NotListening,
+        _ => LinkFault::NotReached,
+    })?;
+    running::<S>(host).await;
+    stream.send(&encoded(&with(|world: &mut World<S>| world.greeting(host, to))));
+    let reply = stream.receive_one().await.ok_or(LinkFault::NotReached)?;
+    let welcome = match parse::<Result<Greeting, HelloRefusal>>(&reply).unwrap() {
+        Ok(welcome) if welcome.identity.node == to => welcome,
+        Ok(_) => return Err(LinkFault::NotReached),
+        Err(HelloRefusal::UnknownNode(_) | HelloRefusal::NodeTaken { .. }) => {
+            return Err(LinkFault::NotMember);
+        }
+        Err(_) => return Err(LinkFault::Refused),
+    };
+    running::<S>(host).await;
+    with(|world: &mut World<S>| {
+        let met = world.meet(host, &welcome, Process::meet);
+        world.carry_out(host);
+        let version = met.map_err(|_| LinkFault::Refused)?;
+        let stream = Rc::new(stream);
+        world.life(host).process.effects.versions.insert(to, version);
+        world.life(host).peers.outgoing.insert(to, stream.clone());
+        world.node_note(host, || format!("has connected to {to}"));
+        world.tell(host, Event::Connected(welcome.member()));
+        let up = LinkState::Up { address: address.to_string(), incarnation: welcome.identity.incarnation };
+        world.arrives(host, Arrived::Link(to, Some(up)));
+        Ok(stream)
+    })
+}
+
+/// Receives the messages on a connection that another node has opened.
+pub(super) async fn serve<S: Scenario>(host: Host, stream: Rc<Stream>) {
+    let Some(hello) = stream.receive_one().await else { return };
+    running::<S>(host).await;
+    let Some(from) = with(|world: &mut World<S>| world.accept(host, &parse(&hello).unwrap(), &stream)) else {
+        return;
+    };
+    let mut frame_began = None;
+    while let Some(messages) = stream.receive().await {
+        with(|world: &mut World<S>| {
+            for message in messages {
+                frame_began = None;
+                world.deliver(from, host, message);
+            }
+            if stream.unread() > 0 {
+                let began = *frame_began.get_or_insert(world.life(host).time());
+                world.tell(host, Event::Receiving { from: from.node, began });
+            }
+        });
+    }
+    with(|world: &mut World<S>| {
+        let accepted = &mut world.life(host).peers.accepted;
+        if accepted.get(&from.node).is_some_and(|newest| Rc::ptr_eq(newest, &stream)) {
+            accepted.remove(&from.node);
+            world.tell(host, Event::Closed(from.node));
+        }
+    });
+}
+
+impl<S: Scenario> World<S> {
+    fn greeting(&mut self, host: Host, wanted: NodeId) -> Greeting {
+        let life = self.life(host);
+        let identity = life.process.node.introduction();
+        let address = life.process.node.member_addresses().get(&identity.node).cloned().unwrap_or_default();
+        Greeting { identity, version: life.version, address, wanted }
+    }
+
+    /// Introduces another node. Returns the protocol version that both know.
+    fn meet(&mut self, host: Host, peer: &Greeting, meet: Meet) -> Result<u16, HelloRefusal> {
+        self.machines[host].drive.limit(&self.machines[host].disk);
+        self.want_iteration(host);
+        let life = self.life(host);
+        let version = life.version.min(peer.version);
+        if version < life.process.node.replica_version_min() {
+            return Err(HelloRefusal::Version(life.version));
+        }
+        meet(&mut life.process, &peer.identity)
+            .inspect_err(|refusal| S::notice(self, host, Notice::Refuses(refusal)))?;
+        self.life(host).process.node.note_version(peer.identity.node, version);
+        Ok(version)
+    }
+
+    /// Answers a hello. Returns its sender if the connection is accepted.
+    fn accept(&mut self, host: Host, hello: &Greeting, stream: &Rc<Stream>) -> Option<Member> {
+        let (from, id) = (hello.member(), self.machines[host].id);
+        count_if(hello.wanted != id, STRAY_HELLOS);
+        // The hellos of the first release name no node.
+        let named =
+            (hello.version.min(self.life(host).version) >= POSTSCRIPT_VERSION).then_some(hello.wanted);
+        let is_wanted = from.node != id && self.life(host).process.node.is_wanted(named);
+        let met = is_wanted.then(|| self.meet(host, hello, Process::meet_caller)).transpose();
+        stream.send(&encoded(&met.as_ref().map(|_| self.greeting(host, from.node))));
+        let is_accepted = matches!(met, Ok(Some(_)));
+        if is_accepted {
+            let life = self.life(host);
+            life.process.node.note_address(from.node, &hello.address, &mut life.process.effects);
+            life.peers.has_accepted.notify(usize::MAX);
+            if let Some(earlier) = life.peers.accepted.insert(from.node, stream.clone()) {
+                assert!(
+                    named.is_none_or(|named| named == id),
+                    "a hello for {named:?} ends a link to node {id}"
+                ); // R26
+                earlier.close();
+            }
+            if life.process.node.is_linked_to_another(from) {
+                self.hang_up(host, from.node);
+            }
+            self.tell(host, Event::Accepted(from));
+        }
+        self.carry_out(host);
+        is_accepted.then_some(from)
+    }
+
+    /// Lets a node connect to exactly these members.
+    pub(super) fn connect_to(&mut self, host: Host, members: NodeSet) {
+        let before: NodeSet = self.life(host).peers.dialers.keys().copied().collect();
+        for former in before.iter().filter(|node| !members.contains(*node)) {
+            self.life(host).peers.dialers.remove(&former);
+            self.shut_out(host, former);
+            self.arrives(host, Arrived::Link(former, None));
+        }
+        let (cluster, id) = (self.machines[host].cluster, self.machines[host].id);
+        for new in members.iter().filter(|node| *node != id && !before.contains(*node)) {
+            let dialer = spawn(keep_link::<S>(host, new, replica_address(cluster, new)));
+            self.life(host).peers.dialers.insert(new, dialer);
+        }
+    }
+
+    /// Closes the connections with releases that are too old for the log, and those that lead to a former disk.
+    pub(super) fn close_unfit_links(&mut self, host: Host) {
+        for node in self.life(host).process.node.too_old_replicas().iter() {
+            self.shut_out(host, node);
+        }
+        for node in self.life(host).process.node.misled_links() {
+            self.hang_up(host, node);
+        }
+    }
+
+    fn shut_out(&mut self, host: Host, node: NodeId) {
+        self.life(host).peers.accepted.get(&node).into_iter().for_each(|stream| stream.close());
+        self.hang_up(host, node);
+    }
+
+    fn hang_up(&mut self, host: Host, to: NodeId) {
+        if let Some(stream) = self.life(host).peers.outgoing.remove(&to) {
+            stream.close();
+            self.node_note(host, || format!("has lost its connection to {to}"));
+            self.tell(host, Event::Disconnected(to));
+        }
+    }
+
+    pub(super) fn send(&mut self, host: Host, to: NodeId, message: Vec<u8>) {
+        let Some(stream) = self.life(host).peers.outgoing.get(&to).cloned() else { return };
+        self.node_note(host, || format!("→ {to} {}", shown_peer_message(&message)));
+        let (from, to) = (self.machines[host].member(), stream.remote());
+        if network(|network| network.bottleneck(host, to)).is_some() {
+            let is_chunk = matches!(PeerMessage::parse(&message), Ok((PeerMessage::CheckpointChunk(_), _)));
+            count_if(is_chunk, THIN_CHECKPOINTS);
+        } else if self.is_faulty && network(|network| network.carries(host, to)) {
+            let latency = || network(|network| network.latency(host, to));
+            if below(1000) < self.plan.network.copied_in_1000 {
+                count(COPIES);
+                let copy = message[..].into();
+                let delay = latency() + below(one_of(&[20, 20, 20, 3000]) * MILLISECOND);
+                // After the faults, a copy would let a leader hear a node that is gone.
+                self.during_faults(delay, move |world| world.deliver(from, to, copy));
+            }
+            if below(1000) < self.plan.network.overtaking_in_1000 {
+                count(REORDERINGS);
+                return self.later(to, latency(), move |world, to| world.deliver(from, to, message.into()));
+            }
+        }
+        stream.send(&message);
+    }
+
+    /// Lets a message arrive at a node, with or without a connection.
+    pub(crate) fn deliver(&mut self, from: Member, to: Host, mut message: Rc<[u8]>) {
+        if self.machines[to].life.is_some() {
+            self.node_note(to, || format!("← {} {}", from.node, shown_peer_message(&message)));
+            S::notice(self, to, Notice::Message(from, &mut message));
+            self.arrives(to, Arrived::Message(from, message));
+        }
+    }
+}
