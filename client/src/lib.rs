@@ -336,8 +336,6 @@ pub use api::table::{self, Table};
 pub use api::watch::{Events, Watch};
 pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;
-#[doc(hidden)]
-pub use cluster::retry;
 pub use model::error::{Appended, Error, ErrorKind, Unknown, Why};
 pub use model::event::Event;
 pub use model::reply::{

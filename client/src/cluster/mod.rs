@@ -12,7 +12,7 @@ pub(crate) mod driver;
 pub(crate) mod in_flight;
 pub(crate) mod link;
 pub(crate) mod position;
-pub mod retry;
+pub(crate) mod retry;
 mod route;
 pub(crate) mod session;
 pub(crate) mod shared;

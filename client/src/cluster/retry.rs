@@ -1,5 +1,4 @@
-//! What a call does after a try, as pure logic without clock or connection. The client and the server's
-//! simulator both run this code, so the simulator checks what applications use.
+//! What a call does after a try, as pure logic without clock or connection.
 //!
 //! - [`Sequences`] numbers the writes of a client within its session (R24), and knows which of them have not
 //!   ended.
@@ -26,16 +25,16 @@ use crate::model::error::{Appended, Error, Unknown, Why, is_failure_at, passes};
 
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct WriteId {
+pub(crate) struct WriteId {
     /// The session in which the write has its number.
-    pub session: SessionId,
+    pub(crate) session: SessionId,
     /// The write's number in the session.
-    pub sequence: SequenceNumber,
+    pub(crate) sequence: SequenceNumber,
 }
 
 /// Why a new write cannot get a number now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SequenceError {
+pub(crate) enum SequenceError {
     /// There is no session. One has to be opened first.
     NoSession,
     /// The session's window of sequence numbers is full. Another write can begin only after the open write
@@ -45,7 +44,7 @@ pub enum SequenceError {
 
 /// Numbers the writes of a client's session.
 #[derive(Debug)]
-pub struct Sequences {
+pub(crate) struct Sequences {
     session: Option<SessionId>,
     /// The lowest number whose write has not ended.
     lowest_open: SequenceNumber,
@@ -61,24 +60,24 @@ impl Default for Sequences {
 
 impl Sequences {
     /// Returns the current session, if there is one.
-    pub fn session(&self) -> Option<SessionId> {
+    pub(crate) fn session(&self) -> Option<SessionId> {
         self.session
     }
 
     /// Begins a newly opened session. Its first write gets the number 1.
-    pub fn opened(&mut self, session: SessionId) {
+    pub(crate) fn opened(&mut self, session: SessionId) {
         *self = Self { session: Some(session), ..Self::default() };
     }
 
     /// Notes that a session has ended. Open writes keep their numbers in it.
-    pub fn expired(&mut self, session: SessionId) {
+    pub(crate) fn expired(&mut self, session: SessionId) {
         if self.session == Some(session) {
             *self = Self::default();
         }
     }
 
     /// Gives a new write its number.
-    pub fn begin(&mut self) -> Result<WriteId, SequenceError> {
+    pub(crate) fn begin(&mut self) -> Result<WriteId, SequenceError> {
         let session = self.session.ok_or(SequenceError::NoSession)?;
         if self.open.len() as u64 >= limits::SESSION_WINDOW {
             return Err(SequenceError::WindowFull);
@@ -89,7 +88,7 @@ impl Sequences {
     }
 
     /// Returns the session data that a write sends with each try.
-    pub fn stamp(&self, write_id: WriteId) -> SessionSequence {
+    pub(crate) fn stamp(&self, write_id: WriteId) -> SessionSequence {
         let WriteId { session, sequence } = write_id;
         // The cluster forgets the results of writes whose numbers are below `lowest_open`. That number is
         // known only for the current session. For an earlier session, send 0, so that the cluster forgets no
@@ -100,7 +99,7 @@ impl Sequences {
 
     /// Notes that a write has ended, with any result. Its number is not used again. Returns true if this
     /// makes room for writes that wait for a number.
-    pub fn end(&mut self, write_id: WriteId) -> bool {
+    pub(crate) fn end(&mut self, write_id: WriteId) -> bool {
         if self.session != Some(write_id.session) {
             return false;
         }
@@ -119,7 +118,7 @@ impl Sequences {
 
 /// Whether a call may be sent again if an earlier try may have been carried out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RetryPolicy {
+pub(crate) enum RetryPolicy {
     /// The call may be sent again, because repeating it does no harm.
     Harmless,
     /// The write may be sent again. It has a number in a session, so it happens only once.
@@ -133,7 +132,7 @@ pub enum RetryPolicy {
 
 /// Why a try had no result.
 #[derive(Clone, Debug)]
-pub enum TryFailure {
+pub(crate) enum TryFailure {
     /// The server refused.
     Refused(Refusal),
     /// The leader has the write in its log, but did not see it committed in time.
@@ -150,7 +149,7 @@ pub enum TryFailure {
 
 /// What to do after a try.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum RetryDecision {
+pub(crate) enum RetryDecision {
     /// End the call with this error.
     Fail(Error),
     /// Send the same request again.
@@ -162,7 +161,7 @@ pub enum RetryDecision {
 
 /// The state of one call: what its tries may have done, and whether it may be sent again.
 #[derive(Debug)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     policy: RetryPolicy,
     /// Why the call may have been carried out although no result came; none if it certainly was not.
     unknown: Option<Why>,
@@ -183,7 +182,7 @@ pub struct Attempts {
 
 impl Attempts {
     /// Creates the state of a call before its first try.
-    pub fn new(policy: RetryPolicy) -> Self {
+    pub(crate) fn new(policy: RetryPolicy) -> Self {
         Self {
             policy,
             unknown: None,
@@ -196,20 +195,20 @@ impl Attempts {
 
     /// Gives the write a number in a session. If the write already had a number, the caller must be certain
     /// that it did not happen under that number.
-    pub fn set_write_id(&mut self, write_id: WriteId) {
+    pub(crate) fn set_write_id(&mut self, write_id: WriteId) {
         debug_assert!(self.unknown.is_none(), "the write may have happened under its earlier number");
         self.policy = RetryPolicy::InSession(write_id);
     }
 
     /// Notes that the leader has the write in its log. `uncommitted` is the write's position there; none if
     /// the write is committed.
-    pub fn is_appended(&mut self, uncommitted: Option<Appended>) {
+    pub(crate) fn is_appended(&mut self, uncommitted: Option<Appended>) {
         self.is_committed |= uncommitted.is_none();
         self.appended = uncommitted.filter(|_| !self.is_committed);
     }
 
     /// Whether the call may have been carried out although no result came.
-    pub fn is_unknown(&self) -> bool {
+    pub(crate) fn is_unknown(&self) -> bool {
         self.unknown.is_some()
     }
 
@@ -219,7 +218,7 @@ impl Attempts {
     }
 
     /// Decides what to do after a try without a result.
-    pub fn failed(&mut self, failed: TryFailure) -> RetryDecision {
+    pub(crate) fn failed(&mut self, failed: TryFailure) -> RetryDecision {
         match failed {
             TryFailure::Refused(refusal) => self.refused(refusal),
             TryFailure::Unsent(how) => self.retry(Error::Unreachable(how)),
@@ -236,13 +235,13 @@ impl Attempts {
     }
 
     /// Returns the error for a call that has run out of time.
-    pub fn out_of_time(&self) -> Error {
+    pub(crate) fn out_of_time(&self) -> Error {
         self.or_unknown(self.best_error.as_deref().cloned().unwrap_or(Error::Deadline))
     }
 
     /// Returns the error for a call that cannot continue. This is `error` if the call was certainly not
     /// carried out. Otherwise the error says that the outcome is unknown.
-    pub fn or_unknown(&self, error: Error) -> Error {
+    pub(crate) fn or_unknown(&self, error: Error) -> Error {
         match &self.unknown {
             Some(why) => Error::OutcomeUnknown(Unknown { why: why.clone(), appended: self.appended }),
             None => error,
@@ -250,7 +249,7 @@ impl Attempts {
     }
 
     /// Returns the error for a write that got the answer to another kind of request.
-    pub fn bad_answer(&self) -> Error {
+    pub(crate) fn bad_answer(&self) -> Error {
         Error::bad_answer_to_write(self.appended)
     }
 

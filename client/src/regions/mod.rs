@@ -2,7 +2,7 @@
 //!
 //! [`replicate()`] carries the changes of one region to another, [`add`] and [`remove`] change who takes part, and a
 //! [`Quorum`] reads and writes without a leader. They reach the regions and the clock only through a [`Network`],
-//! so the server's simulator runs the same code as applications.
+//! so tests can give them answers in an exact order.
 
 mod decision;
 mod membership;
@@ -35,7 +35,7 @@ pub use replicator::{Until, replicate};
 /// A cluster's index among those that a [`Network`] reaches.
 pub type ClusterIndex = usize;
 
-/// Access to the regions' clusters and to the clock, which the simulator can replace.
+/// Access to the regions' clusters and to the clock, which tests can replace.
 pub trait Network: Send + Sync {
     /// Sends a request to the leader of a cluster, again and again, until there is an answer or no time is left. For a
     /// page of changes, the time begins again whenever the link has got further.

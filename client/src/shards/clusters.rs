@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_protocol::extension::Operation;
 use quorate_protocol::shard::{Answer, Location, Request, ShardId, Step};
@@ -15,7 +15,6 @@ use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
-use crate::runtime::{self, Timer};
 
 pub(crate) struct Clusters {
     /// The cluster whose addresses the application has named. Its driver runs the others, and it counts the open
@@ -94,13 +93,5 @@ impl Network for Clusters {
                 _ => Err(Error::BadAnswer),
             }
         })
-    }
-
-    fn pause(&self, time: Duration) -> Boxed<'_, ()> {
-        Box::pin(Timer::after(time))
-    }
-
-    fn now(&self) -> Instant {
-        runtime::now()
     }
 }

@@ -20,11 +20,11 @@ use crate::model::token::SessionToken;
 
 /// The legs of a watch: sets of slots, each with the position that the watch has reached. No slot is in two legs.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Legs(pub(crate) Vec<(Slots, Token)>);
+pub(crate) struct Legs(pub(crate) Vec<(Slots, Token)>);
 
 impl Legs {
     /// Adds a leg: a set of slots whose changes were reported up to the position `after`.
-    pub fn add(&mut self, slots: Slots, after: Token) {
+    pub(crate) fn add(&mut self, slots: Slots, after: Token) {
         match self.0.iter_mut().find(|(_, its)| *its == after) {
             Some((known, _)) => *known = known.with(&slots),
             None => self.0.extend((!slots.is_empty()).then_some((slots, after))),
@@ -32,24 +32,24 @@ impl Legs {
     }
 
     /// The shard of each leg.
-    pub fn shards(&self) -> impl Iterator<Item = ShardId> {
+    pub(crate) fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.0.iter().map(|(_, after)| shard_of(*after))
     }
 
     /// The entry after which the stream of a shard has to begin; none if the watch has no leg there.
-    pub fn start(&self, shard: ShardId) -> Option<Token> {
+    pub(crate) fn start(&self, shard: ShardId) -> Option<Token> {
         self.at(shard).map(|(_, after)| *after).min_by_key(|after| after.index)
     }
 
     /// Whether a change in the stream of a shard has to be reported.
-    pub fn wants(&self, shard: ShardId, key: &[u8], revision: Index) -> bool {
+    pub(crate) fn wants(&self, shard: ShardId, key: &[u8], revision: Index) -> bool {
         let slot = slot_of(key);
         self.at(shard)
             .any(|(slots, after)| after.index < revision && slot.is_some_and(|slot| slots.contains(slot)))
     }
 
     /// Notes that a stream has brought all changes up to this entry.
-    pub fn reach(&mut self, through: Token) {
+    pub(crate) fn reach(&mut self, through: Token) {
         let is_passed = |after: &Token| shard_of(*after) == shard_of(through) && after.index < through.index;
         if self.0.iter().any(|(_, after)| is_passed(after)) {
             for (slots, after) in std::mem::take(&mut self.0) {
@@ -60,7 +60,7 @@ impl Legs {
 
     /// Follows slots that have left their shard at this revision. Returns whether the watch had some of them there.
     /// The target's stream has to begin again then, because it may have passed their first changes.
-    pub fn follow(&mut self, departure: &Departure, revision: Index) -> bool {
+    pub(crate) fn follow(&mut self, departure: &Departure, revision: Index) -> bool {
         let mut moved = Slots::default();
         for (slots, after) in &mut self.0 {
             if shard_of(*after) == departure.id.from && after.index < revision {

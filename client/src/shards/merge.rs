@@ -4,7 +4,6 @@
 //! others have sent beyond that is read again. So a scan has no state but its range, wherever its slots move.
 
 use quorate_protocol::Index;
-use quorate_protocol::extension::Item;
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{Slots, slot_of};
 
@@ -16,40 +15,32 @@ const SPARE_ITEMS: usize = 32;
 
 /// One shard's page.
 #[derive(Debug)]
-pub struct ShardPage {
+pub(crate) struct ShardPage {
     pub(crate) token: Token,
     pub(crate) entries: Vec<Entry>,
     /// The last key that the page covers; none if it covers the rest of the range.
     pub(crate) last: Option<Vec<u8>>,
 }
 
-impl ShardPage {
-    /// Copies a shard's answer.
-    pub fn new(token: Token, items: &[Item<'_>], last: Option<&[u8]>) -> Self {
-        let entries = items.iter().map(|item| Entry::new(item.key, item.record)).collect();
-        Self { token, entries, last: last.map(<[u8]>::to_vec) }
-    }
-}
-
 /// A page of all slots.
 #[derive(Debug)]
-pub struct Merged {
+pub(crate) struct Merged {
     /// The entries in the order of the scan. There may be none although more follow.
-    pub entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     /// The last key that the page covers; none if it covers the rest of the range.
-    pub last: Option<Vec<u8>>,
+    pub(crate) last: Option<Vec<u8>>,
     /// The log position at which each slot of the page was read.
-    pub seen: Seen,
+    pub(crate) seen: Seen,
 }
 
 /// The last log entry that a read has seen, for each of its slots. The revisions of a slot rise wherever it moves,
 /// so they can be compared with those of other shards.
 #[derive(Clone, Debug)]
-pub struct Seen(pub(crate) Vec<(Slots, Token)>);
+pub(crate) struct Seen(pub(crate) Vec<(Slots, Token)>);
 
 impl Seen {
     /// The last revision that the read has seen of a key.
-    pub fn of(&self, key: &[u8]) -> Index {
+    pub(crate) fn of(&self, key: &[u8]) -> Index {
         let slot = if self.0.len() > 1 { slot_of(key) } else { None };
         let part = slot.and_then(|slot| self.0.iter().find(|(slots, _)| slots.contains(slot)));
         part.unwrap_or(&self.0[0]).1.index
@@ -62,12 +53,12 @@ impl Seen {
 }
 
 /// How many items to ask of a shard that has `part` of all `slots` of a page with `items_max` items.
-pub fn items_per_shard(items_max: usize, part: &Slots, slots: &Slots) -> usize {
+pub(crate) fn items_per_shard(items_max: usize, part: &Slots, slots: &Slots) -> usize {
     (items_max * part.len() / slots.len().max(1) + SPARE_ITEMS).min(items_max)
 }
 
 /// Merges pages that begin at the same key. There must be at least one.
-pub fn merge(pages: Vec<(Slots, ShardPage)>, reverse: bool, items_max: usize) -> Merged {
+pub(crate) fn merge(pages: Vec<(Slots, ShardPage)>, reverse: bool, items_max: usize) -> Merged {
     let order = |one: &Vec<u8>, other: &Vec<u8>| if reverse { other.cmp(one) } else { one.cmp(other) };
     let (mut entries, mut lasts, mut seen) = (Vec::new(), Vec::new(), Vec::new());
     for (slots, page) in pages {

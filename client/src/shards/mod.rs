@@ -1,8 +1,8 @@
 //! The client logic that involves several shards. A cluster that was never divided needs none of it.
 //!
 //! The [`Router`] sends each call to the shard that owns its keys, [`Legs`] follow the slots of a watch,
-//! [`merge()`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards and the
-//! clock only through a [`Network`], so the server's simulator runs the same code as applications.
+//! [`merge()`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards only
+//! through a [`Network`].
 
 pub(crate) mod clusters;
 mod legs;
@@ -15,22 +15,22 @@ mod router;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_protocol::shard::{Answer, Location, Request, ShardId};
 
 use crate::model::error::Error;
 
-pub use legs::{InvalidPosition, Legs, WatchPosition};
-pub use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
+pub use legs::{InvalidPosition, WatchPosition};
+pub(crate) use merge::{Merged, Seen, ShardPage, items_per_shard, merge};
 pub use mover::{Copies, MoveProgress, MoveStage, Mover};
 pub use router::{HOME, Router, SearchLimit};
-pub(crate) use {legs::ResumePoint, router::no_owner, router::unknown};
+pub(crate) use {legs::Legs, legs::ResumePoint, router::no_owner, router::unknown};
 
 /// A future that any thread can run.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The shards and the clock, as a [`Router`] uses them.
+/// The shards, as a [`Router`] uses them.
 pub trait Network: Send + Sync {
     /// Sends a request to the leader of a shard, again and again, until there is an answer or no time is left. Only
     /// [`HOME`] has no location.
@@ -40,12 +40,6 @@ pub trait Network: Send + Sync {
         request: Request,
         within: Duration,
     ) -> Boxed<'a, Result<Answer, Error>>;
-
-    /// Returns a future that sleeps for `time`.
-    fn pause(&self, time: Duration) -> Boxed<'_, ()>;
-
-    /// The present time.
-    fn now(&self) -> Instant;
 }
 
 /// Runs futures at the same time, and returns their results in their order.

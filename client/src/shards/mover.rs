@@ -20,6 +20,7 @@ use quorate_protocol::shard::{
 
 use super::{Boxed, Router, unknown};
 use crate::model::error::Error;
+use crate::runtime::{self, Timer};
 
 /// The most slots of one move. Each move walks through all keys of its source, so there should be few.
 const SLOTS_MAX: usize = 4096;
@@ -128,7 +129,7 @@ impl Mover<'_> {
                 if tried > 0 {
                     slots_max = tried.div_ceil(2);
                 }
-                self.router.pause(SWEEP_POLL * failures).await;
+                Timer::after(SWEEP_POLL * failures).await;
             }
         }
         Err(Error::Refused(Refusal::NotReady(format!(
@@ -159,7 +160,7 @@ impl Mover<'_> {
     pub(crate) async fn await_sweep(&self, shard: ShardId, polls: &mut u32) -> Result<(), Error> {
         let (slots, stage) = (Slots::default(), MoveStage::Sweeping);
         (self.progress)(&MoveProgress { from: shard, to: shard, slots, stage, keys: 0, bytes: 0 });
-        self.router.pause(SWEEP_POLL).await;
+        Timer::after(SWEEP_POLL).await;
         *polls += 1;
         if polls.is_multiple_of(SWEEP_POLLS_MAX) {
             self.step(shard, Step::Sweep).await?;
@@ -234,7 +235,7 @@ impl Mover<'_> {
         }
         let (mut holds, mut last_revision) = (0, 0);
         while let Some(pages) = pages_of(&target).filter(|_| holds < FAILURES_MAX) {
-            let (began, before) = (self.router.now(), target.token.index);
+            let (began, before) = (runtime::now(), target.token.index);
             let read = self.ask(from, Request::Read { id, pages }).await?;
             let Answer::Page { page, stage, revision } = read else {
                 target = self.report(to, Request::Report).await?;
@@ -255,11 +256,11 @@ impl Mover<'_> {
             }
             (self.progress)(progress);
             // With pages this slow, the source may always stop holding writes back before the last page arrives.
-            holds += u32::from(stage == Stage::CatchingUp && self.router.now() - began >= SLOW_PAGE);
+            holds += u32::from(stage == Stage::CatchingUp && runtime::elapsed(began) >= SLOW_PAGE);
             let is_busy = std::mem::replace(&mut last_revision, revision) != revision
                 || target.token.index > before + 1;
             if stage == Stage::Walking && is_busy {
-                self.router.pause(((self.router.now() - began) * REST_FACTOR).min(REST_MAX)).await;
+                Timer::after((runtime::elapsed(began) * REST_FACTOR).min(REST_MAX)).await;
             }
         }
         Ok(None)

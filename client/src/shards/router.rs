@@ -29,6 +29,7 @@ use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::lock;
 use crate::model::settings::Consistency;
+use crate::runtime::{self, Timer};
 
 /// Stands for the cluster whose addresses the application has named. It gets all calls while there is no map, and
 /// those for reserved keys.
@@ -62,11 +63,11 @@ impl From<Deadline> for SearchLimit {
 
 impl SearchLimit {
     /// Runs an attempt, and postpones the limit of bulk work by the time that it takes.
-    async fn run<F: Future>(&mut self, router: &Router, attempt: impl FnOnce() -> F) -> F::Output {
-        let began = self.is_bulk.then(|| router.now());
+    async fn run<F: Future>(&mut self, attempt: impl FnOnce() -> F) -> F::Output {
+        let began = self.is_bulk.then(runtime::now);
         let result = attempt().await;
         if let Some(began) = began {
-            self.until += router.now() - began;
+            self.until += runtime::now() - began;
         }
         result
     }
@@ -158,7 +159,7 @@ impl Router {
         let mut limit = limit.into();
         for refusals in 0.. {
             let shard = self.owner(slot);
-            match limit.run(self, || attempt(shard)).await {
+            match limit.run(|| attempt(shard)).await {
                 Err(error) if error.is_moved() => {
                     self.find_owners(shard, &slot.into_iter().collect(), refusals, limit.until).await?
                 }
@@ -190,7 +191,7 @@ impl Router {
                 self.plan_read(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
             let attempts =
                 parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
-            let results = limit.run(self, || join_all(attempts)).await;
+            let results = limit.run(|| join_all(attempts)).await;
             let mut refused = Vec::new();
             for (result, (shard, slots, consistency)) in results.into_iter().zip(parts) {
                 match result {
@@ -230,16 +231,16 @@ impl Router {
         refusals: u32,
         until: Instant,
     ) -> Result<(), Error> {
-        let left = || Some(until.saturating_duration_since(self.now())).filter(|left| !left.is_zero());
+        let left = || Some(until.saturating_duration_since(runtime::now())).filter(|left| !left.is_zero());
         if refusals >= 3 {
             let pause = Duration::from_millis(1 << (refusals - 3).min(16)).min(PAUSE_MAX);
-            self.pause(pause.min(left().ok_or_else(no_owner)?)).await;
+            Timer::after(pause.min(left().ok_or_else(no_owner)?)).await;
         }
         // Usually the first of many refused calls has brought the map up to date.
         if self.split(slots).iter().all(|(owner, its)| (*owner, its) != (shard, slots)) {
             return left().map(drop).ok_or_else(no_owner);
         }
-        let (other_is_done, now) = (self.followed.listen(), self.now());
+        let (other_is_done, now) = (self.followed.listen(), runtime::now());
         let is_first = {
             let following = &mut lock(&self.known).following;
             let is_first = following.get(&shard).is_none_or(|since| now >= *since + MAP_REFRESH_WAIT);
@@ -253,7 +254,7 @@ impl Router {
             self.followed.notify(usize::MAX);
             followed?;
         } else {
-            future::or(other_is_done, self.pause(MAP_REFRESH_WAIT.min(within))).await;
+            future::or(other_is_done, Timer::after(MAP_REFRESH_WAIT.min(within))).await;
         }
         left().map(drop).ok_or_else(no_owner)
     }
@@ -261,13 +262,13 @@ impl Router {
     /// Learns what a shard knows, and returns its report. If the source of its move has released the slots, lets the
     /// target take them.
     pub async fn follow(&self, shard: ShardId, within: Duration) -> Result<Report, Error> {
-        let until = self.now() + within;
+        let until = runtime::now() + within;
         let report = self.report(shard, Request::Report, within).await?;
         if self.map_in(&report).is_none() {
             return Ok(report);
         }
         // Completing the move is optional. The call may be for a third shard, so this step gets a quarter of its time.
-        let within = until.saturating_duration_since(self.now()) / 4;
+        let within = until.saturating_duration_since(runtime::now()) / 4;
         let source = match report.moving().map(|moving| moving.id.from).filter(|from| *from != report.shard) {
             Some(from) => self.report(from, Request::Report, within).await.ok(),
             None => None,
@@ -311,14 +312,6 @@ impl Router {
             None if shard != HOME => Err(unknown(shard)),
             location => self.network.ask(location.map(|its| (shard, its)), request, within).await,
         }
-    }
-
-    pub(super) fn now(&self) -> Instant {
-        self.network.now()
-    }
-
-    pub(super) async fn pause(&self, time: Duration) {
-        self.network.pause(time).await;
     }
 
     /// Splits a read by shard, and chooses each part's consistency. Also returns the current epoch.
@@ -379,6 +372,7 @@ mod tests {
     use quorate_protocol::shard::{Location, State};
 
     use super::*;
+    use crate::runtime::simulation::Simulation;
     use crate::shards::Boxed;
 
     struct Unused;
@@ -392,19 +386,12 @@ mod tests {
         ) -> Boxed<'a, Result<Answer, Error>> {
             unreachable!("no call is refused")
         }
-
-        fn pause(&self, _: Duration) -> Boxed<'_, ()> {
-            unreachable!("no call is refused")
-        }
-
-        fn now(&self) -> Instant {
-            Instant::now()
-        }
     }
 
     #[test]
     fn only_bulk_work_follows_a_move_after_a_read_that_has_outlasted_its_limit() {
         const TIMEOUT: Duration = Duration::from_millis(500);
+        let sim = Simulation::start();
         for is_bulk in [true, false] {
             let router = &Router::new(Arc::new(Unused));
             let map =
@@ -413,12 +400,12 @@ mod tests {
                 if shard != HOME {
                     return Ok(());
                 }
-                async_io::Timer::after(TIMEOUT).await;
+                Timer::after(TIMEOUT).await;
                 router.learn(map);
                 Err(Error::Refused(quorate_protocol::shard::moved()))
             };
-            let limit = SearchLimit { until: Instant::now() + TIMEOUT, is_bulk };
-            let read = future::block_on(router.read(&Slots::from(0..1), Consistency::Local, limit, attempt));
+            let limit = SearchLimit { until: runtime::now() + TIMEOUT, is_bulk };
+            let read = sim.run(router.read(&Slots::from(0..1), Consistency::Local, limit, attempt));
             assert_eq!(read.err(), (!is_bulk).then(no_owner));
         }
     }

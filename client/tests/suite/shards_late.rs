@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate_client::shard::{Answer, Location, Report, Request, ShardId, Slots, Standing, State, Step};
 use quorate_client::shards::{Boxed, Mover, Network, Router};
@@ -14,6 +14,7 @@ use quorate_protocol::{extension, frame, limits, parse};
 use quorate_server::testing::TestCluster;
 use smol::block_on;
 
+use crate::fake::simulated::Simulation;
 use crate::shards::{builder, connect};
 
 /// Sends one request of a command to a shard of one node.
@@ -128,14 +129,6 @@ impl Network for Leaderless {
             _ => Err(Refusal::NotReady("there is no leader".into()).into()),
         }))
     }
-
-    fn pause(&self, _: Duration) -> Boxed<'_, ()> {
-        Box::pin(async {})
-    }
-
-    fn now(&self) -> Instant {
-        Instant::now()
-    }
 }
 
 #[test]
@@ -153,6 +146,6 @@ fn a_mover_names_a_shard_that_loses_its_quorum_during_a_sweep() {
         progress: &|_| {},
         copies: None,
     };
-    let error = block_on(mover.settle(1)).unwrap_err();
+    let error = Simulation::start().run(mover.settle(1)).unwrap_err();
     assert!(error.kind() == ErrorKind::Retryable && error.to_string().contains("shard 1"), "{error}");
 }
