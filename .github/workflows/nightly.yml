@@ -16,6 +16,7 @@ jobs:
         step: # `nightly_steps` of .ci/run
           - models
           - cluster_simulation
+          - load_simulation
           - simulations
           - overload_searches
           - endurance
