@@ -8,7 +8,7 @@ use super::plan::Workload;
 use super::{Cluster, cluster};
 use crate::sim::world::plan::Plan;
 use crate::sim::world::runtime::ClientMachine;
-use crate::sim::world::seed::{self, MILLISECOND, SECOND};
+use crate::sim::world::seed::{self, MILLISECOND, SECOND, now};
 use crate::sim::world::tasks::sleep;
 
 fn two_of_three() -> Plan {
@@ -42,5 +42,25 @@ fn a_removed_node_that_still_runs_does_not_hide_that_a_watch_has_lost_its_histor
         sleep(3 * SECOND).await;
         let error = client.watch(..).after(token).begin().await.unwrap_err();
         assert_eq!(error.reason(), Reason::HistoryLost);
+    });
+}
+
+#[test]
+fn a_follower_drops_the_log_that_it_has_written_only_after_its_checkpoints() {
+    let mut plan = two_of_three();
+    plan.segment_bytes = 16 << 10;
+    plan.batch_bytes_max = 8 << 10;
+    plan.settings.checkpoint_interval_bytes = 16 << 10;
+    play(plan, async {
+        let client = cluster(|cluster| cluster.client(1)).connect().unwrap();
+        client.set("key", "0").await.unwrap();
+        let follower = cluster(|cluster| (cluster.leader().unwrap() + 1) % 3);
+        cluster(|cluster| cluster.machines[follower].drive.log_stalled_until = now() + 3 * SECOND / 2);
+        for operation in 1..30 {
+            client.set("key", value_of(operation, 4000)).await.unwrap();
+            sleep(20 * MILLISECOND).await;
+        }
+        sleep(2 * SECOND).await;
+        assert!(cluster(|cluster| cluster.keeps_only_needed_files()));
     });
 }

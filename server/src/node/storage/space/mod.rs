@@ -126,8 +126,8 @@ impl Storage {
             && !replica.is_leader()
             && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
         self.reader.allow(Allowance { keeps_spares, is_firm: allowance.is_firm || drops_out, ..allowance });
-        // A segment that was still in use has outlasted the last drop.
-        let has_leftover = is_short && self.reader.bytes_below(self.dropped_before) > 0;
+        // A segment that was still in use, or not written yet, has outlasted the last drop.
+        let has_leftover = self.reader.bytes_below(self.dropped_before) > 0;
         if has_leftover || !keeps_spares && budget.spares > 0 {
             effects.log(LogCommand::DropBefore(self.dropped_before));
         }
