@@ -35,7 +35,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::VoteNotSynced, None),
     (Mutant::VoteClearedOnLeaderChange, None),
     (Mutant::OldTermCommitted, None),
-    (Mutant::ElectionWithoutMajority, Some(0)),
+    (Mutant::ElectionWithoutMajority, Some(1)),
     (Mutant::ReadConfirmedByTooFew, None),
     (Mutant::ReadBeforeNoop, None),
     (Mutant::CorruptCountedAsAbsent, None),

@@ -57,14 +57,14 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(0)),
-    (Mutant::LatePageMerged, Some(7)),
-    (Mutant::NoFloor, Some(168)),
-    (Mutant::StampFromWallClock, Some(0)),
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(2)),
+    (Mutant::LatePageMerged, Some(12)),
+    (Mutant::NoFloor, Some(220)),
+    (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
-    (Mutant::NoWriterInOrder, Some(0)),
+    (Mutant::NoWriterInOrder, Some(3)),
     (Mutant::NoWriteBack, Some(17)),
-    (Mutant::EmptyMemberCounts, Some(18)),
+    (Mutant::EmptyMemberCounts, Some(43)),
 ];
 
 #[test]

@@ -61,21 +61,21 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 15] = [
-    (Mutant::ReleaseWithoutHold, Some(3)),
+    (Mutant::ReleaseWithoutHold, Some(7)),
     (Mutant::WriteCheckedOnlyOnArrival, Some(0)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(0)),
-    (Mutant::MovedNotRemembered, Some(5)),
+    (Mutant::MovedNotRemembered, Some(19)),
     (Mutant::OwnershipBeforeSession, Some(0)),
     (Mutant::OffsetNotRaised, Some(0)),
-    (Mutant::PageLoadedOutOfOrder, Some(1)),
-    (Mutant::OldMoveExpected, Some(257)),
+    (Mutant::PageLoadedOutOfOrder, Some(4)),
+    (Mutant::OldMoveExpected, Some(276)),
     (Mutant::TargetAbortsFirst, Some(0)),
     (Mutant::MoveBeforeSweep, Some(0)),
     (Mutant::MapGrantsSlots, Some(0)),
-    (Mutant::ExpiryDuringHold, Some(124)),
-    (Mutant::NoProbe, Some(98)),
+    (Mutant::ExpiryDuringHold, Some(130)),
+    (Mutant::NoProbe, Some(107)),
     (Mutant::HiddenKeysShown, Some(1)),
-    (Mutant::WatchResumesAtNow, Some(5)),
+    (Mutant::WatchResumesAtNow, Some(6)),
 ];
 
 #[test]
