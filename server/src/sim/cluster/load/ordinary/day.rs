@@ -114,8 +114,15 @@ impl Day {
         let share = self.bytes_per_second / (1 + others.into_iter().map(u64::from).sum::<u64>());
         let value_bytes_max = share / 2 / self.calls_per_second - OVERHEAD_BYTES;
         let value_bytes = one_of(&[100, value_bytes_max / 4, value_bytes_max]);
-        let timeout = TIMEOUT.max(4 * self.lone_call_time(value_bytes));
+        let timeout = TIMEOUT.max(4 * self.lone_call_time(value_bytes)).max(3 * self.longest_sync());
         Profile { reads_in_100: one_of(&[0, 0, 50, 80]), timeout, ..Profile::writes(value_bytes) }
+    }
+
+    /// The manual asks for a timeout of three syncs. The first 256 KiB of a flood come before the speed of the disks is
+    /// known, and may get into one sync.
+    fn longest_sync(&self) -> Moment {
+        let bytes = if self.bottleneck == Bottleneck::Disks && self.has(FLOOD) { 256 << 10 } else { 0 };
+        self.sync + bytes * SECOND / self.bytes_per_second
     }
 
     fn lone_call_time(&self, value_bytes: u64) -> Moment {
