@@ -66,7 +66,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::ExpiriesNotInCheckpoint, Some(0)),
     (Mutant::BusyKeyNeverExpires, Some(0)),
     (Mutant::IncrementNotRemembered, None),
-    (Mutant::VersionsIgnored, Some(0)),
+    (Mutant::VersionsIgnored, Some(19)),
     (Mutant::JumpBelieved, None),
     (Mutant::MajorityOfClocksIgnored, None),
 ];
