@@ -1,7 +1,7 @@
 //! The client logic that involves several shards. A cluster that was never divided needs none of it.
 //!
-//! The [`Router`] sends each call to the shard that owns its keys, [`Legs`] follow the slots of a watch,
-//! [`merge()`] makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards only
+//! The [`Router`] sends each call to the shard that owns its keys, `Legs` follow the slots of a watch,
+//! `merge()` makes one page of a scan from several, and the [`Mover`] moves slots. They reach the shards only
 //! through a [`Network`].
 
 pub(crate) mod clusters;

@@ -126,8 +126,10 @@ impl Storage {
             && !replica.is_leader()
             && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
         self.reader.allow(Allowance { keeps_spares, is_firm: allowance.is_firm || drops_out, ..allowance });
-        // A segment that was still in use, or not written yet, has outlasted the last drop.
-        let has_leftover = self.reader.bytes_below(self.dropped_before) > 0;
+        // A segment that was still in use, or not written yet, has outlasted the last drop. Those that damage has cut off
+        // count as below any index. On a roomy disk they stay until the next drop, so that an operator can examine them.
+        let spared = if is_short { 0 } else { self.reader.bytes_below(0) };
+        let has_leftover = self.reader.bytes_below(self.dropped_before) > spared;
         if has_leftover || !keeps_spares && budget.spares > 0 {
             effects.log(LogCommand::DropBefore(self.dropped_before));
         }
