@@ -27,7 +27,7 @@ pub(super) async fn check_targets(
     moves: &[PlannedMove],
 ) -> Result<(), Error> {
     let (shards, began) =
-        (BTreeSet::from_iter(moves.iter().flat_map(|its| [its.from, its.to])), runtime::now());
+        (BTreeSet::from_iter(moves.iter().flat_map(|planned| [planned.from, planned.to])), runtime::now());
     loop {
         let concerned = survey.members().filter(|its| shards.contains(&its.shard()));
         let calls: Vec<_> = concerned.map(|its| inspect_all(client, its)).collect();

@@ -183,7 +183,7 @@ impl Cluster {
             return self.end_shuffle(shuffle);
         }
         let is_stalled = |host| shuffle.stalls_others && ![leader, follower].contains(&host);
-        for other in self.machines.iter_mut().filter(|its| is_stalled(its.host)) {
+        for other in self.machines.iter_mut().filter(|machine| is_stalled(machine.host)) {
             other.drive.log_stalled_until = other.drive.log_stalled_until.max(now + 2 * STEP);
         }
         self.shuffle = Some(shuffle);
