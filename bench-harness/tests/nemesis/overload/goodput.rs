@@ -1,4 +1,6 @@
 //! The table of goodput: how much of its capacity a cluster delivers in time, while it is offered a multiple of it.
+//!
+//! The disks are the limit. Unlike those of the simulator, they also need time for the padding and the zeros of the log.
 
 use std::fmt::{self, Display};
 use std::time::{Duration, Instant};
@@ -16,14 +18,6 @@ const WINDOW: Duration = Duration::from_secs(8);
 /// The multiples of the capacity that are offered, each with the least goodput in percent.
 const LOADS: [(f64, f64); 3] = [(2.0, 80.0), (5.0, 80.0), (10.0, 0.0)];
 
-/// Each limit, with the quorums that matter for it.
-const LIMITS: [(Limit, &[u8]); 4] = [
-    (Limit::Links, &[2, 3]),
-    (Limit::Disks, &[1, 2, 3]),
-    (Limit::ClientLink, &[1, 2, 3]),
-    (Limit::Reads, &[2]),
-];
-
 struct Cell {
     setup: Setup,
     multiple: f64,
@@ -40,12 +34,11 @@ impl Display for Cell {
 #[ignore = "night: judges times"]
 fn an_overloaded_cluster_delivers_most_of_its_capacity() {
     let mut cells = Vec::new();
-    for (limit, quorums) in LIMITS {
-        for &quorum in quorums {
-            for value_bytes in [256, 32 << 10] {
-                let setup = Setup { limit, replicas: 3, quorum, value_bytes, clients: 4, timeout: TIMEOUT };
-                cells.extend(LOADS.map(|(multiple, percent_min)| Cell { setup, multiple, percent_min }));
-            }
+    for quorum in 1..=3 {
+        for value_bytes in [256, 32 << 10] {
+            let setup =
+                Setup { limit: Limit::Disks, replicas: 3, quorum, value_bytes, clients: 4, timeout: TIMEOUT };
+            cells.extend(LOADS.map(|(multiple, percent_min)| Cell { setup, multiple, percent_min }));
         }
     }
     super::search(cells, passes);

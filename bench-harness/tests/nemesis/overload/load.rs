@@ -9,12 +9,9 @@ use bench_harness::systems::quorate::members::Members;
 use quorate_client::{Client, Error, Written};
 use smol::{LocalExecutor, Task, Timer};
 
-use super::scene::{Limit, Setup};
+use super::scene::Setup;
 use super::writes;
 use crate::support::WAIT_MAX;
-
-/// The key that all reads get.
-const READ_KEY: &str = "read";
 
 /// The closed loop keeps this many seconds of work in flight, so the narrow part is never idle.
 const IN_FLIGHT_SECONDS: f64 = 0.5;
@@ -25,13 +22,12 @@ const CLOSED_LOOPS_MAX: u8 = 4;
 pub(super) struct Call {
     pub(super) began: Instant,
     pub(super) ended: Instant,
-    /// A read that succeeds has `None`.
-    pub(super) result: Result<Option<Written>, Error>,
+    pub(super) result: Result<Written, Error>,
 }
 
 /// How often the term has changed between the writes that succeeded.
 pub(super) fn leader_changes(calls: &[Call]) -> usize {
-    let terms = calls.iter().filter_map(|call| Some(call.result.as_ref().ok()?.as_ref()?.receipt.term));
+    let terms = calls.iter().filter_map(|call| Some(call.result.as_ref().ok()?.receipt.term));
     terms.collect::<BTreeSet<_>>().len().saturating_sub(1)
 }
 
@@ -62,10 +58,10 @@ impl Load {
         };
         let clients: Vec<_> = (0..setup.clients).map(connect).collect();
         let value: Rc<[u8]> = vec![b'x'; setup.value_bytes as usize].into();
-        // This also opens the connections and the sessions.
+        // This opens the connections and the sessions.
         smol::block_on(executor.run(async {
             for client in &clients {
-                client.set(READ_KEY, &*value).deadline(WAIT_MAX).await.unwrap();
+                client.set("first", &*value).deadline(WAIT_MAX).await.unwrap();
             }
         }));
         Self { setup, executor, clients, value, calls: RefCell::default() }
@@ -83,15 +79,12 @@ impl Load {
     fn closed_loop(&self) -> f64 {
         let began = Instant::now();
         let caller = |client: &Client| {
-            let (client, value, limit) =
-                (client.with_deadline(WAIT_MAX), self.value.clone(), self.setup.limit);
+            let client = client.with_deadline(WAIT_MAX);
+            let value = self.value.clone();
             self.executor.spawn(async move {
                 let mut succeeded = 0;
                 while began.elapsed() < CLOSED_LOOP_TIME {
-                    succeeded += u32::from(match limit {
-                        Limit::Reads => client.get(READ_KEY).await.is_ok(),
-                        _ => client.set("closed/loop", &*value).await.is_ok(),
-                    });
+                    succeeded += u32::from(client.set("closed/loop", &*value).await.is_ok());
                 }
                 succeeded
             })
@@ -120,12 +113,10 @@ impl Load {
     fn begin(&self, timeout: Duration) {
         let number = self.calls.borrow().len();
         let client = self.clients[number % self.clients.len()].with_deadline(timeout);
-        let (value, limit, began) = (self.value.clone(), self.setup.limit, Instant::now());
+        let value = self.value.clone();
+        let began = Instant::now();
         self.calls.borrow_mut().push(self.executor.spawn(async move {
-            let result = match limit {
-                Limit::Reads => client.get(READ_KEY).await.map(|_| None),
-                _ => writes::make(&client, number, &value).await.map(Some),
-            };
+            let result = writes::make(&client, number, &value).await;
             Call { began, ended: Instant::now(), result }
         }));
     }

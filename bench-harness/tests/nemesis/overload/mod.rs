@@ -14,7 +14,7 @@
 //!
 //! ```sh
 //! cargo test --test nemesis overload::recovery -- --ignored --nocapture
-//! QUORATE_OVERLOAD_ONLY='limit=disks !load=10x' cargo test --test nemesis overload::goodput -- --ignored --nocapture
+//! QUORATE_OVERLOAD_ONLY='n=2 !load=10x' cargo test --test nemesis overload::goodput -- --ignored --nocapture
 //! ```
 //!
 //! # Omissions

@@ -37,8 +37,6 @@ pub(super) enum Limit {
     Links,
     Disks,
     ClientLink,
-    /// The same link, but the calls are reads.
-    Reads,
 }
 
 impl Display for Limit {
@@ -48,7 +46,6 @@ impl Display for Limit {
             Self::Links => "links",
             Self::Disks => "disks",
             Self::ClientLink => "client-link",
-            Self::Reads => "client-link-reads",
         })
     }
 }
@@ -135,7 +132,7 @@ impl Scene {
     pub(super) fn heal(&self) {
         let rate = |is_narrow: bool| is_narrow.then(|| self.setup.bytes_per_second());
         self.slow_links(&self.setup.nodes(), rate(self.setup.limit == Limit::Links));
-        self.slow_client_link(rate(matches!(self.setup.limit, Limit::ClientLink | Limit::Reads)));
+        self.slow_client_link(rate(self.setup.limit == Limit::ClientLink));
         self.slow_disks(&self.setup.nodes(), Duration::ZERO);
     }
 

@@ -38,8 +38,7 @@ pub(super) fn check(scene: &Scene, calls: &[Call], patience: Duration) -> Result
     for (number, Call { result, .. }) in calls.iter().enumerate() {
         let revision = stored.get(key(number).as_bytes()).copied();
         let is_right = match result {
-            Ok(None) => true,
-            Ok(Some(written)) => written.applied() && revision == Some(written.revision()),
+            Ok(written) => written.applied() && revision == Some(written.revision()),
             Err(error) if error.kind() == ErrorKind::OutcomeUnknown => true,
             Err(error) => is_of_the_moment(error) && revision.is_none(),
         };
