@@ -1,9 +1,9 @@
 //! Runs a simulation with many seeds, and with known bugs. `docs/internals/contributing.md` has the commands.
 
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
+use std::panic::{catch_unwind, resume_unwind};
 use std::sync::Mutex;
-use std::thread;
+use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Instant;
 
 use super::seed::{self, Moment, SECOND, Trace, seconds};
@@ -22,6 +22,9 @@ const MUTANT_SEEDS: u64 = 1000;
 
 /// A campaign ends after this number of failures.
 const FAILURES_MAX: usize = 20;
+
+/// Without optimisation, the futures of regions overflow the default stack of 2 MiB.
+const STACK_BYTES: usize = 16 << 20;
 
 pub(crate) struct Campaign {
     /// The test that runs [many](Self::run_many) seeds, as a filter.
@@ -79,9 +82,7 @@ impl Campaign {
 
     fn run_seeds(&self, seeds: u64) {
         if let Some(seed) = setting("QUORATE_SEED") {
-            let logs = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
-            let _logs = tracing::subscriber::set_default(logs.with_writer(std::io::stderr).finish());
-            return println!("{:#?}", self.run(seed, true).unwrap_or_else(|failure| panic!("{failure}")));
+            return on_large_stack(|| self.print_trace(seed));
         }
         let began = Instant::now();
         let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
@@ -106,6 +107,12 @@ impl Campaign {
         assert!(never.is_empty(), "these never happened: {never:?}");
     }
 
+    fn print_trace(&self, seed: u64) {
+        let logs = tracing_subscriber::fmt().without_time().with_target(false).with_ansi(false);
+        let _logs = tracing::subscriber::set_default(logs.with_writer(std::io::stderr).finish());
+        println!("{:#?}", self.run(seed, true).unwrap_or_else(|failure| panic!("{failure}")));
+    }
+
     fn run_on_all_processors(&self, seeds: std::ops::Range<u64>) -> Totals {
         let seeds = Mutex::new(seeds);
         let totals = Mutex::new(Totals::default());
@@ -113,7 +120,7 @@ impl Campaign {
             || seeds.lock().unwrap().next().filter(|_| totals.lock().unwrap().failures.len() < FAILURES_MAX);
         thread::scope(|scope| {
             for _ in 0..thread::available_parallelism().map_or(1, |count| count.get()) {
-                scope.spawn(|| {
+                spawn_with_large_stack(scope, || {
                     while let Some(seed) = next() {
                         let ran = self.run(seed, false);
                         totals.lock().unwrap().add(seed, ran);
@@ -128,10 +135,12 @@ impl Campaign {
     pub(crate) fn run_twice(&self) {
         let seeds = self.sample..self.sample + if is_exhaustive() { 50 } else { 1 };
         let run = |seed| self.run(seed, false).unwrap_or_else(|failure| panic!("{failure}"));
-        let traces: Vec<_> = seeds.clone().map(run).collect();
-        for (seed, trace) in seeds.zip(traces) {
-            assert_eq!(run(seed), trace, "seed {seed}");
-        }
+        on_large_stack(|| {
+            let traces: Vec<_> = seeds.clone().map(run).collect();
+            for (seed, trace) in seeds.zip(traces) {
+                assert_eq!(run(seed), trace, "seed {seed}");
+            }
+        });
     }
 
     /// Checks that each mutant fails a seed, and prints how.
@@ -148,14 +157,27 @@ impl Campaign {
                 continue;
             }
             let first = setting("QUORATE_SIM_FIRST").or(seed.filter(|_| !is_exhaustive())).unwrap_or(0);
-            match with(mutant, || (first..first + MUTANT_SEEDS).find_map(|seed| self.run(seed, false).err()))
-            {
+            let search = || (first..first + MUTANT_SEEDS).find_map(|seed| self.run(seed, false).err());
+            match on_large_stack(|| with(mutant, search)) {
                 Some(failure) => println!("{name:<28} {}", failure.lines().next().unwrap()),
                 None => missed.push(mutant),
             }
         }
         assert!(missed.is_empty(), "not found: {missed:?}");
     }
+}
+
+fn spawn_with_large_stack<'scope, T: Send + 'scope>(
+    scope: &'scope Scope<'scope, '_>,
+    work: impl FnOnce() -> T + Send + 'scope,
+) -> ScopedJoinHandle<'scope, T> {
+    thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, work).unwrap()
+}
+
+fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| {
+        spawn_with_large_stack(scope, work).join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
 }
 
 #[derive(Default)]
