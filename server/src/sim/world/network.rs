@@ -115,7 +115,6 @@ pub(crate) struct Interface {
 #[derive(Default)]
 pub(crate) struct Link {
     pub(crate) bandwidth: Bandwidth,
-    pub(crate) loss_percent: u64,
     /// Until then, all packets take much longer.
     pub(super) slow_until: Moment,
     /// The number of faults that cut it now.
@@ -195,7 +194,7 @@ impl Network {
     /// Reserves the bandwidth for the next packet of these bytes. Returns its size, and when it has left.
     pub(super) fn reserve(&mut self, from: Host, to: Host, bytes: usize) -> (usize, Moment) {
         let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
-        let repeated = now() + retransmission_time(loss_percent.max(self.link(from, to).loss_percent));
+        let repeated = now() + retransmission_time(loss_percent);
         let Some(rate) = self.bottleneck(from, to) else { return (bytes, repeated) };
         let bytes = bytes.min(PACKET_BYTES_MIN.max((rate * PACKET_TIME / SECOND) as usize));
         let passed = [

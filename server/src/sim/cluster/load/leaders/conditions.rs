@@ -84,18 +84,18 @@ impl<'a> Conditions<'a> {
         }
     }
 
-    /// What clients send is neither limited nor lost, as a leader does not notice slow links to clients.
+    /// What clients send has no limit, as a leader does not notice that only its links to clients are slow.
     fn impose_on_links(&self, network: &mut Network, from: Host) {
         let sender = &self.of[from];
         let interface = &mut network.interfaces[from];
         interface.distance = sender.distance;
+        interface.loss_percent = sender.loss_percent;
         interface.outgoing.bytes_per_second = self.plan.is_shared.then_some(sender.outgoing);
         interface.outgoing.burst = sender.burst;
         for (to, receiver) in self.of.iter().enumerate() {
-            let link = network.link(from, to);
-            link.loss_percent = sender.loss_percent.max(receiver.loss_percent);
-            link.bandwidth.bytes_per_second = Some(sender.outgoing.min(receiver.incoming));
-            link.bandwidth.burst = sender.burst;
+            let bandwidth = &mut network.link(from, to).bandwidth;
+            bandwidth.bytes_per_second = Some(sender.outgoing.min(receiver.incoming));
+            bandwidth.burst = sender.burst;
             if self.is_cut(from, to) {
                 network.cut(&[(from, to)]);
             }
