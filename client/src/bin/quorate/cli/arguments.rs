@@ -70,10 +70,11 @@ pub(super) struct Arguments {
     )]
     pub(super) tls: Option<PathBuf>,
 
-    /// Time limit of the command, for example 500ms, 2s or 1m. For `scan` and `export` it applies to each
-    /// page, for `import` and `delete --prefix` to each batch, for `watch` to each connection to a node, for
-    /// `lock` and `wait` to each request, and for a change of the members to each step. A write of one key has it
-    /// once to connect and open a session, and once for the write
+    /// Time limit of the command, for example 500ms, 2s or 1m. For `scan`, `export`, `import`,
+    /// `delete --prefix` and moves of slots it counts from the last progress, and is ten times as long in an
+    /// overload. For `watch` it applies to each connection to a node, for `lock` and `wait` to each request, and
+    /// for a change of the members to each step. A write of one key has it once to connect and open a session,
+    /// and once for the write
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 
@@ -306,8 +307,8 @@ pub(super) enum Command {
     ///
     /// Lines are key, tab, value; with `--format json` they are objects with `key` or `key_hex` and `value`
     /// or `value_hex`. They are written in batches, several at a time. If two lines have the same key, the
-    /// later one wins. If the outcome of a batch is unknown, it is sent again until `--timeout`, and never
-    /// written twice. Keys keep their TTLs, and a line that has expired is skipped.
+    /// later one wins. If the outcome of a batch is unknown, it is sent again, and never written twice.
+    /// `--timeout` counts from the last progress. Keys keep their TTLs, and a line that has expired is skipped.
     ///
     /// The text is UTF-8 or UTF-16, with the line ends of any system. UTF-16 needs a byte-order mark, unless it
     /// begins with two ASCII characters.
