@@ -3,7 +3,7 @@
 //!
 //! This crate only converts between bytes and values. It uses no socket, clock, file or runtime, so the
 //! server, the client, tests and fuzzers all run the same code. Numbers such as R26 are the rules in
-//! `docs/internals/replication.md`.
+//! `docs/internals/replication.md`. To write a client, begin with `docs/protocol.md`.
 //!
 //! - [`frame`]: length, checksum and body of a message. Decoding is a function over a buffer, and an
 //!   incomplete frame is a normal result.
@@ -25,11 +25,6 @@
 //! into [`extension`]. A node refuses a request with a variant that it does not know. In any other message, an
 //! unknown variant ends the connection, so new variants may only be sent to programs that are known to
 //! understand them. Every other change raises [`VERSION`]. `tests/golden.rs` pins the bytes of every message.
-//!
-//! # What it leaves out
-//!
-//! After a damaged frame, the receiver does not search for the next one. It closes the connection, because
-//! nothing after the damage can be trusted. Messages are not compressed.
 
 mod configuration;
 pub mod entry;
