@@ -82,7 +82,7 @@ fn answer_hello(
 ) -> Result<(Reply, Credentials), HelloRefusal> {
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
-    if ReplicaHello::parse(body).is_ok_and(|its| its.hello.role != Role::Client) {
+    if ReplicaHello::parse(body).is_ok_and(|sender| sender.hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
     }
     let hello = Hello::parse(body)?;
@@ -146,7 +146,8 @@ async fn receive_requests(
     let mut bytes = 0;
     // A client that was welcomed without the cluster's id may have sessions of another cluster. It must connect again.
     let is_formed = || event_loop.node.borrow().replica().is_some();
-    let (knows_cluster, mut is_outdated) = (is_formed(), false);
+    let knows_cluster = is_formed();
+    let mut is_outdated = false;
     loop {
         let in_flight_max = match permit.is_unauthenticated() {
             true => UNAUTHENTICATED_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
@@ -221,7 +222,7 @@ fn handle_request(
 ) -> Result<(), String> {
     match Request::parse(body) {
         Ok(request) => {
-            if matches!(&request.operation, Operation::Region(its) if matches!(**its, region::Request::Time))
+            if matches!(&request.operation, Operation::Region(region_request) if matches!(**region_request, region::Request::Time))
             {
                 link.is_replicator.set(true);
             }

@@ -94,9 +94,11 @@ impl Gathering {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
         if self.stored_at.is_none() && stored >= self.released() {
-            (self.stored_at, self.sync) = (Some(now), now.saturating_sub(self.released.1));
+            self.stored_at = Some(now);
+            self.sync = now.saturating_sub(self.released.1);
         }
-        (self.unanswered, self.expected) = (unanswered, self.expected.max(unanswered));
+        self.unanswered = unanswered;
+        self.expected = self.expected.max(unanswered);
         let is_complete = new == 0 || new >= self.expected;
         // The loop may notice the deadline late. A wait past its deadline has failed, even if all writes have arrived.
         if waited_for_all && self.is_past_deadline(Wait::AllWrites, now) {
@@ -160,8 +162,10 @@ impl Gathering {
         }
         for command in &self.held {
             if let LogCommand::Append { last, .. } = command {
-                (self.released, self.stored_at) = ((*last, now), None);
-                (self.expected, self.held_bytes) = (self.unanswered, 0);
+                self.released = (*last, now);
+                self.stored_at = None;
+                self.expected = self.unanswered;
+                self.held_bytes = 0;
             }
         }
         Some(self.held.drain(..))

@@ -108,7 +108,8 @@ impl LogThread {
             let ended = self.queue.ended.wait_timeout_while(state, patience, |state| !state.has_ended);
             state = ended.expect("nothing panics while it holds this lock").0;
         }
-        let (has_ended, is_finished) = (state.has_ended, state.is_finished);
+        let has_ended = state.has_ended;
+        let is_finished = state.is_finished;
         drop(state);
         if let Some(thread) = self.thread.take() {
             if !has_ended {

@@ -24,7 +24,8 @@ impl Replica {
             false => Index::MAX,
         };
         let held = match self.voting.pending.is_empty() {
-            true => reached(leader, 0, self.quorums().quorum(), self.durable, |its| its.durable).min(bound),
+            true => reached(leader, 0, self.quorums().quorum(), self.durable, |progress| progress.durable)
+                .min(bound),
             false => self.held_during_change(leader, bound),
         };
         if held >= leader.first_of_term || is_on(Mutant::OldTermCommitted) { held } else { 0 }
@@ -43,7 +44,7 @@ impl Replica {
         let groups: SmallVec<[Voters; 4]> =
             pending.iter().map(|(_, before)| *before).chain([self.voting.newest]).collect();
         let held = |at: usize, needed: fn(Quorums) -> u8| {
-            reached(leader, at, needed(groups[at].quorums), self.durable, |its| its.durable)
+            reached(leader, at, needed(groups[at].quorums), self.durable, |progress| progress.durable)
         };
         let mut last = bound;
         for (at, (change, _)) in pending.iter().enumerate().rev() {
@@ -77,7 +78,8 @@ impl Replica {
             return of_newest;
         }
         let before = self.voting.pending.iter().enumerate();
-        let of_others = before.map(|(at, (_, its))| reached(leader, at, needed(its.quorums), own, &value));
+        let of_others =
+            before.map(|(at, (_, voters))| reached(leader, at, needed(voters.quorums), own, &value));
         of_others.fold(of_newest, u64::min)
     }
 

@@ -133,7 +133,8 @@ impl Replica {
             self.elections.followed += 1;
             self.note(format!("following node {from}, the leader of term {term}"));
         }
-        (self.heard_leader, self.gone_leader) = (Some(now), None);
+        self.heard_leader = Some(now);
+        self.gone_leader = None;
         if self.is_elected() {
             self.restart_election_timer(now);
         }
@@ -298,13 +299,16 @@ impl Replica {
     /// acknowledgement then names no heartbeat round, because the leader would take the answer to a round as
     /// a sign to send more entries.
     pub(super) fn acknowledge(&mut self, now: Time) {
-        let (term, durable, applied) = (self.hard_state.term, self.durable, self.applied);
+        let term = self.hard_state.term;
+        let durable = self.durable;
+        let applied = self.applied;
         let applied_ago = now.saturating_sub(self.applied_at);
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(round) = follower.ack_round.take() else { return };
         follower.has_synced = false;
-        let (blocked, matched) = (follower.blocked.take(), follower.matched);
+        let blocked = follower.blocked.take();
+        let matched = follower.matched;
         let ack = Ack {
             term,
             // Entries after `matched` may differ from the leader's (R12).

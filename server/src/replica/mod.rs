@@ -333,7 +333,8 @@ impl Replica {
         if self.is_handing_over() {
             return Err(ProposeError::HandingOver);
         }
-        let (have, need) = (self.reachable(now), self.quorums().quorum());
+        let have = self.reachable(now);
+        let need = self.quorums().quorum();
         if have < need && self.has_just_become_leader(now) {
             return Err(ProposeError::JustElected);
         }
@@ -412,7 +413,8 @@ impl Replica {
 
     /// Checks what holds between any two steps. A falling term is caught in `store_hard_state` and [`Terms::push`].
     fn check_invariants(&self) {
-        let (term, last_term) = (self.hard_state.term, self.terms.last_term());
+        let term = self.hard_state.term;
+        let last_term = self.terms.last_term();
         debug_assert!(self.applied <= self.commit, "an uncommitted entry is applied");
         debug_assert!(self.commit <= self.last, "a committed entry is missing");
         debug_assert!(self.durable <= self.last, "a missing entry counts as durable");
@@ -520,7 +522,8 @@ impl Replica {
             let entries = rest.split_to(length);
             self.batch_first = last + 1;
             self.tail.push(first, last, entries.clone());
-            let (generation, commit) = (self.generation, self.commit);
+            let generation = self.generation;
+            let commit = self.commit;
             outputs.push(Output::Log(LogCommand::Append { generation, first, last, commit, entries }));
         }
         outputs
@@ -544,7 +547,8 @@ impl Replica {
         if self.applied >= self.commit || !can_apply {
             return Vec::new();
         }
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (last, run) in self.tail.range(self.applied, self.commit) {
             bytes += run.len();
             entries.push(run);

@@ -55,7 +55,8 @@ impl Running {
                 if let Some(first) = message.first_entry() {
                     base.metrics.lag.sent(to, first, now);
                 }
-                let (message, postscript) = (message.to_wire(), message.postscript());
+                let postscript = message.postscript();
+                let message = message.to_wire();
                 base.metrics.sent.count(&message);
                 effects.send(to, &message, postscript.as_ref());
             }

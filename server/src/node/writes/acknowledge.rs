@@ -130,8 +130,14 @@ pub(crate) struct Acknowledgements {
 
 impl Acknowledgements {
     pub(super) fn new(node: NodeId, durability: Durability) -> Self {
-        let (waiting, tracked, positions) = Default::default();
-        Self { node, durability, waiting, tracked, positions, eras: None }
+        Self {
+            node,
+            durability,
+            waiting: VecDeque::new(),
+            tracked: BTreeMap::new(),
+            positions: DurablePositions::default(),
+            eras: None,
+        }
     }
 
     /// Copies the shard's eras, which translate log positions for clients. Must be called whenever the eras change.
@@ -261,7 +267,8 @@ impl Acknowledgements {
                 if let Some(write) = tracked.get_mut(&entry.index) {
                     // If the client has repeated the write, an earlier entry may have executed it. The
                     // replicas that hold this entry also hold the earlier one, so `holders` stays right.
-                    (write.place, write.result) = ((term, index), Some(result));
+                    write.place = (term, index);
+                    write.result = Some(result);
                 }
             }
             Err(refusal) => {
@@ -353,7 +360,8 @@ impl Acknowledgements {
             let update = write.next_update(!tracks_copies || is_on_all);
             let is_committed = write.result.is_some();
             let receipt = self.public(self.receipt(replica, write.place, write.holders, is_committed));
-            let (requester, (_, entry)) = (&write.requester, write.place);
+            let requester = &write.requester;
+            let (_, entry) = write.place;
             match update {
                 AckUpdate::Nothing => {}
                 AckUpdate::Progress => requester.tell(Outcome::Progress { receipt }, effects),
@@ -456,9 +464,10 @@ impl Acknowledgements {
         request: u64,
         effects: &mut impl Effects,
     ) {
-        let is_its = |its: &Requester| its.client == client && its.request == request;
+        let is_cancelled = |requester: &Requester| requester.client == client && requester.request == request;
         let tracked = &mut self.tracked;
-        let found = tracked.iter().rev().find(|(_, write)| is_its(&write.requester)).map(|(index, _)| *index);
+        let found =
+            tracked.iter().rev().find(|(_, write)| is_cancelled(&write.requester)).map(|(index, _)| *index);
         if let Some((index, write)) = found.and_then(|index| tracked.remove_entry(&index)) {
             self.tell_known(replica, index, &write, effects);
         }

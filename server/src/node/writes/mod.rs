@@ -78,7 +78,8 @@ impl Writes {
 
     #[cold]
     fn search_log(&mut self, replica: &Replica) {
-        (self.searched_in, self.placement) = (replica.term(), Placement::default());
+        self.searched_in = replica.term();
+        self.placement = Placement::default();
         self.unapplied = Unapplied::default();
         for entries in replica.unapplied() {
             for entry in entry::iterate(&entries).flatten() {

@@ -202,8 +202,9 @@ impl WriteQueue {
     fn take_retries(&mut self, is_wanted: impl Fn(&Requester) -> bool) -> Vec<(Index, HeldWrite)> {
         let mut taken = Vec::new();
         self.retries.retain(|index, retries| {
-            taken
-                .extend(retries.extract_if(.., |its| is_wanted(&its.requester)).map(|write| (*index, write)));
+            taken.extend(
+                retries.extract_if(.., |retry| is_wanted(&retry.requester)).map(|write| (*index, write)),
+            );
             !retries.is_empty()
         });
         taken.iter().for_each(|(_, write)| self.release_memory(write));
