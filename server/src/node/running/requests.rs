@@ -1,4 +1,8 @@
 //! Hands each request of a client to the part that carries it out.
+//!
+//! A new request enters at [`Running::request`]. A write that has waited enters again at [`Running::resume`], and
+//! passes the same checks, because leadership or permissions may have changed. [`serve_write`] has the steps of
+//! a write.
 
 use quorate_protocol::extension;
 use quorate_protocol::health::Health;
@@ -8,9 +12,10 @@ use super::Running;
 use crate::node::access::is_about_this_node;
 use crate::node::base::{Base, Context};
 use crate::node::effects::{ClientId, Effects};
+use crate::node::moves::Moves;
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
-use crate::node::writes::{HeldWrite, Verdict};
+use crate::node::writes::{HeldWrite, Verdict, Writes};
 use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
@@ -127,19 +132,15 @@ impl Running {
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
         let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {
-            _ if verdict.is_none() && self.writes.must_wait(context, &requester, operation) => {
-                self.writes.queue.keep(context, HeldWrite::of_operation(requester, operation))?
-            }
-            // Another try of the write may have got into the log meanwhile.
-            _ if verdict == Some(Verdict::TooLate) && self.writes.needs_room(context, operation) => {
-                return Err(self.writes.queue.refuse(context, &requester));
-            }
-            Operation::Write { options, write } if context.base.storage.store.holds_back(write) => {
-                self.moves.hold.keep(requester, *options, write)?
-            }
-            Operation::Write { options, write } => {
-                self.writes.write(context, requester, options, write, effects)?
-            }
+            Operation::Write { .. } => serve_write(
+                &mut self.writes,
+                &mut self.moves,
+                context,
+                requester,
+                operation,
+                verdict,
+                effects,
+            )?,
             Operation::OpenSession => self.writes.open_session(context, requester)?,
             Operation::CloseSession { session } => self.writes.close_session(context, requester, *session)?,
             Operation::Read { consistency, query } => {
@@ -149,11 +150,16 @@ impl Running {
                 self.reads.watches.begin(&base.storage.store, requester, range, *after, owned.clone())?;
             }
             Operation::Shard(request) => {
-                self.moves.request(context, &mut self.writes, requester, request, effects)?;
-                self.resume_held(base, now, effects);
+                if self.writes.admit_or_queue(context, &requester, operation, verdict)?.is_continue() {
+                    self.moves.request(context, &mut self.writes, requester, request, effects)?;
+                    // The request may have ended the hold on the writes to moving slots.
+                    self.resume_held(base, now, effects);
+                }
             }
             Operation::Region(request) => {
-                self.regions.request(context, &mut self.writes, requester, request, effects)?
+                if self.writes.admit_or_queue(context, &requester, operation, verdict)?.is_continue() {
+                    self.regions.request(context, &mut self.writes, requester, request, effects)?;
+                }
             }
             Operation::Cancel { request } => {
                 self.cancel(requester.client, *request, effects);
@@ -211,4 +217,35 @@ impl Running {
     pub(crate) fn status(&self, base: &Base, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {
         status::of_running(now, base, &self.replica, self.reads.watches.count(), histograms, report);
     }
+}
+
+/// Takes a client's write to the leader's log. A write that has to wait comes here again later, with a `verdict`.
+#[inline(always)]
+fn serve_write(
+    writes: &mut Writes,
+    moves: &mut Moves,
+    context: &mut Context<'_>,
+    requester: Requester,
+    operation: &Operation<'_>,
+    verdict: Option<Verdict>,
+    effects: &mut impl Effects,
+) -> Result<(), Refusal> {
+    let Operation::Write { options, write } = operation else {
+        unreachable!("the caller has matched a write")
+    };
+
+    // An entry cannot be taken back. So in an overload, the write waits in a queue before the log, where it
+    // can still be refused.
+    if writes.admit_or_queue(context, &requester, operation, verdict)?.is_break() {
+        return Ok(());
+    }
+
+    // Slots that move to another shard must not change while their last keys are copied (R35).
+    if context.base.storage.store.holds_back(write) {
+        return moves.hold.keep(requester, *options, write);
+    }
+
+    // Most writes get here at once, and are checked and appended. Nothing is sent or stored yet: when this
+    // iteration of the event loop ends, `Running::finish_iteration` passes all new entries on together.
+    writes.write(context, requester, options, write, effects)
 }

@@ -11,6 +11,8 @@ mod sessions;
 mod turns;
 mod unapplied;
 
+use std::ops::ControlFlow;
+
 use quorate_protocol::entry::{self, Entry};
 use quorate_protocol::extension::Write;
 use quorate_protocol::request::{Acks, WriteOptions};
@@ -95,14 +97,33 @@ impl Writes {
         }
     }
 
-    /// Whether a new request has to wait in the [`queue`].
+    /// Lets an operation continue to the log, or puts it into the [`queue`] and returns `Break`. Only an
+    /// operation that has already waited has a `verdict`.
     #[inline(always)]
-    pub(super) fn must_wait(
+    pub(super) fn admit_or_queue(
         &mut self,
         context: &Context<'_>,
         requester: &Requester,
         operation: &Operation<'_>,
-    ) -> bool {
+        verdict: Option<Verdict>,
+    ) -> Result<ControlFlow<()>, Refusal> {
+        match verdict {
+            None if self.must_wait(context, requester, operation) => {
+                self.queue.keep(context, HeldWrite::of_operation(*requester, operation))?;
+                Ok(ControlFlow::Break(()))
+            }
+            // A refusal says that the write does not happen. Another try may have got into the log during the
+            // wait, so the write is refused only if it still needs an entry of its own (R24).
+            Some(Verdict::TooLate) if self.needs_room(context, operation) => {
+                Err(self.queue.refuse(context, requester))
+            }
+            _ => Ok(ControlFlow::Continue(())),
+        }
+    }
+
+    /// Whether a new request has to wait in the [`queue`].
+    #[inline(always)]
+    fn must_wait(&mut self, context: &Context<'_>, requester: &Requester, operation: &Operation<'_>) -> bool {
         operation.carries_keys()
             && !self.queue.has_room(context, requester)
             && self.needs_room(context, operation)
@@ -111,7 +132,7 @@ impl Writes {
     /// Whether an operation that carries keys would become a new entry, and has no priority. Renewals of locks and
     /// changes of users have priority: they are small, and much depends on them.
     #[cold]
-    pub(super) fn needs_room(&mut self, context: &Context<'_>, operation: &Operation<'_>) -> bool {
+    fn needs_room(&mut self, context: &Context<'_>, operation: &Operation<'_>) -> bool {
         let Operation::Write { options, write } = operation else { return queue::takes_writes(context) };
         let has_priority = matches!(write, Write::Steps(steps) if steps.len() == 1 && steps[0].renews_lock())
             || changes_users(write);
