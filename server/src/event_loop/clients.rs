@@ -1,4 +1,8 @@
 //! Serves the connections of clients.
+//!
+//! Each connection has a task that runs [`serve`]: it answers the client's hello, and then reads requests.
+//! [`handle_request`] parses each one and passes it to the node, where it arrives in `node/running/requests.rs`.
+//! The task does not wait for the answer, so a client can have many requests in flight.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -38,17 +42,19 @@ const PROGRESS_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> StreamError {
     let permit = event_loop.guard.enter(Port::Clients, &stream, event_loop.now());
     let mut receiver = Receiver::new(event_loop.buffer.clone());
+
     let mut refusal = None;
     let mut credentials = None;
     while credentials.is_none() {
         let take = |_, body: &[u8]| {
             match answer_hello(event_loop, &stream, &permit, body) {
-                Ok((reply, shown)) => {
-                    credentials = Some(shown);
+                Ok((reply, presented)) => {
+                    credentials = Some(presented);
                     stream.push(|out| frame::encode(&reply, out));
                 }
                 Err(reason) => refusal = Some(reason),
             }
+            // Requests may follow the hello at once. They stay in the receiver until the node knows the client.
             false
         };
         let received =
@@ -60,6 +66,7 @@ pub(crate) async fn serve(event_loop: &Rc<EventLoop>, stream: Rc<Stream>) -> Str
         }
     }
     stream.flush(event_loop.now());
+
     let link = Rc::new(ClientLink::new(stream.clone()));
     event_loop.add_client(permit.id(), link.clone(), credentials.unwrap_or_default());
     let error = future::or(
@@ -85,6 +92,7 @@ fn answer_hello(
     if ReplicaHello::parse(body).is_ok_and(|sender| sender.hello.role != Role::Client) {
         return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
     }
+
     let hello = Hello::parse(body)?;
     let welcome = event_loop.welcome_client(hello.cluster)?;
     let credentials = Credentials::new(hello.authentication).or_certificate(stream.client_name());
@@ -136,6 +144,7 @@ pub(super) fn refuse(event_loop: &EventLoop, stream: &Stream, reason: HelloRefus
     StreamError::Closed
 }
 
+/// Passes the requests of a connection to the node until the connection ends. Returns the reason for the end.
 async fn receive_requests(
     event_loop: &Rc<EventLoop>,
     permit: &Permit,
@@ -143,11 +152,12 @@ async fn receive_requests(
     mut receiver: Receiver,
 ) -> StreamError {
     let client = permit.id();
-    let mut bytes = 0;
+    let mut bytes_since_yield = 0;
     // A client that was welcomed without the cluster's id may have sessions of another cluster. It must connect again.
     let is_formed = || event_loop.node.borrow().replica().is_some();
     let knows_cluster = is_formed();
     let mut is_outdated = false;
+
     loop {
         let in_flight_max = match permit.is_unauthenticated() {
             true => UNAUTHENTICATED_IN_FLIGHT_MAX.min(event_loop.in_flight_max()),
@@ -157,8 +167,10 @@ async fn receive_requests(
         // in flight.
         link.stream.wait_for_output(OUTPUT_BYTES_SOFT).await;
         link.in_flight.wait_until_below(in_flight_max).await;
+
         let mut error = None;
         let mut taken = 0;
+        // This closure handles one request, and returns whether the next one may follow.
         let take = |now, body: &[u8]| {
             if !knows_cluster && is_formed() {
                 is_outdated = true;
@@ -171,7 +183,7 @@ async fn receive_requests(
                 return true;
             }
             taken += 1;
-            bytes += body.len();
+            bytes_since_yield += body.len();
             error = handle_request(event_loop, now, client, link, body).err();
             error.is_none()
                 && taken < ITERATION_REQUESTS_MAX
@@ -180,8 +192,10 @@ async fn receive_requests(
         };
         let received =
             link.stream.receive(&mut receiver, limits::REQUEST_BYTES_MAX, || event_loop.now(), take).await;
+
         let now = event_loop.now();
         permit.count_memory(&receiver, now);
+        // A replicator's request may take long to cross a slow link. A pong shows that it is still arriving.
         if link.is_replicator.get() && link.stream.renew_frame_deadline(now, PROGRESS_PAUSE) {
             link.stream.push(|out| frame::encode(&Response { id: 0, outcome: Outcome::Pong }, out));
             link.stream.flush(now);
@@ -189,7 +203,10 @@ async fn receive_requests(
         if let Err(StreamError::Frame(frame_error)) = &received {
             error = Some(frame_error.to_string());
         }
+
+        // New entries and answers leave when the event loop finishes an iteration.
         event_loop.inbox.wake();
+
         if let Some(reason) = error {
             // Earlier requests are answered before the connection ends.
             future::or(link.in_flight.wait_until_below(1), event_loop.reactor.sleep(LAST_ANSWERS_TIMEOUT))
@@ -204,9 +221,11 @@ async fn receive_requests(
         if let Err(error) = received {
             return error;
         }
-        if taken == ITERATION_REQUESTS_MAX || bytes >= ITERATION_BYTES_MAX {
-            bytes = 0;
-            future::yield_now().await; // Lets an iteration run before more is read.
+
+        // The node runs on this thread, so it can pass the new writes on only when this task yields.
+        if taken == ITERATION_REQUESTS_MAX || bytes_since_yield >= ITERATION_BYTES_MAX {
+            bytes_since_yield = 0;
+            future::yield_now().await;
         }
     }
 }
@@ -220,9 +239,12 @@ fn handle_request(
     link: &ClientLink,
     body: &[u8],
 ) -> Result<(), String> {
+    // Parsing copies no key or value of a write: they stay slices of the receive buffer.
     match Request::parse(body) {
         Ok(request) => {
-            if matches!(&request.operation, Operation::Region(region_request) if matches!(**region_request, region::Request::Time))
+            // A replicator, which carries changes between regions, is recognised by its request for the time.
+            if let Operation::Region(region_request) = &request.operation
+                && matches!(**region_request, region::Request::Time)
             {
                 link.is_replicator.set(true);
             }
@@ -235,6 +257,7 @@ fn handle_request(
     Ok(())
 }
 
+/// Refuses a request without passing it to the node.
 fn refuse_unparsed(now: Time, link: &ClientLink, body: &[u8], refusal: Refusal) {
     let id = parse_prefix(body).unwrap_or(0); // The id is a request's first field.
     link.stream.push(|out| frame::encode(&Response { id, outcome: Outcome::Refused(refusal) }, out));

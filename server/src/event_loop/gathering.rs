@@ -15,6 +15,9 @@
 //! a disk operation. So with a fast disk, the leader always waits briefly for nearly half of a crowd.
 //!
 //! Only the node's metrics know that entries are held back. To the rest, the disk and the network seem slower.
+//!
+//! [`Gathering::begin_iteration`] decides whether to wait. From [`Gathering::release`], the entries go to
+//! `log/thread.rs`.
 
 use std::time::Duration;
 use std::vec::Drain;
@@ -64,16 +67,19 @@ pub(super) struct Gathering {
     wait: Option<Wait>,
     held_since: Option<Time>,
     /// The last entry that was passed on to the log thread, and when.
-    released: (Index, Time),
+    released: Index,
+    released_at: Time,
     /// When the disk became idle; `None` while the entries that were passed on are not stored.
     stored_at: Option<Time>,
     /// How long it took to store entries the last time.
     sync: Duration,
     /// The last time at which the caller was told to begin an iteration.
     alarm: Option<Time>,
-    /// The number of unanswered writes now, and its maximum since entries were last passed on.
+    /// The number of unanswered writes.
     unanswered: usize,
+    /// The peak of `unanswered` since entries were last passed on. The leader expects this many new writes.
     expected: usize,
+    /// The length and the end of the pause after a failed wait for all writes; see [`PAUSE_MIN`].
     pause: Duration,
     paused_until: Time,
 }
@@ -81,7 +87,7 @@ pub(super) struct Gathering {
 impl Gathering {
     /// The last entry that was passed on to the log thread.
     pub(super) fn released(&self) -> Index {
-        self.released.0
+        self.released
     }
 
     /// Whether entries are held back, on their way to the log and to the followers.
@@ -93,30 +99,34 @@ impl Gathering {
     pub(super) fn begin_iteration(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
+
+        // Once the last batch is stored, the disk is idle. The time that this batch took bounds the wait.
         if self.stored_at.is_none() && stored >= self.released() {
             self.stored_at = Some(now);
-            self.sync = now.saturating_sub(self.released.1);
+            self.sync = now.saturating_sub(self.released_at);
         }
         self.unanswered = unanswered;
         self.expected = self.expected.max(unanswered);
+        // Without new writes, there is nothing to hold back.
         let is_complete = new == 0 || new >= self.expected;
+
         // The loop may notice the deadline late. A wait past its deadline has failed, even if all writes have arrived.
         if waited_for_all && self.is_past_deadline(Wait::AllWrites, now) {
             self.suspend_waiting(now);
         } else if waited_for_all && is_complete {
             self.pause /= 2;
         }
+
         let is_crowd = self.expected >= CROWD_MIN && self.sync < CROWD_WAIT_MAX;
         let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
-        self.wait = match () {
-            () if is_complete => None,
-            () if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) => {
-                Some(Wait::AllWrites)
-            }
-            () if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) => {
-                Some(Wait::ShareOfCrowd)
-            }
-            () => None,
+        self.wait = if is_complete {
+            None
+        } else if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) {
+            Some(Wait::AllWrites)
+        } else if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) {
+            Some(Wait::ShareOfCrowd)
+        } else {
+            None
         };
     }
 
@@ -124,7 +134,7 @@ impl Gathering {
     fn deadline(&self, wait: Wait) -> Option<Time> {
         match wait {
             Wait::AllWrites => Some(self.stored_at? + self.sync.min(DISK_IDLE_MAX)),
-            Wait::ShareOfCrowd => Some(self.released.1 + CROWD_WAIT_MAX),
+            Wait::ShareOfCrowd => Some(self.released_at + CROWD_WAIT_MAX),
         }
     }
 
@@ -154,15 +164,21 @@ impl Gathering {
 
     /// Takes the queued commands, unless they are held back or there are none.
     pub(super) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
-        if self.held_bytes > HELD_BYTES_MAX && self.wait.take() == Some(Wait::AllWrites) {
-            self.suspend_waiting(now);
+        // A large batch is worth its own sync, so it ends any wait. A wait for all writes has then failed.
+        if self.held_bytes > HELD_BYTES_MAX {
+            let ended_wait = self.wait.take();
+            if ended_wait == Some(Wait::AllWrites) {
+                self.suspend_waiting(now);
+            }
         }
         if self.is_holding() || self.held.is_empty() {
             return None;
         }
+
         for command in &self.held {
             if let LogCommand::Append { last, .. } = command {
-                self.released = (*last, now);
+                self.released = *last;
+                self.released_at = now;
                 self.stored_at = None;
                 self.expected = self.unanswered;
                 self.held_bytes = 0;
@@ -183,7 +199,8 @@ impl Gathering {
     /// The time at which the caller must begin an iteration, to end the wait. Each time is returned once.
     pub(super) fn take_alarm(&mut self) -> Option<Time> {
         let deadline = self.deadline(self.wait?)?;
-        (self.alarm.replace(deadline) != Some(deadline)).then_some(deadline)
+        let previous = self.alarm.replace(deadline);
+        (previous != Some(deadline)).then_some(deadline)
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! The event loop [submits](LogThread::submit) commands, and never waits for the disk. The thread takes all
 //! queued commands at once, and passes them to the [worker](LogWorker). So each batch contains the appends
-//! that arrived during the previous sync.
+//! that arrived during the previous sync, and they share one write and one sync (group commit).
+//!
+//! The thread's loop is `LogLoop::work`. It reports each sync to the event loop, from where the news reaches
+//! `Replica::synced`. Only then does this node's copy of an entry count (R12, R13).
 //!
 //! After a failure, the thread reports the error once and accepts no more commands, and the node stops. A
 //! lack of space is no failure: the thread tries again every [`NO_SPACE_RETRY_PAUSE`] until there is space.
@@ -59,6 +62,7 @@ impl LogThread {
         let counters = Arc::clone(worker.counters());
         let mark_after = settings.mark_after;
         let log_loop = LogLoop { worker, mark_after, report, queue: Arc::clone(&queue), taken: Vec::new() };
+
         let ended = EndNotifier(Arc::clone(&queue));
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
             let _ended = ended;
@@ -83,11 +87,14 @@ impl LogThread {
         if state.stopping {
             return;
         }
+
         let now = Instant::now();
         state.commands.extend(commands.into_iter().map(|command| (now, command)));
+
         // Waking a thread costs a system call. So the log thread is woken only if it sleeps, and not again
         // for further commands before it runs.
         if std::mem::take(&mut state.asleep) {
+            // The lock is released first, or the thread would wake up only to wait for it.
             drop(state);
             self.queue.submitted.notify_one();
         }
@@ -111,7 +118,9 @@ impl LogThread {
         let has_ended = state.has_ended;
         let is_finished = state.is_finished;
         drop(state);
+
         if let Some(thread) = self.thread.take() {
+            // Joining a thread that hangs in a disk operation could block for ever.
             if !has_ended {
                 return Stopped::Hung;
             }
@@ -164,6 +173,7 @@ impl Drop for EndNotifier {
     }
 }
 
+/// The state that the event loop and the log thread share.
 #[derive(Default)]
 struct Queue {
     state: Mutex<QueueState>,
@@ -190,6 +200,7 @@ impl Queue {
     }
 }
 
+/// The state that the log thread owns.
 struct LogLoop<R> {
     worker: LogWorker,
     mark_after: Duration,
@@ -206,6 +217,8 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
         match end {
             Ok(()) => state.is_finished = true,
             Err(error) => {
+                // After a failed write or sync, the file's content is unknown. A later sync could succeed although
+                // entries are lost, so nothing more is written.
                 state.stopping = true;
                 state.commands.clear();
                 drop(state);
@@ -216,7 +229,7 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
 
     /// Executes commands until the log is closed or has failed.
     fn work(&mut self) -> Result<(), LogError> {
-        while self.take().is_continue() {
+        while self.take_commands().is_continue() {
             while let Some(event) = self.worker.step(Instant::now)? {
                 (self.report)(event);
             }
@@ -228,17 +241,19 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
     /// the thread continues for two other reasons: a write that found no space must be repeated, or the log
     /// has been idle for a while and must record which entries are durable. Returns `Break` if the log is
     /// being closed and no commands are left.
-    fn take(&mut self) -> ControlFlow<()> {
+    fn take_commands(&mut self) -> ControlFlow<()> {
         let mut state = self.queue.lock();
         let idle = |state: &mut QueueState| {
             state.asleep = state.commands.is_empty() && !state.stopping;
             state.asleep
         };
         let poisoned = "nothing panics while it holds this lock";
-        let patience = match () {
-            () if self.worker.is_blocked() => Some(NO_SPACE_RETRY_PAUSE),
-            () if self.worker.needs_mark() => Some(self.mark_after),
-            () => None,
+        let patience = if self.worker.is_blocked() {
+            Some(NO_SPACE_RETRY_PAUSE)
+        } else if self.worker.needs_mark() {
+            Some(self.mark_after)
+        } else {
+            None
         };
         state = match patience {
             Some(patience) => {
@@ -248,16 +263,20 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
         };
         state.asleep = false;
         let stopping = state.stopping;
+
+        // Swapping the buffers keeps the lock only for a moment, so the event loop hardly ever waits for it.
         std::mem::swap(&mut state.commands, &mut self.taken);
         drop(state);
-        let came = !self.taken.is_empty();
-        for (at, command) in self.taken.drain(..) {
-            self.worker.push(at, command);
+        let has_commands = !self.taken.is_empty();
+        for (submitted_at, command) in self.taken.drain(..) {
+            self.worker.push(submitted_at, command);
         }
-        if stopping && !came {
+
+        if stopping && !has_commands {
             return ControlFlow::Break(());
         }
-        if !came && !self.worker.is_blocked() {
+        // An idle log has no next batch to record that the last one is durable, so it writes a mark.
+        if !has_commands && !self.worker.is_blocked() {
             self.worker.push_mark();
         }
         ControlFlow::Continue(())

@@ -104,8 +104,9 @@ pub struct LogWorker {
     counters: Arc<LogCounters>,
     queue: VecDeque<(Instant, LogCommand)>,
     drop_before: Option<Index>,
-    /// The index that was last passed to [`Log::drop_before`]. Segments with only earlier entries are already
-    /// removed.
+    /// The index that was last passed to [`Log::drop_before`]. While a queued truncation delays the rest of a
+    /// drop, this keeps the worker from repeating the part that is done. A new command may repeat the index,
+    /// because a segment with only earlier entries outlasts a drop if it is the newest, or is written later.
     dropped_before: Index,
     owes_mark: bool,
     /// The batch that is waiting for space. It is written next, unchanged.

@@ -2,6 +2,9 @@
 //! answered.
 //!
 //! The leader's copy counts like any other (R3). The quorum stays the same however few replicas answer (R29).
+//!
+//! At the end of each iteration, [`Replica::advance`] raises the commit index to
+//! [`Replica::committed_by_counting`]. The committed entries then go to `node/running/outputs.rs`, to be applied.
 
 use quorate_protocol::{Index, Quorums, limits};
 use smallvec::SmallVec;
@@ -23,11 +26,16 @@ impl Replica {
             true => self.durable,
             false => Index::MAX,
         };
+
+        // Unless the members are changing, there is only one group of voters, which has the number 0.
         let held = match self.voting.pending.is_empty() {
             true => reached(leader, 0, self.quorums().quorum(), self.durable, |progress| progress.durable)
                 .min(bound),
             false => self.held_during_change(leader, bound),
         };
+
+        // Another leader could still replace an entry of an earlier term, even if n replicas hold it (Raft,
+        // figure 8). So such an entry is committed only through a later one of this term (R14).
         if held >= leader.first_of_term || is_on(Mutant::OldTermCommitted) { held } else { 0 }
     }
 
@@ -41,22 +49,26 @@ impl Replica {
     /// committed.
     fn held_during_change(&self, leader: &Leader, bound: Index) -> Index {
         let pending = &self.voting.pending;
+        // Group i has the voters before change i, and group i + 1 has those after it.
         let groups: SmallVec<[Voters; 4]> =
             pending.iter().map(|(_, before)| *before).chain([self.voting.newest]).collect();
-        let held = |at: usize, needed: fn(Quorums) -> u8| {
-            reached(leader, at, needed(groups[at].quorums), self.durable, |progress| progress.durable)
+        let held = |group: usize, needed: fn(Quorums) -> u8| {
+            reached(leader, group, needed(groups[group].quorums), self.durable, |progress| progress.durable)
         };
+
+        // The newest change is tried first, because its commit includes all earlier ones.
         let mut last = bound;
-        for (at, (change, _)) in pending.iter().enumerate().rev() {
+        for (old_group, (change, _)) in pending.iter().enumerate().rev() {
             // Replicas may hold a change of an earlier term, and a candidate could still replace it (Raft,
             // figure 8). So they must also hold the first entry of this leader's term.
             let needed = (*change).max(leader.first_of_term);
-            let newest = held(at + 1, Quorums::quorum).min(last);
-            let is_held_by_old = (0..=at).all(|earlier| held(earlier, Quorums::read_quorum) >= needed)
+            let held_by_new = held(old_group + 1, Quorums::quorum).min(last);
+            let is_held_by_old = (0..=old_group).all(|earlier| held(earlier, Quorums::read_quorum) >= needed)
                 || is_on(Mutant::ChangeCommittedByNewMembersOnly);
-            if newest >= needed && is_held_by_old {
-                return newest;
+            if held_by_new >= needed && is_held_by_old {
+                return held_by_new;
             }
+            // This change is not committed, so no entry after it can be.
             last = last.min(change - 1);
         }
         held(0, Quorums::quorum).min(last)
@@ -79,7 +91,7 @@ impl Replica {
         }
         let before = self.voting.pending.iter().enumerate();
         let of_others =
-            before.map(|(at, (_, voters))| reached(leader, at, needed(voters.quorums), own, &value));
+            before.map(|(group, (_, voters))| reached(leader, group, needed(voters.quorums), own, &value));
         of_others.fold(of_newest, u64::min)
     }
 
@@ -98,6 +110,7 @@ impl Replica {
 /// is the voting members before or after a change of the members. `own` is the value of the leader.
 fn reached(leader: &Leader, group: usize, quorum: u8, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
     let others = leader.followers.values().filter(|progress| progress.groups.contains(group));
+    // A leader that is being removed does not count among the new members (R27).
     let own = leader.groups.contains(group).then_some(own);
     nth_highest(others.map(value).chain(own), quorum)
 }

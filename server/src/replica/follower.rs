@@ -1,4 +1,10 @@
 //! The follower's part of the core: it takes entries from its leader, and from no other node.
+//!
+//! 1. [`Replica::receive_append`] adds the leader's entries to this iteration's batch, which then goes to the log.
+//! 2. [`Replica::synced`] learns that the entries are durable.
+//! 3. [`Replica::acknowledge`] tells the leader, which [counts](super::counting) the copies.
+//!
+//! The follower applies the entries once an append says that they are committed.
 
 use std::time::Duration;
 
@@ -15,7 +21,7 @@ use crate::mutant::{Mutant, is_on};
 /// While a long message from the leader arrives, each part of it counts as a heartbeat, but only for this
 /// long. After that, this node may campaign, because another leader may have faster connections. This node
 /// does not close the slow connection yet, because the same leader would only connect again.
-const PARTS_COUNT: Duration = Duration::from_secs(3);
+const PARTS_AS_HEARTBEATS_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Follower {
@@ -24,8 +30,8 @@ pub(super) struct Follower {
     pub(super) matched: Index,
     /// The leader's commit index, but not more than `matched` (R16).
     pub(super) commit: Index,
-    /// Whether this node owes the leader an acknowledgement. `None`: no. `Some(0)`: yes, because entries
-    /// became durable. Any other number: yes, as the answer to that heartbeat round.
+    /// The heartbeat round that the next acknowledgement answers; `None` if this node owes no acknowledgement.
+    /// It is 0 if one is due for another reason, such as a sync.
     ack_round: Option<u64>,
     /// The reason why this node took no entries, if the next acknowledgement must report one.
     blocked: Option<Obstacle>,
@@ -35,6 +41,7 @@ pub(super) struct Follower {
     /// This node's request for the leader's last index, and the leader's answer. Only a node with a damaged
     /// log sends this request.
     pub(super) asked: Option<LogEndQuestion>,
+    /// How long entries took to become durable, and how long the last sync took. Acknowledgements report both.
     disk: Duration,
     sync: Duration,
 }
@@ -46,22 +53,37 @@ impl Follower {
         self.matched = self.matched.max(index);
         self.commit = self.commit.max(index);
     }
+
+    /// Makes an acknowledgement due at the end of this iteration. It still answers any round that is owed.
+    #[inline]
+    fn owe_ack(&mut self) {
+        self.ack_round = self.ack_round.max(Some(0));
+    }
 }
 
 impl Replica {
+    /// Handles an append, which is Raft's AppendEntries. It may have no entries, as in a heartbeat.
     pub(super) fn receive_append(&mut self, now: Time, from: NodeId, append: &Append<'_>) {
         if !self.accept_as_leader(now, from, append.term, (append.previous_index, append.round)) {
             return;
         }
+
+        // Two logs with the same term at an index are equal up to there (Raft's Log Matching Property). Without
+        // such a match, the leader must try again from an earlier entry, which the hint helps it to find.
         if self.terms.term(append.previous_index) != Some(append.previous_term) {
             let hint = self.last_possible_match(append.previous_index);
             let reason = RejectReason::Mismatch { hint };
             return self.reject(from, append.previous_index, append.round, reason);
         }
+
         let Some(matched) = self.take_entries(from, append) else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         follower.matched = follower.matched.max(matched);
+        // Entries after `matched` may be another leader's, so this leader's commit does not cover them (R16).
         follower.commit = follower.commit.max(append.commit.min(follower.matched));
+
+        // New entries are acknowledged only after their sync. A heartbeat round is answered in this iteration,
+        // because reads may wait for it (R21).
         if append.round > 0 {
             follower.ack_round = follower.ack_round.max(Some(append.round));
             follower.blocked = follower.blocked.or(self.obstacle);
@@ -83,10 +105,12 @@ impl Replica {
         term: Term,
         (index, round): (Index, u64),
     ) -> bool {
+        // This node ignores a leader whose links are too slow, so that its election timer runs out (R45).
         if self.has_deserted(from, term) {
             return false;
         }
         if let Err(reason) = self.check_sender(from, term) {
+            // A stale term is normal after an election. The other cases may need an operator.
             if reason == RejectReason::NotLeader || !self.is_elected() {
                 let why = match reason {
                     RejectReason::StaleTerm => {
@@ -111,12 +135,14 @@ impl Replica {
     /// of other nodes are refused (R7).
     fn check_sender(&self, from: NodeId, term: Term) -> Result<(), RejectReason> {
         let is_other = self.leader.is_some_and(|leader| leader != from);
+        // A fixed leader is the only leader in every term.
         if !self.is_elected() && (is_other || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
         if term < self.hard_state.term {
             return Err(RejectReason::StaleTerm);
         }
+        // A term has at most one leader.
         if term == self.hard_state.term && (is_other || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
@@ -145,15 +171,15 @@ impl Replica {
     /// acknowledges it, but at most once per heartbeat interval.
     pub(super) fn hear_part(&mut self, now: Time, from: NodeId, began: Time) {
         let is_heard = |heard| now.saturating_sub(heard) < self.settings.heartbeat;
-        let is_too_slow =
-            now.saturating_sub(began) >= PARTS_COUNT || self.has_deserted(from, self.hard_state.term);
+        let is_too_slow = now.saturating_sub(began) >= PARTS_AS_HEARTBEATS_MAX
+            || self.has_deserted(from, self.hard_state.term);
         if self.leader != Some(from) || self.heard_leader.is_some_and(is_heard) || is_too_slow {
             return;
         }
         if let Role::Follower(follower) = &mut self.role
             && !is_on(Mutant::PartsUnheard)
         {
-            follower.ack_round = follower.ack_round.max(Some(0));
+            follower.owe_ack();
             self.hear_leader(now, from, self.hard_state.term);
         }
     }
@@ -182,6 +208,7 @@ impl Replica {
         let mut index = append.previous_index;
         let mut term = append.previous_term;
         for entry in entry::iterate(append.entries) {
+            // In a valid log, indexes have no gaps, and terms neither fall nor exceed the leader's.
             let entry = match entry {
                 Ok(entry) if entry.index == index + 1 && entry.term >= term && entry.term <= append.term => {
                     entry
@@ -201,18 +228,21 @@ impl Replica {
                     return None;
                 }
             };
-            let present = self.terms.term(entry.index);
-            // If the log has this entry already, nothing changes.
-            if present != Some(entry.term) {
+
+            // An append may be late or repeated, so an entry that the log already has changes nothing. Truncating
+            // there could remove later entries that this node has acknowledged.
+            let own_term = self.terms.term(entry.index);
+            if own_term != Some(entry.term) {
                 if self.obstacle.is_some() {
                     self.say_blocked();
                     break;
                 }
-                if let Some(other) = present
-                    && !self.remove_conflict(&entry, other)
+                if let Some(conflicting_term) = own_term
+                    && !self.remove_conflict(&entry, conflicting_term)
                 {
                     return None;
                 }
+
                 debug_assert_eq!(entry.index, self.last + 1);
                 self.batch.extend_from_slice(entry.bytes);
                 self.last = entry.index;
@@ -224,10 +254,11 @@ impl Replica {
         Some(index)
     }
 
+    /// Tells the leader at the end of this iteration why this node takes no entries.
     fn say_blocked(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.blocked = self.obstacle;
-            follower.ack_round = follower.ack_round.max(Some(0));
+            follower.owe_ack();
         }
     }
 
@@ -257,8 +288,11 @@ impl Replica {
             "the log cannot end with entry {after}: entries up to {} are committed",
             self.commit
         );
+
+        // This iteration's entries go to the tail and the log first, so that the truncation applies to them, too.
         let batches = self.cut_batches();
         self.outputs.extend(batches);
+
         self.generation += 1;
         self.tail.truncate(after);
         self.terms.truncate(after);
@@ -279,13 +313,14 @@ impl Replica {
     /// acknowledgement.
     pub(super) fn synced(&mut self, Durable { generation, index, disk, sync, .. }: Durable) {
         if generation != self.generation && !is_on(Mutant::StaleSyncCounted) {
-            return; // The synced entries have been truncated since (R12).
+            return; // The log was truncated since, so the sync may cover removed entries (R12).
         }
+
         let index = if is_on(Mutant::StaleSyncCounted) { index.min(self.last) } else { index };
         assert!(index <= self.last, "the log synced entry {index}, but ends with entry {}", self.last);
         self.durable = self.durable.max(index);
         if let Role::Follower(follower) = &mut self.role {
-            follower.ack_round = follower.ack_round.max(Some(0));
+            follower.owe_ack();
             // One acknowledgement may cover several syncs. It reports the entry that took longest to become
             // durable.
             follower.disk = if follower.has_synced { follower.disk.max(disk) } else { disk };
@@ -306,6 +341,7 @@ impl Replica {
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(round) = follower.ack_round.take() else { return };
+
         follower.has_synced = false;
         let blocked = follower.blocked.take();
         let matched = follower.matched;

@@ -7,6 +7,15 @@
 //!
 //! Numbers such as R16 are the rules in `docs/internals/replication.md`.
 //!
+//! # A write
+//!
+//! 1. [`Replica::propose`] adds an entry to the leader's batch, in memory.
+//! 2. When the iteration ends, `take_outputs` asks the caller (`node/running/outputs.rs`) to send the batch to the
+//!    followers, and to write it to the log.
+//! 3. Each follower stores the entry, and acknowledges it (`follower.rs`). The leader gets the acknowledgements and
+//!    the report of its own sync through [`Replica::step`].
+//! 4. Once n replicas hold the entry (`counting.rs`), `advance` commits it, and the caller gets [`Output::Apply`].
+//!
 //! # Invariants
 //!
 //! - `applied ≤ commit ≤ last`, and `durable ≤ last`. The commit index never falls (R16).
@@ -129,6 +138,7 @@ pub struct Replica {
     /// The members among which quorums are counted now.
     voting: Voting,
     known_members: KnownMembers,
+    /// How far this node's log may have reached before it was damaged; `None` if the log needs no repair (R8).
     held: Option<(Term, Index)>,
     /// How many times this node has asked the others in vain where their logs end, to repair its own damaged
     /// log. The number is 0 again once the node follows a leader.
@@ -145,12 +155,17 @@ pub struct Replica {
     has_withdrawn: bool,
     succession: Succession,
     tail: Tail,
+    /// The last entry of the log, including those in `batch`.
     last: Index,
+    /// The last entry that is durable on this node.
     durable: Index,
+    /// The last entry that this node knows to be committed.
     commit: Index,
+    /// The last entry that the caller was given to apply.
     applied: Index,
     /// When `applied` last rose.
     applied_at: Time,
+    /// A number that rises whenever the log is truncated or replaced, so that earlier syncs do not count (R12).
     generation: u64,
     /// The number of times that this replica has become leader. Each read of the log or of a checkpoint for a
     /// follower carries this number. If it has changed when the result arrives, the result is dropped.
@@ -165,6 +180,7 @@ pub struct Replica {
     pending_bytes: usize,
     /// The entries that were added to the log in this iteration of the event loop, encoded.
     batch: Vec<u8>,
+    /// The index at which `batch` begins.
     batch_first: Index,
     outputs: Vec<Output>,
 }
@@ -225,6 +241,7 @@ impl Replica {
             outputs: Vec::new(),
             settings,
         };
+
         let leads = match replica.settings.leadership {
             _ if replica.has_withdrawn => false,
             Leadership::Configured(node) => {
@@ -312,7 +329,8 @@ impl Replica {
         Ok(self.append(payload))
     }
 
-    /// Like [`propose`](Self::propose), for the other kind of payload. It never changes the members.
+    /// Like [`propose`](Self::propose), for a payload that was added to the log's format later, such as a write
+    /// with the leader's time. Such a payload never changes the members.
     pub fn propose_extension(
         &mut self,
         now: Time,
@@ -325,14 +343,19 @@ impl Replica {
         Ok(self.last)
     }
 
+    /// Refuses a new entry unless this node leads, and can expect to commit it.
     #[inline]
     fn check_proposal(&self, now: Time) -> Result<(), ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
         }
+        // In a leadership transfer, the successor must catch up with the whole log, so the log must not grow.
         if self.is_handing_over() {
             return Err(ProposeError::HandingOver);
         }
+
+        // Without n reachable replicas, the write would time out with an unknown outcome. A refusal tells the
+        // client that it has not happened (R29). A new leader may just not have heard its followers yet.
         let have = self.reachable(now);
         let need = self.quorums().quorum();
         if have < need && self.has_just_become_leader(now) {
@@ -341,6 +364,8 @@ impl Replica {
         if have < need {
             return Err(ProposeError::NoQuorum { have, need });
         }
+
+        // Entries stay in memory until they are durable and applied, so their size needs a limit.
         if self.pending_bytes() >= self.settings.uncommitted_bytes_max {
             return Err(ProposeError::Overloaded);
         }
@@ -354,9 +379,9 @@ impl Replica {
         self.applied_through(self.applied);
     }
 
-    /// Like [`finish_iteration`](Self::finish_iteration), for a caller that may apply fewer entries than it gets, as only it knows
-    /// what they cost. It gets none unless it `can_apply`, and must call [`applied_through`](Self::applied_through)
-    /// afterwards.
+    /// Like [`finish_iteration`](Self::finish_iteration), but the caller may apply fewer entries than it gets,
+    /// because only the caller knows what they cost. It gets no entries unless `can_apply` is true. Afterwards it
+    /// must call [`applied_through`](Self::applied_through).
     pub(crate) fn take_outputs(&mut self, now: Time, can_apply: bool, outputs: &mut Vec<Output>) {
         debug_assert!(outputs.is_empty());
         if !self.receiver.is_idle() {
@@ -365,6 +390,8 @@ impl Replica {
         self.settle_configuration();
         let batches = self.cut_batches();
         self.note_leadership();
+
+        // The commit index rises first, so that the messages below can carry the new one.
         let committed = self.advance(now, can_apply);
         match self.role {
             Role::Leader(_) => {
@@ -379,12 +406,14 @@ impl Replica {
             Role::Follower(_) => self.acknowledge(now),
             Role::Candidate(_) | Role::Inquirer(_) => {}
         }
+
         // The messages to followers come before the writes to this node's own log. So the followers write
         // their copies while this node writes its own (Ongaro's thesis, §10.2.1).
         self.outputs.extend(batches);
         // Applying entries takes time, so it comes after the messages to other nodes and the writes to the
         // log.
         self.outputs.extend(committed.into_iter().map(Output::Apply));
+
         if self.held.is_some() {
             self.notice_repair();
             self.ask_leader_where_its_log_ends(now);
@@ -395,8 +424,9 @@ impl Replica {
         std::mem::swap(&mut self.outputs, outputs);
     }
 
-    /// Ends an iteration in which the caller has applied the entries up to `index`. It gets the later ones again. The leader may
-    /// have been told that they are applied, but it concludes only that they are committed.
+    /// Ends an iteration in which the caller has applied the entries up to `index`. The caller gets the later
+    /// entries again. A follower may already have reported them as applied. That is harmless, because its leader
+    /// concludes only that they are committed.
     pub(crate) fn applied_through(&mut self, index: Index) {
         self.applied = self.applied.min(index);
         self.forget_tail();
@@ -406,6 +436,7 @@ impl Replica {
             // they could pile up, because one iteration may append more than it applies.
             false => self.tail.bytes_above(self.applied.min(self.durable)),
         };
+
         // A release build checks this, too, as wrong indexes would acknowledge or apply what is not there.
         assert!(self.applied <= self.commit && self.commit <= self.last && self.durable <= self.last);
         self.check_invariants();
@@ -449,6 +480,7 @@ impl Replica {
             }
             return;
         }
+
         let ballot = Ballot { member: from, committed };
         match message {
             PeerMessage::Append(append) => self.receive_append(now, from.node, append),
@@ -485,9 +517,11 @@ impl Replica {
             Payload::Settle => Some(MembershipChange::Settle),
             Payload::Noop | Payload::Write { .. } | Payload::OpenSession | Payload::EndSessions(_) => None,
         };
+        // A change of members affects the quorums as soon as it is in the log, before it is committed (R27).
         if change.is_some() {
             self.note_change(self.last, change);
         }
+
         entry::encode(self.hard_state.term, self.last, payload, &mut self.batch);
         self.terms.push(self.last, self.hard_state.term);
         self.last
@@ -509,10 +543,13 @@ impl Replica {
         if self.batch.is_empty() {
             return outputs;
         }
-        // The tail keeps these bytes, and would also keep the unused half of a vector that has grown.
+
+        // The batch is copied to a buffer of its exact size. If the tail took the vector itself, it would also
+        // keep the vector's unused capacity.
         let mut rest = Bytes::copy_from_slice(&self.batch);
         self.batch.clear();
         self.batch.shrink_to(limits::APPEND_BYTES_MAX);
+
         while !rest.is_empty() {
             let first = self.batch_first;
             let (last, length) = match rest.len() {
@@ -539,11 +576,13 @@ impl Replica {
             Role::Follower(follower) => follower.commit.min(self.last),
             Role::Candidate(_) | Role::Inquirer(_) => 0,
         };
+        // The result may be lower than before, for instance in a new term, but a commit is final (R16).
         self.commit = self.commit.max(committed);
         if self.members.commit(self.commit) {
             self.note_members();
         }
         self.notice_settled();
+
         if self.applied >= self.commit || !can_apply {
             return Vec::new();
         }
@@ -561,7 +600,9 @@ impl Replica {
         entries
     }
 
+    /// Frees the memory of entries that are both applied and durable.
     fn forget_tail(&mut self) {
+        // A leader keeps some of them, so that it can serve a follower that is behind without reading the disk.
         let keep_bytes = if self.is_leader() { self.settings.tail_bytes_max } else { 0 };
         self.tail.forget(self.applied.min(self.durable), keep_bytes);
     }

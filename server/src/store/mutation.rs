@@ -2,11 +2,13 @@
 //!
 //! The server sees every write as [`Step`]s, and no other module names the variants of [`Action`] and
 //! [`Condition`]. These enums can grow, so each `match` needs a wildcard. The lint below forbids that it covers a
-//! variant. So a new kind of write still has to get every answer.
+//! variant. So a new kind of write has to be handled in every `match`.
 //!
 //! The free functions are for a leader before it appends a write, when it does not know yet which state the
 //! write will find. The methods of [`Store`] run when the write is applied. They must give the same result on
 //! every replica, so they depend only on the entry and the store.
+//!
+//! A committed write enters at [`Store::execute`]. Its result goes to the client in `node/writes/acknowledge.rs`.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -26,8 +28,8 @@ use crate::mutant::{Mutant, is_on};
 /// The longest number that [`Action::Add`] writes.
 const LONGEST_NUMBER: &[u8] = b"-9223372036854775808";
 
-/// A first expiry may move a record into a larger class. That costs less than a new record with a value of
-/// this size, and a part of the present value.
+/// A key's first expiry makes its record longer, and may move it into a larger size class. That costs less memory
+/// than a new record whose value has `RETIMED_VALUE_BYTES + present length / RETIMED_VALUE_PART` bytes.
 const RETIMED_VALUE_BYTES: usize = 128;
 const RETIMED_VALUE_PART: usize = 32;
 
@@ -58,10 +60,11 @@ pub(super) fn change(write: &Write<'_>) -> MapChange {
 /// The most bytes of value and attributes that a put leaves.
 #[inline]
 fn put_bytes(value: &[u8], kind: ValueKind, expiry: Expiry) -> usize {
-    value.len() + if kind == ValueKind::STRING && expiry == Expiry::Never { 0 } else { ATTRIBUTES_BYTES }
+    let is_plain = kind == ValueKind::STRING && expiry == Expiry::Never;
+    value.len() + if is_plain { 0 } else { ATTRIBUTES_BYTES }
 }
 
-/// The key about which the result tells more than whether it existed. It needs the permission to read.
+/// The step's key, if the result reveals more than whether the key existed. The client must be allowed to read it.
 pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     let reads = match step.action {
         Action::Check | Action::Add { .. } => true,
@@ -72,7 +75,7 @@ pub(crate) fn read_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     reads.then_some(step.key)
 }
 
-/// The key that the step may change. It needs the permission to write.
+/// The key that the step may change. The client must be allowed to write it.
 #[inline]
 pub(crate) fn written_key<'a>(step: &Step<'a>) -> Option<&'a [u8]> {
     (!matches!(step.action, Action::Check)).then_some(step.key)
@@ -113,13 +116,16 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
     let replacing = || {
         let old = store.get(step.key)?;
         let new = match step.action {
-            // The memory of an expiry stays taken, as a renewal that counts as free may bring it back.
+            // A put that removes an expiry is counted as if it kept it. A renewal that the leader has accepted
+            // as free of cost may be applied after the put, and add the expiry again.
             Action::Put { value, kind, expiry } => {
                 Record { kind, deadline: old.deadline.or(expiry.deadline(0, None)), value, ..old }
             }
             Action::Add { amount, .. } => {
                 let sum = parse_integer(old.value).and_then(|old| old.checked_add(amount));
-                Record { value: &LONGEST_NUMBER[..sum.map_or(0, |sum| sum.to_string().len())], ..old }
+                // Only the length of the value matters here.
+                let sum_bytes = sum.map_or(0, |sum| sum.to_string().len());
+                Record { value: &LONGEST_NUMBER[..sum_bytes], ..old }
             }
             Action::Check | Action::Delete | Action::Retime(_) => return None,
             _ => unknown(),
@@ -129,7 +135,8 @@ pub(crate) fn growth_in_place(step: &Step<'_>, store: &Store) -> Growth {
     replacing().unwrap_or_else(|| growth(step, store))
 }
 
-/// Whether a step should work in a shortage although it may add a few bytes: it counts on, or changes the users.
+/// Whether a step should work in a shortage although it may add a few bytes. Such a step changes the users,
+/// or increments an existing counter.
 pub(crate) fn is_essential(step: &Step<'_>, store: &Store) -> bool {
     user::is_reserved(step.key) || matches!(step.action, Action::Add { .. }) && store.get(step.key).is_some()
 }
@@ -207,31 +214,37 @@ impl Store {
         write: &Write<'_>,
         hashes: &[u64],
     ) -> WriteResult {
+        // An entry before this one may have given the slot to another shard since the write arrived (R33).
         if !self.owns_all(write) && !is_on(Mutant::WriteCheckedOnlyOnArrival) {
             return WriteResult::Moved;
         }
-        // Due keys go even if a condition then fails, because that result tells the client that they are gone.
+
+        // The write's expired keys are removed first, by the entry's time, so that all replicas agree (R32). They
+        // are removed even if a condition then fails, because that result tells the client that they are gone.
         if self.has_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
-            self.remove_due(
-                index,
-                now,
-                write.steps().map(|step| step.key),
-                hashes,
-                self.history_bytes(write),
-            );
+            let keys = write.steps().map(|step| step.key);
+            self.remove_due(index, now, keys, hashes, self.history_bytes(write));
         }
+
+        // The rest is the fast path for a plain `set`. A region cannot take it, as it must also record a version.
         let Some((key, value)) = plain_set(write).filter(|_| self.region.is_none()) else {
             return self.execute_steps(index, now, write, hashes);
         };
         self.make_room_in_history(index, write);
+        // Users are stored under reserved keys, so the node must learn when such a key changes.
         if user::is_reserved(key) {
             self.reserved = index;
         }
+        // Watches read the change from the history.
         self.history.record(index, key, Event::Set { kind: ValueKind::STRING, deadline: None, value });
-        let record = Record::plain(index + self.offset, value);
-        WriteResult::Applied { existed: self.put(hashes[0], key, record).into() }
+
+        // The offset lets a key's revisions go on rising after its slot has come from another shard (R34).
+        let revision = index + self.offset;
+        let existed = self.put(hashes[0], key, Record::plain(revision, value));
+        WriteResult::Applied { existed: existed.into() }
     }
 
+    /// Executes all steps of a write, or none if a condition fails.
     fn execute_steps(
         &mut self,
         index: Index,
@@ -239,6 +252,7 @@ impl Store {
         write: &Write<'_>,
         hashes: &[u64],
     ) -> WriteResult {
+        // All conditions are checked before the first change, so that nothing has to be undone.
         for (at, (step, hash)) in write.steps().zip(hashes).enumerate() {
             self.look_ahead_within(hashes, at, change(write));
             if let Some(condition) = step.condition {
@@ -249,6 +263,7 @@ impl Store {
                 }
             }
         }
+
         self.make_room_in_history(index, write);
         let mut existed = 0;
         for (Step { key, action, .. }, &hash) in write.steps().zip(hashes) {
@@ -261,7 +276,8 @@ impl Store {
                 Action::Put { value, kind, expiry } => self.set(target, value, kind, expiry),
                 Action::Delete => self.delete(target),
                 Action::Retime(expiry) => self.retime(target, expiry),
-                Action::Add { amount, expiry } => return self.add(target, amount, expiry), // It stands alone.
+                // An increment is always the only step of its write, so its result is that of the write.
+                Action::Add { amount, expiry } => return self.add(target, amount, expiry),
                 _ => unknown(),
             };
             existed += u32::from(has_existed);
@@ -275,10 +291,12 @@ impl Store {
     /// The value on which a condition of the write has failed, if it is small and the key still has it.
     pub(crate) fn found(&self, write: &Write<'_>, result: WriteResult) -> Option<&[u8]> {
         let WriteResult::ConditionFailed { step, revision } = result else { return None };
-        // A remembered result may be that of another write with the same checksum.
-        let found = self.get(read_key(&write.steps().nth(step as usize)?)?)?;
-        (Some(found.revision) == revision && found.value.len() <= limits::FOUND_BYTES_MAX)
-            .then_some(found.value)
+        // The step may not exist, or not read its key: a session's remembered result may be that of another write
+        // with the same checksum.
+        let failed_step = write.steps().nth(step as usize)?;
+        let found = self.get(read_key(&failed_step)?)?;
+        let is_unchanged = Some(found.revision) == revision;
+        (is_unchanged && found.value.len() <= limits::FOUND_BYTES_MAX).then_some(found.value)
     }
 
     /// Whether a write renews more bytes than watches can be told at once. The history copies each value, so a
@@ -305,6 +323,7 @@ impl Store {
     }
 
     fn history_bytes_of_steps(&self, write: &Write<'_>) -> usize {
+        // Only a renewal needs the values that earlier steps have put, so other writes do not collect them.
         let mut put = renews_expiry(write).then(BTreeMap::new);
         let bytes = write.steps().map(|Step { key, action, .. }| {
             let value_bytes = match action {
@@ -338,7 +357,9 @@ impl Store {
             if expiry == Expiry::Keep { self.map.get(hash, key).and_then(|old| old.deadline) } else { None };
         let deadline = expiry.deadline(now, old);
         let record = Record { revision: index + self.offset, kind, deadline, value };
-        // A write never leaves a due key. Otherwise writers could keep a read waiting for ever.
+
+        // A write never leaves a key that has already expired. A linearizable read waits for the removal of such
+        // a key (R32), so writers could otherwise keep it waiting for ever.
         if record.is_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
             return self.expire(index, hash, key);
         }
@@ -360,7 +381,9 @@ impl Store {
         if (Record { deadline, ..old }).is_due(now) && !is_on(Mutant::BusyKeyNeverExpires) {
             return self.expire(index, hash, key);
         }
+
         self.history.record(index, key, Event::Set { kind: old.kind, deadline, value: old.value });
+        // The record changes in place, but a snapshot that is under way needs its old revision and expiry.
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.set_aside(key, Saved::WithoutValue(old));
         }

@@ -1,4 +1,11 @@
 //! Carries out the replica's outputs, in their order.
+//!
+//! A write passes through [`Running::carry_out`] twice. In the iteration that appends it, [`Output::Send`] takes
+//! its entry to the followers (`replica/follower.rs`), and [`Output::Log`] to this node's disk (`log/thread.rs`).
+//! The event loop may delay both to fill the batch (`event_loop/gathering.rs`).
+//!
+//! Once the entry is committed, it comes back in [`Output::Apply`]. The store then executes the write
+//! (`store/mutation.rs`), and the client gets its answer (`node/writes/acknowledge.rs`).
 
 use std::fmt::Display;
 
@@ -19,12 +26,14 @@ use crate::store::{AHEAD, Applied};
 /// The extra work of applying this iteration's entries, beyond what their size accounts for.
 #[derive(Default)]
 pub(super) struct Work {
+    /// The work so far, as the number of bytes of entries that would take as long to apply.
     extra: usize,
     /// The entry with which the cost has reached its bound. Later ones wait for the next iteration.
     pub(super) stopped_at: Option<Index>,
 }
 
 impl Running {
+    /// Carries out one output. After an error, the caller must drop the later ones, which may depend on it.
     pub(super) fn carry_out(
         &mut self,
         base: &mut Base,
@@ -34,6 +43,8 @@ impl Running {
     ) -> Result<(), NodeError> {
         match output {
             Output::HardState(hard_state) => {
+                // Term and vote must be durable before any later output (R5). The node hears no leader while it
+                // stores them, so it notes the time, and later extends its election timeout.
                 self.promised = Some(now);
                 effects.store_hard_state(hard_state)?;
             }
@@ -82,6 +93,7 @@ impl Running {
             Output::Restore { index, generation } => {
                 self.restore_checkpoint(base, now, index, generation, effects)
             }
+            // This iteration has applied enough. The replica hands these entries out again in the next one.
             Output::Apply(_) if self.work.stopped_at.is_some() => {}
             Output::Apply(entries) => self.apply_entries(base, now, &entries, effects)?,
             Output::Report(report) => tracing::warn!("{report}"),
@@ -142,9 +154,12 @@ impl Running {
             }
             let Some((last, _)) = batch.last() else { return Ok(()) };
 
+            // Fetching the memory for a whole batch into the CPU's caches takes little longer than for one entry.
             base.storage.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
             for (entry, decoded) in &batch {
                 let applied = base.storage.store.apply_decoded(decoded);
+
+                // Users are stored under reserved keys, so this entry may have taken a watcher's permission away.
                 if base.storage.store.reserved_written_at() == entry.index {
                     base.access.users_changed(entry, &base.storage.store);
                     self.end_forbidden_watches(base, now, effects);
@@ -152,6 +167,7 @@ impl Running {
                 if let Applied::Stepped { divides } = applied {
                     self.moves.progress.notice(base, now, false);
                     self.answer_shard_step(base, entry.index, effects);
+                    // Some watches cannot follow keys to other shards, and a replaced shard sees no more changes.
                     if divides || ShardWait::of(base) == Some(ShardWait::Replaced) {
                         self.end_forbidden_watches(base, now, effects);
                     }
@@ -161,13 +177,13 @@ impl Running {
                 {
                     Regions::applied(&base.storage.store, requester, outcome, effects);
                 }
-                self.answer_applied(
-                    now,
-                    entry,
-                    applied,
-                    base.storage.store.found_by(decoded, applied),
-                    effects,
-                );
+
+                // If a condition has failed, the answer has the value that it found. So the client is answered
+                // before the next entry can change that value.
+                let found = base.storage.store.found_by(decoded, applied);
+                self.answer_applied(now, entry, applied, found, effects);
+
+                // A short entry can cause much work. The work is bounded, so that heartbeats still leave in time.
                 self.work.extra +=
                     base.storage.applied(entry, &applied, &self.replica, base.members.identity(), effects);
                 if self.work.extra >= APPLIED_BYTES_MAX {
@@ -180,6 +196,7 @@ impl Running {
         }
     }
 
+    /// Ends the watches that the present users, or the state of the shard, no longer allow.
     fn end_forbidden_watches(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         self.reads.watches.end_forbidden(&mut Context { now, replica: &mut self.replica, base }, effects);
     }

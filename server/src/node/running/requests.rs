@@ -20,6 +20,7 @@ use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
 impl Running {
+    /// Serves a request that has just arrived.
     pub(super) fn request(
         &mut self,
         base: &mut Base,
@@ -29,6 +30,7 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let requester = Requester::new(now, client, request);
+        // Writes that were held for a move go first, so that a new write does not overtake them.
         if !self.moves.hold.is_empty() {
             self.resume_held(base, now, effects);
         }
@@ -46,10 +48,12 @@ impl Running {
     /// Takes up the writes that have waited for their entries, or for room in the log.
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
-        self.resume_held(base, now, effects); // These have arrived earlier.
+        // The writes that were held for a move have arrived before the queued ones.
+        self.resume_held(base, now, effects);
         self.writes.answer_retries(&mut Context { now, replica: &mut self.replica, base }, effects);
-        // Writes held for a move take no room in the log. The whole queue would join them, and later be appended in
-        // one burst.
+
+        // The queue stands still while writes are held for a move. Held writes take no room in the log, so the
+        // whole queue would otherwise join them, and later be appended in one burst.
         while self.moves.hold.is_empty()
             && let Some((held, verdict)) =
                 self.writes.queue.next(&Context { now, replica: &mut self.replica, base })
@@ -58,6 +62,7 @@ impl Running {
         }
     }
 
+    /// Serves a write that has waited.
     pub(super) fn resume(
         &mut self,
         base: &mut Base,
@@ -82,6 +87,7 @@ impl Running {
     ) {
         match self.dispatch_operation(base, now, requester, operation, verdict, effects) {
             Ok(()) => {}
+            // In a failover, the refusal waits until it can name the new leader, so the client need not poll.
             Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
                 self.redirects.hold(now, requester);
             }
@@ -99,7 +105,8 @@ impl Running {
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
         base.check_serving()?;
-        // A node that has applied other entries than a majority still says what is wrong with it.
+        // A node whose data differs from the majority's must not serve it (R31). It still answers questions
+        // about itself, so that operators can see what is wrong.
         if self.replica.has_withdrawn() && !is_about_this_node(operation) {
             return Err(Refusal::Stopping);
         }
@@ -130,6 +137,7 @@ impl Running {
     ) -> Result<(), Refusal> {
         self.check_may_serve(base, now, requester.client, operation)?;
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
+
         let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {
             Operation::Write { .. } => serve_write(

@@ -16,6 +16,9 @@
 //! - If the client asked for progress, it gets a message whenever more replicas hold the write. The final
 //!   answer comes when all replicas hold it.
 //!
+//! The usual write enters by [`Acknowledgements::wait`], and its way ends in [`Acknowledgements::answer`]. A tracked
+//! write enters by [`Acknowledgements::track`], and ends in [`Acknowledgements::answer_tracked`].
+//!
 //! # Invariants
 //!
 //! - A client is told that a replica holds its write only if that replica has acknowledged the entry in this
@@ -27,7 +30,7 @@
 //! - A committed write gets its final answer at the latest [`TRACKED_FOR`] after the request. It comes
 //!   earlier if all voting members hold the write, or if this node stops leading or shuts down, because it
 //!   then learns of no further copies.
-//! - When this node stops leading, nobody knows yet which uncommitted writes will be committed. If the client
+//! - When this node stops leading, no node knows yet which uncommitted writes will be committed. If the client
 //!   can safely repeat such a write, the answer is "unknown" at once, and the client repeats it at the next
 //!   leader. Other writes wait until their entry is applied or truncated, or until their deadline.
 
@@ -70,6 +73,7 @@ struct Tracked {
     /// Term and index of the entry that executed the write. For a repeated write, this is the entry of the
     /// first attempt.
     place: (Term, Index),
+    /// When this node began to track the write.
     asked: Time,
     /// The number of copies that the client waits for.
     copies: u8,
@@ -142,7 +146,7 @@ impl Acknowledgements {
 
     /// Copies the shard's eras, which translate log positions for clients. Must be called whenever the eras change.
     pub(crate) fn follow_eras(&mut self, store: &Store) {
-        self.eras = store.shard().map(|own| own.eras().clone());
+        self.eras = store.shard().map(|shard| shard.eras().clone());
     }
 
     /// Translates the log position in a receipt into the position that clients see.
@@ -227,6 +231,7 @@ impl Acknowledgements {
         found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
+        // Entries are applied in log order, so only the first request can be waiting for this one.
         if let Some(Waiting { index, requester, copies }) =
             self.waiting.pop_front_if(|waiting| waiting.index == entry.index)
         {
@@ -237,7 +242,8 @@ impl Acknowledgements {
                     self.track(now, replica, index, requester, copies, false);
                     self.record_tracked_result(replica, entry, applied, effects);
                 }
-                // The receipt of a new session has its id, which is an index and no revision.
+                // A shard translates the index of a write into its revision. Other receipts keep their index:
+                // that of a new session is the session's id.
                 Ok((receipt, result)) if self.eras.is_some() && entry.any_write().is_some() => {
                     requester.tell_written(receipt.index, (self.public(receipt), result), found, effects)
                 }
@@ -296,13 +302,16 @@ impl Acknowledgements {
             Applied::Repeated(done) => (done.index, done.result),
             Applied::Refused(error) => return Err(error.into()),
         };
+
         if let Some(eras) = &self.eras {
             if result == WriteResult::Moved {
                 return Err(shard::moved());
             } else if index < eras.oldest() {
-                return Err(SessionError::SequencePassed.into()); // Its revision is no longer known.
+                // The first execution is so old that the shard can no longer translate its index into a revision.
+                return Err(SessionError::SequencePassed.into());
             }
         }
+
         // The answer has the term of the entry, which may be older than the node's term. The client sends
         // this term and index with its session reads, so that these reads see the write (R23).
         let term = replica.terms().term(index).expect("what was done is in the log");
@@ -341,9 +350,12 @@ impl Acknowledgements {
         if self.tracked.is_empty() {
             return;
         }
+
+        // Thousands of writes may be tracked, so the loop skips the first ones, for which nothing has changed.
         let positions = DurablePositions::of(replica, self.node, tracks_copies);
         let Some(after) = positions.changed_after(&self.positions) else { return };
         self.positions = positions;
+
         let mut tracked = std::mem::take(&mut self.tracked);
         let mut answered = Vec::new();
         for (index, write) in tracked.range_mut(after + 1..) {
@@ -352,8 +364,10 @@ impl Acknowledgements {
             } else if write.result.is_none() {
                 continue; // The next leader decides about this entry.
             } else if replica.durable() >= *index {
+                // This node learns of no further copies on the others, but it still knows its own disk.
                 write.holders.insert(self.node);
             }
+
             // If a member was removed since the request, the client may wait for more copies than there can
             // be now. So the answer is also due when all members hold the write.
             let is_on_all = write.holders.len() >= usize::from(replica.quorums().replicas());
@@ -372,6 +386,7 @@ impl Acknowledgements {
                 answered.push(*index);
             }
         }
+
         for index in answered {
             tracked.remove(&index);
         }

@@ -1,4 +1,11 @@
 //! The way of a write at the leader: checked, appended to the log, and answered when enough replicas hold it.
+//!
+//! 1. [`Writes::admit_or_queue`] lets the write wait in the [`queue`] if the log is overloaded.
+//! 2. [`Writes::write`] recognises a retry, which must not be executed again.
+//! 3. [`Writes::append`] checks the write, and passes it to [`Replica::propose`] or
+//!    [`Replica::propose_extension`]. A write that is refused there is in no log.
+//! 4. The request waits in [`acknowledge`] while the entry is replicated.
+//! 5. [`Writes::applied`] answers it once the entry is committed and applied.
 
 mod ack_level;
 mod acknowledge;
@@ -78,6 +85,7 @@ impl Writes {
         }
     }
 
+    /// Reads the unapplied entries. New writes come after them, but the store does not show their effects yet.
     #[cold]
     fn search_log(&mut self, replica: &Replica) {
         self.searched_in = replica.term();
@@ -138,6 +146,8 @@ impl Writes {
             || changes_users(write);
         let is_retry = self.entry_of_earlier_try(context.replica, options).is_some()
             || options.session.is_some_and(|at| context.base.storage.store.known(&at, write).is_some());
+
+        // A write that will be refused anyway does not wait for that.
         !has_priority && !is_retry && queue::takes_writes(context) && check(options, write).is_ok()
     }
 
@@ -156,9 +166,11 @@ impl Writes {
                 let Operation::Write { options, write } = held.operation() else {
                     unreachable!("only writes have sessions")
                 };
+                // The entry is applied, so the session now usually has the result.
                 match self.write(context, held.requester, &options, &write, effects) {
                     Ok(()) => {}
-                    // Only a session can say that the write has not happened.
+                    // Only the session knows what became of the earlier try. Any other refusal would claim that
+                    // the write has not happened, although it may have.
                     Err(refusal) if matches!(refusal, Refusal::Session(_)) || refusal.is_moved() => {
                         held.requester.refuse(refusal, effects)
                     }
@@ -196,21 +208,26 @@ impl Writes {
         if is_on(Mutant::OwnershipBeforeSession) && !context.base.storage.store.owns_all(write) {
             return Err(quorate_protocol::shard::moved());
         }
+
+        // A client that got no answer sends its write again, and the write must happen only once (R24). If an
+        // earlier try is applied, the session has its result.
         if let Some(known) = self.known_in_session(context, options, write) {
             let (receipt, result) = known?;
             let found = context.base.storage.store.found(write, result);
-            requester.tell_written(
-                receipt.index,
-                (self.acknowledgements.public(receipt), result),
-                found,
-                effects,
-            );
+            let public_receipt = self.acknowledgements.public(receipt);
+            requester.tell_written(receipt.index, (public_receipt, result), found, effects);
             return Ok(());
         }
+
+        // If an earlier try is in the log but not applied, the retry waits for it. A second entry would add load
+        // just when the log is slow.
         if let Some(index) = self.entry_of_earlier_try(context.replica, options) {
             self.queue.keep_retry(context, index, HeldWrite::new(requester, *options, write), effects);
             return Ok(());
         }
+
+        // A change of users must leave them valid. A node that leads no quorum may have outdated users, so it
+        // leaves the refusal to `append`.
         let changes_users = changes_users(write);
         if changes_users && context.replica.leads_quorum(context.now) {
             context.base.access.check_change(
@@ -220,10 +237,13 @@ impl Writes {
                 &context.base.members,
             )?;
         }
+
         let (index, ack_level) = self.append(context, &requester, options, write, effects)?;
         if changes_users {
             context.base.access.change_appended(requester.client, context.replica.term(), index);
         }
+
+        // The client gets no answer yet, because no replica has stored the entry.
         match ack_level {
             AckLevel::Commit { copies } => self.acknowledgements.wait(index, requester, copies),
             AckLevel::Copies { copies, progress } => {
@@ -244,6 +264,7 @@ impl Writes {
         effects: &impl Effects,
     ) -> Result<(Index, AckLevel), Refusal> {
         check(options, write)?;
+
         // Only the leader surely knows the present members and quorum. So any other node only says who leads,
         // and does not check the options.
         if !context.replica.is_leader() {
@@ -253,6 +274,9 @@ impl Writes {
             WriteOptions { acks: Acks::Quorum, progress: false, .. } => AckLevel::COMMIT,
             _ => ack_level(options, write, context.replica.quorums())?,
         };
+
+        // Every replica must apply a committed entry, whatever it costs. So the limits of disk and memory are
+        // checked now, while the write can still be refused.
         context.base.check_disk(context.now, context.replica)?;
         let is_in_session = options.session.is_some();
         self.begin_to_lead(context.replica); // The node may have been elected in this iteration.
@@ -261,6 +285,9 @@ impl Writes {
         check_renewals(&storage.store, write)?;
         storage.check_space_for_write(write)?;
         let growth = storage.memory.admit_write(context.now, &storage.store, write, is_in_session)?;
+
+        // A client that waits for copies may be answered before its write is applied. That answer must not turn
+        // out wrong because the session has ended, or because the key has moved to another shard.
         if let AckLevel::Copies { copies, .. } = ack_level {
             self.acknowledgements.check_room()?;
             if let Some(at) = &options.session {
@@ -273,7 +300,12 @@ impl Writes {
                 };
             }
         }
+
+        // `extension` chooses a format that all members can read, and proposes the entry to the replica.
         let index = self.extension.propose(context, options.session, write, effects)?;
+
+        // The store learns of the write only when it is applied. Until then, later writes must count its memory,
+        // and retries must find its entry.
         context.base.storage.memory.appended(index, growth);
         if let Some(at) = &options.session {
             self.unapplied.insert(at, index);

@@ -4,6 +4,10 @@
 //! for their [`Turns`], and are refused once they can no longer commit in time.
 //!
 //! A retry whose entry is in the log waits here, too. Once that entry is applied, its session has the answer.
+//!
+//! Without an overload, a write only passes [`WriteQueue::has_room`]. Otherwise it enters by [`WriteQueue::keep`],
+//! and leaves by [`WriteQueue::next`] at the end of an iteration. Either way, it goes on to
+//! [`Writes::write`](super::Writes::write) unless it is refused.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +22,12 @@ use crate::node::effects::{ClientId, Effects};
 use crate::node::requester::Requester;
 use crate::replica::{Replica, Time, time_limit};
 
-/// The first batch of waiting writes takes one of so many parts of the window, as a single batch would leave the links
-/// idle while its acknowledgement travels. The next takes the rest, as iterations may be slow in an overload.
+/// The first batch of waiting writes ends at the window's size divided by this number. One batch of the whole window
+/// would leave the links idle while its acknowledgement travels. The next batch may fill the window, because
+/// iterations can be slow in an overload.
 const FIRST_BATCH_PARTS: usize = 4;
 
-/// A lone write may take this many times as long as the last one.
+/// A write that waits behind no other write may take this many times the log's recent latency.
 const LONE_MARGIN: f64 = 4.0 / 3.0;
 
 /// The deadline of a write that its client has given up. Its refusal is no sign of overload.
@@ -31,7 +36,9 @@ const CANCELLED_DEADLINE: Time = Time::ZERO;
 /// Why a write leaves the queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
+    /// The write need not wait any longer.
     Proceed,
+    /// The write cannot commit before its deadline, or its client has cancelled it.
     TooLate,
 }
 
@@ -46,6 +53,7 @@ pub(crate) struct Delays {
     pub(crate) has_refused: bool,
 }
 
+/// The leader's admission control: the window of its log, and the writes that wait before it.
 #[derive(Debug, Default)]
 pub(crate) struct WriteQueue {
     log: LogWindow,
@@ -56,7 +64,8 @@ pub(crate) struct WriteQueue {
     memory_bytes: usize,
     /// The window's limit for the new writes of this iteration.
     limit: Option<usize>,
-    /// The end of the last batch for which a write has needed room, or [`Index::MAX`] if that is the batch of this iteration.
+    /// The last index of the newest batch with a write that the window has admitted. It is [`Index::MAX`] while
+    /// that batch is still growing.
     admitted: Index,
     /// Whether this iteration has taken a write from the queue, and whether the last one has.
     has_waited: bool,
@@ -74,9 +83,12 @@ impl WriteQueue {
     /// Whether a new write may be appended at once. It may overfill the window, which saves counting its bytes.
     #[inline]
     pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
+        // A new write must not overtake those that wait for their turn.
         if !self.waiting.is_empty() {
             return false;
         }
+
+        // The limit is computed only once in an iteration, because every write comes through here.
         let limit = *self.limit.get_or_insert_with(|| {
             self.log.note_timeout(requester.timeout());
             self.log.limit(context.now, false)
@@ -84,10 +96,12 @@ impl WriteQueue {
         self.try_admit(context, 1, limit)
     }
 
+    /// Admits a write of this size to this iteration's batch if the window has room. Returns whether it has.
     #[inline]
     fn try_admit(&mut self, context: &Context<'_>, bytes: usize, limit: usize) -> bool {
         let load = self.log.window.load() + context.replica.batch_bytes();
-        // Entries with priority may never leave the log idle. A large write must get in all the same.
+        // A write of any size fits once all admitted writes are applied. If it waited for an empty window, it
+        // could starve: entries with priority bypass the queue, and may keep the log busy for ever.
         let fits = load + bytes <= limit || self.admitted <= context.replica.applied();
         if fits {
             self.admitted = Index::MAX;
@@ -100,7 +114,10 @@ impl WriteQueue {
         if !self.reserve_memory(context, &write) {
             return Err(self.refuse(context, &write.requester));
         }
-        // The retries of a flood have little time left, and would shrink the batches just when large ones are needed.
+
+        // The window shrinks to suit the shortest timeout. It ignores a *flood*, a connection that has recently
+        // had a write refused. Its retries have little time left, and would shrink the batches just when large
+        // ones are needed.
         if !self.waiting.is_flood(context.now, write.requester.client) {
             self.log.note_timeout(write.requester.timeout());
         }
@@ -122,14 +139,17 @@ impl WriteQueue {
         }
     }
 
-    /// Counts a write if there is memory for it. Waiting writes share the limit of uncommitted entries. Its last
-    /// eighth is for connections with less than half of an equal share, so that floods do not shut them out.
+    /// Reserves memory for a write that has to wait. Returns false if there is none.
     fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
+        // Waiting writes and uncommitted entries share one limit.
         let bytes_max = context.base.settings.uncommitted_bytes_max;
-        let share = bytes_max / (self.waiting.connections() + 1);
-        let has_much =
-            self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes() > share / 2;
-        let reserve = if has_much { bytes_max / 8 } else { 0 };
+
+        // The last eighth is kept for connections that use at most half of an equal share, so that busy
+        // connections cannot shut them out.
+        let equal_share = bytes_max / (self.waiting.connections() + 1);
+        let connection_bytes = self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes();
+        let reserve = if connection_bytes > equal_share / 2 { bytes_max / 8 } else { 0 };
+
         let has_memory = self.memory_bytes + context.replica.pending_bytes() + reserve < bytes_max;
         if has_memory {
             self.memory_bytes += write.memory_bytes();
@@ -150,8 +170,10 @@ impl WriteQueue {
         let bytes = first.bytes.len().min(limit / 2);
         let is_batch_full = !self.had_waited && context.replica.batch_bytes() > limit / FIRST_BATCH_PARTS;
         let is_flood = self.waiting.is_flood(context.now, requester.client);
+
         let verdict = if !takes_writes(context) {
-            Verdict::Proceed // It gets the refusal that names the cause.
+            // Waiting would not help. The write goes on to the check that refuses it with the real cause.
+            Verdict::Proceed
         } else if would_miss_deadline(&mut self.log.window, context.now, &requester, is_flood) {
             Verdict::TooLate
         } else if !is_batch_full && self.try_admit(context, bytes, limit) {
@@ -160,6 +182,7 @@ impl WriteQueue {
         } else {
             return None;
         };
+
         let write = self.waiting.pop(verdict == Verdict::Proceed)?;
         self.release_memory(&write);
         Some((write, verdict))
@@ -202,9 +225,8 @@ impl WriteQueue {
     fn take_retries(&mut self, is_wanted: impl Fn(&Requester) -> bool) -> Vec<(Index, HeldWrite)> {
         let mut taken = Vec::new();
         self.retries.retain(|index, retries| {
-            taken.extend(
-                retries.extract_if(.., |retry| is_wanted(&retry.requester)).map(|write| (*index, write)),
-            );
+            let wanted = retries.extract_if(.., |retry| is_wanted(&retry.requester));
+            taken.extend(wanted.map(|retry| (*index, retry)));
             !retries.is_empty()
         });
         taken.iter().for_each(|(_, write)| self.release_memory(write));
@@ -220,6 +242,7 @@ impl WriteQueue {
         effects: &mut impl Effects,
     ) {
         if let Some(write) = self.waiting.find(client, request) {
+            // The write then leaves the queue, and is answered, like any other that is too late.
             write.requester.deadline = Some(CANCELLED_DEADLINE);
         }
         self.end_retries(replica, |retry| (retry.client, retry.request) == (client, request), effects);
@@ -235,6 +258,7 @@ impl WriteQueue {
     pub(crate) fn note_applied(&mut self, now: Time, replica: &Replica) {
         if let Some(delay) = self.log.finish(now, replica.applied()) {
             self.delays.longest = self.delays.longest.max(delay);
+            // The applied entries have left the window, so a waiting write may fit now.
             self.has_more_to_do |= !self.waiting.is_empty();
         }
         self.has_more_to_do |=
@@ -248,21 +272,28 @@ impl WriteQueue {
         let has_waited = std::mem::take(&mut self.has_waited);
         self.had_waited = has_waited;
         self.has_more_to_do = has_waited && !self.waiting.is_empty();
+
+        // The batch is complete, so its last index takes the place of `Index::MAX`.
         self.admitted = self.admitted.min(replica.last());
         if size > 0 && replica.is_leader() {
-            self.log.enter(now, replica.last(), size, replica.batch_entries() == 1, has_waited);
+            let is_single_entry = replica.batch_entries() == 1;
+            self.log.enter(now, replica.last(), size, is_single_entry, has_waited);
         }
     }
 
     /// The refusal of a write for which there is no room in time.
     pub(crate) fn refuse(&mut self, context: &Context<'_>, requester: &Requester) -> Refusal {
-        // Under any load, a write may wait for the commit before its own.
-        let usual = (2 * self.log.window.latency()).min(time_limit(context.base.settings.election_timeout));
+        // Under any load, a write may wait for one commit before its own. If its timeout is too short for that,
+        // the refusal is no sign of overload, and must not lower this leader's rank (R44).
+        let usual_delay =
+            (2 * self.log.window.latency()).min(time_limit(context.base.settings.election_timeout));
         if requester.deadline != Some(CANCELLED_DEADLINE) {
-            self.delays.has_refused |= requester.timeout() > usual;
+            self.delays.has_refused |= requester.timeout() > usual_delay;
             self.waiting.note_refusal(context.now, requester.client);
         }
-        let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, or try again later";
+
+        let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, \
+                   or try again later";
         Refusal::Overloaded(why.into())
     }
 
@@ -282,6 +313,7 @@ impl WriteQueue {
         self.log.tick(now, sync);
     }
 
+    /// Allows no burst of writes for a while, as if the window had just been full.
     pub(crate) fn expect_congestion(&mut self, now: Time) {
         self.log.window.note_full(now);
     }
@@ -293,9 +325,11 @@ impl WriteQueue {
     }
 }
 
+/// Whether a waiting write is cancelled, or has too little time left to commit.
 fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester, is_flood: bool) -> bool {
-    requester.deadline.is_some_and(|at| {
-        at == CANCELLED_DEADLINE || window.refuses(now, at.saturating_sub(now), requester.timeout(), is_flood)
+    requester.deadline.is_some_and(|deadline| {
+        deadline == CANCELLED_DEADLINE
+            || window.refuses(now, deadline.saturating_sub(now), requester.timeout(), is_flood)
     })
 }
 
@@ -307,6 +341,7 @@ pub(super) fn takes_writes(context: &Context<'_>) -> bool {
         && context.base.storage.disk.obstacle().is_none()
 }
 
+/// Tells a client that the outcome of its write is unknown (R20), and how many replicas hold the entry.
 pub(super) fn tell_unknown(write: &HeldWrite, index: Index, replica: &Replica, effects: &mut impl Effects) {
     write.requester.tell_unknown(index, replica.holders(index).len() as u8, effects);
 }
