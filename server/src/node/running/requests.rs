@@ -1,4 +1,8 @@
 //! Hands each request of a client to the part that carries it out.
+//!
+//! A new request enters at [`Running::request`]. A write that has waited enters again at [`Running::resume`], and
+//! passes the same checks, because leadership or permissions may have changed. [`serve_write`] has the steps of
+//! a write.
 
 use quorate_protocol::extension;
 use quorate_protocol::health::Health;
@@ -8,13 +12,15 @@ use super::Running;
 use crate::node::access::is_about_this_node;
 use crate::node::base::{Base, Context};
 use crate::node::effects::{ClientId, Effects};
+use crate::node::moves::Moves;
 use crate::node::operation::{Operation, Request};
 use crate::node::requester::Requester;
-use crate::node::writes::{HeldWrite, Verdict};
+use crate::node::writes::{HeldWrite, Verdict, Writes};
 use crate::node::{administration, health, status, storage};
 use crate::replica::Time;
 
 impl Running {
+    /// Serves a request that has just arrived.
     pub(super) fn request(
         &mut self,
         base: &mut Base,
@@ -24,6 +30,7 @@ impl Running {
         effects: &mut impl Effects,
     ) {
         let requester = Requester::new(now, client, request);
+        // Writes that were held for a move go first, so that a new write does not overtake them.
         if !self.moves.hold.is_empty() {
             self.resume_held(base, now, effects);
         }
@@ -41,10 +48,12 @@ impl Running {
     /// Takes up the writes that have waited for their entries, or for room in the log.
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
-        self.resume_held(base, now, effects); // These have arrived earlier.
+        // The writes that were held for a move have arrived before the queued ones.
+        self.resume_held(base, now, effects);
         self.writes.answer_retries(&mut Context { now, replica: &mut self.replica, base }, effects);
-        // Writes held for a move take no room in the log. The whole queue would join them, and later be appended in
-        // one burst.
+
+        // The queue stands still while writes are held for a move. Held writes take no room in the log, so the
+        // whole queue would otherwise join them, and later be appended in one burst.
         while self.moves.hold.is_empty()
             && let Some((held, verdict)) =
                 self.writes.queue.next(&Context { now, replica: &mut self.replica, base })
@@ -53,6 +62,7 @@ impl Running {
         }
     }
 
+    /// Serves a write that has waited.
     pub(super) fn resume(
         &mut self,
         base: &mut Base,
@@ -77,6 +87,7 @@ impl Running {
     ) {
         match self.dispatch_operation(base, now, requester, operation, verdict, effects) {
             Ok(()) => {}
+            // In a failover, the refusal waits until it can name the new leader, so the client need not poll.
             Err(Refusal::NotLeader { leader: None }) if self.replica.expects_successor(now) => {
                 self.redirects.hold(now, requester);
             }
@@ -94,7 +105,8 @@ impl Running {
         operation: &Operation<'_>,
     ) -> Result<(), Refusal> {
         base.check_serving()?;
-        // A node that has applied other entries than a majority still says what is wrong with it.
+        // A node whose data differs from the majority's must not serve it (R31). It still answers questions
+        // about itself, so that operators can see what is wrong.
         if self.replica.has_withdrawn() && !is_about_this_node(operation) {
             return Err(Refusal::Stopping);
         }
@@ -125,21 +137,18 @@ impl Running {
     ) -> Result<(), Refusal> {
         self.check_may_serve(base, now, requester.client, operation)?;
         self.moves.check(base, &self.replica, operation, requester.may_span_slots)?;
+
         let context = &mut Context { now, replica: &mut self.replica, base };
         match operation {
-            _ if verdict.is_none() && self.writes.must_wait(context, &requester, operation) => {
-                self.writes.queue.keep(context, HeldWrite::of_operation(requester, operation))?
-            }
-            // Another try of the write may have got into the log meanwhile.
-            _ if verdict == Some(Verdict::TooLate) && self.writes.needs_room(context, operation) => {
-                return Err(self.writes.queue.refuse(context, &requester));
-            }
-            Operation::Write { options, write } if context.base.storage.store.holds_back(write) => {
-                self.moves.hold.keep(requester, *options, write)?
-            }
-            Operation::Write { options, write } => {
-                self.writes.write(context, requester, options, write, effects)?
-            }
+            Operation::Write { .. } => serve_write(
+                &mut self.writes,
+                &mut self.moves,
+                context,
+                requester,
+                operation,
+                verdict,
+                effects,
+            )?,
             Operation::OpenSession => self.writes.open_session(context, requester)?,
             Operation::CloseSession { session } => self.writes.close_session(context, requester, *session)?,
             Operation::Read { consistency, query } => {
@@ -149,11 +158,16 @@ impl Running {
                 self.reads.watches.begin(&base.storage.store, requester, range, *after, owned.clone())?;
             }
             Operation::Shard(request) => {
-                self.moves.request(context, &mut self.writes, requester, request, effects)?;
-                self.resume_held(base, now, effects);
+                if self.writes.admit_or_queue(context, &requester, operation, verdict)?.is_continue() {
+                    self.moves.request(context, &mut self.writes, requester, request, effects)?;
+                    // The request may have ended the hold on the writes to moving slots.
+                    self.resume_held(base, now, effects);
+                }
             }
             Operation::Region(request) => {
-                self.regions.request(context, &mut self.writes, requester, request, effects)?
+                if self.writes.admit_or_queue(context, &requester, operation, verdict)?.is_continue() {
+                    self.regions.request(context, &mut self.writes, requester, request, effects)?;
+                }
             }
             Operation::Cancel { request } => {
                 self.cancel(requester.client, *request, effects);
@@ -211,4 +225,35 @@ impl Running {
     pub(crate) fn status(&self, base: &Base, now: Time, histograms: bool, report: impl FnOnce(Status<'_>)) {
         status::of_running(now, base, &self.replica, self.reads.watches.count(), histograms, report);
     }
+}
+
+/// Takes a client's write to the leader's log. A write that has to wait comes here again later, with a `verdict`.
+#[inline(always)]
+fn serve_write(
+    writes: &mut Writes,
+    moves: &mut Moves,
+    context: &mut Context<'_>,
+    requester: Requester,
+    operation: &Operation<'_>,
+    verdict: Option<Verdict>,
+    effects: &mut impl Effects,
+) -> Result<(), Refusal> {
+    let Operation::Write { options, write } = operation else {
+        unreachable!("the caller has matched a write")
+    };
+
+    // An entry cannot be taken back. So in an overload, the write waits in a queue before the log, where it
+    // can still be refused.
+    if writes.admit_or_queue(context, &requester, operation, verdict)?.is_break() {
+        return Ok(());
+    }
+
+    // Slots that move to another shard must not change while their last keys are copied (R35).
+    if context.base.storage.store.holds_back(write) {
+        return moves.hold.keep(requester, *options, write);
+    }
+
+    // Most writes get here at once, and are checked and appended. Nothing is sent or stored yet: when this
+    // iteration of the event loop ends, `Running::finish_iteration` passes all new entries on together.
+    writes.write(context, requester, options, write, effects)
 }
