@@ -132,14 +132,14 @@ struct Unchecked {
 impl TryFrom<Unchecked> for Configuration {
     type Error = ConfigurationError;
 
-    fn try_from(its: Unchecked) -> Result<Self, ConfigurationError> {
-        Self::new(its.quorum, its.members)
+    fn try_from(unchecked: Unchecked) -> Result<Self, ConfigurationError> {
+        Self::new(unchecked.quorum, unchecked.members)
     }
 }
 
 impl From<Configuration> for Unchecked {
-    fn from(its: Configuration) -> Self {
-        Self { quorum: its.quorum, members: its.members }
+    fn from(configuration: Configuration) -> Self {
+        Self { quorum: configuration.quorum, members: configuration.members }
     }
 }
 

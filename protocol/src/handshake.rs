@@ -280,7 +280,7 @@ impl<'a> Hello<'a> {
     /// Reads a [`ReplicaHello`], and returns its version, the hello itself and the sender's address.
     #[deprecated(since = "0.1.2", note = "use `ReplicaHello`, which says for which node it is")]
     pub fn parse_for_replica(body: &'a [u8]) -> Result<(u16, Self, &'a str), HelloError> {
-        ReplicaHello::parse(body).map(|its| (its.version, its.hello, its.address))
+        ReplicaHello::parse(body).map(|parsed| (parsed.version, parsed.hello, parsed.address))
     }
 
     fn version(versions: RangeInclusive<u16>, body: &'a [u8]) -> Result<(u16, &'a [u8]), HelloError> {

@@ -164,7 +164,9 @@ impl<'a> PeerMessage<'a> {
     /// Reads a message and its postscript from the body of a frame.
     pub fn parse(body: &'a [u8]) -> Result<(Self, Option<Postscript>), MessageError> {
         match parse(body) {
-            Err(MessageError::TrailingBytes(_)) => parse(body).map(|(message, its)| (message, Some(its))),
+            Err(MessageError::TrailingBytes(_)) => {
+                parse(body).map(|(message, postscript)| (message, Some(postscript)))
+            }
             parsed => parsed.map(|message| (message, None)),
         }
     }

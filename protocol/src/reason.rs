@@ -185,9 +185,10 @@ pub fn invalid_token(name: &str) -> Refusal {
 
 /// The refusal of an `act` of a user, which these `options` of `quorate users allow` would permit.
 pub fn not_allowed(name: &str, act: &str, options: &str) -> Refusal {
-    let who = if name == ANONYMOUS { "a client without a token".into() } else { format!("user \"{name}\"") };
+    let subject =
+        if name == ANONYMOUS { "a client without a token".into() } else { format!("user \"{name}\"") };
     Refusal::BadRequest(format!(
-        "{who} may not {act}: an administrator can allow it with 'quorate users allow {name} {options}'"
+        "{subject} may not {act}: an administrator can allow it with 'quorate users allow {name} {options}'"
     ))
 }
 

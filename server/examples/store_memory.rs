@@ -29,8 +29,8 @@ fn main() -> ExitCode {
         None => {
             println!("{:40} {:>14} {:>14} {:>6}", "data set", "estimate", "resident", "ratio");
             for at in 0..SETS.len() {
-                let this = std::env::current_exe().expect("a running program has a file");
-                let status = Command::new(this).arg(at.to_string()).status();
+                let program = std::env::current_exe().expect("a running program has a file");
+                let status = Command::new(program).arg(at.to_string()).status();
                 if !status.is_ok_and(|status| status.success()) {
                     return ExitCode::FAILURE;
                 }

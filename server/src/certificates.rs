@@ -145,9 +145,9 @@ impl Authority {
     /// # Errors
     ///
     /// [`CertificatesError::Make`].
-    pub fn issue(&self, whom: &Identity, validity: Validity) -> Result<Files, CertificatesError> {
-        let name = whom.name(&self.domain);
-        let mut params = match whom {
+    pub fn issue(&self, identity: &Identity, validity: Validity) -> Result<Files, CertificatesError> {
+        let name = identity.name(&self.domain);
+        let mut params = match identity {
             Identity::Node(_) => CertificateParams::new(vec![name, self.domain.clone()])?,
             Identity::Client(_) => {
                 let mut params = CertificateParams::new(Vec::new())?;
@@ -156,12 +156,12 @@ impl Authority {
             }
         };
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
-        if let Identity::Node(_) = whom {
+        if let Identity::Node(_) = identity {
             // A node is also a server, for clients and other nodes.
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // The certificate's common name gets no quotes, because programs that show it add their own.
-        params.distinguished_name = common_name(&whom.to_string().replace('"', ""));
+        params.distinguished_name = common_name(&identity.to_string().replace('"', ""));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         validity.apply(&mut params);

@@ -75,7 +75,7 @@ impl Core {
 impl Client {
     /// Returns a client of another cluster, with the same settings. It works only as long as this one does.
     pub(crate) fn beside(&self, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Self {
-        self.changed(|its| Settings { servers, cluster_id, ..its })
+        self.changed(|settings| Settings { servers, cluster_id, ..settings })
     }
 
     /// Like [`beside`](Self::beside), with any change of the settings.
@@ -200,7 +200,12 @@ impl Client {
         let (status, (cluster_id, nodes)) = (status.view(), self.known_nodes());
         let follows = status.role != Role::Leader && status.leader.is_some();
         Ok(nodes.into_iter().find(|(node, _)| follows && *node == status.node).map(|(_, address)| {
-            self.changed(|its| Settings { servers: vec![address], cluster_id, discovers: false, ..its })
+            self.changed(|settings| Settings {
+                servers: vec![address],
+                cluster_id,
+                discovers: false,
+                ..settings
+            })
         }))
     }
 

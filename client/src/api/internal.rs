@@ -107,18 +107,22 @@ pub fn token_of(client: &Client, key: &[u8]) -> SessionToken {
 /// Whether all [`servers`] are nodes of one cluster. This needs no leader. A silent one counts if another names it.
 pub async fn is_one_cluster(client: &Client) -> bool {
     let meet = async |address: &String| {
-        let node = client.changed(|its| Settings { servers: vec![address.clone()], discovers: false, ..its });
+        let node = client.changed(|settings| Settings {
+            servers: vec![address.clone()],
+            discovers: false,
+            ..settings
+        });
         _ = node.ping().await;
         node.known_nodes()
     };
     let met = join_all(servers(client).iter().map(meet).collect()).await;
     let cluster = met.iter().find_map(|(cluster, _)| *cluster);
-    let is_named = |address| met.iter().flat_map(|(_, nodes)| nodes).any(|(_, its)| its == address);
+    let is_named =
+        |address| met.iter().flat_map(|(_, nodes)| nodes).any(|(_, node_address)| node_address == address);
     cluster.is_some()
-        && met
-            .iter()
-            .zip(servers(client))
-            .all(|((its, _), address)| *its == cluster || its.is_none() && is_named(address))
+        && met.iter().zip(servers(client)).all(|((met_cluster, _), address)| {
+            *met_cluster == cluster || met_cluster.is_none() && is_named(address)
+        })
 }
 
 /// The addresses with which the client was made.
@@ -158,8 +162,10 @@ pub async fn memory(client: &Client) -> Result<(u64, u64), Error> {
     let calls = owners
         .unwrap_or(vec![HOME])
         .into_iter()
-        .map(|its| client.handle.routing.status(its, client.deadline));
+        .map(|shard| client.handle.routing.status(shard, client.deadline));
     join_all(calls.collect()).await.into_iter().try_fold((0, 0_u64), |(used, limit), status| {
-        status.map(|its| (used + its.view().memory_bytes, limit.saturating_add(its.view().memory_bytes_max)))
+        status.map(|status| {
+            (used + status.view().memory_bytes, limit.saturating_add(status.view().memory_bytes_max))
+        })
     })
 }

@@ -74,7 +74,7 @@ impl Client {
             }
         };
         let all = slots.iter().flatten().copied().collect();
-        let parts = routing.read(&all, self.consistency, deadline, attempt, |its| its.token.0).await?;
+        let parts = routing.read(&all, self.consistency, deadline, attempt, |answer| answer.token.0).await?;
         let mut whole = Records { found: vec![None; count], ..parts[0].1 };
         for (part, Records { found, .. }) in parts {
             (0..count)
@@ -200,7 +200,7 @@ impl GetParameters<'_> {
             match self.run_at(&self.core.shared, self.consistency, open_call.deadline, begun).await {
                 Err(error) if error.is_moved() => {}
                 done => {
-                    self.core.routing.after_plain_call(done.as_ref().map(|its| its.token.0.term));
+                    self.core.routing.after_plain_call(done.as_ref().map(|answer| answer.token.0.term));
                     return done;
                 }
             }
@@ -214,7 +214,8 @@ impl GetParameters<'_> {
             self.run_at(&shared, consistency, deadline, None).await
         };
         let slot = slot_of(&self.key.0).into_iter().collect();
-        let read = self.core.routing.read(&slot, self.consistency, deadline, attempt, |its| its.token.0);
+        let read =
+            self.core.routing.read(&slot, self.consistency, deadline, attempt, |answer| answer.token.0);
         Ok(read.await?.remove(0).1)
     }
 

@@ -200,15 +200,15 @@ impl Stream for Entries {
 impl Parameters {
     /// Reads the first page of a range.
     async fn page(self, range: KeyRange) -> Result<Merged, Error> {
-        let (this, range, handle, slots) = (&self, &range, &self.client.handle, &self.slots);
+        let (scan, range, handle, slots) = (&self, &range, &self.client.handle, &self.slots);
         let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX);
         let open_call = handle.shared.calls.enter(self.client.deadline)?;
         let attempt = |shared, part, consistency, deadline| async move {
             let items_max = items_per_shard(items_max, &part, slots);
             let is_plain = handle.routing.router.map().is_none() || slots.is_empty();
             let (items_max, part) =
-                if is_plain { (this.items_per_page, None) } else { (items_max, Some(part)) };
-            this.page_at(&shared, range, items_max, part, consistency, deadline).await
+                if is_plain { (scan.items_per_page, None) } else { (items_max, Some(part)) };
+            scan.page_at(&shared, range, items_max, part, consistency, deadline).await
         };
         let (consistency, deadline) = (self.client.consistency, open_call.deadline);
         let pages = handle.routing.read(slots, consistency, deadline, attempt, |page| page.token).await?;

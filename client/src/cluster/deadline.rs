@@ -130,7 +130,7 @@ mod tests {
     fn connecting_takes_half_of_what_is_left_down_to_a_bound() {
         let deadlines = [2000, 300, 150, 100, 40].map(|ms| Deadline::after(Duration::from_millis(ms)));
         assert_eq!(
-            deadlines.map(|its| (its.connect_deadline() - its.looked_at()).as_millis()),
+            deadlines.map(|deadline| (deadline.connect_deadline() - deadline.looked_at()).as_millis()),
             [1000, 150, 100, 100, 40]
         );
     }

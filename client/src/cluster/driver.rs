@@ -39,12 +39,12 @@ impl Future for Driver {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = &mut *self;
+        let driver = &mut *self;
         // Set the waker first, so that everything woken or spawned from here on wakes the driver.
-        this.tasks.driver.set(cx.waker());
-        this.running.append(&mut lock(&this.tasks.new));
-        this.running.retain_mut(|task| !task.poll_if_woken());
-        if this.last.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
+        driver.tasks.driver.set(cx.waker());
+        driver.running.append(&mut lock(&driver.tasks.new));
+        driver.running.retain_mut(|task| !task.poll_if_woken());
+        if driver.last.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 

@@ -66,8 +66,8 @@ impl ContentRules {
     /// Computes the content of a call. If the call writes, its value is stored at the start of the buffer
     /// `value`, which must have room for the longest value.
     pub(super) fn content(&self, id: CallId, value: &mut [u8]) -> Content {
-        let who = (u64::from(id.client) << 40).wrapping_add(id.sequence);
-        let mut random = fastrand::Rng::with_seed(self.seed ^ who.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        let packed_id = (u64::from(id.client) << 40).wrapping_add(id.sequence);
+        let mut random = fastrand::Rng::with_seed(self.seed ^ packed_id.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let is_read = self.read_share > 0.0 && random.f64() < self.read_share;
         let number = self.chooser.choose(id.client, id.sequence - self.origin, &mut random);
         let kind = if is_read { Kind::Read } else { Kind::Write(self.fill(id, value, &mut random)) };

@@ -79,7 +79,7 @@ impl Plan {
             (at, Step::Join { roster: roster.clone(), own: own.seat, is_first: is_first(at) })
         };
         let copies = |at: &ClusterIndex| {
-            state(&reports[*at]).map_or(!is_first(*at), |its| its.stage == Stage::Copying)
+            state(&reports[*at]).map_or(!is_first(*at), |state| state.stage == Stage::Copying)
         };
         Ok(Self {
             clusters: clusters.into(),
@@ -96,18 +96,20 @@ impl Plan {
         (leaving, is_forced): (ClusterIndex, bool),
     ) -> Result<Self, Error> {
         let (name, mut plan) = (&clusters[leaving].0, Self { clusters: clusters.into(), ..Self::default() });
-        let mut reports: Vec<_> = surveys.iter().map(|its| its.clone().map(|its| its.report)).collect();
+        let mut reports: Vec<_> =
+            surveys.iter().map(|survey| survey.clone().map(|answer| answer.report)).collect();
         let is_earlier_copy = |at: &ClusterIndex| {
             surveys[*at]
                 .iter()
-                .flat_map(|its| &its.problems)
-                .any(|its| its.kind == ProblemKind::RegionEarlierCopy)
+                .flat_map(|survey| &survey.problems)
+                .any(|problem| problem.kind == ProblemKind::RegionEarlierCopy)
         };
         // Old addresses may lead to another region, or to a cluster that shares keys with others by now.
-        let id = reports.iter().flatten().find_map(state).map(|its| its.roster.id);
+        let id = reports.iter().flatten().find_map(state).map(|state| state.roster.id);
         for ((name, _), report) in clusters.iter().zip(&mut reports) {
-            let is_other =
-                |its: &mut State| Some(its.roster.id) != id || seat_of(&its.roster, name) != Some(its.own);
+            let is_other = |state: &mut State| {
+                Some(state.roster.id) != id || seat_of(&state.roster, name) != Some(state.own)
+            };
             report.iter_mut().for_each(|report| _ = report.state.take_if(is_other));
         }
         let Some(mut roster) = merged(reports.iter().flatten())? else {
@@ -116,12 +118,13 @@ impl Plan {
         let state_at = |at: ClusterIndex| reports[at].as_ref().ok().and_then(state);
         let others: Vec<_> =
             (0..clusters.len()).filter(|at| *at != leaving && state_at(*at).is_some()).collect();
-        let copies = |at: &ClusterIndex| state_at(*at).is_some_and(|its| its.stage == Stage::Copying);
+        let copies = |at: &ClusterIndex| state_at(*at).is_some_and(|state| state.stage == Stage::Copying);
         // A region that has missed its removal may have the name of its successor, which must stay.
         if let Some(own) =
-            seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|its| its.own == *own))
+            seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|state| state.own == *own))
         {
-            let has_seat = |report: &Report| roster.find(report.cluster).is_some_and(|(its, _)| its == own);
+            let has_seat =
+                |report: &Report| roster.find(report.cluster).is_some_and(|(region_id, _)| region_id == own);
             match (&reports[leaving], state_at(leaving)) {
                 _ if others.is_empty() && roster.regions().count() > 1 => {
                     return refuse(
@@ -137,14 +140,14 @@ impl Plan {
                         "{new} is still being added: complete that, or remove {new} first"
                     ));
                 }
-                (_, Some(its)) => {
+                (_, Some(state)) => {
                     if let Some(at) = [leaving].iter().chain(&others).copied().find(is_earlier_copy) {
                         let name = plan.name(at);
                         return refuse(format!(
                             "the data of {name} is an earlier copy: remove {name} with --force"
                         ));
                     }
-                    plan.drain = Some(Drain { from: leaving, to: others.clone(), own, last: its.last })
+                    plan.drain = Some(Drain { from: leaving, to: others.clone(), own, last: state.last })
                 }
                 // The leaving cluster has never joined, and so has no writes.
                 (Ok(report), _) if has_seat(report) && Loss::of(own, &reports).within.is_none() => {}
@@ -171,9 +174,9 @@ impl Plan {
 
 impl Loss {
     fn of(region: Occupant, reports: &[Result<Report, Error>]) -> Self {
-        let lag = |its: &Report| {
-            let since = state(its)?.peer(region)?.caught_up_at?;
-            Some((Duration::from_millis(its.now.checked_sub(since)?), since))
+        let lag = |report: &Report| {
+            let since = state(report)?.peer(region)?.caught_up_at?;
+            Some((Duration::from_millis(report.now.checked_sub(since)?), since))
         };
         let (within, since) = reports.iter().flatten().filter_map(lag).min().unzip();
         Self { since, within }
@@ -195,8 +198,8 @@ fn assign_member_slots(
     }
     let mut seats = Vec::new();
     for (at, ((name, addresses), report)) in clusters.iter().zip(reports).enumerate() {
-        if let Some((_, its)) = roster.find(report.cluster).filter(|(_, its)| its.name != *name) {
-            return refuse(format!("the addresses of {name} lead to region {}", its.name));
+        if let Some((_, region)) = roster.find(report.cluster).filter(|(_, region)| region.name != *name) {
+            return refuse(format!("the addresses of {name} lead to region {}", region.name));
         }
         let Some(own) = roster.add(report.cluster, name, addresses) else {
             return refuse(format!("there can be at most {REGIONS_MAX} regions: remove one first"));
@@ -205,7 +208,7 @@ fn assign_member_slots(
         // it.
         let mut peers = reports.iter().filter_map(|other| state(other)?.peer(own));
         let has_left = state(report).is_none() && peers.any(|peer| peer.merged > 0);
-        if has_left || state(report).is_some_and(|its| its.stage == Stage::Closed || its.own != own) {
+        if has_left || state(report).is_some_and(|state| state.stage == Stage::Closed || state.own != own) {
             return refuse(format!(
                 "{name} is being removed: complete that with 'quorate --servers {} regions remove {name}'",
                 addresses.join(",")
@@ -226,7 +229,7 @@ fn assign_member_slots(
 
 /// The region state in a report; none if the cluster is no region, or knows that it has left.
 pub(crate) fn state(report: &Report) -> Option<&State> {
-    report.state.as_ref().filter(|its| its.stage != Stage::Left)
+    report.state.as_ref().filter(|state| state.stage != Stage::Left)
 }
 
 /// The newest roster that follows from some reports; none if they are not of regions.

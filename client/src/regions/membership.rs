@@ -110,8 +110,8 @@ impl Plan {
         if let Some(drain) = &self.drain {
             self.close(network, drain, progress).await.map_err(self.of(drain.from))?;
         }
-        for (at, its) in &self.steps {
-            step(network, *at, its.clone(), PATIENCE).await.map_err(self.of(*at))?;
+        for (at, next_step) in &self.steps {
+            step(network, *at, next_step.clone(), PATIENCE).await.map_err(self.of(*at))?;
         }
         try_join_all(self.copying.iter().map(|to| self.copy(network, *to, progress)).collect()).await
     }

@@ -119,7 +119,7 @@ impl<'a> Call<'a> {
 impl Held {
     /// The time above which the next write must be.
     fn time(&self) -> Micros {
-        self.version.as_ref().map_or(0, |its| its.stamp.time).max(self.floor)
+        self.version.as_ref().map_or(0, |version| version.stamp.time).max(self.floor)
     }
 
     fn rank(&self) -> Option<(Micros, u64, bool)> {
@@ -249,8 +249,11 @@ impl Quorum {
         };
         match answers.map_err(blame) {
             Err(error) if may_be_stored => {
-                let cause =
-                    if let Error::OutcomeUnknown(its) = error { its.to_string() } else { error.to_string() };
+                let cause = if let Error::OutcomeUnknown(cause) = error {
+                    cause.to_string()
+                } else {
+                    error.to_string()
+                };
                 Err(Error::OutcomeUnknown(Unknown { why: Why::TooFew(cause.into()), appended: None }))
             }
             ended => ended,
@@ -278,7 +281,7 @@ impl Quorum {
         let mut calls = Calls::new((0..self.members).map(ask).collect());
         let (mut answers, mut failure) = (Vec::<(View, T)>::new(), None);
         let are_enough = |answers: &[(View, T)], odd| {
-            answers.iter().filter(|(_, its)| is_odd(its) == odd).count() >= needed
+            answers.iter().filter(|(_, answer)| is_odd(answer) == odd).count() >= needed
         };
         let mut patience = None;
         while !are_enough(&answers, false) && !are_enough(&answers, true) && calls.len() > 0 {
@@ -308,7 +311,7 @@ impl Quorum {
             return Err(failure.unwrap_or_else(replaced));
         }
         if are_enough(&answers, false) {
-            answers.retain(|(_, its)| !is_odd(its));
+            answers.retain(|(_, answer)| !is_odd(answer));
         }
         self.check_overlap(call.turns.iter().filter(|turn| *turn % 2 == 1).count())?;
         Ok(answers.into_iter().map(|(_, result)| result).collect())

@@ -22,8 +22,10 @@ pub(crate) async fn check(
     if new.is_empty() {
         return Ok(());
     }
-    let source =
-        reports.iter().position(|its| state(its).is_some_and(|its| its.stage == Stage::Serving)).unwrap_or(0);
+    let source = reports
+        .iter()
+        .position(|report| state(report).is_some_and(|state| state.stage == Stage::Serving))
+        .unwrap_or(0);
     let unless_old = |error: Error, at| match error.reason() {
         Reason::Unsupported => Ok(()),
         _ => Err(error.of_region(plan.name(at))),

@@ -152,9 +152,9 @@ fn a_member_that_has_missed_its_removal_counts_in_no_round_at_any_w_and_r() {
     }));
     for quorums in [(3, 1), (2, 2), (1, 3), (3, 2), (2, 3), (3, 3)] {
         let quorum = Quorum::new(3, quorums, Mode::TwoRounds, 99).unwrap();
-        let found =
-            block_on(quorum.get(&members, b"key", Duration::MAX)).map(|its| its.stamp.unwrap_or_default());
-        let stored = block_on(quorum.put(&members, (b"key", None), Duration::MAX)).map(|its| its.stamp);
+        let found = block_on(quorum.get(&members, b"key", Duration::MAX))
+            .map(|result| result.stamp.unwrap_or_default());
+        let stored = block_on(quorum.put(&members, (b"key", None), Duration::MAX)).map(|result| result.stamp);
         let expected = if quorums == (2, 2) { [Ok(5), Ok(6)] } else { [Err(crate::ErrorKind::Refused); 2] };
         let times = [found, stored].map(|call| call.map(|stamp| stamp.time).map_err(|error| error.kind()));
         assert_eq!(times, expected, "{quorums:?}");
@@ -205,8 +205,8 @@ impl Network for OneDown {
         (0..2).for_each(|id| _ = roster.add(ClusterId([id; 16]), &id.to_string(), &[]));
         Box::pin(async move {
             match (to, request, reported(0, roster, Peer { caught_up_at: Some(7), ..Peer::default() })) {
-                (0, Request::Survey, Answer::Report(its)) => {
-                    Ok(Answer::Survey(Survey::new(Report { now: 1007, ..its })))
+                (0, Request::Survey, Answer::Report(report)) => {
+                    Ok(Answer::Survey(Survey::new(Report { now: 1007, ..report })))
                 }
                 (0, _, report) => Ok(report),
                 _ => {
@@ -250,7 +250,7 @@ fn a_member_whose_clock_is_far_ahead_counts_only_if_too_few_others_answer() {
                     floor: 0,
                     view,
                 },
-                Request::Step(Step::Put(its)) if at == 0 && its.stamp.time < stamp.time => {
+                Request::Step(Step::Put(version)) if at == 0 && version.stamp.time < stamp.time => {
                     Answer::Stepped { outcome: Outcome::Superseded, view: Some(view) }
                 }
                 _ => Answer::Stepped { outcome: Outcome::Done, view: Some(view) },

@@ -46,7 +46,7 @@ impl Clusters {
             true => (self.home.clone(), None),
             false => {
                 let (servers, cluster_id) = (location.addresses.clone(), Some(location.cluster));
-                let handle = self.home.start_beside(|its| Settings { servers, cluster_id, ..its });
+                let handle = self.home.start_beside(|settings| Settings { servers, cluster_id, ..settings });
                 (handle.shared.clone(), Some(handle))
             }
         };
@@ -71,7 +71,7 @@ impl Clusters {
     /// All clusters that the client has used, the home first.
     pub(crate) fn all(&self) -> Vec<Arc<Shared>> {
         let used = lock(&self.used);
-        let others = used.values().map(|used| &used.shared).filter(|its| !Arc::ptr_eq(its, &self.home));
+        let others = used.values().map(|used| &used.shared).filter(|shared| !Arc::ptr_eq(shared, &self.home));
         [&self.home].into_iter().chain(others).cloned().collect()
     }
 }

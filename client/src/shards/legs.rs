@@ -25,7 +25,7 @@ pub(crate) struct Legs(pub(crate) Vec<(Slots, Token)>);
 impl Legs {
     /// Adds a leg: a set of slots whose changes were reported up to the position `after`.
     pub(crate) fn add(&mut self, slots: Slots, after: Token) {
-        match self.0.iter_mut().find(|(_, its)| *its == after) {
+        match self.0.iter_mut().find(|(_, leg_after)| *leg_after == after) {
             Some((known, _)) => *known = known.with(&slots),
             None => self.0.extend((!slots.is_empty()).then_some((slots, after))),
         }
@@ -82,9 +82,9 @@ impl Legs {
     /// The legs of these slots; none if some of them have no leg.
     pub(crate) fn of(&self, slots: &Slots) -> Option<Self> {
         let (mut legs, mut left) = (Self::default(), slots.clone());
-        for (its, after) in &self.0 {
-            legs.add(its.common(&left), *after);
-            left = left.without(its);
+        for (leg_slots, after) in &self.0 {
+            legs.add(leg_slots.common(&left), *after);
+            left = left.without(leg_slots);
         }
         left.is_empty().then_some(legs)
     }

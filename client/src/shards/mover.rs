@@ -107,7 +107,7 @@ impl Mover<'_> {
             let from = self.router.owner(Some(first));
             let source = self.settle(from).await?;
             let map = self.map();
-            if map.location(to).is_none_or(|its| its.standing != Standing::Member) {
+            if map.location(to).is_none_or(|location| location.standing != Standing::Member) {
                 return Err(Error::bad_request(format!(
                     "shard {to} is being removed: move the slots to another"
                 )));
@@ -172,7 +172,7 @@ impl Mover<'_> {
     async fn run_move(&self, from: ShardId, to: ShardId, slots: Slots, after: u64) -> Result<bool, Error> {
         let secret = (self.secret)();
         let source = self.step(from, Step::Begin { slots: slots.clone(), to, secret, after }).await?;
-        let is_wanted = |its: &Move| (its.id.from, its.to, &its.slots) == (from, to, &slots);
+        let is_wanted = |moving: &Move| (moving.id.from, moving.to, &moving.slots) == (from, to, &slots);
         let Some(moving) = source.moving.filter(is_wanted) else { return Ok(false) };
         self.complete_or_abort(&moving).await
     }

@@ -21,7 +21,7 @@ pub struct PlannedMove {
 pub fn balance(map: &Map, only_from: Option<ShardId>) -> Vec<PlannedMove> {
     let mut owned = map.split(&Slots::all());
     let count = |owned: &BTreeMap<_, Slots>, shard| owned.get(&shard).map_or(0, Slots::len);
-    let members = map.shards().filter(|(_, its)| its.standing == Standing::Member);
+    let members = map.shards().filter(|(_, location)| location.standing == Standing::Member);
     let mut members: Vec<_> = members.map(|(shard, _)| shard).collect();
     // If the slots do not divide evenly, the shards that have the most keep one more.
     members.sort_by_key(|shard| std::cmp::Reverse(count(&owned, *shard)));
@@ -66,8 +66,9 @@ pub fn settle_restored(map: &Map, states: &BTreeMap<ShardId, State>) -> Settleme
             (!state.is_restored, owner.number, owner.shard == **shard)
         };
         let winner = states.iter().filter(|(_, state)| state.owned.contains(slot)).max_by_key(rank);
-        let heir =
-            || Some(map.owner(slot).shard).filter(|its| won.contains_key(its)).or(won.keys().next().copied());
+        let heir = || {
+            Some(map.owner(slot).shard).filter(|owner| won.contains_key(owner)).or(won.keys().next().copied())
+        };
         lost.extend(winner.is_none().then_some(slot));
         let shard = winner.map(|(shard, _)| *shard).or_else(heir);
         shard.and_then(|shard| won.get_mut(&shard)).into_iter().for_each(|slots| slots.push(slot));
@@ -104,7 +105,7 @@ mod tests {
         assert_eq!(carry_out(&mut map, None), [5462, 5461, 5461]);
         assert_eq!(balance(&map, None), []);
         map.locate(4, &location(4));
-        assert_eq!(balance(&map, None).iter().map(|its| its.slots.len()).sum::<usize>(), 4096);
+        assert_eq!(balance(&map, None).iter().map(|planned| planned.slots.len()).sum::<usize>(), 4096);
         assert_eq!(carry_out(&mut map, None), [4096; 4]);
     }
 

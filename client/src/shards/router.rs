@@ -189,8 +189,10 @@ impl Router {
             // A refusal may come from a follower that does not know yet what its shard has taken.
             let (epoch, parts) =
                 self.plan_read(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
-            let attempts =
-                parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
+            let attempts = parts
+                .iter()
+                .map(|(shard, slots, position)| attempt(*shard, slots.clone(), *position))
+                .collect();
             let results = limit.run(|| join_all(attempts)).await;
             let mut refused = Vec::new();
             for (result, (shard, slots, consistency)) in results.into_iter().zip(parts) {
@@ -237,7 +239,7 @@ impl Router {
             Timer::after(pause.min(left().ok_or_else(no_owner)?)).await;
         }
         // Usually the first of many refused calls has brought the map up to date.
-        if self.split(slots).iter().all(|(owner, its)| (*owner, its) != (shard, slots)) {
+        if self.split(slots).iter().all(|(owner, owned)| (*owner, owned) != (shard, slots)) {
             return left().map(drop).ok_or_else(no_owner);
         }
         let (other_is_done, now) = (self.followed.listen(), runtime::now());
@@ -310,7 +312,7 @@ impl Router {
         let map = self.map();
         match map.as_ref().and_then(|map| map.location(shard)) {
             None if shard != HOME => Err(unknown(shard)),
-            location => self.network.ask(location.map(|its| (shard, its)), request, within).await,
+            location => self.network.ask(location.map(|location| (shard, location)), request, within).await,
         }
     }
 

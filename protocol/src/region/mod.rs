@@ -347,9 +347,9 @@ impl Step {
     /// Whether all keys, values, times and names are within their limits.
     pub fn is_valid(&self) -> bool {
         let is_valid = |Version { key, stamp, content }: &Version| {
-            let fits = |its: &Content| {
-                its.value.len() <= limits::VALUE_BYTES_MAX
-                    && its.deadline.is_none_or(|time| (1..=limits::DEADLINE_MAX).contains(&time))
+            let fits = |content: &Content| {
+                content.value.len() <= limits::VALUE_BYTES_MAX
+                    && content.deadline.is_none_or(|time| (1..=limits::DEADLINE_MAX).contains(&time))
             };
             check_key(key).is_ok() && !user::is_reserved(key) && stamp.is_valid() && content.iter().all(fits)
         };

@@ -125,7 +125,9 @@ impl Roster {
         for seat in (0..REGIONS_MAX).filter(|_| self.id == other.id) {
             let own = (self.turns[seat], &self.regions[seat]);
             let (turn, region) = match (own, (other.turns[seat], &other.regions[seat])) {
-                ((turn, Some(own)), (its, Some(other))) if turn == its && own.cluster != other.cluster => {
+                ((turn, Some(own)), (other_turn, Some(other)))
+                    if turn == other_turn && own.cluster != other.cluster =>
+                {
                     (turn + 1, None)
                 }
                 (own, other) if other > own => (other.0, other.1.clone()),

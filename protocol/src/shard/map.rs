@@ -111,7 +111,10 @@ impl Map {
 
     /// The shards that are not removed, in ascending order.
     pub fn shards(&self) -> impl Iterator<Item = (ShardId, &Location)> {
-        self.locations.iter().map(|(id, its)| (*id, its)).filter(|(_, its)| its.standing != Standing::Removed)
+        self.locations
+            .iter()
+            .map(|(id, location)| (*id, location))
+            .filter(|(_, location)| location.standing != Standing::Removed)
     }
 
     /// Where a shard is, or was before it was removed.
@@ -121,12 +124,12 @@ impl Map {
 
     /// Whether this cluster is the shard, or was until the shard was removed.
     pub fn names(&self, shard: ShardId, cluster: ClusterId) -> bool {
-        self.location(shard).is_some_and(|its| its.cluster == cluster)
+        self.location(shard).is_some_and(|location| location.cluster == cluster)
     }
 
     /// Makes the map lead nowhere. The text that stands for the addresses sorts before real ones, so these win a merge.
     pub fn hide_addresses(&mut self) {
-        self.locations.values_mut().for_each(|its| its.addresses = vec!["(restored)".into()]);
+        self.locations.values_mut().for_each(|location| location.addresses = vec!["(restored)".into()]);
     }
 
     /// The shard that has a slot.
@@ -180,7 +183,7 @@ impl Map {
     /// Adds what another copy knows. A map of another origin is ignored, and so is one with too many addresses.
     pub fn merge(&mut self, other: &Self) {
         let mut locations = self.locations.clone();
-        other.locations.iter().for_each(|(shard, its)| keep_later(&mut locations, *shard, its));
+        other.locations.iter().for_each(|(shard, location)| keep_later(&mut locations, *shard, location));
         if other.origin == self.origin && fit(&locations) {
             self.locations = locations;
             self.raise(other.runs.iter().map(|run| run.first), |slot| Some(other.owner(slot)));
@@ -215,9 +218,11 @@ fn keep_later(locations: &mut BTreeMap<ShardId, Location>, shard: ShardId, locat
 }
 
 fn fit(locations: &BTreeMap<ShardId, Location>) -> bool {
-    let bytes = |its: &Location| 32 + its.addresses.iter().map(|address| 3 + address.len()).sum::<usize>();
-    let is_valid = |(shard, its): (&ShardId, &Location)| {
-        (1..=SHARD_MAX).contains(shard) && (1..=limits::REPLICAS_MAX.into()).contains(&its.addresses.len())
+    let bytes =
+        |location: &Location| 32 + location.addresses.iter().map(|address| 3 + address.len()).sum::<usize>();
+    let is_valid = |(shard, location): (&ShardId, &Location)| {
+        (1..=SHARD_MAX).contains(shard)
+            && (1..=limits::REPLICAS_MAX.into()).contains(&location.addresses.len())
     };
     locations.iter().all(is_valid) && locations.values().map(bytes).sum::<usize>() <= LOCATIONS_BYTES_MAX
 }

@@ -199,7 +199,8 @@ impl FromStr for Slots {
         let mut is_in = vec![false; SLOTS.into()];
         for part in text.split(',') {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
-            let [first, last] = [first, last].map(|its| its.trim().parse::<usize>().or(Err(InvalidSlots)));
+            let [first, last] =
+                [first, last].map(|bound| bound.trim().parse::<usize>().or(Err(InvalidSlots)));
             is_in.get_mut(first?..=last?).filter(|slots| !slots.is_empty()).ok_or(InvalidSlots)?.fill(true);
         }
         Ok((0..SLOTS).filter(|slot| is_in[usize::from(*slot)]).collect())

@@ -118,7 +118,7 @@ impl Step {
     /// Whether the keys, values and revisions in the step are within their limits.
     pub fn is_valid(&self) -> bool {
         match self {
-            Self::Load(page) => page.keys().all(|copied| copied.is_some_and(|its| its.is_valid())),
+            Self::Load(page) => page.keys().all(|copied| copied.is_some_and(|copied| copied.is_valid())),
             Self::Take(Ticket { revision, .. }) | Self::Resume { floor: revision, .. } => {
                 *revision <= REVISION_MAX
             }

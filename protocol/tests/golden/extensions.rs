@@ -71,10 +71,13 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("Expired", Event::Expired),
     ];
     let mut goldens = Vec::new();
-    goldens.extend(all("extension::Request", operations.map(|(name, its)| (name, Request::new(its))).into()));
+    goldens.extend(all(
+        "extension::Request",
+        operations.map(|(name, operation)| (name, Request::new(operation))).into(),
+    ));
     goldens.extend(all(
         "extension::Response",
-        outcomes.map(|(name, its)| (name, Response::new(300, its))).into(),
+        outcomes.map(|(name, outcome)| (name, Response::new(300, outcome))).into(),
     ));
     goldens.extend(all("extension::Condition", conditions));
     goldens.extend(all("extension::Action", actions));

@@ -97,11 +97,11 @@ pub(crate) fn goldens() -> Vec<Golden> {
     ];
     goldens.extend(all(
         "extension::Request",
-        operations.map(|(name, its)| (name, extension::Request::new(its))).into(),
+        operations.map(|(name, operation)| (name, extension::Request::new(operation))).into(),
     ));
     goldens.extend(all(
         "extension::Response",
-        outcomes.map(|(name, its)| (name, Response::new(300, its))).into(),
+        outcomes.map(|(name, outcome)| (name, Response::new(300, outcome))).into(),
     ));
     goldens.extend(all("shard::Step", steps));
     goldens.extend(all("shard::Request", requests));

@@ -390,16 +390,17 @@ fn message_counts([append, ack, reject, request_vote, vote, other]: [u64; 6]) ->
 
 fn any_status() -> impl Strategy<Value = Status<'static>> {
     let role = prop_oneof![Just(Role::Leader), Just(Role::Follower), Just(Role::Candidate)];
-    let who = (any_node(), any_str(), any::<bool>(), role, option::of(any_hint()));
+    let node_fields = (any_node(), any_str(), any::<bool>(), role, option::of(any_hint()));
     let settings = (any_quorums(), any_durability(), any_leadership());
     let votes = (option::of(any_node()), any::<[u64; 9]>(), any::<[u64; 6]>(), any::<[u64; 6]>());
     let followers = vec(any_follower(), 0..=limits::REPLICAS_MAX as usize);
     let obstacle = (option::of(any_obstacle()), any::<[bool; 2]>());
-    let parts = (who, settings, votes, any::<[u64; 22]>(), obstacle, array::uniform3(any_bytes()), followers);
-    parts.prop_map(|(who, settings, votes, numbers, obstacle, histograms, followers)| {
+    let parts =
+        (node_fields, settings, votes, any::<[u64; 22]>(), obstacle, array::uniform3(any_bytes()), followers);
+    parts.prop_map(|(node_fields, settings, votes, numbers, obstacle, histograms, followers)| {
         let (voted_for, elections, sent, received) = votes;
         let (obstacle, [voting, repairing]) = obstacle;
-        let (node, cluster, formed, role, leader) = who;
+        let (node, cluster, formed, role, leader) = node_fields;
         let (quorums, durability, leadership) = settings;
         let [term, last, durable, commit, applied, checkpoint, log_first, log_bytes, log_bytes_held, ..] =
             numbers;

@@ -222,8 +222,8 @@ fn check_names(
         (Owner::Node(node), Some(Identity::Node(named))) => {
             format!("is the certificate of node {named}, and this is node {node}: correct --id, or {renewal}")
         }
-        (Owner::Node(node), Some(whose)) => {
-            format!("is the certificate of {whose}, and this is node {node}: {renewal}")
+        (Owner::Node(node), Some(identity)) => {
+            format!("is the certificate of {identity}, and this is node {node}: {renewal}")
         }
         (_, None) if Identity::find(&small, &domain.to_ascii_lowercase()).is_some() => format!(
             "names {}, and {AUTHORITY} \"{domain}\", but only a client's own name may have capitals: get \
@@ -333,7 +333,7 @@ fn intermediates_in_use(
         None,
         None,
     );
-    Some(path.ok()?.intermediate_certificates().map(|its| its.der().into_owned()).collect())
+    Some(path.ok()?.intermediate_certificates().map(|certificate| certificate.der().into_owned()).collect())
 }
 
 /// When one certificate is valid, in seconds since 1970.
@@ -395,9 +395,9 @@ fn certified(
 #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    provider.cipher_suites.retain(|its| *its != aes_128());
+    provider.cipher_suites.retain(|suite| *suite != aes_128());
     provider.cipher_suites.insert(0, aes_128());
-    provider.kx_groups.retain(|its| its.name() != NamedGroup::secp384r1);
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
     Arc::new(provider)
 }
 

@@ -147,9 +147,9 @@ mod tests {
 
     #[test]
     fn whom_a_certificate_names_is_found_in_its_own_cluster_alone() {
-        for whose in [Identity::Node(2), Identity::Client("ann.b_C-1".into())] {
-            let names = ["orders".to_owned(), whose.name("orders")];
-            assert_eq!(Identity::find(&names, "orders"), Some(whose));
+        for identity in [Identity::Node(2), Identity::Client("ann.b_C-1".into())] {
+            let names = ["orders".to_owned(), identity.name("orders")];
+            assert_eq!(Identity::find(&names, "orders"), Some(identity));
             assert_eq!(Identity::find(&names, "rders"), None);
             assert_eq!(Identity::find(&names, "order"), None);
         }

@@ -359,7 +359,7 @@ pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
         let (what, number, revision) = match *result {
             WriteResult::Applied { existed } => (0, existed, 0),
             WriteResult::ConditionFailed { step, revision } => {
-                revision.map_or((1, step, 0), |its| (2, step, its))
+                revision.map_or((1, step, 0), |revision| (2, step, revision))
             }
             WriteResult::Counted(sum) => (3, 0, sum.cast_unsigned()),
             WriteResult::NotANumber => (4, 0, 0),

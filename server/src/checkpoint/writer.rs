@@ -72,7 +72,9 @@ impl CheckpointWriter {
             self.take(Kind::Members, &payload)?;
         }
         match &header.configuration {
-            Some(its) => self.take(Kind::Configuration, &format::encode_configuration(its)),
+            Some(configuration) => {
+                self.take(Kind::Configuration, &format::encode_configuration(configuration))
+            }
             None => Ok(()),
         }
     }

@@ -108,7 +108,7 @@ fn make_authority(init: &Init) -> Result<String, CertificatesError> {
 }
 
 fn make_certificate(issue: &Issue) -> Result<String, OfflineError> {
-    let (whom, owner) = match (issue.node, &issue.client) {
+    let (identity, owner) = match (issue.node, &issue.client) {
         (Some(node), _) => (Identity::Node(node), Owner::Node(node)),
         (None, Some(name)) if is_client_name(name) => (Identity::Client(name.clone()), Owner::Client),
         (None, name) => {
@@ -119,7 +119,7 @@ fn make_certificate(issue: &Issue) -> Result<String, OfflineError> {
         }
     };
     let authority = Authority::load(&issue.dir).map_err(offline)?;
-    let files = authority.issue(&whom, Validity::days(issue.days)).map_err(offline)?;
+    let files = authority.issue(&identity, Validity::days(issue.days)).map_err(offline)?;
     Tls::check(&issue.out, owner, files.clone()).map_err(|error| {
         OfflineError::Damaged(format!(
             "the files in {} do not belong together, so nothing was written: {error}",
@@ -128,7 +128,7 @@ fn make_certificate(issue: &Issue) -> Result<String, OfflineError> {
     })?;
     certificates::save(&files, &issue.out).map_err(offline)?;
     Ok(format!(
-        "{} has the files of {whom} of the cluster \"{}\", valid for {} days: use the directory for its \
+        "{} has the files of {identity} of the cluster \"{}\", valid for {} days: use the directory for its \
          --tls.\n",
         issue.out.display(),
         authority.domain(),

@@ -67,7 +67,7 @@ impl Configuration {
     /// The directory of [`DEFAULT_DATA`], unless the file names another. Images before 0.1.4 overrode the file, so data
     /// that is in their directory stays in use.
     fn default_data(&self) -> Option<String> {
-        let default = env::var(DEFAULT_DATA).ok().filter(|its| !its.is_empty())?;
+        let default = env::var(DEFAULT_DATA).ok().filter(|directory| !directory.is_empty())?;
         let has_data = match RealDisk.list(default.as_ref()) {
             Ok(names) => names.iter().any(|name| name == IDENTITY) || is_being_replaced(&names),
             Err(error) => error.kind() != io::ErrorKind::NotFound,
@@ -80,7 +80,7 @@ impl Configuration {
         let remark = |flag: &clap::Arg| {
             let (name, variable) = (flag.get_long()?, flag.get_env()?);
             let own = self.settings.get(name)?.values.join(",");
-            let (other, why) = match env::var(variable).ok().filter(|its| !its.is_empty()) {
+            let (other, why) = match env::var(variable).ok().filter(|value| !value.is_empty()) {
                 Some(other) => (other, format!("the variable {} is", variable.display())),
                 None if name == "data" => (self.default_data()?, "this node already has data in".into()),
                 None => return None,

@@ -66,7 +66,7 @@ pub(super) fn run(
         if once {
             schedule.patience = Duration::ZERO;
         }
-        let incarnation = || Identity::load(&**disk, from).ok().map(|its| its.incarnation);
+        let incarnation = || Identity::load(&**disk, from).ok().map(|identity| identity.incarnation);
         let (mut logged, mut pause, mut backed_up) = (None, RETRY_PAUSE_RANGE.0, incarnation());
         while !stop.is_cut() {
             let now = clocks();

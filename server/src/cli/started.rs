@@ -33,7 +33,7 @@ pub(super) fn check(started: PathBuf, data: &Path) -> Result<bool, Failure> {
         ));
     }
     if !failure.is_empty()
-        && Identity::load(&RealDisk, data).is_ok_and(|its| its.durability == Durability::Os)
+        && Identity::load(&RealDisk, data).is_ok_and(|identity| identity.durability == Durability::Os)
     {
         let why = format!(
             "the disk has failed, so with --durability os acknowledged writes may be lost ({failure}). {advice}"

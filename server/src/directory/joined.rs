@@ -149,16 +149,16 @@ fn new_identity(
     fresh: Incarnation,
     members: &Members,
 ) -> Result<Identity, String> {
-    let its = &members.identity;
+    let stored = &members.identity;
     let identity = Identity {
         cluster: cluster.to_owned(),
         node,
         incarnation: fresh,
-        quorums: its.quorums,
-        leadership: its.leadership,
-        durability: its.durability,
-        origin: its.origin,
-        members: its.founders.iter().map(|founder| (founder.node, founder.incarnation)).collect(),
+        quorums: stored.quorums,
+        leadership: stored.leadership,
+        durability: stored.durability,
+        origin: stored.origin,
+        members: stored.founders.iter().map(|founder| (founder.node, founder.incarnation)).collect(),
         formed: true,
     };
     if identity.leadership == Leadership::Configured(node) {
@@ -166,10 +166,10 @@ fn new_identity(
             "node {node} is the fixed leader of this cluster, and cannot be replaced: give another --id"
         ));
     }
-    if !its.formed || !identity.is_consistent() || identity.cluster_id() != its.stored {
+    if !stored.formed || !identity.is_consistent() || identity.cluster_id() != stored.stored {
         return Err(format!(
             "node {} is not in a formed cluster with the name {cluster:?}: give the address of a node that is",
-            its.node
+            stored.node
         ));
     }
     Ok(identity)

@@ -55,12 +55,12 @@ impl<'a> Replacement<'a> {
             }
             _ => {}
         }
-        let mut this = Self::lock(disk, directory)?;
-        this.finish()?;
-        this.refuse_other_disks()?;
-        create_durably(disk, &this.scratch())?;
-        this.free_bytes = disk.free_bytes(directory).ok();
-        Ok(this)
+        let mut replacement = Self::lock(disk, directory)?;
+        replacement.finish()?;
+        replacement.refuse_other_disks()?;
+        create_durably(disk, &replacement.scratch())?;
+        replacement.free_bytes = disk.free_bytes(directory).ok();
+        Ok(replacement)
     }
 
     pub(crate) fn directory(&self) -> &Path {
@@ -196,7 +196,7 @@ impl<'a> Replacement<'a> {
     }
 
     fn has_entry(&self, name: &str) -> Result<bool, DirectoryError> {
-        Ok(self.list(self.directory)?.iter().any(|its| its == name))
+        Ok(self.list(self.directory)?.iter().any(|file_name| file_name == name))
     }
 
     fn list(&self, directory: &Path) -> Result<Vec<String>, DirectoryError> {

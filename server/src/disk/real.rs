@@ -93,8 +93,8 @@ impl Disk for RealDisk {
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         match retry_on_intr(|| rustix::fs::statvfs(directory))? {
             // ramfs, a tmpfs without a limit, and some FUSE file systems report only zeros.
-            its if its.f_blocks == 0 => Err(io::ErrorKind::Unsupported.into()),
-            its => Ok(its.f_bavail.saturating_mul(its.f_frsize)),
+            statistics if statistics.f_blocks == 0 => Err(io::ErrorKind::Unsupported.into()),
+            statistics => Ok(statistics.f_bavail.saturating_mul(statistics.f_frsize)),
         }
     }
 }

@@ -272,9 +272,9 @@ async fn open_link_in_any_version(
     tls: Option<&TlsSettings>,
 ) -> Result<Link, AddressError> {
     match open_link_in_version(event_loop, node, remote, tls, REPLICA_VERSION).await {
-        Err(AddressError::Refused(HelloRefusal::Version(its @ VERSION..REPLICA_VERSION))) => {
-            event_loop.check_version(node, its).map_err(AddressError::NotOurs)?;
-            open_link_in_version(event_loop, node, remote, tls, its).await
+        Err(AddressError::Refused(HelloRefusal::Version(peer_version @ VERSION..REPLICA_VERSION))) => {
+            event_loop.check_version(node, peer_version).map_err(AddressError::NotOurs)?;
+            open_link_in_version(event_loop, node, remote, tls, peer_version).await
         }
         other => other,
     }

@@ -141,7 +141,9 @@ impl IoEffects {
 impl Effects for IoEffects {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let Some((stream, version)) = self.peers.get(&to) else { return };
-        stream.push(|out| message.encode(postscript.filter(|its| *version >= its.version()), out));
+        stream.push(|out| {
+            message.encode(postscript.filter(|postscript| *version >= postscript.version()), out)
+        });
         if stream.waiting() > LINK_BYTES_MAX {
             stream.close();
         }

@@ -78,7 +78,7 @@ impl EventLoop {
     pub(crate) fn metrics(&self, histograms: bool) -> NodeMetrics {
         let (now, node, effects) = (self.now(), self.node.borrow(), self.effects.borrow());
         let mut status = Vec::new();
-        node.status(now, histograms, |its| frame::encode(&its, &mut status));
+        node.status(now, histograms, |view| frame::encode(&view, &mut status));
         let (connections, connections_max) = self.guard.clients();
         let certificates = effects.clients.values().filter_map(|link| link.certificate.as_ref());
         let certificate_expiry = certificates.map(|(_, expiry)| *expiry).min();

@@ -135,7 +135,9 @@ fn an_iteration_passes_over_few_of_the_keys_that_came_since_a_checkpoint_began()
 fn a_write_that_comes_during_a_sync_is_held_back_until_another_must_not_wait() {
     let directory = tempfile::tempdir().unwrap();
     let event_loop = alone(&directory);
-    iterate_until(&event_loop, |_| event_loop.node.borrow().backlog(0).is_some_and(|its| its.stored == 1));
+    iterate_until(&event_loop, |_| {
+        event_loop.node.borrow().backlog(0).is_some_and(|backlog| backlog.stored == 1)
+    });
     event_loop.effects.borrow_mut().writer.log.stop(TIMEOUT);
     let released_after = |value: &[u8]| {
         write(&event_loop, Write::One(Mutation::Set { key: b"key", value }));

@@ -124,7 +124,7 @@ mod tests {
         let mut text = Exposition::default();
         text.histogram("a", "b").distribution(&[], &micros);
         let text = text.into_text();
-        let has = |line: &str| text.lines().any(|its| its == line);
+        let has = |line: &str| text.lines().any(|rendered| rendered == line);
         assert!(has("a_bucket{le=\"0.0001\"} 0") && has("a_bucket{le=\"0.00025\"} 1"), "{text}");
         assert!(has("a_bucket{le=\"5\"} 1") && has("a_bucket{le=\"+Inf\"} 2") && has("a_count 2"), "{text}");
     }

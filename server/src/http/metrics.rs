@@ -36,8 +36,8 @@ pub(super) fn render(metrics: &NodeMetrics, tls: Option<CertificateMetrics>) -> 
     render_requests(&mut text, calls);
     render_log(&mut text, status);
     render_store(&mut text, status, metrics.expiry);
-    if let Some(its) = &metrics.shard {
-        render_shard(&mut text, its, calls);
+    if let Some(shard) = &metrics.shard {
+        render_shard(&mut text, shard, calls);
     }
     if let Some((state, now, ahead_ms)) = &metrics.region {
         render_region(&mut text, state, *now, *ahead_ms);
@@ -106,8 +106,10 @@ fn render_health(text: &mut Exposition, health: &Health) {
     let mut slow =
         text.gauge("quorate_link_slow", "Whether a member answers this node slowly or not at all.");
     for node in members.iter() {
-        let is_slow =
-            health.problems.iter().any(|its| its.kind == ProblemKind::SlowLink && its.nodes.contains(node));
+        let is_slow = health
+            .problems
+            .iter()
+            .any(|problem| problem.kind == ProblemKind::SlowLink && problem.nodes.contains(node));
         slow.labelled(&[("node", node.to_string().as_str())], u8::from(is_slow));
     }
 }
@@ -151,7 +153,7 @@ fn render_certificates(text: &mut Exposition, of_node: Option<CertificateMetrics
         (
             "quorate_certificate_expiry_timestamp_seconds",
             "When the certificate of this node expires, in seconds since 1970. Only nodes with TLS have it.",
-            of_node.and_then(|its| its.expiry),
+            of_node.and_then(|certificate| certificate.expiry),
         ),
         (
             "quorate_client_certificate_expiry_timestamp_seconds",
@@ -165,7 +167,7 @@ fn render_certificates(text: &mut Exposition, of_node: Option<CertificateMetrics
         }
     }
     text.gauge("quorate_certificate_files_wrong", "Whether this node cannot load its certificate files.")
-        .value(u8::from(of_node.is_some_and(|its| its.are_files_wrong)));
+        .value(u8::from(of_node.is_some_and(|certificate| certificate.are_files_wrong)));
 }
 
 fn render_connections(text: &mut Exposition, clients: &ClientMetrics) {
@@ -362,24 +364,27 @@ fn region_problems(text: &mut Exposition, health: &Health) {
 
 /// What the leader knows of its followers. Other nodes have no values here.
 fn render_followers(text: &mut Exposition, status: &Status<'_>) {
-    let followers: Vec<_> = status.followers.iter().map(|its| (its.node.to_string(), its)).collect();
+    let followers: Vec<_> =
+        status.followers.iter().map(|follower| (follower.node.to_string(), follower)).collect();
     type Gauge = (&'static str, &'static str, fn(&FollowerStatus<'_>) -> f64);
     let gauges: [Gauge; 5] = [
-        ("quorate_follower_reachable", "Whether a follower would store a write now.", |its| {
-            f64::from(u8::from(its.reachable))
+        ("quorate_follower_reachable", "Whether a follower would store a write now.", |follower| {
+            f64::from(u8::from(follower.reachable))
         }),
-        ("quorate_follower_voting", "Whether a follower is a voting member.", |its| {
-            f64::from(u8::from(its.voting))
+        ("quorate_follower_voting", "Whether a follower is a voting member.", |follower| {
+            f64::from(u8::from(follower.voting))
         }),
-        ("quorate_follower_behind_bytes", "The size of the entries that a follower lacks.", |its| {
-            its.bytes_behind as f64
+        ("quorate_follower_behind_bytes", "The size of the entries that a follower lacks.", |follower| {
+            follower.bytes_behind as f64
         }),
-        ("quorate_follower_behind_entries", "The number of entries that a follower lacks.", |its| {
-            its.entries_behind as f64
+        ("quorate_follower_behind_entries", "The number of entries that a follower lacks.", |follower| {
+            follower.entries_behind as f64
         }),
-        ("quorate_follower_behind_seconds", "The age of the oldest entry that a follower lacks.", |its| {
-            seconds(its.lag_now_us)
-        }),
+        (
+            "quorate_follower_behind_seconds",
+            "The age of the oldest entry that a follower lacks.",
+            |follower| seconds(follower.lag_now_us),
+        ),
     ];
     for (name, help, value) in gauges {
         let mut gauge = text.gauge(name, help);

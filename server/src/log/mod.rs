@@ -292,7 +292,7 @@ impl Active {
             tail: *tail,
             is_torn: false,
             direct: None,
-            written: if layout.stamp().is_some_and(|its| its.generation > 0) {
+            written: if layout.stamp().is_some_and(|stamp| stamp.generation > 0) {
                 tail.size
             } else {
                 tail.offset
@@ -615,8 +615,8 @@ impl Log {
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
         let is_direct = are_all_synced && *layout != Layout::Packed && end <= *size;
         let open = || self.disk.open_direct(path).ok();
-        if is_direct && let Some(its) = direct.get_or_insert_with(open) {
-            match its.write_all_at(bytes, *offset) {
+        if is_direct && let Some(direct_file) = direct.get_or_insert_with(open) {
+            match direct_file.write_all_at(bytes, *offset) {
                 // The usual way tells a write without space, which may be repeated, from a failed sync.
                 Err(error) if direct::is_declined(&error) => *direct = Some(None),
                 done => return done.map_err(LogError::io("write and sync", path)),

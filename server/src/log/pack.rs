@@ -31,7 +31,7 @@ impl Packer {
 
     /// Takes the next batch of the original.
     pub(super) fn push(&mut self, next: BatchHeader, payload: &[u8]) {
-        self.mark = Some(next).filter(|its| its.kind == BatchKind::Mark);
+        self.mark = Some(next).filter(|header| header.kind == BatchKind::Mark);
         let can_join =
             next.kind == BatchKind::Entries && self.buffer.len() + payload.len() <= JOINED_BYTES_MAX;
         match &mut self.batch {

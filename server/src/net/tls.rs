@@ -252,13 +252,13 @@ impl Channel {
     /// check succeeds.
     pub(super) fn check_node(&self, node: NodeId) -> Result<(), String> {
         let Some(session) = &self.session else { return Ok(()) };
-        let whose = match session.peer() {
+        let holder = match session.peer() {
             Some(Identity::Node(number)) if number == node.get() => return Ok(()),
-            Some(whose) => whose.to_string(),
+            Some(identity) => identity.to_string(),
             None => "no member of this cluster".to_owned(),
         };
         Err(format!(
-            "a replica says that it is node {node}, but has the certificate of {whose}: give each node a --tls \
+            "a replica says that it is node {node}, but has the certificate of {holder}: give each node a --tls \
              directory of its own"
         ))
     }

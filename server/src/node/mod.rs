@@ -182,7 +182,7 @@ impl Node {
     pub fn is_busy(&self) -> bool {
         self.phase
             .running()
-            .is_some_and(|its| its.owes_answers(self.base.is_stopping) || its.is_handing_over())
+            .is_some_and(|running| running.owes_answers(self.base.is_stopping) || running.is_handing_over())
     }
 
     /// The unanswered writes, of which those after the entry `after` are new; `None` unless this node leads.

@@ -136,12 +136,12 @@ impl<'a> Original<'a> {
     fn copy_data(&self, target: &mut dyn Target) -> Result<Backup, OfflineError> {
         let (newest, passed_over) = self.newest_checkpoint()?;
         let (newest_index, newest_term) =
-            newest.as_ref().map_or((0, 0), |its| (its.info.index, its.info.term));
+            newest.as_ref().map_or((0, 0), |checkpoint| (checkpoint.info.index, checkpoint.info.term));
         let (checkpoint, log) = match self.with_history.then(|| self.oldest_start(newest_index)).flatten() {
             Some(start) => start,
             None => (newest, self.open_log(newest_index)?),
         };
-        let info = checkpoint.as_ref().map(|its| its.info);
+        let info = checkpoint.as_ref().map(|checkpoint| checkpoint.info);
         if let Some(OpenCheckpoint { file, info }) = checkpoint {
             put_file(target, &checkpoint::path(CHECKPOINT.as_ref(), info.index), &*file)?;
         }

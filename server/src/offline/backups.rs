@@ -145,8 +145,8 @@ impl Backups {
             .finished()
             .ok()?
             .pop()
-            .filter(|its| its.is_doubtful() && its.manifest.unix_seconds > since)?;
-        Some((last.name, Original::find(&*self.disk, from).ok()?.doubt.filter(|its| its.is_fault())?))
+            .filter(|backup| backup.is_doubtful() && backup.manifest.unix_seconds > since)?;
+        Some((last.name, Original::find(&*self.disk, from).ok()?.doubt.filter(|doubt| doubt.is_fault())?))
     }
 
     fn make_backup(&self, from: &Path, now: u64) -> Result<(String, Backup), OfflineError> {
@@ -228,8 +228,11 @@ pub(crate) fn existing_backup(disk: &dyn Disk, path: &Path) -> Result<Option<Pat
         return Ok(None);
     }
     let inside = names.iter().rev().filter(|name| named_time(name).is_some()).map(|name| path.join(name));
-    let complete = |its: PathBuf| {
-        Some((Manifest::load(disk, &its).ok().filter(|made| has_all_files(disk, &its, made))?.source, its))
+    let complete = |backup: PathBuf| {
+        Some((
+            Manifest::load(disk, &backup).ok().filter(|made| has_all_files(disk, &backup, made))?.source,
+            backup,
+        ))
     };
     let mut backups = inside.chain([path.into()]).filter_map(complete);
     let Some((source, newest)) = backups.next() else { return Ok(None) };

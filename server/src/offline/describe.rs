@@ -15,18 +15,18 @@ const UNKNOWN: &str = "unknown to this release";
 
 pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
     match (entry.extension(), entry.payload()) {
-        (Some(Ok(extension::Payload::Write { now, session, write: its })), _) => {
-            format!("{}  {}", time(now), write(session, &its, full))
+        (Some(Ok(extension::Payload::Write { now, session, write: logged })), _) => {
+            format!("{}  {}", time(now), write(session, &logged, full))
         }
         (Some(Ok(extension::Payload::Expire { now, keys: Keys(keys) })), _) => {
             let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
             format!("{}  removes if expired: {}", time(now), keys.join(", "))
         }
-        (Some(Ok(extension::Payload::Shard(its))), _) => describe_shard_step(&its),
+        (Some(Ok(extension::Payload::Shard(step))), _) => describe_shard_step(&step),
         (Some(Ok(extension::Payload::Region { now, step })), _) => {
             format!("{}  {}", time(now), region_step(&step, full))
         }
-        (_, Ok(its)) => describe_payload(its, full),
+        (_, Ok(payload)) => describe_payload(payload, full),
         _ => UNKNOWN.into(),
     }
 }
@@ -35,8 +35,9 @@ pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
 fn region_step(step: &region::Step, full: bool) -> String {
     use region::Step::*;
     let version = |region::Version { key, stamp, content }: &region::Version| {
-        let value =
-            content.as_ref().map_or("deleted".into(), |its| format!("= {}", quoted(&its.value, full)));
+        let value = content
+            .as_ref()
+            .map_or("deleted".into(), |content| format!("= {}", quoted(&content.value, full)));
         format!("{} {value} at {} µs", quoted(key, full), stamp.time)
     };
     let versions = step.versions().iter().map(version).collect::<Vec<_>>().join(", ");
@@ -103,13 +104,13 @@ fn describe_payload(payload: Payload<'_>, full: bool) -> String {
             let all: Vec<String> = ended.iter().map(|ended| ended.session.to_string()).collect();
             format!("ends the sessions {}", all.join(", "))
         }
-        Payload::Write { session, write: its } => write(session, &its.into(), full),
+        Payload::Write { session, write: logged } => write(session, &logged.into(), full),
     }
 }
 
 fn write(session: Option<SessionSequence>, write: &Write<'_>, full: bool) -> String {
     let all: Vec<_> =
-        write.steps().map(|step| mutation::describe(&step, |its| quoted(its, full), time)).collect();
+        write.steps().map(|step| mutation::describe(&step, |bytes| quoted(bytes, full), time)).collect();
     let write = match &all[..] {
         [one] if !matches!(write, Write::Batch(_)) => one.clone(),
         _ => format!("batch of {}: {}", all.len(), all.join("; ")),

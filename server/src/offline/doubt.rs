@@ -70,19 +70,20 @@ impl Doubt {
     /// Judges a node by the newest members that it knows. An uncommitted change counts, too: a node that it
     /// leaves out may never hear that it is committed.
     pub(super) fn of_members(identity: &Identity, members: &Membership) -> Option<Self> {
-        let this = Member { node: identity.node, incarnation: identity.incarnation };
+        let own_member = Member { node: identity.node, incarnation: identity.incarnation };
         if !identity.formed {
             return Some(Self::NotFormed);
         }
-        if members.has(this) {
+        if members.has(own_member) {
             return None;
         }
         // The members of long ago are forgotten, so `false` proves nothing.
         let has_voted =
-            identity.is_founder() || members.has_at(members.configured_at().saturating_sub(1), this);
-        let is_listed =
-            members.configuration_at(Index::MAX).is_some_and(|its| its.nodes().contains(this.node));
-        Some(match members.incarnation(this.node) {
+            identity.is_founder() || members.has_at(members.configured_at().saturating_sub(1), own_member);
+        let is_listed = members
+            .configuration_at(Index::MAX)
+            .is_some_and(|configuration| configuration.nodes().contains(own_member.node));
+        Some(match members.incarnation(own_member.node) {
             Some(_) if has_voted => Self::Replaced,
             Some(_) => Self::NotAdmitted,
             None if is_listed => Self::Learner,

@@ -231,23 +231,24 @@ impl Survivor {
         load_predecessors(disk, directory).is_some()
             && self.lacking == Lacking::Nothing
             && promised(disk, directory, identity) > 0
-            && current_members(disk, directory, identity).is_ok_and(|its| !its.is_configured())
+            && current_members(disk, directory, identity).is_ok_and(|members| !members.is_configured())
     }
 
     fn takeover(&self, disk: &dyn Disk) -> Takeover {
         let Self { directory, identity, .. } = self;
         let earlier = load_predecessors(disk, directory).unwrap_or_default();
         let joined = load_joined(disk, directory).ok().flatten();
-        let (lease_ms, mut addresses) = joined.map(|its| (its.lease_ms, its.addresses)).unwrap_or_default();
+        let (lease_ms, mut addresses) =
+            joined.map(|joined| (joined.lease_ms, joined.addresses)).unwrap_or_default();
         let members =
             current_members(disk, directory, identity).unwrap_or_default().configuration_at(Index::MAX);
-        addresses.extend(
-            members.and_then(|its| Some((identity.node, its.member(identity.node)?.address.clone()))),
-        );
+        addresses.extend(members.and_then(|configuration| {
+            Some((identity.node, configuration.member(identity.node)?.address.clone()))
+        }));
         addresses.retain(|node, address| *node == identity.node && !address.is_empty());
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         Takeover {
-            origin: fencing::next_origin(identity.origin.map_or(0, |its| its.index), self.last, now),
+            origin: fencing::next_origin(identity.origin.map_or(0, |origin| origin.index), self.last, now),
             predecessors: identity.cluster_id().into_iter().chain(earlier).collect(),
             joined: JoinedCluster { lease_ms, addresses },
         }
@@ -327,8 +328,8 @@ fn describe_damage(damage: &LogError) -> String {
 /// The acknowledged writes that an intact data directory may lack. `members` is `None` if the list of members
 /// cannot be read.
 fn possibly_missing_writes(identity: &Identity, members: Option<&Membership>, committed: Index) -> Lacking {
-    let this = Member { node: identity.node, incarnation: identity.incarnation };
-    let counts = |members: &&Membership| members.standing(committed, this) == Standing::Member;
+    let own_member = Member { node: identity.node, incarnation: identity.incarnation };
+    let counts = |members: &&Membership| members.standing(committed, own_member) == Standing::Member;
     let Some(members) = members.filter(counts) else { return Lacking::Unknown };
     // A fixed leader is always one of the n replicas that hold an acknowledged write (R13).
     if identity.leadership == Leadership::Configured(identity.node) {

@@ -105,7 +105,12 @@ impl Replica {
     /// How many members of a group have answered.
     pub(super) fn count(&self, voters: &Voters, ballots: &Ballots) -> usize {
         let ballots = ballots.0.iter().map(|(&member, &committed)| Ballot { member, committed });
-        voters.among(ballots.filter(|its| self.counts_in(voters, *its)).map(|its| its.member.node).collect())
+        voters.among(
+            ballots
+                .filter(|ballot| self.counts_in(voters, *ballot))
+                .map(|ballot| ballot.member.node)
+                .collect(),
+        )
     }
 
     /// Whether a quorum has answered in every group of voting members that counts now. `needed` returns the

@@ -62,20 +62,21 @@ impl Replica {
         // A replica whose disk was replaced does not count as reachable here: its copies of entries count
         // only once the new disk is admitted as a voting member.
         let is_reachable = |member: &Member| {
-            let is_linked = |its: &&Progress| its.incarnation == Some(member.incarnation);
+            let is_linked = |progress: &&Progress| progress.incarnation == Some(member.incarnation);
             let progress = leader.followers.get(&member.node).filter(is_linked);
-            member.node == own || progress.is_some_and(|its| its.is_reachable(now, timeout))
+            member.node == own || progress.is_some_and(|progress| progress.is_reachable(now, timeout))
         };
         let member = |(node, incarnation)| Member { node, incarnation };
         let (old, new) =
             (self.members.at(Index::MAX), configuration.voters().map(member).collect::<Vec<_>>());
         let is_member =
-            |its: &Member| self.members.has(*its) || self.members.has_committed(self.commit, *its);
-        if let Some(newcomer) = new.iter().find(|its| !is_member(its) && !is_reachable(its)) {
+            |member: &Member| self.members.has(*member) || self.members.has_committed(self.commit, *member);
+        if let Some(newcomer) = new.iter().find(|member| !is_member(member) && !is_reachable(member)) {
             return Err(ConfigureError::NotCaughtUp(newcomer.node));
         }
         // A change is refused if too few replicas are reachable to commit it, or to go on writing after it.
-        let reachable = |members: &[Member]| members.iter().filter(|its| is_reachable(its)).count() as u8;
+        let reachable =
+            |members: &[Member]| members.iter().filter(|member| is_reachable(member)).count() as u8;
         let quorums = configuration.quorums();
         let needed = [(reachable(&old), self.quorums().read_quorum()), (reachable(&new), quorums.quorum())];
         if let Some((have, need)) = needed.into_iter().find(|(have, need)| have < need) {
@@ -99,8 +100,9 @@ impl Replica {
     /// The voting members that would store a new entry now, this node included.
     fn reachable_voters(&self, now: Time) -> NodeSet {
         let timeout = self.settings.election_timeout;
-        let others =
-            self.followers().filter(|(_, its)| its.standing.confirms() && its.is_reachable(now, timeout));
+        let others = self
+            .followers()
+            .filter(|(_, progress)| progress.standing.confirms() && progress.is_reachable(now, timeout));
         others.map(|(node, _)| node).chain([self.settings.node]).collect()
     }
 

@@ -332,7 +332,8 @@ impl Replica {
     /// log cannot vote, but needs a leader.
     fn lead_on(&mut self, answers: &Ballots) {
         let is_current = |silenced: &Silenced| silenced.term == self.hard_state.term;
-        let Some(Silenced { round, lease_has_ended, .. }) = self.silenced.take_if(|its| is_current(its))
+        let Some(Silenced { round, lease_has_ended, .. }) =
+            self.silenced.take_if(|silenced| is_current(silenced))
         else {
             return;
         };
@@ -394,14 +395,14 @@ impl Replica {
                 None => "this node started or heard a leader only a short time ago".into(),
             }
         } else if !self.has_all_that_counts(request) {
-            let RequestVote { last_index, last_term: its_term, .. } = request;
+            let RequestVote { last_index, last_term: candidate_term, .. } = request;
             let own = match self.held {
                 Some(_) => "but this node's log may have had later entries before it was damaged".into(),
                 None => {
                     format!("but this node's log is newer, and ends with entry {last} of term {last_term}")
                 }
             };
-            format!("its log ends with entry {last_index} of term {its_term}, {own}")
+            format!("its log ends with entry {last_index} of term {candidate_term}, {own}")
         } else if self.goes_before(now, from, request) {
             "it is this node's turn to campaign first".into()
         } else {

@@ -135,7 +135,8 @@ impl Replica {
         // If the best successor has not caught up within an election timeout, any will do.
         let takes_any = to.is_none() && now >= began + timeout;
         let others = self.successors(now).into_iter().map(|(_, node)| node).filter(|_| takes_any);
-        let holds_all = |node: &NodeId| self.follower(*node).is_some_and(|its| its.durable == self.last);
+        let holds_all =
+            |node: &NodeId| self.follower(*node).is_some_and(|progress| progress.durable == self.last);
         let Some(to) = self.successor(now, to).into_iter().chain(others).find(holds_all) else { return };
         if self.check_electable(now, to).is_ok() {
             self.ask_to_campaign(now, to, 0);
@@ -166,6 +167,6 @@ impl Replica {
         self.successors(now)
             .into_iter()
             .map(|(_, node)| node)
-            .find(|node| wanted.is_none_or(|its| its == *node))
+            .find(|node| wanted.is_none_or(|wanted| wanted == *node))
     }
 }

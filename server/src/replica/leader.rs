@@ -166,7 +166,7 @@ impl Replica {
         self.connected.insert(node, incarnation);
         // An answer of this iteration was meant for the earlier connection, which may have led to another directory.
         self.outputs.retain(
-            |its| !matches!(its, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
+            |output| !matches!(output, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
         );
         let next = self.last + 1;
         self.with_progress(node, |progress| {
@@ -204,8 +204,9 @@ impl Replica {
                 false => incarnation,
             };
             let member = incarnation.map(|incarnation| Member { node, incarnation });
-            let standing = member.map_or(Standing::NonMember, |its| self.members.standing(self.commit, its));
-            let groups = member.map(|its| self.groups_of(its)).unwrap_or_default();
+            let standing =
+                member.map_or(Standing::NonMember, |member| self.members.standing(self.commit, member));
+            let groups = member.map(|member| self.groups_of(member)).unwrap_or_default();
             self.with_progress(node, |progress| {
                 (progress.standing, progress.groups) = (standing, groups);
                 progress.voting = standing.counts();

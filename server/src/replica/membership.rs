@@ -80,8 +80,8 @@ impl Change {
     fn has(&self, member: Member) -> Option<bool> {
         match self {
             Self::Admit(admitted) => (admitted.node == member.node).then_some(*admitted == member),
-            Self::Configure(its) => {
-                Some(its.voters().any(|voter| voter == (member.node, member.incarnation)))
+            Self::Configure(configuration) => {
+                Some(configuration.voters().any(|voter| voter == (member.node, member.incarnation)))
             }
         }
     }
@@ -361,8 +361,11 @@ impl Membership {
             match change {
                 Change::Admit(member) if member.node == node => return Some(member.incarnation),
                 Change::Admit(_) => {}
-                Change::Configure(its) => {
-                    return its.voters().find(|(voter, _)| *voter == node).map(|(_, its)| its);
+                Change::Configure(configuration) => {
+                    return configuration
+                        .voters()
+                        .find(|(voter, _)| *voter == node)
+                        .map(|(_, incarnation)| incarnation);
                 }
             }
         }
@@ -402,8 +405,8 @@ impl Membership {
     pub(crate) fn changes_after(&self, committed: Index) -> impl Iterator<Item = Index> {
         let is_skipped = |at: usize| {
             is_on(Mutant::PassingDiskCounted)
-                && matches!(&self.changes[at..], [(_, Change::Admit(its)), (_, Change::Admit(next)), ..]
-                    if its.node == next.node)
+                && matches!(&self.changes[at..], [(_, Change::Admit(admitted)), (_, Change::Admit(next)), ..]
+                    if admitted.node == next.node)
         };
         let changes = self.changes.iter().map(|(index, _)| *index).enumerate();
         changes.filter(move |(at, index)| *index > committed && !is_skipped(*at)).map(|(_, index)| index)

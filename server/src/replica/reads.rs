@@ -145,7 +145,7 @@ impl Replica {
 
     /// Whether reads wait until other replicas confirm this leader, or it has a lease to renew.
     pub(super) fn wants_confirmation(&self) -> bool {
-        matches!(&self.role, Role::Leader(its) if its.confirmations.wanted || self.settings.lease.is_some())
+        matches!(&self.role, Role::Leader(leader) if leader.confirmations.wanted || self.settings.lease.is_some())
     }
 
     /// Renews the lease. If reads wait for a heartbeat round, also begins one, unless an earlier round for

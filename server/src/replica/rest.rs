@@ -15,7 +15,7 @@ impl Replica {
             Role::Leader(leader) if is_settled && self.counts_itself() && !self.is_handing_over() => {
                 let until = leader.round_began? + self.settings.heartbeat;
                 let stays_reachable =
-                    |its: &Progress| its.is_reachable(until, self.settings.election_timeout);
+                    |progress: &Progress| progress.is_reachable(until, self.settings.election_timeout);
                 leader.followers.values().all(stays_reachable).then_some(until)
             }
             Role::Follower(_) if is_settled && self.leader.is_some() => {

@@ -28,7 +28,7 @@ impl Roster {
     pub(super) fn voter(&self, node: NodeId) -> Option<Incarnation> {
         match self {
             Self::Formed(members) => members.get(&node).copied(),
-            Self::Configured(its) => match its.member(node)?.role {
+            Self::Configured(configuration) => match configuration.member(node)?.role {
                 MemberRole::Voter(incarnation) => Some(incarnation),
                 MemberRole::Learner => None,
             },
@@ -39,8 +39,10 @@ impl Roster {
     pub(super) fn voters(&self) -> Vec<Member> {
         let member = |(node, incarnation)| Member { node, incarnation };
         match self {
-            Self::Formed(members) => members.iter().map(|(node, its)| member((*node, *its))).collect(),
-            Self::Configured(its) => its.voters().map(member).collect(),
+            Self::Formed(members) => {
+                members.iter().map(|(node, incarnation)| member((*node, *incarnation))).collect()
+            }
+            Self::Configured(configuration) => configuration.voters().map(member).collect(),
         }
     }
 
@@ -49,7 +51,7 @@ impl Roster {
     pub(super) fn quorums(&self, formed: Quorums) -> Quorums {
         match self {
             Self::Formed(_) => formed,
-            Self::Configured(its) => its.quorums(),
+            Self::Configured(configuration) => configuration.quorums(),
         }
     }
 
@@ -57,7 +59,7 @@ impl Roster {
     pub(super) fn nodes(&self, formed: NodeSet) -> NodeSet {
         match self {
             Self::Formed(_) => formed,
-            Self::Configured(its) => its.nodes(),
+            Self::Configured(configuration) => configuration.nodes(),
         }
     }
 
@@ -68,15 +70,17 @@ impl Roster {
             Self::Formed(members) => {
                 members.insert(node, incarnation);
             }
-            Self::Configured(its) => {
-                let admit = |its: &ConfiguredMember| match its.node == node {
-                    true => ConfiguredMember { role: MemberRole::Voter(incarnation), ..its.clone() },
-                    false => its.clone(),
+            Self::Configured(configuration) => {
+                let admit = |member: &ConfiguredMember| match member.node == node {
+                    true => ConfiguredMember { role: MemberRole::Voter(incarnation), ..member.clone() },
+                    false => member.clone(),
                 };
                 // An admission only replaces the disk of a voting member. So the configuration stays valid,
                 // and this does not fail.
-                if let Ok(changed) = its.clone_with(its.members().iter().map(admit).collect()) {
-                    *its = changed;
+                if let Ok(changed) =
+                    configuration.clone_with(configuration.members().iter().map(admit).collect())
+                {
+                    *configuration = changed;
                 }
             }
         }

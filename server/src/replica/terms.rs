@@ -71,7 +71,7 @@ impl Terms {
 
     /// The last index of `term`; 0 if there is no entry of this term.
     pub fn last_of(&self, term: Term) -> Index {
-        let found = self.starts.binary_search_by_key(&term, |(_, its)| *its);
+        let found = self.starts.binary_search_by_key(&term, |(_, start_term)| *start_term);
         found.map_or(0, |at| self.last_of_same_term(self.starts[at].0))
     }
 

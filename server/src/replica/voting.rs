@@ -99,8 +99,9 @@ impl Voting {
         let voters = |index| {
             let roster = members.roster(index);
             let nodes = roster.voters().iter().map(|member| member.node).collect();
-            let is_replaced =
-                |its: &&Member| members.incarnation(its.node).is_some_and(|newest| newest != its.incarnation);
+            let is_replaced = |member: &&Member| {
+                members.incarnation(member.node).is_some_and(|newest| newest != member.incarnation)
+            };
             let replaced = roster.voters().iter().filter(is_replaced).map(|member| member.node).collect();
             Voters { nodes, replaced, quorums: roster.quorums(settings.quorums), last: index }
         };
@@ -129,13 +130,14 @@ impl Voting {
             voters.nodes.without(nodes.union(voters.replaced)).len() >= needed.into()
         };
         has(self.newest, self.newest.quorums.quorum())
-            && self.all().all(|its| has(its, its.quorums.read_quorum()))
+            && self.all().all(|voters| has(voters, voters.quorums.read_quorum()))
     }
 
     /// How many votes are left without these nodes, and how many an election needs; `None` if they are enough.
     pub(super) fn lack_of_votes(&self, nodes: NodeSet) -> Option<(u8, u8)> {
-        let counted =
-            self.all().map(|its| (its.nodes.without(nodes).len() as u8, its.quorums.election_quorum()));
+        let counted = self
+            .all()
+            .map(|voters| (voters.nodes.without(nodes).len() as u8, voters.quorums.election_quorum()));
         counted.into_iter().find(|(have, need)| have < need && !is_on(Mutant::HandOverWithoutVoters))
     }
 }
@@ -152,7 +154,8 @@ impl Replica {
     /// least a quorum is assumed, as every committed entry has that many. While the quorum changes, the lower
     /// one counts.
     pub fn survivable_losses(&self, holders: u8) -> u8 {
-        let (newest, earlier) = (self.quorums(), || self.voting.pending.iter().map(|(_, its)| its.quorums));
+        let (newest, earlier) =
+            (self.quorums(), || self.voting.pending.iter().map(|(_, voters)| voters.quorums));
         let copies = earlier().map(Quorums::quorum).fold(newest.quorum(), u8::min).max(holders);
         earlier()
             .map(|quorums| quorums.survivable_losses(copies))
@@ -222,7 +225,9 @@ impl Replica {
     /// Whether these nodes could commit the last change, if it is not committed yet.
     pub(super) fn could_commit_change(&self, reachable: NodeSet) -> bool {
         self.voting.newest.among(reachable) >= usize::from(self.quorums().quorum())
-            && self.voters().all(|its| its.among(reachable) >= usize::from(its.quorums.read_quorum()))
+            && self
+                .voters()
+                .all(|voters| voters.among(reachable) >= usize::from(voters.quorums.read_quorum()))
     }
 
     /// The number of changes of the members that are not known to be committed.

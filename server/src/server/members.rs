@@ -42,7 +42,7 @@ pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State)
     addresses.extend(named.map(|member| (member.node, member.address.clone())));
     addresses.retain(|node, _| nodes.contains(*node));
     settings.node.nodes = nodes;
-    warn_of_missing_addresses(settings, newest.map_or(nodes, |its| its.nodes()));
+    warn_of_missing_addresses(settings, newest.map_or(nodes, |configuration| configuration.nodes()));
 }
 
 fn warn_of_missing_addresses(settings: &ServerSettings, members: NodeSet) {

@@ -89,7 +89,7 @@ impl Probe {
         let request = extension::Request::new(extension::Operation::Shard(request));
         let asking = self.connection.exchange(|out| frame::encode(&request, out));
         let answer = within(self.patience, asking).await.ok_or(ProbeError::Deadline)??;
-        match (parse(&answer).map(|its: extension::Response<'_>| its.outcome), parse(&answer)) {
+        match (parse(&answer).map(|response: extension::Response<'_>| response.outcome), parse(&answer)) {
             (Ok(extension::Outcome::Shard(shard::Answer::Report(report))), _) => Ok(*report),
             (_, Ok(Response { outcome: Outcome::Refused(refusal), .. })) => Err(ProbeError::Refused(refusal)),
             _ => Err(ProbeError::Malformed),

@@ -14,8 +14,9 @@ type Leaders<'a> = [(SocketAddr, Option<&'a TlsSettings>)];
 /// It can be called again after an error. Returns false, and changes nothing, if a cluster has keys or other slots.
 pub(crate) async fn divide(leaders: &Leaders<'_>) -> Result<bool, ProbeError> {
     let mut shards = connect_to_leaders(leaders).await?;
-    let map =
-        Map::new(shards.iter().map(|(_, its)| Location::new(its.cluster, its.addresses.clone())).collect());
+    let map = Map::new(
+        shards.iter().map(|(_, report)| Location::new(report.cluster, report.addresses.clone())).collect(),
+    );
     let fits = |report: &Report| match &report.state {
         Some(state) => state.map.origin() == map.origin() && state.map.owners().eq(map.owners()),
         None => report.keys == 0,

@@ -417,7 +417,8 @@ fn whatever_a_crash_keeps_a_node_finds_everything_durable_and_nothing_else() {
             recording.script.acknowledged(),
         );
         let is_spare = |path: &Path| {
-            path.to_string_lossy().contains("log/0") && path.extension().is_some_and(|its| its == "tmp")
+            path.to_string_lossy().contains("log/0")
+                && path.extension().is_some_and(|extension| extension == "tmp")
         };
         let reuses = changes
             .iter()

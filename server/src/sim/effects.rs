@@ -154,7 +154,8 @@ impl Effects for Recorder {
     fn send(&mut self, to: NodeId, message: &PeerMessage<'_>, postscript: Option<&Postscript>) {
         let postscript = postscript
             .filter(|postscript| self.versions.get(&to).is_none_or(|known| *known >= postscript.version()));
-        let message = postscript.map_or_else(|| encoded(message), |its| encoded(&(message, its)));
+        let message =
+            postscript.map_or_else(|| encoded(message), |postscript| encoded(&(message, postscript)));
         self.recorded.push(Effect::Send { to, message });
     }
 

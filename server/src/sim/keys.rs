@@ -47,7 +47,8 @@ impl Keys {
 
     /// The changes by the entries after `after`, up to `through`.
     pub(super) fn changes(&self, after: Index, through: Index) -> impl Iterator<Item = Change<'_>> {
-        let [first, end] = [after, through].map(|at| self.changes.partition_point(|its| its.index <= at));
+        let [first, end] =
+            [after, through].map(|at| self.changes.partition_point(|change| change.index <= at));
         self.changes[first..end].iter().map(|Kept { index, key, fate }| {
             let event = match fate {
                 Fate::Set { kind, deadline, value } => Event::Set { kind: *kind, deadline: *deadline, value },

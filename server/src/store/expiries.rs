@@ -46,8 +46,10 @@ impl Store {
         let mut due = Vec::new();
         for (at, (key, &hash)) in keys.zip(hashes).enumerate() {
             self.look_ahead_within(hashes, at, MapChange::Remove);
-            let is_due =
-                self.map.get(hash, key).is_some_and(|its| its.is_due(now) && !is_spared(its.revision));
+            let is_due = self
+                .map
+                .get(hash, key)
+                .is_some_and(|record| record.is_due(now) && !is_spared(record.revision));
             if is_due && self.owns(key) {
                 due.push((hash, key));
             }

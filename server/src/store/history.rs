@@ -169,7 +169,9 @@ impl History {
             Event::Set { kind, deadline, value } => {
                 match attributes(&Record { revision: index, kind, deadline, value }) {
                     None => (value, None, value.len() as u32),
-                    Some(its) => (value, Some(its), (value.len() + its.len()) as u32 | HAS_ATTRIBUTES),
+                    Some(attributes) => {
+                        (value, Some(attributes), (value.len() + attributes.len()) as u32 | HAS_ATTRIBUTES)
+                    }
                 }
             }
             Event::Expired => (&[], None, EXPIRED),

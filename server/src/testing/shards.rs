@@ -34,7 +34,7 @@ impl TestClusterBuilder {
     /// Those of [`start`](Self::start).
     pub fn start_shards(self, count: ShardId) -> Result<Vec<TestCluster>, TestError> {
         let shards: Vec<_> =
-            (1..=count.max(1)).map(|its| self.clone().shard(its).start()).collect::<Result<_, _>>()?;
+            (1..=count.max(1)).map(|shard| self.clone().shard(shard).start()).collect::<Result<_, _>>()?;
         shards[0].wait("the slots are not divided", || {
             let mut leaders = Vec::new();
             for shard in &shards {

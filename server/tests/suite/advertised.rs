@@ -91,6 +91,9 @@ fn the_error_names_advertise_if_the_address_of_the_leader_always_leads_to_anothe
     let error = wait_for("the cause", || {
         smol::block_on(client.set("a", "1")).err().filter(|error| error.reason() == Reason::LeaderOutOfReach)
     });
-    assert!(["it leads to node 2", "--advertise"].iter().all(|it| error.to_string().contains(it)), "{error}");
+    assert!(
+        ["it leads to node 2", "--advertise"].iter().all(|phrase| error.to_string().contains(phrase)),
+        "{error}"
+    );
     assert_eq!(error.kind(), ErrorKind::Retryable);
 }

@@ -105,7 +105,7 @@ fn deleted_keys_are_exported_as_they_were_even_after_a_checkpoint() {
             smol::block_on(client.set("filler", vec![b'x'; 360_000])).unwrap();
         }
         let written =
-            || shell(path, 0, "ls data/checkpoint").lines().filter(|its| its.ends_with(".ckpt")).count();
+            || shell(path, 0, "ls data/checkpoint").lines().filter(|name| name.ends_with(".ckpt")).count();
         wait_for("a checkpoint", || (written() == count).then_some(()));
     };
     let expiry = std::time::UNIX_EPOCH + std::time::Duration::from_secs(4_000_000_000);

@@ -16,8 +16,8 @@ fn authority(cluster: &str) -> Authority {
     Authority::new(cluster, Validity::days(100)).unwrap()
 }
 
-fn issue(authority: &Authority, whom: &Identity) -> Files {
-    authority.issue(whom, Validity::days(100)).unwrap()
+fn issue(authority: &Authority, identity: &Identity) -> Files {
+    authority.issue(identity, Validity::days(100)).unwrap()
 }
 
 /// Writes files, and replaces those from before.
@@ -60,7 +60,7 @@ fn each_wrong_file_of_a_node_is_named_with_what_to_change() {
     let with_certificate =
         |certificate: &[u8]| with(OwnFiles { certificate: certificate.into(), ..own.clone() });
     let with_key = |key: &[u8]| with(OwnFiles { key: key.into(), ..own.clone() });
-    let of = |authority: &Authority, whom| with(issue(authority, &whom).own.unwrap());
+    let of = |authority: &Authority, identity| with(issue(authority, &identity).own.unwrap());
     let valid = |from| orders.issue(&Identity::Node(2), Validity { from, days: 10 }).unwrap();
     let now = SystemTime::now();
     let encrypted = String::from_utf8(own.key.clone()).unwrap().replace("PRIVATE", "ENCRYPTED PRIVATE");

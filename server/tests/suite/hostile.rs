@@ -327,8 +327,8 @@ fn replicas_that_are_not_of_the_cluster_are_refused_with_the_reason(cluster: &mu
         };
         let unknown = other(|identity| identity.node = node(9));
         assert_eq!(refusal("hostile", &unknown), HelloRefusal::UnknownNode(node(9)));
-        let itself = impostor(id);
-        assert!(refusal("hostile", &itself).to_string().contains("an --id and an address of its own"));
+        let same_id = impostor(id);
+        assert!(refusal("hostile", &same_id).to_string().contains("an --id and an address of its own"));
         let stranger = impostor(3);
         assert_eq!(refusal("another", &stranger), HelloRefusal::OtherCluster("hostile".into()));
         let quorum = other(|identity| identity.quorums = Quorums::new(3, 3).unwrap());

@@ -46,7 +46,7 @@ fn each_page_shows_what_the_first_one_says() {
     }
     let (_, metrics) = get(address, "/metrics?x=1");
     for line in ["quorate_leader 1", "quorate_keys 1", "quorate_writes_total{outcome=\"ok\"} 1"] {
-        assert!(metrics.lines().any(|its| its == line), "{line} in {metrics}");
+        assert!(metrics.lines().any(|rendered| rendered == line), "{line} in {metrics}");
     }
     for name in ["process_cpu_seconds_total", "process_resident_memory_bytes", "process_start_time_seconds"] {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
@@ -95,7 +95,7 @@ fn a_node_whose_certificate_is_valid_from_tomorrow_starts_and_warns() {
     let expiry = (validity.from + 10 * day).duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let (_, metrics) = get(address, "/metrics");
     let line = format!("quorate_certificate_expiry_timestamp_seconds {expiry}");
-    assert!(metrics.lines().any(|its| its == line), "{line} in {metrics}");
+    assert!(metrics.lines().any(|rendered| rendered == line), "{line} in {metrics}");
 }
 
 #[test]

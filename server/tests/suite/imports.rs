@@ -91,7 +91,7 @@ fn paths_in(file: &Path) -> Vec<Vec<String>> {
     let is_sign = |letter: char| !letter.is_alphanumeric() && letter != '_';
     let words_and_signs = code.split(is_sign).zip(code.matches(is_sign));
     let tokens: Vec<&str> =
-        words_and_signs.flat_map(<[_; 2]>::from).filter(|it| !it.trim().is_empty()).collect();
+        words_and_signs.flat_map(<[_; 2]>::from).filter(|token| !token.trim().is_empty()).collect();
     let (mut rest, mut paths) = (tokens.as_slice(), Vec::new());
     loop {
         rest = match rest {

@@ -47,7 +47,7 @@ fn processes_in(directory: &Path) -> usize {
     let directory = directory.canonicalize().unwrap();
     let processes = fs::read_dir("/proc").unwrap().flatten();
     processes
-        .filter(|process| process.path().join("cwd").read_link().is_ok_and(|its| its == directory))
+        .filter(|process| process.path().join("cwd").read_link().is_ok_and(|cwd| cwd == directory))
         .count()
 }
 

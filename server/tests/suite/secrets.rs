@@ -20,8 +20,8 @@ fn start() -> (Cluster, [SocketAddr; 3]) {
     let authority = Authority::new("hostile", Validity::days(10)).unwrap();
     authority.save(&directory.join("ca")).unwrap();
     let nodes = [1, 2, 3].map(|node| (format!("tls-{node}"), Identity::Node(node)));
-    for (name, whose) in nodes.into_iter().chain([("ann".into(), Identity::Client("ann".into()))]) {
-        let files = authority.issue(&whose, Validity::days(10)).unwrap();
+    for (name, identity) in nodes.into_iter().chain([("ann".into(), Identity::Client("ann".into()))]) {
+        let files = authority.issue(&identity, Validity::days(10)).unwrap();
         certificates::save(&files, &directory.join(name)).unwrap();
     }
     let http = |node: u8| SocketAddr::new(cluster.addresses.client(node).ip(), 7600 + u16::from(node));

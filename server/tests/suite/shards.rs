@@ -174,7 +174,7 @@ fn a_stand_in_for_the_first_shard_takes_no_write_before_its_repair() {
     block_on(one.client().shards().move_slots(&upper_slots(), 2)).unwrap();
     drop(one);
     stand_in.server.wait_logged("this node serves no key");
-    let both = Client::connect([stand_in.clients, two.clients].map(|its| its.to_string())).unwrap();
+    let both = Client::connect([stand_in.clients, two.clients].map(|address| address.to_string())).unwrap();
     block_on(both.with_deadline(two.client().deadline()).set("a", "1")).unwrap();
     block_on(two.client().shards().repair(&[stand_in.clients.to_string()], true)).unwrap();
     assert!(!stand_in.waits() && block_on(stand_in.client().get("a")).unwrap().value.is_some());

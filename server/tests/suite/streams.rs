@@ -27,8 +27,9 @@ fn page(raw: &mut Raw, id: u64) -> Result<Page, Refusal> {
     match response.outcome {
         Outcome::Changes { through, changes } => {
             let text = |key: &[u8]| String::from_utf8(key.to_vec()).unwrap();
-            let told =
-                changes.iter().map(|change| (text(change.key), change.value.map_or(0, |it| it.0.len())));
+            let told = changes
+                .iter()
+                .map(|change| (text(change.key), change.value.map_or(0, |value| value.0.len())));
             Ok((through, told.collect()))
         }
         Outcome::Refused(refusal) => Err(refusal),

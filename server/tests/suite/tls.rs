@@ -36,8 +36,8 @@ impl Everybody {
 
     /// Gives everybody a new certificate. They trust these authorities.
     fn issue(&self, authority: &Authority, trusted: &[&Authority]) {
-        for (whom, directory) in self.all() {
-            put(&directory, &Files { authority: contents(trusted), ..issue(authority, &whom) });
+        for (identity, directory) in self.all() {
+            put(&directory, &Files { authority: contents(trusted), ..issue(authority, &identity) });
         }
     }
 
@@ -48,8 +48,8 @@ impl Everybody {
     }
 }
 
-fn issue(authority: &Authority, whom: &Identity) -> Files {
-    authority.issue(whom, Validity::days(10)).unwrap()
+fn issue(authority: &Authority, identity: &Identity) -> Files {
+    authority.issue(identity, Validity::days(10)).unwrap()
 }
 
 fn contents(authorities: &[&Authority]) -> Vec<u8> {

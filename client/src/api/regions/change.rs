@@ -42,7 +42,7 @@ impl<'a> Change<'a> {
         mut clusters: Vec<Named>,
         prefix: Option<&[u8]>,
     ) -> Result<Self, Error> {
-        let met = join_all(clusters.iter().map(|its| regions.meet(its)).collect()).await;
+        let met = join_all(clusters.iter().map(|cluster| regions.meet(cluster)).collect()).await;
         let mut met = met.into_iter().collect::<Result<Vec<_>, _>>()?;
         let homes = meet_all(&regions.home).await?;
         let known = regions.meet_the_rest(&homes, &mut clusters, &mut met).await?;
@@ -57,31 +57,34 @@ impl<'a> Change<'a> {
             (None, Some(prefix)) => put_founder_first(&mut clusters, &mut met, prefix).await,
             _ => {}
         }
-        let reports: Vec<_> = met.iter().map(|its| its.report.clone()).collect();
+        let reports: Vec<_> = met.iter().map(|cluster| cluster.report.clone()).collect();
         let empty = prefix.map(|prefix| Roster::new(runtime::random(), prefix.into(), keep_ms));
         let mut plan = Plan::to_add(&clusters, &reports, empty)?;
         // Unless they are given, new regions take the conditions of the present ones.
-        let present = met.iter().map(|its| its.conditions).find(|its| *its != Conditions::default());
-        for (at, its) in met.iter().enumerate() {
+        let present = met
+            .iter()
+            .map(|cluster| cluster.conditions)
+            .find(|conditions| *conditions != Conditions::default());
+        for (at, cluster) in met.iter().enumerate() {
             let wanted = regions.conditions.or(present.filter(|_| plan.copying.contains(&at)));
             plan.steps.extend(
                 wanted
-                    .filter(|wanted| *wanted != its.conditions)
+                    .filter(|wanted| *wanted != cluster.conditions)
                     .map(|wanted| (at, Step::SetConditions(wanted))),
             );
         }
-        if !homes.iter().any(|home| reports.iter().any(|its| its.cluster == home.report.cluster)) {
+        if !homes.iter().any(|home| reports.iter().any(|report| report.cluster == home.report.cluster)) {
             return refuse(
                 "the cluster of --servers would not be among the regions: name it, too, or give --servers one of them",
             );
         }
-        let network = Clients::new(met.iter().map(|its| its.client.clone()).collect());
+        let network = Clients::new(met.iter().map(|cluster| cluster.client.clone()).collect());
         plan.check(&network).await?;
         room::check(
             &network,
             &plan,
             &reports,
-            known.as_ref().map(|its| &its.prefix[..]).or(prefix).unwrap_or_default(),
+            known.as_ref().map(|roster| &roster.prefix[..]).or(prefix).unwrap_or_default(),
         )
         .await?;
         Ok(Self { plan, regions, network })
@@ -90,13 +93,13 @@ impl<'a> Change<'a> {
     /// Plans [`Regions::remove`].
     pub async fn to_remove(regions: &'a Regions, name: &str, is_forced: bool) -> Result<Self, Error> {
         let homes = meet_all(&regions.home).await?;
-        merged(homes.iter().map(|its| &its.report))?.ok_or_else(no_region)?;
+        merged(homes.iter().map(|home| &home.report))?.ok_or_else(no_region)?;
         let mut knowing: Vec<_> = (homes.iter())
             .filter_map(|met| {
-                state(&met.report).and_then(|its| Some((seat_of(&its.roster, name)?, its, met)))
+                state(&met.report).and_then(|state| Some((seat_of(&state.roster, name)?, state, met)))
             })
             .collect();
-        knowing.sort_by_key(|(leaving, its, _)| (its.own != *leaving, its.own.seat));
+        knowing.sort_by_key(|(leaving, state, _)| (state.own != *leaving, state.own.seat));
         let Some(&(leaving, home, Met { client, .. })) = knowing.first() else {
             return refuse(format!(
                 "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
@@ -109,10 +112,10 @@ impl<'a> Change<'a> {
             ));
         }
         let mut seats: Vec<_> = home.roster.regions().collect();
-        seats.sort_by_key(|(its, _)| *its != home.own);
-        let leaving = seats.iter().take_while(|(its, _)| *its != leaving).count();
+        seats.sort_by_key(|(region_id, _)| *region_id != home.own);
+        let leaving = seats.iter().take_while(|(region_id, _)| *region_id != leaving).count();
         let clusters: Vec<_> =
-            seats.iter().map(|(_, its)| (its.name.clone(), its.addresses.clone())).collect();
+            seats.iter().map(|(_, region)| (region.name.clone(), region.addresses.clone())).collect();
         // If this region has missed its removal, its addresses may lead to its successor.
         let mut network = Clients::new(vec![client.clone()]);
         for (name, addresses) in &clusters[1..] {
@@ -167,16 +170,16 @@ impl Regions {
     ) -> Result<Option<Roster>, Error> {
         let mut rest = Vec::<(_, Named, Result<Met, Error>)>::new();
         loop {
-            let all = homes.iter().chain(&*met).chain(rest.iter().flat_map(|(.., its)| its));
-            let Some(roster) = merged(all.map(|its| &its.report))? else { return Ok(None) };
+            let all = homes.iter().chain(&*met).chain(rest.iter().flat_map(|(.., meeting)| meeting));
+            let Some(roster) = merged(all.map(|cluster| &cluster.report))? else { return Ok(None) };
             let unasked = roster.regions().find(|(seat, region)| {
-                met.iter().all(|its| its.report.cluster.0 != region.cluster)
-                    && rest.iter().all(|(its, ..)| its != seat)
+                met.iter().all(|cluster| cluster.report.cluster.0 != region.cluster)
+                    && rest.iter().all(|(listed_seat, ..)| listed_seat != seat)
             });
             let Some((seat, region)) = unasked else {
-                for (_, named, its) in rest.into_iter().filter(|(seat, ..)| roster.has(*seat)) {
+                for (_, named, meeting) in rest.into_iter().filter(|(seat, ..)| roster.has(*seat)) {
                     clusters.push(named);
-                    met.push(its?);
+                    met.push(meeting?);
                 }
                 return Ok(Some(roster));
             };
@@ -212,7 +215,7 @@ pub async fn clusters_at(client: &Client) -> Result<Vec<Client>, Error> {
     if seen.len() < 2 {
         return Ok(vec![client.clone()]);
     }
-    Ok(seen.iter().map(|its| client.beside(its.addresses(), Some(its.report.cluster))).collect())
+    Ok(seen.iter().map(|cluster| client.beside(cluster.addresses(), Some(cluster.report.cluster))).collect())
 }
 
 async fn meet_all(client: &Client) -> Result<Vec<Met>, Error> {

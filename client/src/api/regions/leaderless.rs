@@ -41,7 +41,9 @@ impl Leaderless {
     pub fn new(members: Vec<Client>, w: usize, r: usize, mode: Mode) -> Result<Self, Error> {
         let quorum = Arc::new(Quorum::new(members.len(), (w, r), mode, runtime::random())?);
         // A member that has lost its disk comes back as another cluster. Its answers say whether they count.
-        let own = members.iter().map(|its| its.changed(|its| Settings { is_replaceable: true, ..its }));
+        let own = members
+            .iter()
+            .map(|member| member.changed(|settings| Settings { is_replaceable: true, ..settings }));
         let (own, deadline) = (Clients::new(own.collect()), members[0].deadline);
         Ok(Self { members: own, _given: members.into(), quorum, deadline })
     }

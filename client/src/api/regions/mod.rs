@@ -190,7 +190,10 @@ impl Regions {
             let changed = self.next_roster(known.as_ref());
             let sends = known.iter().flat_map(|(own, roster): &(Occupant, Roster)| {
                 let others = roster.regions().filter(move |(other, _)| other != own);
-                let name = roster.regions().find(|(its, _)| its == own).map_or("", |(_, its)| &its.name);
+                let name = roster
+                    .regions()
+                    .find(|(region_id, _)| region_id == own)
+                    .map_or("", |(_, region)| &region.name);
                 others.map(move |(_, region)| self.send(name, region))
             });
             let sends: Vec<_> = sends.collect();

@@ -27,7 +27,8 @@ pub(super) struct Resharding<'a> {
 
 impl<'a> Resharding<'a> {
     pub(super) fn new(shards: &'a Shards, look: Look, survey: Survey, plan: Plan) -> Result<Self, Error> {
-        let client = look.at(survey.seen.iter().find(|its| its.is_in(&plan.map)).ok_or(Error::BadAnswer)?);
+        let client =
+            look.at(survey.seen.iter().find(|cluster| cluster.is_in(&plan.map)).ok_or(Error::BadAnswer)?);
         client.handle.routing.router.learn(&plan.map);
         Ok(Self { shards, look, survey, plan, client })
     }
@@ -35,10 +36,10 @@ impl<'a> Resharding<'a> {
     /// Fails unless the client administers each cluster of the plan.
     pub(super) fn check_permissions(&self) -> Result<(), Error> {
         let mut needed = self.clusters().chain(self.users_source()).filter(|_| self.plan.hindrance.is_none());
-        needed.try_for_each(|its| match its.users.clone() {
+        needed.try_for_each(|cluster| match cluster.users.clone() {
             Ok(_) => Ok(()),
-            Err(error) if its.is_restored() => Err(refused_at(its.address(), error)),
-            Err(error) => Err(error.of_shard(its.shard())),
+            Err(error) if cluster.is_restored() => Err(refused_at(cluster.address(), error)),
+            Err(error) => Err(error.of_shard(cluster.shard())),
         })
     }
 
@@ -91,12 +92,12 @@ impl<'a> Resharding<'a> {
 
     pub(super) async fn remove(mut self, shard: ShardId) -> Result<(), Error> {
         self.prepare().await?;
-        if self.cluster(shard).is_ok_and(|its| its.state().is_none()) {
+        if self.cluster(shard).is_ok_and(|cluster| cluster.state().is_none()) {
             let first = self.survey.first().ok_or_else(overtaken)?;
             self.mover().step(first, self.with_standing(shard, Standing::Removed)?).await?;
         }
         self.empty(shard).await.map_err(|error| match error.reason() {
-            Reason::MemoryFull => advised(error, &self.survey.way_back(|its, _| its == shard)),
+            Reason::MemoryFull => advised(error, &self.survey.way_back(|leaving, _| leaving == shard)),
             _ => error,
         })?;
         self.finish().await?;
@@ -133,8 +134,9 @@ impl<'a> Resharding<'a> {
 
     async fn make(&mut self, moves: Vec<PlannedMove>) -> Result<(), Error> {
         // Another command may have added a shard, or moved slots, since the plan was checked.
-        let is_checked =
-            |new: &PlannedMove| self.plan.moves.iter().any(|its| (its.from, its.to) == (new.from, new.to));
+        let is_checked = |new: &PlannedMove| {
+            self.plan.moves.iter().any(|planned| (planned.from, planned.to) == (new.from, new.to))
+        };
         if !moves.iter().all(is_checked) {
             self.finish().await?;
             self.shards.check_targets(&self.survey, &moves).await.map_err(|error| Error::in_part(&error))?;
@@ -153,7 +155,8 @@ impl<'a> Resharding<'a> {
 
     /// Ends the moves that have begun. One that the survey has not seen has just been checked by its own command.
     pub(super) async fn settle(&self) -> Result<(), Error> {
-        let running: Vec<_> = self.survey.members().filter(|its| its.serves()).map(Seen::shard).collect();
+        let running: Vec<_> =
+            self.survey.members().filter(|cluster| cluster.serves()).map(Seen::shard).collect();
         for open in Vec::from_iter(self.survey.moves()) {
             if self.plan.calls_off(open) && running.contains(&open.id.from) && running.contains(&open.to) {
                 self.mover().call_off(open).await?;
@@ -184,11 +187,11 @@ impl<'a> Resharding<'a> {
 
     /// The clusters that are shards by the plan.
     pub(super) fn clusters(&self) -> impl Iterator<Item = &Seen> {
-        self.survey.seen.iter().filter(|its| its.is_in(&self.plan.map))
+        self.survey.seen.iter().filter(|cluster| cluster.is_in(&self.plan.map))
     }
 
     pub(super) fn cluster(&self, shard: ShardId) -> Result<&Seen, Error> {
-        self.clusters().find(|its| its.shard() == shard).ok_or_else(|| unknown(shard))
+        self.clusters().find(|cluster| cluster.shard() == shard).ok_or_else(|| unknown(shard))
     }
 
     pub(super) fn users_source(&self) -> Option<&Seen> {

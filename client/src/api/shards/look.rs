@@ -75,9 +75,9 @@ impl Look {
         look.call_roll(&shared.settings.servers, shared.settings.cluster_id, false).await;
         // The members may have changed, so that a node at those addresses no longer knows them.
         if let (Some(cluster), nodes) = client.known_nodes()
-            && nodes
-                .iter()
-                .any(|(_, address)| look.seen.iter().all(|its| !its.report.addresses.contains(address)))
+            && nodes.iter().any(|(_, address)| {
+                look.seen.iter().all(|cluster| !cluster.report.addresses.contains(address))
+            })
         {
             let addresses: Vec<_> = nodes.into_iter().map(|(_, address)| address).collect();
             if let Ok(report) =
@@ -106,7 +106,7 @@ impl Look {
     pub(super) async fn meet(&mut self, addresses: &[String]) -> Result<(), Error> {
         self.call_roll(addresses, None, true).await;
         for address in addresses {
-            if self.seen.iter().any(|its| its.is_argument && its.addresses().contains(address)) {
+            if self.seen.iter().any(|cluster| cluster.is_argument && cluster.addresses().contains(address)) {
                 continue;
             }
             match ask(&connect(&self.client, vec![address.clone()], None), Request::Report).await {
@@ -138,7 +138,7 @@ impl Look {
             }
             // The reports are of different moments, between which slots may have moved.
             let mut flaws = self.survey().flaws();
-            flaws.retain(|its| matches!(its.kind, FlawKind::TwoOwners | FlawKind::Unowned));
+            flaws.retain(|flaw| matches!(flaw.kind, FlawKind::TwoOwners | FlawKind::Unowned));
             if flaws.is_empty() || flaws == suspected {
                 break;
             }
@@ -157,10 +157,10 @@ impl Look {
     /// Finds out which of the silent shards are only paused, or let no client in.
     pub(super) async fn knock(&mut self) -> Survey {
         let mut knocks = Vec::new();
-        for its in self.silent.iter_mut().filter(|its| its.cluster.is_some()) {
-            let nodes: Vec<_> = its.addresses.iter().cloned().map(hangs).collect();
-            let is_shut = matches!(its.error.reason(), Reason::TooManyConnections | Reason::Tls);
-            knocks.push(async move { its.listens = is_shut || join_all(nodes).await.contains(&true) });
+        for silent in self.silent.iter_mut().filter(|silent| silent.cluster.is_some()) {
+            let nodes: Vec<_> = silent.addresses.iter().cloned().map(hangs).collect();
+            let is_shut = matches!(silent.error.reason(), Reason::TooManyConnections | Reason::Tls);
+            knocks.push(async move { silent.listens = is_shut || join_all(nodes).await.contains(&true) });
         }
         join_all(knocks).await;
         self.survey()
@@ -182,7 +182,7 @@ impl Look {
             async move {
                 let asked =
                     identify(client, &addresses, cluster, || lock(claimed).contains(&addresses[0])).await;
-                lock(claimed).extend(asked.iter().flat_map(|its| its.addresses.clone()));
+                lock(claimed).extend(asked.iter().flat_map(|silent| silent.addresses.clone()));
                 (addresses, asked)
             }
         };
@@ -201,14 +201,15 @@ impl Look {
         for (shard, location) in maps.iter().flat_map(|map| map.shards()) {
             let lead = (location.cluster, location.addresses.clone());
             // A node that was removed from its shard answers, too, but may not know the present members.
-            let is_met = |its: &Seen| {
-                its.report.cluster == lead.0 && (its.doubt().is_none() || its.report.addresses == lead.1)
+            let is_met = |cluster: &Seen| {
+                cluster.report.cluster == lead.0
+                    && (cluster.doubt().is_none() || cluster.report.addresses == lead.1)
             };
             if self.tried.contains(&lead) || self.seen.iter().any(is_met) {
                 continue;
             }
-            let is_needed = survey.shards().any(|(_, its)| its == location)
-                && self.seen.iter().all(|its| its.shard() != shard);
+            let is_needed = survey.shards().any(|(_, mapped)| mapped == location)
+                && self.seen.iter().all(|cluster| cluster.shard() != shard);
             // A short timeout of the operator must not let a repair take a slow shard for lost.
             let patience = self.client.deadline;
             let client =
@@ -229,7 +230,8 @@ impl Look {
     }
 
     fn note(&mut self, report: Report, named: Vec<String>, is_argument: bool) {
-        let Some(known) = self.seen.iter_mut().find(|its| its.report.cluster == report.cluster) else {
+        let Some(known) = self.seen.iter_mut().find(|cluster| cluster.report.cluster == report.cluster)
+        else {
             return self.seen.push(Seen { named, is_argument, ..Seen::new(report) });
         };
         known.named = BTreeSet::from_iter(known.named.drain(..).chain(named)).into_iter().collect();
@@ -243,28 +245,28 @@ impl Look {
     /// Reads users and clocks of the clusters that lack them, and then their reports again, which are thus not old.
     async fn examine(&mut self) {
         let mut calls = Vec::new();
-        for its in self
+        for seen in self
             .seen
             .iter_mut()
             .filter(|seen| self.depth == Depth::Full && self.examined.insert(seen.report.cluster.0))
         {
-            let client = connect(&self.client, its.addresses(), Some(its.report.cluster));
+            let client = connect(&self.client, seen.addresses(), Some(seen.report.cluster));
             calls.push(async move {
                 // Every user may read this key, so a shard without a leader shows also to those who see no users.
-                its.users = match client.get(RESERVED).consistency(Consistency::Linearizable).await {
+                seen.users = match client.get(RESERVED).consistency(Consistency::Linearizable).await {
                     Ok(_) => users::read(&client).await,
                     Err(error) => Err(error),
                 };
-                if its.doubt().is_none() {
+                if seen.doubt().is_none() {
                     match future::zip(ask(&client, Request::Report), clock(&client)).await {
-                        (Ok(report), clock) => (its.report, its.clock) = (report, clock),
-                        (Err(error), _) => its.users = Err(error),
+                        (Ok(report), clock) => (seen.report, seen.clock) = (report, clock),
+                        (Err(error), _) => seen.users = Err(error),
                     }
                 }
-                let Report { addresses, cluster, .. } = &its.report;
-                if its.doubt().is_none() && its.named.iter().any(|named| !addresses.contains(named)) {
+                let Report { addresses, cluster, .. } = &seen.report;
+                if seen.doubt().is_none() && seen.named.iter().any(|named| !addresses.contains(named)) {
                     let brief = client.with_deadline(client.deadline.min(GRACE_MAX));
-                    its.unreached = identify(&brief, addresses, Some(*cluster), || false).await.err();
+                    seen.unreached = identify(&brief, addresses, Some(*cluster), || false).await.err();
                 }
             });
         }
@@ -313,7 +315,7 @@ pub(super) fn advised(error: Error, advice: &str) -> Error {
 }
 
 fn connect(client: &Client, servers: Vec<String>, cluster_id: Option<ClusterId>) -> Client {
-    client.changed(|its| Settings { servers, cluster_id, exactly_once: false, ..its })
+    client.changed(|settings| Settings { servers, cluster_id, exactly_once: false, ..settings })
 }
 
 /// Asks for a report. A client alone would try until its deadline, also if no node listens.

@@ -97,7 +97,7 @@ impl Shards {
             loop {
                 let shards = self.known();
                 let reports = join_all(
-                    shards.iter().map(|its| router.report(*its, Request::Report, deadline)).collect(),
+                    shards.iter().map(|shard| router.report(*shard, Request::Report, deadline)).collect(),
                 );
                 let reports = reports.await;
                 // A report may have named further shards.
@@ -122,7 +122,7 @@ impl Shards {
             })?;
             match (survey.cluster_of_shard(shard), survey.map.as_ref().and_then(|map| map.location(shard))) {
                 (Some(seen), _) => Ok(client_at(&self.client, seen)),
-                (None, Some(location)) if survey.seen.iter().any(|its| its.running().is_some()) => {
+                (None, Some(location)) if survey.seen.iter().any(|cluster| cluster.running().is_some()) => {
                     Ok(self.client.beside(location.addresses.clone(), Some(location.cluster)))
                 }
                 _ if survey.map.is_none() && shard == 1 => Ok(self.client.clone()),
@@ -201,8 +201,12 @@ impl Shards {
         let mut look = self.look().await?;
         // A user who lacks the permission is told so at once.
         let is_denied =
-            |its: &Seen| its.users.as_ref().is_err_and(|error| error.reason() == Reason::NotAllowed);
-        if look.seen.iter().all(|its| is_denied(its) && (its.state().is_none() || its.serves())) {
+            |cluster: &Seen| cluster.users.as_ref().is_err_and(|error| error.reason() == Reason::NotAllowed);
+        if look
+            .seen
+            .iter()
+            .all(|cluster| is_denied(cluster) && (cluster.state().is_none() || cluster.serves()))
+        {
             look.seen[0].users.clone()?;
         }
         look.meet(&arguments).await?;
@@ -214,7 +218,7 @@ impl Shards {
         if is_repair
             && survey.shards().any(|(shard, _)| survey.cluster_of_shard(shard).is_none())
             && let Some(silent) =
-                survey.unexplained().find(|its| its.error.reason() == Reason::Unauthenticated)
+                survey.unexplained().find(|silent| silent.error.reason() == Reason::Unauthenticated)
         {
             return Err(refused_at(&silent.addresses[0], silent.error.clone()));
         }

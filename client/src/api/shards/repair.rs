@@ -72,13 +72,13 @@ impl Resharding<'_> {
     async fn seal(&mut self) -> Result<(), Error> {
         let mut map = self.survey.sharded()?.clone();
         // The other has won, and this one's heirs have just been told to stop.
-        if self.clusters().any(|its| !its.is_in(&map)) {
+        if self.clusters().any(|cluster| !cluster.is_in(&map)) {
             return Err(overtaken());
         }
-        for (shard, its) in
+        for (shard, location) in
             self.plan.map.shards().filter(|(shard, _)| self.plan.settlement.slots.contains_key(shard))
         {
-            map.locate(shard, &Location { version: its.version.saturating_add(1), ..its.clone() });
+            map.locate(shard, &Location { version: location.version.saturating_add(1), ..location.clone() });
         }
         self.survey.map = Some(map);
         tell(&self.look, &self.survey).await
@@ -88,7 +88,7 @@ impl Resharding<'_> {
     async fn confirm(&mut self, task: &Task) -> Result<(), Error> {
         self.survey = self.look.again().await;
         let plan = decide(&self.survey, task, false).map_err(|error| Error::in_part(&error))?;
-        if plan.hindrance.is_some() || self.clusters().any(|its| !its.is_in(&plan.map)) {
+        if plan.hindrance.is_some() || self.clusters().any(|cluster| !cluster.is_in(&plan.map)) {
             return Err(overtaken());
         }
         self.plan = plan;
@@ -106,15 +106,15 @@ impl Resharding<'_> {
                 self.mover().await_sweep(shard, &mut polls).await?;
             }
         }
-        let running: Vec<_> = self.clusters().filter(|its| its.serves()).collect();
-        for its in running {
-            self.step(its, Step::Learn(map.clone())).await?;
+        let running: Vec<_> = self.clusters().filter(|cluster| cluster.serves()).collect();
+        for cluster in running {
+            self.step(cluster, Step::Learn(map.clone())).await?;
             // A restored shard has forgotten its move.
-            if let Some(moving) = its.report.moving()
+            if let Some(moving) = cluster.report.moving()
                 && (heirs.contains_key(&moving.id.from) || heirs.contains_key(&moving.to))
             {
                 for step in [Step::Abort(moving.id), Step::Finish(moving.id), Step::Cancel(moving.id)] {
-                    self.step(its, step).await?;
+                    self.step(cluster, step).await?;
                 }
             }
         }
@@ -123,8 +123,10 @@ impl Resharding<'_> {
 
     async fn resume(&self) -> Result<(), Error> {
         let map = &self.plan.map;
-        let highest =
-            self.clusters().map(|its| its.report.token.index).fold(map.last_move(&Slots::all()), u64::max);
+        let highest = self
+            .clusters()
+            .map(|cluster| cluster.report.token.index)
+            .fold(map.last_move(&Slots::all()), u64::max);
         if self.survey.moves().next().is_some() {
             return Err(overtaken());
         }
@@ -136,7 +138,7 @@ impl Resharding<'_> {
             let is_as_planned = state.is_some_and(|state| {
                 !state.is_restored
                     && state.owned == *slots
-                    && self.clusters().all(|its| its.is_in(&state.map))
+                    && self.clusters().all(|cluster| cluster.is_in(&state.map))
             });
             if !is_as_planned {
                 return Err(overtaken());

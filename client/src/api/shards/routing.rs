@@ -92,7 +92,7 @@ impl Routing {
         };
         let read = self.router.read(slots, consistency, deadline.for_next_step(), attempt).await;
         let found = read.inspect_err(|error| self.note(error))?;
-        found.iter().for_each(|(_, its)| self.note_term(token(its).term));
+        found.iter().for_each(|(_, answer)| self.note_term(token(answer).term));
         Ok(found)
     }
 
@@ -101,7 +101,7 @@ impl Routing {
         let token = Token { term: mark(token.term, shard_of(token)), ..token };
         let mut given = lock(&self.given);
         let known = given.entry(shard_of(token)).or_insert(token);
-        *known = max_by_key(*known, token, |its| (its.term, its.index));
+        *known = max_by_key(*known, token, |position| (position.term, position.index));
         self.router.doubt();
     }
 
@@ -117,7 +117,7 @@ impl Routing {
     }
 
     fn forget(&self, given: Token) {
-        lock(&self.given).retain(|_, its| *its != given);
+        lock(&self.given).retain(|_, position| *position != given);
     }
 
     /// Ends a call that has begun without the router, with the term of its answer.
@@ -195,12 +195,14 @@ impl Routing {
             // Until the first move, a client without a map may still send batches across slots.
             let is_divided = report.state.as_ref()?.is_divided;
             let map = self.router.map_in(&report).filter(|_| is_divided)?;
-            let has_own =
-                (1..=SHARD_MAX).filter_map(|shard| map.location(shard)).any(|its| its.cluster == own);
+            let has_own = (1..=SHARD_MAX)
+                .filter_map(|shard| map.location(shard))
+                .any(|location| location.cluster == own);
             (has_own || report.cluster == own).then(|| self.router.learn(map))
         };
-        let beside =
-            |server| home.start_beside(|its| Settings { servers: vec![server], cluster_id: None, ..its });
+        let beside = |server| {
+            home.start_beside(|settings| Settings { servers: vec![server], cluster_id: None, ..settings })
+        };
         let others: Vec<_> = home.outsiders().into_iter().map(beside).collect();
         let asked = others.iter().map(|other| &other.shared).chain([home]).cloned().map(ask).collect();
         join_all(asked).await;

@@ -29,8 +29,8 @@ pub(super) async fn check_targets(
     let (shards, began) =
         (BTreeSet::from_iter(moves.iter().flat_map(|planned| [planned.from, planned.to])), runtime::now());
     loop {
-        let concerned = survey.members().filter(|its| shards.contains(&its.shard()));
-        let calls: Vec<_> = concerned.map(|its| inspect_all(client, its)).collect();
+        let concerned = survey.members().filter(|cluster| shards.contains(&cluster.shard()));
+        let calls: Vec<_> = concerned.map(|cluster| inspect_all(client, cluster)).collect();
         match fitness::check(survey, &join_all(calls).await.into_iter().collect(), moves) {
             Err(error) if error.kind() == ErrorKind::Retryable && runtime::elapsed(began) < GRACE_MAX => {
                 Timer::after(POLL).await
@@ -44,7 +44,7 @@ async fn inspect_all(client: &Client, shard: &Seen) -> (ShardId, Vec<Result<Insp
     let mut calls = Vec::new();
     for address in shard.report.addresses.chunks(1) {
         let (servers, cluster_id) = (address.to_vec(), Some(shard.report.cluster));
-        let node = client.changed(|its| Settings { servers, cluster_id, discovers: false, ..its });
+        let node = client.changed(|settings| Settings { servers, cluster_id, discovers: false, ..settings });
         calls.push(unless_closed(address, inspect(node.with_deadline(GRACE_MAX))));
     }
     (shard.shard(), join_all(calls).await)
@@ -74,10 +74,13 @@ pub(super) async fn await_copies(
     let (source, mut target) = try_zip(leader_of(client, from), leader_of(client, to)).await?;
     let (last, mut known, mut since) = (target.view().last, Vec::new(), runtime::now());
     loop {
-        let lacks = |its: &&FollowerStatus<'_>| its.durable < last;
+        let lacks = |follower: &&FollowerStatus<'_>| follower.durable < last;
         let awaited = fitness::awaited(&source.view(), &target.view(), is_forced);
-        let lacking: Vec<_> =
-            awaited.iter().filter(lacks).map(|its| (its.node, its.durable, its.checkpoint)).collect();
+        let lacking: Vec<_> = awaited
+            .iter()
+            .filter(lacks)
+            .map(|follower| (follower.node, follower.durable, follower.checkpoint))
+            .collect();
         let Some(&(node, ..)) = lacking.first() else { return Ok(()) };
         if lacking != known {
             (known, since) = (lacking, runtime::now());

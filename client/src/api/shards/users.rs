@@ -45,10 +45,10 @@ pub async fn spread_users(client: &Client, first: ShardId) -> Result<Vec<(ShardI
 /// Gives all these shards, which are in ascending order, the users of `newest`.
 pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(), Error> {
     let wanted = newest.users.clone()?;
-    if all.iter().all(|its| its.users.as_ref().is_ok_and(|its| is_same(its, &wanted))) {
+    if all.iter().all(|cluster| cluster.users.as_ref().is_ok_and(|users| is_same(users, &wanted))) {
         return Ok(());
     }
-    let first = all.iter().copied().find(|its| its.state().is_some()).unwrap_or(newest);
+    let first = all.iter().copied().find(|cluster| cluster.state().is_some()).unwrap_or(newest);
     if write_across_failover(&look.at(first), &first.users.clone()?, &wanted).await? == Stored::Overtaken {
         return Err(overtaken());
     }
@@ -57,19 +57,19 @@ pub(super) async fn align(look: &Look, newest: &Seen, all: &[&Seen]) -> Result<(
 
 /// Makes the users of `first` the newest, and copies them. Returns the shards that were missed.
 async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId, Error)>, Error> {
-    let highest = all.iter().flat_map(|its| &its.users).map(|its| its.version).max().unwrap_or(0);
+    let highest = all.iter().flat_map(|cluster| &cluster.users).map(|users| users.version).max().unwrap_or(0);
     // With the time in it, a version is also above those that only a backup still has.
     let now_ms = runtime::wall_clock().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let (source, next) = (&look.at(first), now_ms.max(highest.saturating_add(1)));
     let copy_to_all = || {
         let mut copies = Vec::new();
-        for its in all {
+        for cluster in all {
             copies.push(async move {
-                its.users.as_ref().map_err(Error::clone)?;
-                if its.report.cluster == first.report.cluster {
+                cluster.users.as_ref().map_err(Error::clone)?;
+                if cluster.report.cluster == first.report.cluster {
                     Ok(None)
                 } else {
-                    copy(source, &look.at(its), next).await
+                    copy(source, &look.at(cluster), next).await
                 }
             });
         }
@@ -82,7 +82,11 @@ async fn spread(look: &Look, first: &Seen, all: &[&Seen]) -> Result<Vec<(ShardId
         change_version(source, |_| kept).await?;
         copied = copy_to_all().await;
     }
-    Ok(all.iter().zip(copied).filter_map(|(its, copied)| Some((its.shard(), copied.err()?))).collect())
+    Ok(all
+        .iter()
+        .zip(copied)
+        .filter_map(|(cluster, copied)| Some((cluster.shard(), copied.err()?)))
+        .collect())
 }
 
 /// Does nothing if another command has just changed it.

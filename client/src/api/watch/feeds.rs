@@ -262,7 +262,7 @@ async fn find(subject: Arc<Subject>, detail: Detail, from: Option<ResumePoint>) 
                     let report = routing.router.follow(shard_of(after), client.deadline).await?;
                     begun = attempt(Target::Leader).await;
                     let is_coming =
-                        |its: &Move| its.to == report.shard && !its.slots.common(&slots).is_empty();
+                        |moving: &Move| moving.to == report.shard && !moving.slots.common(&slots).is_empty();
                     if begun.as_ref().is_err_and(Error::is_moved) && report.moving().is_some_and(is_coming) {
                         return Err(no_owner());
                     }

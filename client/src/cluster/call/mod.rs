@@ -237,7 +237,8 @@ impl<'a> Call<'a> {
     /// asked earlier has a result first, `link` becomes that one's.
     async fn ask(&mut self, link: &mut Arc<Link>, operation: &impl Outgoing) -> Result<Answer, Error> {
         let may_repeat = self.policy.retry() != RetryPolicy::Never;
-        let mut pending = match self.owed.iter().position(|its| Arc::ptr_eq(&its.link, link) || !may_repeat) {
+        let mut pending = match self.owed.iter().position(|owed| Arc::ptr_eq(&owed.link, link) || !may_repeat)
+        {
             Some(at) => self.owed.swap_remove(at),
             None => {
                 if !self.owed.is_empty() {

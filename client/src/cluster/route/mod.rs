@@ -413,7 +413,7 @@ impl Route {
         self.servers
             .iter()
             .filter(|server| server.was_reached && server.lost.is_none())
-            .find_map(|its| its.node)
+            .find_map(|server| server.node)
     }
 
     /// Called when a server has said that it does not lead. Returns whether the client should connect to it

@@ -177,7 +177,10 @@ fn inline_word(line: &mut &[u8]) -> Option<Vec<u8>> {
                 (digit(high)? << 4 | digit(low)?, rest)
             }
             (Some(b'"'), [b'\\', escaped, rest @ ..]) => (
-                b"nrtba".iter().position(|it| it == escaped).map_or(*escaped, |at| b"\n\r\t\x08\x07"[at]),
+                b"nrtba"
+                    .iter()
+                    .position(|letter| letter == escaped)
+                    .map_or(*escaped, |at| b"\n\r\t\x08\x07"[at]),
                 rest,
             ),
             (Some(b'\''), [b'\\', byte @ b'\'', rest @ ..]) | (_, [byte, rest @ ..]) => (*byte, rest),

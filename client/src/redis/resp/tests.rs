@@ -140,10 +140,10 @@ fn any_split_of_any_bytes_gives_the_same_requests() {
         let set = sent(&[b"SET", &noise(&mut random, 9), &noise(&mut random, 90)]);
         let mut bytes = [&set[..], b"GET \"a b\" 'c'\r\n", &set, b"PING\n"].concat();
         damage(&mut random, &mut bytes);
-        let (expected, its_error, _) = requests(&bytes, 160, whole);
+        let (expected, expected_error, _) = requests(&bytes, 160, whole);
         for piece_max in [1, 20] {
             let (found, error, _) = requests(&bytes, 160, || random.usize(1..=piece_max));
-            assert_eq!((&found, &error), (&expected, &its_error), "seed {seed}");
+            assert_eq!((&found, &error), (&expected, &expected_error), "seed {seed}");
         }
     }
 }
@@ -258,10 +258,10 @@ fn any_split_of_any_bytes_gives_the_same_replies() {
         let mut random = Rng::with_seed(seed);
         let mut bytes = encoded(&[any_reply(&mut random, 3), any_reply(&mut random, 3)], Version::Three);
         damage(&mut random, &mut bytes);
-        let (expected, its_error, _) = replies(&bytes, [20, 400], whole);
+        let (expected, expected_error, _) = replies(&bytes, [20, 400], whole);
         for piece_max in [1, 20] {
             let (found, error, _) = replies(&bytes, [20, 400], || random.usize(1..=piece_max));
-            assert_eq!((&found, error), (&expected, its_error), "seed {seed}");
+            assert_eq!((&found, error), (&expected, expected_error), "seed {seed}");
         }
     }
 }

@@ -312,7 +312,8 @@ impl<'a> Link<'a> {
     /// Whether the receiver has had all changes, if it has answered a page with this position.
     async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
         // Another replicator may always be ahead, so that no last page of this one is merged.
-        let has_had_end = |its: State| its.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
+        let has_had_end =
+            |state: State| state.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
         // A parcel does not count as the last one after another that was read later.
         let has_counted = position == page.through && !self.has_parcels;
         Ok(page.is_end && (has_counted || has_had_end(state(self.network, self.to).await?)))
@@ -322,7 +323,9 @@ impl<'a> Link<'a> {
 impl Sent {
     fn of(page: &Page) -> Self {
         let sizes = page.versions.iter().map(|version| {
-            VERSION_BYTES + version.key.len() + version.content.as_ref().map_or(0, |its| its.value.len())
+            VERSION_BYTES
+                + version.key.len()
+                + version.content.as_ref().map_or(0, |content| content.value.len())
         });
         Self { through: page.through, is_end: page.end.is_some(), bytes: sizes.sum() }
     }

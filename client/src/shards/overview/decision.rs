@@ -55,8 +55,8 @@ impl Plan {
     /// Whether the plan aborts an unfinished move. Only the command that began the move has checked it, perhaps long
     /// ago.
     pub fn calls_off(&self, open: &Move) -> bool {
-        let wants = |its: &PlannedMove| {
-            (its.from, its.to) == (open.id.from, open.to) && its.slots.covers(&open.slots)
+        let wants = |planned: &PlannedMove| {
+            (planned.from, planned.to) == (open.id.from, open.to) && planned.slots.covers(&open.slots)
         };
         let is_released = self.map.last_move(&open.slots) >= open.id.number;
         !is_released && !self.moves.iter().any(wants)
@@ -84,9 +84,9 @@ impl Survey {
 
     /// How to call off the removal of each shard that is leaving, as the end of a message.
     pub fn way_back(&self, is_leaving: impl Fn(ShardId, Standing) -> bool) -> String {
-        let leaving = self.shards().filter(|(shard, its)| is_leaving(*shard, its.standing));
-        let advice = |(shard, its): (_, &Location)| {
-            format!("; `quorate shards add {}` keeps shard {shard}", its.addresses[0])
+        let leaving = self.shards().filter(|(shard, location)| is_leaving(*shard, location.standing));
+        let advice = |(shard, location): (_, &Location)| {
+            format!("; `quorate shards add {}` keeps shard {shard}", location.addresses[0])
         };
         leaving.map(advice).collect()
     }
@@ -104,7 +104,7 @@ fn plan_moves_to(survey: &Survey, slots: &Slots, to: ShardId) -> Result<Vec<Plan
     let map = map_if_moves_allowed(survey, None)?;
     let parts = map.split(slots).into_iter().filter(|(from, _)| *from != to);
     let moves: Vec<_> = parts.map(|(from, slots)| PlannedMove { from, to, slots }).collect();
-    match map.location(to).map(|its| its.standing) {
+    match map.location(to).map(|location| location.standing) {
         None | Some(Standing::Removed) => Err(unknown(to)),
         Some(Standing::Leaving) if !moves.is_empty() => Err(Error::bad_request(format!(
             "shard {to} is being removed: move the slots to another{}",
@@ -118,7 +118,7 @@ fn plan_moves_to(survey: &Survey, slots: &Slots, to: ShardId) -> Result<Vec<Plan
 pub(crate) fn drain(map: &Map, shard: ShardId) -> Result<Vec<PlannedMove>, Error> {
     let (known, mut map) = (map.location(shard).ok_or_else(|| unknown(shard))?, map.clone());
     map.locate(shard, &Location { standing: Standing::Leaving, ..known.clone() });
-    if map.shards().all(|(_, its)| its.standing != Standing::Member) {
+    if map.shards().all(|(_, location)| location.standing != Standing::Member) {
         return Err(Error::bad_request(format!(
             "no other shard could take the slots of shard {shard}: add or keep one with 'quorate shards add'"
         )));
@@ -128,7 +128,7 @@ pub(crate) fn drain(map: &Map, shard: ShardId) -> Result<Vec<PlannedMove>, Error
 
 fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     let refuse = |why: String| Err(Error::bad_request(why));
-    let [new] = survey.seen.iter().filter(|its| its.is_argument).collect::<Vec<_>>()[..] else {
+    let [new] = survey.seen.iter().filter(|cluster| cluster.is_argument).collect::<Vec<_>>()[..] else {
         return refuse("these nodes belong to different clusters: add one shard at a time".into());
     };
     let (shard, report) = (new.shard(), &new.report);
@@ -136,7 +136,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     if new.state().is_none() && shard == 1 && !survey.is_member(new) {
         return refuse("these nodes are no new shard: start them with --shard and a free number".into());
     }
-    let plain = || survey.seen.iter().find(|its| its.shard() == 1);
+    let plain = || survey.seen.iter().find(|cluster| cluster.shard() == 1);
     let Some(first) = survey.first().and_then(|first| survey.member(first)).or_else(plain) else {
         return refuse(format!(
             "shard {} is not added yet: connect to the first shard",
@@ -150,7 +150,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     if let Some(why) = [new, first].into_iter().find_map(wrong_address_warning).filter(|_| !is_forced) {
         return refuse(format!("{why}, or use --force if applications reach it there"));
     }
-    let location = |its: &Seen| Location::new(its.report.cluster, its.report.addresses.clone());
+    let location = |cluster: &Seen| Location::new(cluster.report.cluster, cluster.report.addresses.clone());
     let mut map = survey.map.clone().unwrap_or_else(|| Map::new(vec![location(first)]));
     let version = match map.location(shard) {
         _ if survey.is_replaced(new) => {
@@ -161,12 +161,12 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
         }
         // Adding 2 also exceeds the version that the last step of a running removal will write.
         Some(known) if known.standing != Standing::Member => known.version.saturating_add(2),
-        known => known.map_or(0, |its| its.version),
+        known => known.map_or(0, |location| location.version),
     };
     if !map.locate(shard, &Location { version, ..location(new) }) {
         return refuse("the map has no room for more addresses: remove a shard first".into());
     }
-    let newest = survey.newest_users().map_or(first, |(its, _)| its);
+    let newest = survey.newest_users().map_or(first, |(cluster, _)| cluster);
     if let (Ok(own), Ok(others)) = (&new.users, &newest.users)
         && others.records.is_empty()
         && !own.records.is_empty()
@@ -185,9 +185,11 @@ pub(crate) fn taken(shard: ShardId) -> Error {
 }
 
 pub(super) fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
-    let (shard, its, own) = (new.shard(), &new.report.name, &known.report.name);
-    if its == own {
+    let (shard, new_name, own) = (new.shard(), &new.report.name, &known.report.name);
+    if new_name == own {
         return Ok(());
     }
-    Err(Error::bad_request(format!("shard {shard} has the name {its:?}: start it with --cluster {own:?}")))
+    Err(Error::bad_request(format!(
+        "shard {shard} has the name {new_name:?}: start it with --cluster {own:?}"
+    )))
 }

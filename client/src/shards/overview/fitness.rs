@@ -72,7 +72,7 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
         .chain(&passing)
         .flatten()
         .map(String::as_str)
-        .filter(|its| said.insert(*its))
+        .filter(|warning| said.insert(*warning))
         .collect();
     let way_back = survey.way_back(|_, standing| standing == Standing::Leaving);
     let text = format!("{}. To move all the same, use --force{way_back}", all.join(". Also, "));
@@ -85,26 +85,27 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
 
 impl Side<'_> {
     fn leader(&self) -> Option<&Inspected> {
-        let leaders = self.nodes.iter().flatten().filter(|its| its.status.view().role == Role::Leader);
-        leaders.max_by_key(|its| its.status.view().term)
+        let leaders = self.nodes.iter().flatten().filter(|node| node.status.view().role == Role::Leader);
+        leaders.max_by_key(|node| node.status.view().term)
     }
 
     /// Why `quorate status` would not call the shard well.
     fn health_objection(&self) -> Option<String> {
         let own = self.nodes.iter().find_map(|node| match node {
-            Ok(its) if its.usage.is_disk_unmeasured => {
-                Some(format!("node {} is starting", its.status.view().node))
+            Ok(node) if node.usage.is_disk_unmeasured => {
+                Some(format!("node {} is starting", node.status.view().node))
             }
-            Ok(its) => Some(format!("node {}: {}", its.status.view().node, its.problems.first()?.text)),
+            Ok(node) => Some(format!("node {}: {}", node.status.view().node, node.problems.first()?.text)),
             Err(error) => Some(error.to_string()),
         });
         let why = own.or_else(|| {
-            let Some(leader) = self.leader().map(|its| its.status.view()) else {
+            let Some(leader) = self.leader().map(|leader| leader.status.view()) else {
                 return Some("no node leads".into());
             };
-            let voters = 1 + leader.followers.iter().filter(|its| its.voting).count();
-            match leader.followers.iter().find(|its| !its.reachable || its.obstacle.is_some()) {
-                Some(its) => Some(format!("node {} takes no writes", its.node)),
+            let voters = 1 + leader.followers.iter().filter(|follower| follower.voting).count();
+            match leader.followers.iter().find(|follower| !follower.reachable || follower.obstacle.is_some())
+            {
+                Some(follower) => Some(format!("node {} takes no writes", follower.node)),
                 None => (voters < leader.quorums.replicas().into()).then(|| "a node is not admitted".into()),
             }
         })?;
@@ -154,7 +155,7 @@ impl Side<'_> {
     /// Returns an objection if applications send batches across slots. Each node counts those while it leads. Release
     /// 0.1.3 gives the count only in the leader's report.
     fn batch_objection(&self) -> Option<String> {
-        let counted: u64 = self.nodes.iter().flatten().map(|its| its.usage.batches_across_slots).sum();
+        let counted: u64 = self.nodes.iter().flatten().map(|node| node.usage.batches_across_slots).sum();
         let batches = counted.max(self.seen.report.batches_across_slots);
         (batches > 0 && self.seen.state()?.owned == Slots::all()).then(|| {
             format!(
@@ -167,8 +168,8 @@ impl Side<'_> {
 }
 
 /// Returns a warning if a cluster does not answer at the addresses that it advertises.
-pub(super) fn wrong_address_warning(its: &Seen) -> Option<String> {
-    let (shard, address, error) = (its.shard(), its.address(), its.unreached.as_ref()?);
+pub(super) fn wrong_address_warning(cluster: &Seen) -> Option<String> {
+    let (shard, address, error) = (cluster.shard(), cluster.address(), cluster.unreached.as_ref()?);
     Some(format!(
         "shard {shard} answers at {address}, but not where it sends clients ({error}): correct its --advertise"
     ))
@@ -195,8 +196,9 @@ pub(crate) fn awaited<'a>(
 ) -> Vec<FollowerStatus<'a>> {
     // At any n, the source's old keys are on more than one disk.
     let needs_all = !is_forced && target.quorums.quorum() < source.quorums.quorum().max(2);
-    let is_needed =
-        |its: &FollowerStatus<'_>| its.reachable || if its.voting { needs_all } else { has_learner(source) };
+    let is_needed = |follower: &FollowerStatus<'_>| {
+        follower.reachable || if follower.voting { needs_all } else { has_learner(source) }
+    };
     target.followers.iter().copied().filter(is_needed).collect()
 }
 

@@ -108,14 +108,12 @@ impl Survey {
             return vec![flaw];
         }
         let Some(map) = &self.map else { return Vec::new() };
-        let mut flaws: Vec<_> = self.seen.iter().filter_map(|its| self.flaw_of(its, map)).collect();
+        let mut flaws: Vec<_> = self.seen.iter().filter_map(|cluster| self.flaw_of(cluster, map)).collect();
         flaws.extend(self.shards().filter_map(|(shard, _)| self.not_reached(shard)));
         flaws.extend(self.find_slots_owned_twice());
-        flaws.extend(
-            self.members().filter_map(|its| {
-                Some(Flaw::new(FlawKind::Advertised, Some(its), wrong_address_warning(its)?))
-            }),
-        );
+        flaws.extend(self.members().filter_map(|cluster| {
+            Some(Flaw::new(FlawKind::Advertised, Some(cluster), wrong_address_warning(cluster)?))
+        }));
         flaws.extend(self.wrong_clocks());
         let unowned = self.unowned();
         if !unowned.is_empty() {
@@ -135,15 +133,14 @@ impl Survey {
     }
 
     fn other_origin(&self) -> Option<Flaw> {
-        let origin = |its: &Seen| match its.state() {
+        let origin = |cluster: &Seen| match cluster.state() {
             Some(state) => Some(state.map.origin()),
-            None => {
-                (self.map.is_none() && its.shard() == 1 && !its.is_argument).then_some(its.report.cluster)
-            }
+            None => (self.map.is_none() && cluster.shard() == 1 && !cluster.is_argument)
+                .then_some(cluster.report.cluster),
         };
-        let mut known = self.seen.iter().filter(|its| origin(its).is_some());
+        let mut known = self.seen.iter().filter(|cluster| origin(cluster).is_some());
         let one = known.next()?;
-        let other = known.find(|its| origin(its) != origin(one))?;
+        let other = known.find(|cluster| origin(cluster) != origin(one))?;
         let text = format!(
             "{} and {} belong to different clusters: check the addresses",
             one.address(),
@@ -156,18 +153,20 @@ impl Survey {
     /// no shard in its own map confirms that.
     fn find_disconnected_shards(&self) -> Option<Flaw> {
         let (mut joined, mut others) =
-            (Vec::new(), Vec::from_iter(self.seen.iter().filter(|its| its.serves())));
+            (Vec::new(), Vec::from_iter(self.seen.iter().filter(|cluster| cluster.serves())));
         let is_linked = |one: &Seen, other: &Seen| one.names(other) || other.names(one);
         while let Some(at) = others
             .iter()
-            .position(|its| joined.is_empty() || joined.iter().any(|by: &&Seen| is_linked(by, its)))
+            .position(|cluster| joined.is_empty() || joined.iter().any(|by: &&Seen| is_linked(by, cluster)))
         {
             joined.push(others.remove(at));
         }
-        let has_witness =
-            |its: &Seen| self.seen.iter().any(|by| its.names(by) && by.serves() && !by.names(its));
-        let other = others.first().copied().or_else(|| self.usurpers().find(|its| !has_witness(its)))?;
-        let one = joined.iter().find(|its| !other.names(its)).or(joined.first())?;
+        let has_witness = |cluster: &Seen| {
+            self.seen.iter().any(|by| cluster.names(by) && by.serves() && !by.names(cluster))
+        };
+        let other =
+            others.first().copied().or_else(|| self.usurpers().find(|cluster| !has_witness(cluster)))?;
+        let one = joined.iter().find(|cluster| !other.names(cluster)).or(joined.first())?;
         let text = format!(
             "shard {} at {} and shard {} at {} serve the same data as different clusters. If one belongs to a copy, \
              leave its addresses out. If it was replaced, stop it. If a repair has missed it, stop the shards of that \
@@ -181,33 +180,33 @@ impl Survey {
     }
 
     /// Returns the worst flaw of one cluster.
-    fn flaw_of(&self, its: &Seen, map: &Map) -> Option<Flaw> {
-        let (shard, address, is_member) = (its.shard(), its.address(), self.is_member(its));
-        let flaw = |kind, text| Flaw::new(kind, Some(its), text);
+    fn flaw_of(&self, cluster: &Seen, map: &Map) -> Option<Flaw> {
+        let (shard, address, is_member) = (cluster.shard(), cluster.address(), self.is_member(cluster));
+        let flaw = |kind, text| Flaw::new(kind, Some(cluster), text);
         let mended = |kind, text| flaw(kind, text).mended_by(self.command("repair"));
         let newest = self.newest_users();
-        let newer =
-            newest.filter(|(_, newest)| its.users.as_ref().is_ok_and(|its| its.records != newest.records));
-        Some(match its.state() {
-            _ if is_member && its.doubt().is_some() => return None,
+        let newer = newest
+            .filter(|(_, newest)| cluster.users.as_ref().is_ok_and(|users| users.records != newest.records));
+        Some(match cluster.state() {
+            _ if is_member && cluster.doubt().is_some() => return None,
             None if is_member => flaw(FlawKind::NotAdded, format!("shard {shard} was only partly added"))
                 .mended_by(self.command(&format!("add {address}"))),
-            None if shard == 1 && !its.is_argument => flaw(
+            None if shard == 1 && !cluster.is_argument => flaw(
                 FlawKind::Foreign,
                 format!("{address} and the shards belong to different clusters: check the addresses"),
             ),
             None => return None,
             Some(state) if state.is_restored => match self.member(shard).filter(|_| !is_member) {
-                Some(original) => flaw(FlawKind::Copy, still_runs_message(original, its)),
+                Some(original) => flaw(FlawKind::Copy, still_runs_message(original, cluster)),
                 None => {
                     mended(FlawKind::Restored, format!("shard {shard}: it was restored, and serves nothing"))
                 }
             },
-            Some(_) if self.is_replaced(its) && its.serves() => mended(
+            Some(_) if self.is_replaced(cluster) && cluster.serves() => mended(
                 FlawKind::Replaced,
                 format!("shard {shard} was replaced, but still serves at {address}"),
             ),
-            Some(_) if self.is_replaced(its) && !its.named.is_empty() => flaw(
+            Some(_) if self.is_replaced(cluster) && !cluster.named.is_empty() => flaw(
                 FlawKind::Retired,
                 format!("another cluster has replaced shard {shard} at {address}: stop it, and leave it out"),
             ),
@@ -229,7 +228,7 @@ impl Survey {
     fn not_reached(&self, shard: ShardId) -> Option<Flaw> {
         let (seen, repair) = (self.cluster_of_shard(shard), self.command("repair HOST:PORT"));
         let error = match seen {
-            Some(its) => Some(its.doubt()?),
+            Some(cluster) => Some(cluster.doubt()?),
             None => self.silence(shard),
         };
         let text = match error {
@@ -248,8 +247,12 @@ impl Survey {
                  with an address of shard {shard}. For a copy of the cluster, restore that shard, too"
             ),
         };
-        let servers =
-            self.map.as_ref()?.location(shard).filter(|_| error.is_some()).map(|its| its.addresses.clone());
+        let servers = self
+            .map
+            .as_ref()?
+            .location(shard)
+            .filter(|_| error.is_some())
+            .map(|location| location.addresses.clone());
         Some(Flaw {
             shard: Some(shard),
             servers: servers.unwrap_or_default(),
@@ -260,14 +263,16 @@ impl Survey {
 
     /// The shard whose time is nearest to that of this machine counts as right.
     fn wrong_clocks(&self) -> impl Iterator<Item = Flaw> {
-        let right = self.members().min_by_key(|its| its.clock.as_ref().map_or(i64::MAX, |ms| ms.end().abs()));
-        self.members()
-            .filter_map(move |its| Some(Flaw::new(FlawKind::Clocks, Some(its), clocks_differ(right?, its)?)))
+        let right =
+            self.members().min_by_key(|cluster| cluster.clock.as_ref().map_or(i64::MAX, |ms| ms.end().abs()));
+        self.members().filter_map(move |cluster| {
+            Some(Flaw::new(FlawKind::Clocks, Some(cluster), clocks_differ(right?, cluster)?))
+        })
     }
 
     fn find_slots_owned_twice(&self) -> Vec<Flaw> {
-        let sure = self.members().filter(|its| its.doubt().is_none());
-        let owners: Vec<_> = sure.filter_map(|its| Some((its, &its.running()?.owned))).collect();
+        let sure = self.members().filter(|cluster| cluster.doubt().is_none());
+        let owners: Vec<_> = sure.filter_map(|cluster| Some((cluster, &cluster.running()?.owned))).collect();
         let pairs = owners
             .iter()
             .enumerate()
@@ -288,16 +293,18 @@ impl Survey {
 
     /// A command of `quorate shards` that sees the same shards as this survey.
     pub fn command(&self, words: &str) -> String {
-        let is_copy =
-            |its: &Seen| its.is_restored() && !self.is_member(its) && self.member(its.shard()).is_some();
-        let belongs = |its: &&Seen| self.is_member(its) || its.state().is_some() && !is_copy(its);
+        let is_copy = |cluster: &Seen| {
+            cluster.is_restored() && !self.is_member(cluster) && self.member(cluster.shard()).is_some()
+        };
+        let belongs =
+            |cluster: &&Seen| self.is_member(cluster) || cluster.state().is_some() && !is_copy(cluster);
         let servers: Vec<_> = self.seen.iter().filter(belongs).map(Seen::address).collect();
         format!("quorate --servers {} shards {words}", servers.join(","))
     }
 }
 
 fn shard_locations(map: &Map) -> impl Iterator<Item = impl PartialEq> {
-    map.shards().map(|(shard, its)| (shard, its.cluster, &its.addresses))
+    map.shards().map(|(shard, location)| (shard, location.cluster, &location.addresses))
 }
 
 pub(super) fn still_runs_message(original: &Seen, other: &Seen) -> String {

@@ -44,57 +44,67 @@ pub(super) fn decide(survey: &Survey, accept_empty: bool) -> Result<Plan, Error>
         )));
     }
     let map = map_with_replacements(known, &heirs)?;
-    let all = || survey.seen.iter().filter(|its| its.is_in(&map));
+    let all = || survey.seen.iter().filter(|cluster| cluster.is_in(&map));
     let settlement = match heirs.is_empty() {
         true => survey.check(|flaw| flaw.kind == FlawKind::Unowned).map(|()| Settlement::default())?,
         false => assign_restored_slots(survey, &map, &heirs, accept_empty)?,
     };
     // If all shards were lost, a removed shard is as good a source of users as a backup.
-    let sources =
-        || survey.seen.iter().filter(|its| its.state().is_some() && (are_all_lost || its.is_in(&map)));
+    let sources = || {
+        survey
+            .seen
+            .iter()
+            .filter(|cluster| cluster.state().is_some() && (are_all_lost || cluster.is_in(&map)))
+    };
     let newest = newest_users(sources());
-    let users_from = newest.map(|(its, _)| its).or(sources().next()).map(|its| its.report.cluster);
-    let differs =
-        |its: &&Seen| its.users.as_ref().ok().map(|its| &its.records) != newest.map(|its| &its.1.records);
+    let users_from =
+        newest.map(|(cluster, _)| cluster).or(sources().next()).map(|cluster| cluster.report.cluster);
+    let differs = |cluster: &&Seen| {
+        cluster.users.as_ref().ok().map(|users| &users.records) != newest.map(|newest| &newest.1.records)
+    };
     let users_to = all().filter(differs).map(Seen::shard).collect();
     Ok(Plan { settlement, users_from, users_to, ..Plan::new(map) })
 }
 
 fn find_replacements(survey: &Survey) -> Result<Heirs<'_>, Error> {
     let (mut heirs, map) = (Heirs::new(), survey.sharded()?);
-    for its in &survey.seen {
-        let (shard, is_member) = (its.shard(), survey.is_member(its));
+    for cluster in &survey.seen {
+        let (shard, is_member) = (cluster.shard(), survey.is_member(cluster));
         let is_wanted =
             survey.shards().any(|(known, _)| known == shard) && survey.cluster_of_shard(shard).is_none();
-        let is_blank = its.state().is_none() && !is_member && (its.is_argument || shard == 1 || is_wanted);
-        if !its.is_restored() && !is_blank {
+        let is_blank =
+            cluster.state().is_none() && !is_member && (cluster.is_argument || shard == 1 || is_wanted);
+        if !cluster.is_restored() && !is_blank {
             continue;
         }
         map.location(shard).ok_or_else(|| unknown(shard))?;
-        survey.members().find(|its| its.serves()).map_or(Ok(()), |running| check_name(its, running))?;
+        survey
+            .members()
+            .find(|member| member.serves())
+            .map_or(Ok(()), |running| check_name(cluster, running))?;
         let why = if let Some(original) = survey.member(shard).filter(|_| !is_member) {
-            still_runs_message(original, its)
+            still_runs_message(original, cluster)
         } else if let Some(error @ Error::Refused(_)) = survey.silence(shard).filter(|_| !is_member) {
             format!(
                 "shard {shard} still runs, and says: {error}; stop its nodes before another cluster replaces it"
             )
-        } else if let Some(paused) = survey.silent_as(shard).find(|its| its.listens && !is_member) {
+        } else if let Some(paused) = survey.silent_as(shard).find(|silent| silent.listens && !is_member) {
             format!(
                 "shard {shard} takes connections at {}, so it may only be paused or busy ({}): stop its nodes \
                  before another cluster replaces it, or use --force if they can never serve again",
                 paused.addresses.join(","),
                 paused.error
             )
-        } else if is_blank && its.report.keys > 0 {
+        } else if is_blank && cluster.report.keys > 0 {
             format!(
                 "the cluster that calls itself shard {shard} is neither empty nor restored from a backup of a shard: \
                  use a backup from after the first 'quorate shards add', or an empty cluster"
             )
-        } else if let Some(other) = heirs.insert(shard, its) {
+        } else if let Some(other) = heirs.insert(shard, cluster) {
             format!(
                 "both {} and {} would become shard {shard}: leave one out",
                 other.address(),
-                its.address()
+                cluster.address()
             )
         } else {
             continue;
@@ -108,9 +118,9 @@ fn find_replacements(survey: &Survey) -> Result<Heirs<'_>, Error> {
 /// locations need higher versions.
 fn map_with_replacements(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
     let mut map = known.clone();
-    heirs.values().filter_map(|its| its.state()).for_each(|state| map.merge(&state.map));
+    heirs.values().filter_map(|cluster| cluster.state()).for_each(|state| map.merge(&state.map));
     for shard in
-        Vec::from_iter(known.shards().chain(map.shards()).map(|its| its.0).chain(heirs.keys().copied()))
+        Vec::from_iter(known.shards().chain(map.shards()).map(|entry| entry.0).chain(heirs.keys().copied()))
     {
         let (Some(known), Some(highest)) = (known.location(shard), map.location(shard)) else {
             return Err(Error::bad_request(format!(
@@ -118,7 +128,7 @@ fn map_with_replacements(known: &Map, heirs: &Heirs<'_>) -> Result<Map, Error> {
                  or restore an earlier backup"
             )));
         };
-        let location = match heirs.get(&shard).map(|its| &its.report) {
+        let location = match heirs.get(&shard).map(|cluster| &cluster.report) {
             Some(heir) if heir.cluster != known.cluster => Location {
                 // The backup may be older than the removal of its shard.
                 standing: known.standing.min(Standing::Leaving),
@@ -143,13 +153,11 @@ fn assign_restored_slots(
     heirs: &Heirs<'_>,
     accept_empty: bool,
 ) -> Result<Settlement, Error> {
-    let running = || survey.members().filter_map(|its| Some((its.shard(), its.running()?)));
+    let running = || survey.members().filter_map(|cluster| Some((cluster.shard(), cluster.running()?)));
     let mut states: BTreeMap<_, _> = running().map(|(shard, state)| (shard, state.clone())).collect();
-    states.extend(
-        heirs
-            .iter()
-            .map(|(shard, its)| (*shard, its.state().cloned().unwrap_or_else(|| empty_shard_state(map)))),
-    );
+    states.extend(heirs.iter().map(|(shard, cluster)| {
+        (*shard, cluster.state().cloned().unwrap_or_else(|| empty_shard_state(map)))
+    }));
     for (shard, state) in running() {
         // Clients would believe the backup, whose moves have higher numbers.
         if state.owned.iter().any(|slot| map.owner(slot).number > state.map.owner(slot).number) {
@@ -165,7 +173,8 @@ fn assign_restored_slots(
                  {shard} now and restore it, too, or give them up with --accept-empty"
             )));
         }
-        let expects = |its: &&mut State| its.moving.as_ref().is_some_and(|its| its.id == released.id);
+        let expects =
+            |state: &&mut State| state.moving.as_ref().is_some_and(|moving| moving.id == released.id);
         if let Some(target) = states.get_mut(to).filter(expects) {
             target.owned = target.owned.with(slots);
         }

@@ -105,7 +105,7 @@ impl Seen {
 
     /// All addresses that may lead to the cluster.
     pub fn addresses(&self) -> Vec<String> {
-        let further = self.named.iter().filter(|its| !self.report.addresses.contains(its));
+        let further = self.named.iter().filter(|address| !self.report.addresses.contains(address));
         self.report.addresses.iter().chain(further).cloned().collect()
     }
 
@@ -116,32 +116,35 @@ impl Seen {
 
     pub(crate) fn is_in(&self, map: &Map) -> bool {
         let location = map.location(self.shard());
-        location.is_some_and(|its| its.cluster == self.report.cluster && its.standing != Standing::Removed)
+        location.is_some_and(|location| {
+            location.cluster == self.report.cluster && location.standing != Standing::Removed
+        })
     }
 }
 
 impl Survey {
     /// Creates a survey from the clusters' answers, and merges their shard maps.
     pub fn new(mut seen: Vec<Seen>, mut silent: Vec<Silent>) -> Self {
-        seen.sort_by_key(|its| (its.shard(), its.report.cluster.0));
+        seen.sort_by_key(|cluster| (cluster.shard(), cluster.report.cluster.0));
         silent.sort_by(|one, other| one.addresses.cmp(&other.addresses));
         let is_any_serving = seen.iter().any(Seen::serves);
-        let counts = |its: &&Seen| {
-            !is_any_serving || its.running().is_some() && seen.iter().any(|by| by.serves() && by.names(its))
+        let counts = |cluster: &&Seen| {
+            !is_any_serving
+                || cluster.running().is_some() && seen.iter().any(|by| by.serves() && by.names(cluster))
         };
-        let maps = seen.iter().filter(counts).filter_map(|its| Some(its.state()?.map.clone()));
+        let maps = seen.iter().filter(counts).filter_map(|cluster| Some(cluster.state()?.map.clone()));
         let mut map = maps.reduce(|mut map, other| {
             map.merge(&other);
             map
         });
-        for its in seen.iter().filter(|its| its.doubt().is_none()) {
-            if let Some(map) = map.as_mut().filter(|map| its.is_in(map))
-                && let Some(known) = map.location(its.shard()).cloned()
-                && known.addresses != its.report.addresses
+        for cluster in seen.iter().filter(|cluster| cluster.doubt().is_none()) {
+            if let Some(map) = map.as_mut().filter(|map| cluster.is_in(map))
+                && let Some(known) = map.location(cluster.shard()).cloned()
+                && known.addresses != cluster.report.addresses
             {
-                let addresses = its.report.addresses.clone();
+                let addresses = cluster.report.addresses.clone();
                 map.locate(
-                    its.shard(),
+                    cluster.shard(),
                     &Location { version: known.version.saturating_add(1), addresses, ..known },
                 );
             }
@@ -156,48 +159,53 @@ impl Survey {
 
     /// The clusters that the map lists as shards, and that have answered.
     pub fn members(&self) -> impl Iterator<Item = &Seen> {
-        self.seen.iter().filter(|its| self.is_member(its))
+        self.seen.iter().filter(|cluster| self.is_member(cluster))
     }
 
     /// The cluster that is this shard, if it has answered.
     pub fn member(&self, shard: ShardId) -> Option<&Seen> {
-        self.members().find(|its| its.shard() == shard)
+        self.members().find(|cluster| cluster.shard() == shard)
     }
 
     /// The cluster that the map lists as `shard`, or else another with that number, such as a restored or removed one.
     pub fn cluster_of_shard(&self, shard: ShardId) -> Option<&Seen> {
-        let fits = |its: &&Seen| its.shard() == shard && its.state().is_some() && !self.is_replaced(its);
+        let fits = |cluster: &&Seen| {
+            cluster.shard() == shard && cluster.state().is_some() && !self.is_replaced(cluster)
+        };
         self.member(shard).or_else(|| self.seen.iter().find(fits))
     }
 
     /// The cluster with this id, if it has answered.
     pub fn cluster(&self, id: ClusterId) -> Option<&Seen> {
-        self.seen.iter().find(|its| its.report.cluster == id)
+        self.seen.iter().find(|cluster| cluster.report.cluster == id)
     }
 
     /// Why the cluster of a shard has not answered; none if it was not asked.
     pub fn silence(&self, shard: ShardId) -> Option<&Error> {
-        self.silent_as(shard).next().map(|its| &its.error)
+        self.silent_as(shard).next().map(|silent| &silent.error)
     }
 
     pub(super) fn silent_as(&self, shard: ShardId) -> impl Iterator<Item = &Silent> {
-        let cluster = self.map.as_ref().and_then(|map| map.location(shard)).map(|its| its.cluster);
-        self.silent.iter().filter(move |its| cluster.is_some() && its.cluster == cluster)
+        let cluster = self.map.as_ref().and_then(|map| map.location(shard)).map(|location| location.cluster);
+        self.silent.iter().filter(move |silent| cluster.is_some() && silent.cluster == cluster)
     }
 
     /// The operator's addresses that have not answered, and that no cluster which has answered calls its own.
     pub fn unexplained(&self) -> impl Iterator<Item = &Silent> {
         let is_known = |address| {
-            let placed = self.seen.iter().filter_map(|its| its.running()?.map.location(its.shard()));
-            let reported = self.seen.iter().map(|its| &its.report.addresses);
-            reported.chain(placed.map(|its| &its.addresses)).any(|all| all.contains(address))
+            let placed =
+                self.seen.iter().filter_map(|cluster| cluster.running()?.map.location(cluster.shard()));
+            let reported = self.seen.iter().map(|cluster| &cluster.report.addresses);
+            reported.chain(placed.map(|location| &location.addresses)).any(|all| all.contains(address))
         };
-        self.silent.iter().filter(move |its| its.cluster.is_none() && !its.addresses.iter().any(is_known))
+        self.silent
+            .iter()
+            .filter(move |silent| silent.cluster.is_none() && !silent.addresses.iter().any(is_known))
     }
 
     /// The lowest shard that has joined. Changes of users and new shards go through its log first.
     pub fn first(&self) -> Option<ShardId> {
-        let has_not_joined = |its: &Seen| its.state().is_none() && its.doubt().is_none();
+        let has_not_joined = |cluster: &Seen| cluster.state().is_none() && cluster.doubt().is_none();
         self.shards().map(|(shard, _)| shard).find(|shard| !self.member(*shard).is_some_and(has_not_joined))
     }
 
@@ -208,14 +216,14 @@ impl Survey {
 
     /// Each open move once, although two shards report it.
     pub fn moves(&self) -> impl Iterator<Item = &Move> {
-        let moves = self.members().filter_map(|its| its.report.moving());
-        BTreeMap::from_iter(moves.map(|its| ((its.id.from, its.id.number), its))).into_values()
+        let moves = self.members().filter_map(|cluster| cluster.report.moving());
+        BTreeMap::from_iter(moves.map(|moving| ((moving.id.from, moving.id.number), moving))).into_values()
     }
 
     /// The slots that a shard owns. If it cannot tell, they are those that the map gives it.
     pub fn slots_of(&self, shard: ShardId) -> Slots {
-        match self.cluster_of_shard(shard).filter(|its| its.doubt().is_none()) {
-            Some(its) => its.state().map(|state| state.owned.clone()).unwrap_or_default(),
+        match self.cluster_of_shard(shard).filter(|cluster| cluster.doubt().is_none()) {
+            Some(cluster) => cluster.state().map(|state| state.owned.clone()).unwrap_or_default(),
             None => self.map.as_ref().map(|map| map.slots_of(shard)).unwrap_or_default(),
         }
     }
@@ -224,53 +232,55 @@ impl Survey {
     pub fn unowned(&self) -> Slots {
         let all = self.map.as_ref().map(|_| Slots::all()).unwrap_or_default();
         let owned = self.shards().map(|(shard, _)| self.slots_of(shard));
-        owned.chain(self.moves().map(|its| its.slots.clone())).fold(all, |left, slots| left.without(&slots))
+        owned
+            .chain(self.moves().map(|moving| moving.slots.clone()))
+            .fold(all, |left, slots| left.without(&slots))
     }
 
     /// The clusters that still serve, although other clusters have replaced them in the map.
     pub fn usurpers(&self) -> impl Iterator<Item = &Seen> {
-        self.seen.iter().filter(|its| its.serves() && self.is_replaced(its))
+        self.seen.iter().filter(|cluster| cluster.serves() && self.is_replaced(cluster))
     }
 
     /// The running clusters whose shard map is out of date, each with the map to send to it.
     pub fn news(&self) -> Vec<(&Seen, Map)> {
-        let news = |its: &Seen| {
-            let (mut own, map) = (its.running()?.map.clone(), self.map.as_ref()?);
-            if self.is_member(its) {
+        let news = |cluster: &Seen| {
+            let (mut own, map) = (cluster.running()?.map.clone(), self.map.as_ref()?);
+            if self.is_member(cluster) {
                 return (own != *map).then(|| map.clone());
             }
             // A shard that has slots ignores a map that calls it removed, and its replacement may be removed by now.
-            let place = map.location(its.shard()).filter(|_| its.serves())?;
-            let limit = if self.is_replaced(its) { Standing::Leaving } else { Standing::Removed };
-            own.locate(its.shard(), &Location { standing: place.standing.min(limit), ..place.clone() });
+            let place = map.location(cluster.shard()).filter(|_| cluster.serves())?;
+            let limit = if self.is_replaced(cluster) { Standing::Leaving } else { Standing::Removed };
+            own.locate(cluster.shard(), &Location { standing: place.standing.min(limit), ..place.clone() });
             Some(own)
         };
         self.seen
             .iter()
-            .filter(|its| its.doubt().is_none())
-            .filter_map(|its| Some((its, news(its)?)))
+            .filter(|cluster| cluster.doubt().is_none())
+            .filter_map(|cluster| Some((cluster, news(cluster)?)))
             .collect()
     }
 
-    pub(super) fn is_member(&self, its: &Seen) -> bool {
-        self.map.as_ref().is_some_and(|map| its.is_in(map))
+    pub(super) fn is_member(&self, cluster: &Seen) -> bool {
+        self.map.as_ref().is_some_and(|map| cluster.is_in(map))
     }
 
-    pub(super) fn is_replaced(&self, its: &Seen) -> bool {
-        its.running().is_some()
-            && self.map.as_ref().is_some_and(|map| !map.names(its.shard(), its.report.cluster))
+    pub(super) fn is_replaced(&self, cluster: &Seen) -> bool {
+        cluster.running().is_some()
+            && self.map.as_ref().is_some_and(|map| !map.names(cluster.shard(), cluster.report.cluster))
     }
 }
 
 /// Returns the cluster with the newest users. On equal versions the lowest shard wins: they come from release 0.1.2 or
 /// from an interrupted command, and both change the lowest shard first.
 pub(super) fn newest_users<'a>(of: impl Iterator<Item = &'a Seen>) -> Option<(&'a Seen, &'a Users)> {
-    let known = of.filter_map(|its| Some((its, its.users.as_ref().ok()?, its.state()?)));
-    let newest = known.max_by_key(|(its, users, state)| {
+    let known = of.filter_map(|cluster| Some((cluster, cluster.users.as_ref().ok()?, cluster.state()?)));
+    let newest = known.max_by_key(|(cluster, users, state)| {
         // A restore may have left the users out, and must not open the cluster.
-        let counts = its.serves() || !users.records.is_empty();
-        let is_blank = !its.serves() && state.owned.is_empty();
-        (counts, users.version, its.serves(), !is_blank, Reverse(its.shard()))
+        let counts = cluster.serves() || !users.records.is_empty();
+        let is_blank = !cluster.serves() && state.owned.is_empty();
+        (counts, users.version, cluster.serves(), !is_blank, Reverse(cluster.shard()))
     });
-    newest.map(|(its, users, _)| (its, users))
+    newest.map(|(cluster, users, _)| (cluster, users))
 }

@@ -59,11 +59,11 @@ fn repaired(mut seen: Vec<Seen>) -> Vec<Seen> {
         .iter()
         .for_each(|(shard, slots)| map.assign(slots, Owner { number: 100, shard: *shard }));
     let users = survey(&seen).cluster(users_from.unwrap()).unwrap().users.clone();
-    for its in &mut seen {
-        let state = its.report.state.as_mut().unwrap();
+    for cluster in &mut seen {
+        let state = cluster.report.state.as_mut().unwrap();
         state.map.merge(&map);
-        state.owned = settlement.slots.get(&its.report.shard).unwrap_or(&state.owned).clone();
-        (state.is_restored, its.users) = (false, users.clone());
+        state.owned = settlement.slots.get(&cluster.report.shard).unwrap_or(&state.owned).clone();
+        (state.is_restored, cluster.users) = (false, users.clone());
     }
     seen
 }
@@ -91,19 +91,21 @@ fn a_repair_leaves_no_flaw_and_the_newest_users_and_only_the_lost_shards_count_a
         let random = &mut Rng::with_seed(seed);
         let (running, restored) = history(random);
         let mut seen = Vec::from_iter((0..3).map(|at| [&running, &restored][random.usize(..2)][at].clone()));
-        seen.iter_mut().flat_map(|its| &mut its.users).for_each(|users| users.version = random.u64(..9));
-        let newest = seen.iter().flat_map(|its| &its.users).map(|its| its.version).max();
+        seen.iter_mut()
+            .flat_map(|cluster| &mut cluster.users)
+            .for_each(|users| users.version = random.u64(..9));
+        let newest = seen.iter().flat_map(|cluster| &cluster.users).map(|users| users.version).max();
         let lost = Vec::from_iter(
-            running.into_iter().filter(|its| seen[usize::from(its.shard()) - 1].is_restored()),
+            running.into_iter().filter(|cluster| seen[usize::from(cluster.shard()) - 1].is_restored()),
         );
         let seen = repaired(seen);
         assert_eq!(survey(&seen).flaws(), [], "seed {seed}");
-        assert_eq!(seen[0].users.as_ref().ok().map(|its| its.version), newest, "seed {seed}");
+        assert_eq!(seen[0].users.as_ref().ok().map(|users| users.version), newest, "seed {seed}");
         if lost.len() < 3 {
             let flaws = survey(&[&seen[..], &lost].concat()).flaws();
-            let expected = lost.iter().map(|its| (FlawKind::Replaced, its.addresses()));
+            let expected = lost.iter().map(|cluster| (FlawKind::Replaced, cluster.addresses()));
             assert!(
-                flaws.iter().map(|its| (its.kind, its.servers.clone())).eq(expected),
+                flaws.iter().map(|flaw| (flaw.kind, flaw.servers.clone())).eq(expected),
                 "seed {seed}: {flaws:?}"
             );
         }

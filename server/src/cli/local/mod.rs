@@ -241,8 +241,9 @@ impl Local {
     /// Names the nodes that start without data in a cluster that has some.
     fn remark_on_lost_data(&self, shard: ShardId, founded: Quorums, log: &LogOutput) {
         let (nodes, group) = (node_ids(founded.replicas()), self.group(shard));
-        let has_formed =
-            |node| Identity::load(&RealDisk, &self.data_of(group, node)).is_ok_and(|its| its.formed);
+        let has_formed = |node| {
+            Identity::load(&RealDisk, &self.data_of(group, node)).is_ok_and(|identity| identity.formed)
+        };
         let has_formed = nodes.clone().any(has_formed);
         let flag = match group {
             Group::Shard(2..) => format!(" --shard {shard}"),

@@ -192,10 +192,13 @@ pub(super) fn remove_pid_files(data: &Path) {
 fn is_pid_file(file: &Path) -> bool {
     let name = file.file_name().and_then(|name| name.to_str()?.strip_suffix(".pid"));
     name.is_some_and(|name| {
-        let is_of_region =
-            |(region, _): (&str, _)| region.strip_prefix('r').is_some_and(|its| its.parse::<u8>().is_ok());
+        let is_of_region = |(region, _): (&str, _)| {
+            region.strip_prefix('r').is_some_and(|number| number.parse::<u8>().is_ok())
+        };
         matches!(name, "local" | "leader" | "exchange")
-            || name.split_once('-').is_some_and(|its| matches!(its.0, "node" | "shard") || is_of_region(its))
+            || name
+                .split_once('-')
+                .is_some_and(|parts| matches!(parts.0, "node" | "shard") || is_of_region(parts))
     })
 }
 

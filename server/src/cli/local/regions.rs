@@ -33,10 +33,10 @@ impl Regions {
         };
         let mut add = command(&clusters[0], "add");
         add.args(["--prefix", PREFIX])
-            .args((1..).zip(clusters).map(|(at, its)| format!("r{at}={}", its.servers())));
-        let replicator = |its: &Cluster| {
-            let log = its.group.path(data, "exchange.log");
-            Process::new(format!("the replicator of {}", its.group), command(its, "exchange"), log)
+            .args((1..).zip(clusters).map(|(at, cluster)| format!("r{at}={}", cluster.servers())));
+        let replicator = |cluster: &Cluster| {
+            let log = cluster.group.path(data, "exchange.log");
+            Process::new(format!("the replicator of {}", cluster.group), command(cluster, "exchange"), log)
         };
         let advice = format!(
             "The regions share the keys that begin with {PREFIX}. Try:\n  quorate set {PREFIX}greeting hello\n  \
@@ -70,7 +70,8 @@ impl Regions {
 fn client_program() -> Result<PathBuf, Failure> {
     let beside = env::current_exe().ok().and_then(|own| Some(own.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();
-    let mut files = beside.into_iter().chain(env::split_paths(&path)).map(|its| its.join("quorate"));
+    let mut files =
+        beside.into_iter().chain(env::split_paths(&path)).map(|directory| directory.join("quorate"));
     let missing = "regions need the program 'quorate': install it beside this one, or in the PATH";
     files.find(|file| file.is_file()).ok_or((missing.into(), EXIT_FAILURE))
 }

@@ -28,15 +28,17 @@ pub(super) async fn arrange(leaders: &[SocketAddr], is_new: bool) -> Result<Stri
     let (mut text, mut new, mut restored) = (String::new(), String::new(), String::new());
     for (report, leader) in reports.iter().zip(leaders) {
         let known = map.as_ref().and_then(|map| map.location(report.shard));
-        if known.is_some_and(|its| its.standing != Standing::Removed && its.cluster != report.cluster)
-            || report.state.as_ref().is_some_and(|state| state.is_restored)
+        if known.is_some_and(|location| {
+            location.standing != Standing::Removed && location.cluster != report.cluster
+        }) || report.state.as_ref().is_some_and(|state| state.is_restored)
         {
             restored += &format!(" {leader}");
         } else if report.state.is_none() && report.shard > 1 {
             new += &format!("  quorate shards add {leader}\n");
         }
     }
-    for (shard, _) in map.iter().flat_map(|map| map.shards()).filter(|its| usize::from(its.0) > leaders.len())
+    for (shard, _) in
+        map.iter().flat_map(|map| map.shards()).filter(|entry| usize::from(entry.0) > leaders.len())
     {
         text += &format!("Shard {shard} is not among these nodes. Its keys are served only if it runs.\n\n");
     }

@@ -86,7 +86,7 @@ impl Supervisor<'_> {
     async fn start(&mut self, is_new: bool) -> Result<String, Failure> {
         self.clusters
             .iter_mut()
-            .flat_map(|its| &mut its.nodes)
+            .flat_map(|cluster| &mut cluster.nodes)
             .try_for_each(|node| node.process.start().map(drop))?;
         let (began, mut has_told) = (Instant::now(), false);
         loop {
@@ -172,7 +172,8 @@ impl Supervisor<'_> {
     }
 
     fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
-        let nodes = self.clusters.iter_mut().flat_map(|its| &mut its.nodes).map(|node| &mut node.process);
+        let nodes =
+            self.clusters.iter_mut().flat_map(|cluster| &mut cluster.nodes).map(|node| &mut node.process);
         nodes.chain(self.regions.iter_mut().flat_map(|regions| &mut regions.replicators))
     }
 

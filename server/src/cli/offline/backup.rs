@@ -68,7 +68,7 @@ pub(super) fn run(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         (None, true) => stream(&**disk, from, backup.history).map(|()| ExitCode::SUCCESS),
         (None, false) => {
             let manifest = make(&**disk, from, backup.history, |original| original.copy_to(to))?;
-            if to.extension().is_some_and(|its| its == "tar") {
+            if to.extension().is_some_and(|extension| extension == "tar") {
                 message::say(PROGRAM, "this backup is a directory: for a tar archive, write '- > FILE'");
             }
             report(&format!("backup {}\n{}", to.display(), describe_manifest(&manifest)), ExitCode::SUCCESS)
@@ -92,7 +92,7 @@ fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), Offlin
         }
         None => make(disk, from, with_history, |original| original.stream(&mut out))?,
     };
-    if file.metadata().is_ok_and(|its| its.is_file()) {
+    if file.metadata().is_ok_and(|metadata| metadata.is_file()) {
         file.sync_all().map_err(failed("sync", "standard output".as_ref()))?;
     }
     _ = write!(io::stderr(), "backup to standard output\n{}", describe_manifest(&manifest));

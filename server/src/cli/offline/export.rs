@@ -56,7 +56,7 @@ pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         !user::is_reserved(key)
             && store.owns(key)
             && export.slots.as_ref().is_none_or(|slots| slots.has_key(key))
-            && export.database.is_none_or(|its| Database::of(key) == Some(its))
+            && export.database.is_none_or(|database| Database::of(key) == Some(database))
     };
     let (mut out, mut count) = (BufWriter::new(io::stdout().lock()), 0u64);
     let range = Range { start: &prefix, end: RangeEnd::Prefix(&prefix) };

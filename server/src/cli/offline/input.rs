@@ -30,7 +30,8 @@ pub(super) struct Input {
 impl Input {
     pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, OfflineError> {
         // /tmp is often in memory.
-        let scratch = env::var_os("TMPDIR").filter(|its| !its.is_empty()).unwrap_or("/var/tmp".into());
+        let scratch =
+            env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).unwrap_or("/var/tmp".into());
         Self::open_with(disk, path, scratch.as_ref())
     }
 
@@ -40,7 +41,7 @@ impl Input {
             (io::stdin().as_fd().try_clone_to_owned().map(File::from), Path::new("standard input"))
         } else if path.extension().is_some_and(|extension| extension == "toml") {
             return Self::directory(disk, &data_directory(path)?);
-        } else if path.metadata().is_ok_and(|its| !its.is_dir()) {
+        } else if path.metadata().is_ok_and(|metadata| !metadata.is_dir()) {
             (File::open(path), path)
         } else {
             return Self::directory(disk, path);
@@ -51,7 +52,7 @@ impl Input {
                 "a terminal carries no archive: add '< FILE', or use a pipe".into(),
             ));
         }
-        if !file.metadata().is_ok_and(|its| its.is_file()) {
+        if !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
             let copied = tempfile::tempfile_in(scratch)
                 .and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
             let advised =
@@ -92,7 +93,7 @@ fn refuse_compressed(file: &File, path: &Path) -> Result<(), OfflineError> {
 
 /// The data directory that a settings file names. Any other path is returned as it is.
 pub(super) fn data_directory(path: &Path) -> Result<PathBuf, OfflineError> {
-    if path.is_dir() || !path.exists() && path.extension().is_none_or(|its| its != "toml") {
+    if path.is_dir() || !path.exists() && path.extension().is_none_or(|extension| extension != "toml") {
         return Ok(path.into());
     }
     let settings = Configuration::read(path).map_err(|error| OfflineError::WrongUse(error.to_string()))?;
@@ -103,7 +104,8 @@ pub(super) fn data_directory(path: &Path) -> Result<PathBuf, OfflineError> {
 
 /// Begins to replace the data of a node, unless the node could not read the new files.
 pub(super) fn replace<'a>(disk: &'a dyn Disk, data: &'a Path) -> Result<Replacement<'a>, OfflineError> {
-    let owner = data.join(IDENTITY).metadata().or_else(|_| data.metadata()).map_or(0, |its| its.uid());
+    let owner =
+        data.join(IDENTITY).metadata().or_else(|_| data.metadata()).map_or(0, |metadata| metadata.uid());
     if owner != 0 && rustix::process::geteuid().is_root() {
         let data = data.display();
         return Err(OfflineError::WrongUse(format!(

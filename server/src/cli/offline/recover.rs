@@ -50,7 +50,10 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
         None => Survivor::find(&**disk, &data, recover.output.as_deref())?,
     };
     let name = &found.identity.cluster;
-    if recover.in_place && recover.confirm.iter().all(|its| its == name) && found.has_taken_over(&**disk) {
+    if recover.in_place
+        && recover.confirm.iter().all(|confirmed| confirmed == name)
+        && found.has_taken_over(&**disk)
+    {
         return report("This node has taken over already: start it.\n", ExitCode::SUCCESS);
     }
     if let (Some(damage), false) = (&found.damage, recover.despite_damage) {

@@ -72,7 +72,7 @@ pub(super) fn run(
     let changes = Changes { without_users, ..Changes::default() };
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
     let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
-    let scratch = server.data.ancestors().find(|its| its.is_dir()).unwrap_or(Path::new("."));
+    let scratch = server.data.ancestors().find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("."));
     let advised = |error| match &replacement {
         Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
         None => error,

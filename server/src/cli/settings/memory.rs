@@ -72,8 +72,8 @@ mod tests {
     #[test]
     fn three_quarters_fit_from_256_mib_on_and_buffers_are_full_from_2_gib_on() {
         let bounds = [256, 512, 1024, 2048].map(|mib| bound(mib, mib / 4 * 3));
-        assert!(bounds.iter().all(|its| its.warning().is_none()));
-        assert_eq!(bounds.map(|its| its.fit(64 << 20) >> 20), [4, 13, 33, 64]);
+        assert!(bounds.iter().all(|bound| bound.warning().is_none()));
+        assert_eq!(bounds.map(|bound| bound.fit(64 << 20) >> 20), [4, 13, 33, 64]);
         assert_eq!(MemoryBound { available: u64::MAX, store: u64::MAX }.fit(64 << 20), 64 << 20);
     }
 

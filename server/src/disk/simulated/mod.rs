@@ -220,7 +220,7 @@ impl DiskFile for SimFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         let start = offset as usize;
         if self.is_direct
-            && [start, bytes.len(), bytes.as_ptr().addr()].iter().any(|its| its % BLOCK_BYTES != 0)
+            && [start, bytes.len(), bytes.as_ptr().addr()].iter().any(|number| number % BLOCK_BYTES != 0)
         {
             return Err(io::ErrorKind::InvalidInput.into());
         }

@@ -67,14 +67,14 @@ impl AuditLog {
     /// fail.
     pub(super) fn changing(&mut self, user: &str, operation: &Operation<'_>, remote: Option<SocketAddr>) {
         // Every user may complete a move.
-        let who = if matches!(operation, Operation::Shard(_)) { "a user" } else { "an administrator" };
+        let subject = if matches!(operation, Operation::Shard(_)) { "a user" } else { "an administrator" };
         if self.changes.has_room() {
             tracing::info!(
                 user,
                 operation = permissions::name(operation),
                 change = cluster_change(operation),
                 remote = shown(remote),
-                "{who} has begun a change of the cluster"
+                "{subject} has begun a change of the cluster"
             );
         }
     }

@@ -214,7 +214,7 @@ impl Access {
 
     /// Each connected client, and whether it is [unauthenticated](Self::is_unauthenticated).
     pub(super) fn judge_clients(&self) -> impl Iterator<Item = (ClientId, bool)> {
-        self.clients.iter().map(|(id, its)| (*id, self.lack(&its.credentials, its.user.as_deref())))
+        self.clients.iter().map(|(id, client)| (*id, self.lack(&client.credentials, client.user.as_deref())))
     }
 
     /// Whether these credentials prove that a client is an administrator. The permissions of [`ANONYMOUS`] do not

@@ -191,7 +191,8 @@ impl Access {
         let earlier = self.read(store);
         let index = entry.index;
         let change = self.change.as_ref().filter(|change| (change.term, change.index) == (entry.term, index));
-        let (by, remote) = (change.map(|its| its.by.as_str()), change.map(|its| its.remote.as_str()));
+        let (by, remote) =
+            (change.map(|change| change.by.as_str()), change.map(|change| change.remote.as_str()));
         let (users, nothing) = (&self.users, Arc::default());
         for user in users.keys().chain(earlier.keys().filter(|name| !users.contains_key(*name))) {
             let (what, before, after) = match (earlier.get(user), users.get(user)) {

@@ -66,13 +66,14 @@ impl Changes {
                 Err(transfer_for_address_trial(context))
             };
         }
-        let is_heard = context.replica.follower(node).is_some_and(|its| its.is_heard(now, election_timeout));
+        let is_heard =
+            context.replica.follower(node).is_some_and(|progress| progress.is_heard(now, election_timeout));
         let mut worked_at = match context.base.members.links.attempts.get(&node) {
             Some(LinkState::Up { address, .. }) if is_heard => Some(address.clone()),
             _ => None,
         };
         // The leader has one link to each member, so the newest request gets it.
-        for earlier in self.trials.iter_mut().filter(|its| its.node == node) {
+        for earlier in self.trials.iter_mut().filter(|trial| trial.node == node) {
             worked_at = worked_at.or_else(|| earlier.worked_at.clone());
             if earlier.address != address {
                 earlier.until = now;

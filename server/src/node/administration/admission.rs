@@ -21,7 +21,7 @@ use crate::replica::AdmitError;
 /// Appends the entry that admits a replica, and returns its index.
 pub(crate) fn admit(context: &mut Context<'_>, node: NodeId) -> Result<Index, Refusal> {
     // The votes of an older release do not say that the admission is committed, so an election could lack one.
-    let is_newcomer = context.replica.follower(node).is_some_and(|its| !its.voting);
+    let is_newcomer = context.replica.follower(node).is_some_and(|progress| !progress.voting);
     if is_newcomer && context.base.members.links.older_than(POSTSCRIPT_VERSION).any(|older| older == node) {
         return Err(Refusal::NotReady(format!("node {node} runs an older release: upgrade it first")));
     }
@@ -80,7 +80,7 @@ impl Admissions {
         self.0.retain(|&Admission { requester, node, index, outcome }| {
             let (replica, quorums) = (&*context.replica, context.replica.quorums());
             let needs_all = quorums.quorum() == quorums.replicas();
-            let knows = |node| replica.follower(node).is_some_and(|its| its.applied >= index);
+            let knows = |node| replica.follower(node).is_some_and(|progress| progress.applied >= index);
             let mut voters =
                 replica.followers().filter(|(node, _)| replica.members().incarnation(*node).is_some());
             let is_known = knows(node) && (!needs_all || voters.all(|(node, _)| knows(node)));
@@ -97,7 +97,7 @@ impl Admissions {
     }
 
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.0.retain(|its| its.requester.client != client);
+        self.0.retain(|admission| admission.requester.client != client);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

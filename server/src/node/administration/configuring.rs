@@ -111,7 +111,7 @@ impl Changes {
     /// Drops the changes of a client that has disconnected. Its address trials continue, as they may have to
     /// reconnect to the old address.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.begun.retain(|its| its.requester.client != client);
+        self.begun.retain(|change| change.requester.client != client);
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -121,7 +121,7 @@ impl LeadershipTransfers {
     }
 
     pub(crate) fn forget(&mut self, client: ClientId) {
-        self.0.retain(|its| its.requester.client != client);
+        self.0.retain(|transfer| transfer.requester.client != client);
     }
 }
 

@@ -80,8 +80,13 @@ struct Comparison {
 impl Comparisons {
     /// The replicas that differ from this one, each with an index up to which it does.
     fn differing(&self) -> impl Iterator<Item = (Member, Index)> {
-        let member = |node: &NodeId, its: &Comparison| Member { node: *node, incarnation: its.incarnation };
-        self.others.iter().filter_map(move |(node, its)| Some((member(node, its), its.differs_at?)))
+        let member = |node: &NodeId, comparison: &Comparison| Member {
+            node: *node,
+            incarnation: comparison.incarnation,
+        };
+        self.others
+            .iter()
+            .filter_map(move |(node, comparison)| Some((member(node, comparison), comparison.differs_at?)))
     }
 }
 
@@ -111,12 +116,13 @@ impl Members {
         *sent = now;
         others.retain(|node, _| replica.nodes().contains(*node));
         for to in self.links.connected.keys() {
-            let samples = checksum.samples(others.get(to).map_or(&[], |its| &its.samples.sums));
+            let samples = checksum.samples(others.get(to).map_or(&[], |comparison| &comparison.samples.sums));
             // Another replica takes this node's side only if the two were found equal as far as the difference.
             // If a checkpoint has replaced this node's data since, later comparisons say nothing about it.
-            let disputed = others.get(to).and_then(|its| its.differs_at);
+            let disputed = others.get(to).and_then(|comparison| comparison.differs_at);
             let disputed = disputed.filter(|index| *index > checksum.first()).unwrap_or(Index::MAX);
-            let is_equal = |its: &Comparison| its.differs_at.is_none() && its.compared >= disputed;
+            let is_equal =
+                |comparison: &Comparison| comparison.differs_at.is_none() && comparison.compared >= disputed;
             let may_differ = |node: &NodeId| *node != own && !others.get(node).is_some_and(is_equal);
             let differs_from = replica.nodes().iter().filter(may_differ).collect();
             let postscript = if self.links.versions.is_older(*to, CLOCKS_VERSION) {
@@ -143,8 +149,8 @@ impl Members {
             return;
         }
         let others = &mut self.comparisons.others;
-        let known = others.get(&from.node).filter(|its| its.incarnation == from.incarnation);
-        let known = known.and_then(|its| its.differs_at);
+        let known = others.get(&from.node).filter(|comparison| comparison.incarnation == from.incarnation);
+        let known = known.and_then(|comparison| comparison.differs_at);
         let differs_at = known.or_else(|| checksum.first_difference(&samples));
         let compared = checksum.last_in_common(&samples.sums);
         others.insert(
@@ -158,8 +164,8 @@ impl Members {
         // that have not compared with each other, so both must have said that they agree.
         let others = &self.comparisons.others;
         let agrees = |node| !differs_from.contains(node) && !others[&node].differs_from.contains(from.node);
-        let is_against = |its: &Member| replica.members().has(*its) && agrees(its.node);
-        let against = self.comparisons.differing().filter(|(its, _)| is_against(its)).count();
+        let is_against = |member: &Member| replica.members().has(*member) && agrees(member.node);
+        let against = self.comparisons.differing().filter(|(member, _)| is_against(member)).count();
         let is_outvoted =
             known.is_some() && is_against(&from) && against > usize::from(replica.quorums().replicas() / 2);
         let withdraws = is_outvoted && !replica.has_withdrawn();

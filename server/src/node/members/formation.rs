@@ -169,7 +169,7 @@ impl Formation {
             && self.identity.leadership != Leadership::Configured(own);
         // A directory that was restored from the cluster's own backup has nothing that the cluster lacks.
         let is_empty = self.identity.members.is_empty()
-            && self.identity.origin.is_none_or(|its| Some(its) == peer.origin);
+            && self.identity.origin.is_none_or(|origin| Some(origin) == peer.origin);
         if !is_empty || !peer.formed || !is_replaced {
             return None;
         }
@@ -224,11 +224,11 @@ impl Formation {
     /// Checks whether a node with the identity `own` accepts `peer`.
     fn check_peer(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
         let other_formation =
-            own.cluster_id().filter(|ours| peer.stored.is_some_and(|theirs| theirs != *ours));
+            own.cluster_id().filter(|own_id| peer.stored.is_some_and(|peer_id| peer_id != *own_id));
         let is_known = self.nodes.contains(peer.node);
         // A node concludes from `UnknownNode` that it was removed, so only its own cluster may say that.
         match other_formation {
-            Some(ours) if peer.formed || !is_known => return Err(HelloRefusal::OtherFormation(ours)),
+            Some(own_id) if peer.formed || !is_known => return Err(HelloRefusal::OtherFormation(own_id)),
             _ if is_known => self.check_settings(own, peer)?,
             _ if own.formed || !peer.formed => return Err(HelloRefusal::UnknownNode(peer.node)),
             _ => {
@@ -249,7 +249,7 @@ impl Formation {
         {
             return Err(HelloRefusal::OtherIncarnation { node: peer.node, expected: *expected });
         }
-        other_formation.map_or(Ok(()), |ours| Err(HelloRefusal::OtherFormation(ours)))
+        other_formation.map_or(Ok(()), |own_id| Err(HelloRefusal::OtherFormation(own_id)))
     }
 
     fn check_settings(&self, own: &Identity, peer: &ReplicaIdentity) -> Result<(), HelloRefusal> {
@@ -260,8 +260,9 @@ impl Formation {
                  and an address of its own"
             )));
         }
-        let differs = |name: &str, ours: String, theirs: String, advice: &str| {
-            let what = format!("{name} is {ours} on node {node} and {theirs} on node {other}: {advice}");
+        let differs = |name: &str, own_value: String, peer_value: String, advice: &str| {
+            let what =
+                format!("{name} is {own_value} on node {node} and {peer_value} on node {other}: {advice}");
             Err(HelloRefusal::OtherSettings(what))
         };
         let settings = [
@@ -271,8 +272,10 @@ impl Formation {
             ("durability", own.durability.to_string(), peer.durability.to_string()),
             ("lease", format!("{} ms", self.lease_ms), format!("{} ms", peer.lease_ms)),
         ];
-        if let Some((name, ours, theirs)) = settings.into_iter().find(|(_, ours, theirs)| ours != theirs) {
-            return differs(name, ours, theirs, "start all nodes with the same value");
+        if let Some((name, own_value, peer_value)) =
+            settings.into_iter().find(|(_, own_value, peer_value)| own_value != peer_value)
+        {
+            return differs(name, own_value, peer_value, "start all nodes with the same value");
         }
         // An empty directory takes the origin of a cluster that has formed, and gets the data from its leader.
         let takes_ours = own.formed && peer.origin.is_none() && peer.founders.is_empty();
@@ -301,7 +304,7 @@ impl Formation {
 /// Says what to do about two nodes that began with different data. Each is given with whether its cluster has
 /// formed. The advice gives up only a directory that has never taken a write, or holds the older backup.
 fn advice_on_origins(mut nodes: [(NodeId, bool, Option<Origin>); 2]) -> String {
-    nodes.sort_by_key(|(node, formed, origin)| (*formed, origin.map(|its| its.index), *node));
+    nodes.sort_by_key(|(node, formed, origin)| (*formed, origin.map(|origin| origin.index), *node));
     let [(node, ..), (kept, has_formed, _)] = nodes;
     match has_formed {
         true => format!(
@@ -452,8 +455,8 @@ mod tests {
         let clusters = [formed(|id| formation(id, id.into())), formed(|id| restored(id, id.into(), 5))];
         for [mut running, ..] in clusters {
             let mut restored = restored(3, 99, 130);
-            let (its, theirs) = (running.introduction(), restored.introduction());
-            for refusal in [running.meet(&theirs, true), restored.meet(&its, true)] {
+            let (of_running, of_restored) = (running.introduction(), restored.introduction());
+            for refusal in [running.meet(&of_restored, true), restored.meet(&of_running, true)] {
                 let refusal = refusal.unwrap_err().to_string();
                 assert!(refusal.contains("node 1 may have writes that no backup has"), "{refusal}");
                 assert!(refusal.contains("Start node 3 with its earlier data directory"), "{refusal}");

@@ -34,13 +34,13 @@ impl Members {
         // Clients connect to the nodes that the answer names. So the answer must not name a removed node,
         // although such a node can still be connected to this one.
         let Welcome { node, nodes, .. } = welcome;
-        nodes.retain(|its| nodes_and_leader(replica).contains(its.node));
+        nodes.retain(|named| nodes_and_leader(replica).contains(named.node));
         if nodes.len() > usize::from(limits::REPLICAS_MAX) {
             // If the cluster has the greatest allowed number of members, and a removed node still leads, the
             // answer has no room for all of them. It then leaves out a node other than the leader and this
             // node. The answer must name this node, because clients believe that a node which does not name
             // itself was removed.
-            nodes.sort_by_key(|its| its.node != *node && Some(its.node) != replica.leader());
+            nodes.sort_by_key(|named| named.node != *node && Some(named.node) != replica.leader());
             nodes.truncate(limits::REPLICAS_MAX.into());
         }
     }

@@ -67,7 +67,7 @@ impl Links {
     /// Whether a replica with the member's node number, but with another data directory, is connected.
     pub(super) fn has_rival(&self, member: Member) -> bool {
         let mut linked =
-            [&self.connected, &self.accepted].into_iter().filter_map(|its| its.get(&member.node));
+            [&self.connected, &self.accepted].into_iter().filter_map(|links| links.get(&member.node));
         linked.any(|incarnation| *incarnation != member.incarnation)
     }
 

@@ -43,7 +43,8 @@ impl Members {
     pub(crate) fn notice_removal(&mut self, replica: &Replica) -> bool {
         let members = replica.members();
         let committed = members.configuration_at(members.last_committed(replica.commit()));
-        let is_removed = committed.is_some_and(|its| !its.nodes().contains(self.identity().node));
+        let is_removed =
+            committed.is_some_and(|configuration| !configuration.nodes().contains(self.identity().node));
         !std::mem::replace(&mut self.is_removed_in_log, is_removed) && is_removed
     }
 

@@ -39,7 +39,7 @@ impl Versions {
 
     /// Whether a replica is known to speak an earlier protocol version than this one.
     pub(crate) fn is_older(&self, node: NodeId, version: u16) -> bool {
-        self.known.get(&node).is_some_and(|its| *its < version)
+        self.known.get(&node).is_some_and(|known| *known < version)
     }
 
     /// Whether all `others` have a release with stamped log segments. Until then, an upgrade is under way, and this

@@ -214,7 +214,7 @@ impl Hold {
     }
 
     fn maybe_begin(&mut self, context: &mut Context<'_>, id: MoveId, pages: u64, noted: usize) {
-        self.backlog.take_if(|its| its.id != id);
+        self.backlog.take_if(|backlog| backlog.id != id);
         let backlog =
             self.backlog.get_or_insert(Backlog { id, fewest: usize::MAX, in_vain: 0, needs_holds: false });
         backlog.in_vain = if noted < backlog.fewest { 0 } else { backlog.in_vain + 1 };
@@ -222,7 +222,7 @@ impl Hold {
         backlog.needs_holds |= noted <= KEYS_LEFT_TO_BEGIN_HOLD || backlog.in_vain >= PAGES_IN_VAIN;
         let (store, is_short) = (&mut context.base.storage.store, backlog.in_vain < HOLDS_IN_VAIN);
         let moving = store.shard().and_then(|own| own.moving());
-        if !is_short && moving.is_some_and(|its| its.slots.len() > SMALLEST_MOVE_SLOTS) {
+        if !is_short && moving.is_some_and(|moving| moving.slots.len() > SMALLEST_MOVE_SLOTS) {
             store.end_copy();
         } else if backlog.needs_holds {
             let (term, last, began) = (context.replica.term(), context.replica.last(), context.now);

@@ -75,12 +75,12 @@ impl Progress {
             }
             _ => {}
         }
-        let say = |its: &Move, what: &str| {
-            let (number, from, to) = (its.id.number, its.id.from, its.to);
+        let say = |moving: &Move, what: &str| {
+            let (number, from, to) = (moving.id.number, moving.id.from, moving.to);
             tracing::info!(
                 shard,
                 "move {number} of {} slots from shard {from} to shard {to} {what}",
-                its.slots.len()
+                moving.slots.len()
             );
         };
         match (&moved, moving) {
@@ -92,9 +92,11 @@ impl Progress {
                 self.move_began = now;
                 say(new, "has begun");
             }
-            (Some(its), None) if slots > old.slots => say(its, "is done: this shard has taken the slots"),
-            (Some(its), None) if its.ticket.is_some() || slots < old.slots => say(its, "is done"),
-            (Some(its), None) => say(its, "was given up"),
+            (Some(moving), None) if slots > old.slots => {
+                say(moving, "is done: this shard has taken the slots")
+            }
+            (Some(moving), None) if moving.ticket.is_some() || slots < old.slots => say(moving, "is done"),
+            (Some(moving), None) => say(moving, "was given up"),
             (None, None) => {}
         }
         if old.is_sweeping && !new.is_sweeping {

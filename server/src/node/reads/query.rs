@@ -103,8 +103,8 @@ pub(super) fn answer(
     let (store, clocks) = (&context.base.storage.store, &context.base.members.clocks);
     match query {
         Query::Key(key) => {
-            let found = store.get(key).filter(|its| {
-                !(is_on(Mutant::DueKeyOnlyHidden) && its.is_due(clocks.time(context.now, effects)))
+            let found = store.get(key).filter(|record| {
+                !(is_on(Mutant::DueKeyOnlyHidden) && record.is_due(clocks.time(context.now, effects)))
             });
             requester.tell(Outcome::Value { token, value: found.map(Into::into) }, effects);
             Ok(ITEM_BYTES + found.map_or(0, |found| found.value.len()))
@@ -118,8 +118,10 @@ pub(super) fn answer(
         Query::Keys { keys, values } => {
             let records: Vec<_> =
                 keys.iter().map(|key| Some(with_value_if(store.get(key)?, *values))).collect();
-            let (bytes, max) =
-                (records.iter().flatten().map(|its| its.value.len()).sum::<usize>(), limits::READ_BYTES_MAX);
+            let (bytes, max) = (
+                records.iter().flatten().map(|record| record.value.len()).sum::<usize>(),
+                limits::READ_BYTES_MAX,
+            );
             if bytes > max {
                 return Err(reason::read_too_large(bytes, max));
             }

@@ -13,10 +13,11 @@ use crate::store::{Region, Store};
 pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Problem> {
     let Some(own) = store.region() else { return Vec::new() };
     let state = &own.state();
-    let Some((_, this)) = state.roster.regions().find(|(its, _)| *its == state.own) else {
+    let Some((_, own_region)) = state.roster.regions().find(|(region_id, _)| *region_id == state.own) else {
         return Vec::new();
     };
-    let judge = Judge { own, state, this, free_bytes: bytes_max.saturating_sub(store.memory_bytes()), now };
+    let judge =
+        Judge { own, state, own_region, free_bytes: bytes_max.saturating_sub(store.memory_bytes()), now };
     if let Some(problem) = judge.stage() {
         return vec![problem];
     }
@@ -35,17 +36,17 @@ pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Pro
 struct Judge<'a> {
     own: &'a Region,
     state: &'a State,
-    this: &'a region::Region,
+    own_region: &'a region::Region,
     free_bytes: u64,
     now: Timestamp,
 }
 
 impl Judge<'_> {
     fn stage(&self) -> Option<Problem> {
-        let (name, servers) = (&self.this.name, self.this.addresses.join(","));
+        let (name, servers) = (&self.own_region.name, self.own_region.addresses.join(","));
         if self.own.is_earlier_copy() {
             let steps = match self.state.others().next() {
-                Some((other, _)) => self.replacement_commands(self.this, other),
+                Some((other, _)) => self.replacement_commands(self.own_region, other),
                 None => format!(
                     "as it is the last region, run `quorate --servers {servers} regions remove {name} --force`"
                 ),
@@ -70,7 +71,7 @@ impl Judge<'_> {
     fn difference(&self, other: Occupant, region: &region::Region) -> Option<Problem> {
         let keys = Some(self.own.differences(other)).filter(|keys| *keys > 0)?;
         let (name, other, steps) =
-            (&self.this.name, &region.name, self.replacement_commands(region, self.this));
+            (&self.own_region.name, &region.name, self.replacement_commands(region, self.own_region));
         let text = format!(
             "{name} and {other} differ in {keys} or more shared keys, and lag does not explain it. To keep those of \
              {name}, {steps}"
@@ -96,7 +97,7 @@ impl Judge<'_> {
         let seconds = self.own.link(other).ahead_ms.filter(|ms| *ms > SKEW_MS_MAX)? / 1000;
         let text = format!(
             "{} takes no changes from {other_name}, as their clocks last differed by {seconds} s: synchronise both with NTP",
-            self.this.name
+            self.own_region.name
         );
         some_problem(ProblemKind::RegionClock, text)
     }
@@ -106,7 +107,7 @@ impl Judge<'_> {
         let text = format!(
             "{} timestamps all writes {} s ahead of its clock, so the later write may lose a conflict: set the clock. If it \
              is right, wait that long, or remove all regions and add them again",
-            self.this.name,
+            self.own_region.name,
             ahead_ms / 1000
         );
         some_problem(ProblemKind::RegionClock, text)
@@ -115,11 +116,11 @@ impl Judge<'_> {
     /// Purges keep other tombstones below half of the spare memory, unless a region is away.
     fn tombstones_ahead(&self) -> Option<Problem> {
         let ahead_ms = Some(self.own.stamps_ahead_ms(self.now)).filter(|ms| *ms > SKEW_MS_MAX)?;
-        let percent = self.tombstone_percent().filter(|its| *its >= 75)?;
+        let percent = self.tombstone_percent().filter(|percent| *percent >= 75)?;
         let text = format!(
             "tombstones take {percent} % of the spare memory of {}, and those from a wrong clock stay for up to {} s: if \
              this lasts, raise --memory-mib, or remove all regions and add them again",
-            self.this.name,
+            self.own_region.name,
             ahead_ms / 1000
         );
         some_problem(ProblemKind::RegionClock, text)
@@ -131,7 +132,7 @@ impl Judge<'_> {
     }
 
     fn lag(&self, other: Occupant, other_name: &str) -> Option<Problem> {
-        let (name, peer, link) = (&self.this.name, self.state.peer(other)?, self.own.link(other));
+        let (name, peer, link) = (&self.own_region.name, self.state.peer(other)?, self.own.link(other));
         let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
             link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
             format!(
@@ -152,13 +153,13 @@ impl Judge<'_> {
 
     /// Warns once tombstones have a quarter of the memory that the keys leave. That is a quarter of the time, too.
     fn fills(&self, other_name: &str) -> Option<Problem> {
-        let percent = self.tombstone_percent().filter(|its| *its >= 25)?;
+        let percent = self.tombstone_percent().filter(|percent| *percent >= 25)?;
         let text = format!(
             "tombstones that wait for {other_name} take {percent} % of the spare memory of {}, which refuses new keys at \
              100 %: bring {other_name} back, raise --memory-mib, or run `quorate --servers {} regions remove \
              {other_name} --force`",
-            self.this.name,
-            self.this.addresses.join(",")
+            self.own_region.name,
+            self.own_region.addresses.join(",")
         );
         some_problem(ProblemKind::RegionFills, text)
     }

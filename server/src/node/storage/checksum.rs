@@ -105,18 +105,19 @@ impl Checksum {
     }
 
     /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
-    pub(crate) fn samples(&self, theirs: &[(Index, u64)]) -> Vec<(Index, u64)> {
+    pub(crate) fn samples(&self, peer_samples: &[(Index, u64)]) -> Vec<(Index, u64)> {
         let first = self.first();
         let within = |(index, _): &(Index, u64)| (*index).clamp(first, self.last);
-        let (from, to) = (theirs.first().map_or(first, within), theirs.last().map_or(self.last, within));
+        let (from, to) =
+            (peer_samples.first().map_or(first, within), peer_samples.last().map_or(self.last, within));
         let indexes = [first, from, from.next_multiple_of(MARK_EVERY), to - to % MARK_EVERY, to, self.last];
         let known = indexes.into_iter().filter_map(|index| Some((index, self.at(index)?)));
         known.collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
     /// The last of a replica's samples at which this node knows its own checksum; 0 if there is none.
-    pub(crate) fn last_in_common(&self, theirs: &[(Index, u64)]) -> Index {
-        theirs.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
+    pub(crate) fn last_in_common(&self, peer_samples: &[(Index, u64)]) -> Index {
+        peer_samples.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
     }
 
     /// The first of a replica's samples up to which it differs from this node.
@@ -181,8 +182,8 @@ mod tests {
 
     /// Whether each of two nodes finds a difference, once they have heard each other.
     fn differ(one: &Checksum, other: &Checksum) -> [bool; 2] {
-        [(one, other), (other, one)].map(|(it, sender)| {
-            it.first_difference(&Samples::wide(sender.samples(&it.samples(&[])))).is_some()
+        [(one, other), (other, one)].map(|(receiver, sender)| {
+            receiver.first_difference(&Samples::wide(sender.samples(&receiver.samples(&[])))).is_some()
         })
     }
 
@@ -196,9 +197,17 @@ mod tests {
             ((0, 60_000), (70, 30_000), 4097),
             ((0, 60_000), (0, 30_000), 1),
         ] {
-            let ours = checksum(one.0, one.1, None);
-            assert_eq!(differ(&ours, &checksum(other.0, other.1, None)), [false; 2], "{one:?} {other:?}");
-            assert_eq!(differ(&ours, &checksum(other.0, other.1, Some(odd))), [true; 2], "{one:?} {other:?}");
+            let reference = checksum(one.0, one.1, None);
+            assert_eq!(
+                differ(&reference, &checksum(other.0, other.1, None)),
+                [false; 2],
+                "{one:?} {other:?}"
+            );
+            assert_eq!(
+                differ(&reference, &checksum(other.0, other.1, Some(odd))),
+                [true; 2],
+                "{one:?} {other:?}"
+            );
         }
     }
 

@@ -122,8 +122,8 @@ impl MemoryLimit {
         let has_margin = store.data_memory_bytes_with(Growth::default())
             < self.bytes_max.saturating_add(self.margin() / 2);
         let in_place = growth(write, is_in_session, store, |step, store| {
-            let its = mutation::growth_in_place(step, store);
-            if has_margin && mutation::is_essential(step, store) { its.as_replacing() } else { its }
+            let growth = mutation::growth_in_place(step, store);
+            if has_margin && mutation::is_essential(step, store) { growth.as_replacing() } else { growth }
         });
         self.admit(now, store, in_place, is_in_session).map(|()| in_place)
     }

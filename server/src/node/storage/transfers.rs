@@ -246,7 +246,8 @@ impl Storage {
         let first = self.log_first();
         let mut superseded = Vec::new();
         for (node, Progress { transfer, .. }) in replica.followers() {
-            if let Some(sent) = transfer.and_then(|its| its.checkpoint).filter(|sent| sent.index + 1 < first)
+            if let Some(sent) =
+                transfer.and_then(|transfer| transfer.checkpoint).filter(|sent| sent.index + 1 < first)
             {
                 tracing::info!(
                     %node, index = sent.index, first,

@@ -326,14 +326,15 @@ fn a_write_in_the_iteration_of_the_election_is_missing_at_followers_and_measured
     world.meet_all();
     let leader = elect_with_write(&mut world);
     let answer = world.status_without_rest(leader);
-    let behind: Vec<_> = answer.status().followers.iter().map(|its| its.entries_behind).collect();
+    let behind: Vec<_> = answer.status().followers.iter().map(|follower| follower.entries_behind).collect();
     assert_eq!(behind, [2, 2], "the first entry of the term, and the write");
     world.settle();
     world.advance(HEARTBEAT);
     world.settle();
     assert_eq!(world.answers(leader).len(), 1);
     let answer = world.ask(leader, Operation::Status { histograms: true });
-    let measured: Vec<_> = answer.status().followers.iter().map(|its| histogram(its.lag_us).len()).collect();
+    let measured: Vec<_> =
+        answer.status().followers.iter().map(|follower| histogram(follower.lag_us).len()).collect();
     assert_eq!(measured, [1, 1], "the write");
 }
 

@@ -140,7 +140,7 @@ fn a_leader_whose_clock_jumps_keeps_the_time_for_writes_reads_and_expiry_and_giv
             );
             let extension::Outcome::Records { now, records, .. } = answer.result() else { panic!() };
             assert_eq!(now, time);
-            assert!(records.iter().all(|its| its.unwrap().deadline == Some(time + HOUR_MS)));
+            assert!(records.iter().all(|record| record.unwrap().deadline == Some(time + HOUR_MS)));
 
             wait(&mut world, 2);
             let next = world.wait_for_leader();
@@ -272,7 +272,7 @@ fn a_cluster_of_one_believes_its_clock_at_once() {
 #[test]
 fn clocks_that_all_differ_are_reported_and_stop_neither_elections_nor_expiry() {
     for ((m, n), is_from_start) in
-        [(2, 2), (3, 1), (3, 3), (4, 3)].into_iter().flat_map(|its| [(its, true), (its, false)])
+        [(2, 2), (3, 1), (3, 3), (4, 3)].into_iter().flat_map(|quorums| [(quorums, true), (quorums, false)])
     {
         let mut world = World::led(m, n, Leadership::Elected, |_| {});
         if !is_from_start {

@@ -94,15 +94,15 @@ fn a_node_is_removed_and_becomes_a_learner_and_then_a_voting_member_again() {
     assert_eq!(quorum(&mut world, leader), Quorums::new(2, 2).unwrap());
 
     let learner = members(&configure(&mut world, leader, set_address(other.get(), "elsewhere:1")));
-    let its = learner.configuration.member(other).unwrap();
-    assert_eq!((its.role, its.address.as_str()), (MemberRole::Learner, "elsewhere:1"));
+    let member = learner.configuration.member(other).unwrap();
+    assert_eq!((member.role, member.address.as_str()), (MemberRole::Learner, "elsewhere:1"));
     assert_eq!(quorum(&mut world, leader), Quorums::new(2, 2).unwrap());
 
     world.advance(HEARTBEAT);
     world.settle();
     let voting = members(&configure(&mut world, leader, ConfigurationChange::Promote { node: other }));
-    let its = voting.configuration.member(other).unwrap().role;
-    assert_eq!(its, before.configuration.member(other).unwrap().role);
+    let role = voting.configuration.member(other).unwrap().role;
+    assert_eq!(role, before.configuration.member(other).unwrap().role);
     assert_eq!(quorum(&mut world, leader), Quorums::new(3, 2).unwrap());
 }
 
@@ -297,8 +297,8 @@ fn a_leader_that_is_cut_off_does_not_know_the_result_and_the_next_one_can_be_ask
     world.advance(HEARTBEAT);
     world.settle();
     for id in [1, 2, 3] {
-        let its = members(&world.ask(id, Operation::Members));
-        assert_eq!((its.settled, its.configuration.quorums().quorum()), (true, 3), "node {id}");
+        let reported = members(&world.ask(id, Operation::Members));
+        assert_eq!((reported.settled, reported.configuration.quorums().quorum()), (true, 3), "node {id}");
     }
 }
 

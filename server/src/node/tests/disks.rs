@@ -52,7 +52,9 @@ fn an_identity_is_stored_before_anybody_is_told() {
     machine.meet(&introduction).unwrap();
     let acts = machine.effects.take();
     let mut acts = acts.iter().filter(|act| matches!(act, Effect::Store { .. } | Effect::Send { .. }));
-    assert!(matches!(acts.next(), Some(Effect::Store { what: Stored::Identity(its), .. }) if !its.formed));
+    assert!(
+        matches!(acts.next(), Some(Effect::Store { what: Stored::Identity(identity), .. }) if !identity.formed)
+    );
     assert!(matches!((acts.next(), acts.next()), (Some(Effect::Send { .. }), None)));
 }
 

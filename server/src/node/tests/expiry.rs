@@ -178,7 +178,7 @@ fn several_keys_are_read_at_one_index_with_their_expiries_and_the_time() {
     let answer = world.ask_extension(1, 1, read);
     let extension::Outcome::Records { now, records, .. } = answer.result() else { panic!() };
     let left = |record: &Option<extension::Record<'_>>| {
-        record.map(|its| (its.deadline.unwrap() - now, its.value.len()))
+        record.map(|record| (record.deadline.unwrap() - now, record.value.len()))
     };
     assert_eq!(records.iter().map(left).collect::<Vec<_>>(), [Some((200, 0)), None, None]);
 }

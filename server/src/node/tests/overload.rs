@@ -75,7 +75,8 @@ fn waiting_writes_keep_their_order_and_connections_take_turns() {
         world.request(1, client, id, set("a", &large()));
     }
     assert_eq!(world.last_entry(1), last);
-    let done: Vec<_> = world.drain(1).iter().map(|its| (its.id(), its.receipt().index - last)).collect();
+    let done: Vec<_> =
+        world.drain(1).iter().map(|answer| (answer.id(), answer.receipt().index - last)).collect();
     assert_eq!(done, [(1, 0), (2, 1), (5, 2), (3, 3), (4, 4)]);
 }
 
@@ -182,7 +183,7 @@ fn a_retry_waits_for_its_entry_and_is_never_refused() {
     world.request_within(1, 9, 100_000, write_in(session, 1, &large()));
     world.stall(3);
     assert!(matches!(world.answers(1)[0].outcome(), Outcome::Unknown { index, .. } if index == entry));
-    let entries: Vec<_> = world.drain(1).iter().map(|its| its.receipt().index).collect();
+    let entries: Vec<_> = world.drain(1).iter().map(|answer| answer.receipt().index).collect();
     assert_eq!((entries, world.last_entry(1)), (vec![entry; 2], entry));
 }
 
@@ -192,7 +193,7 @@ fn two_tries_that_wait_for_room_become_one_entry() {
     let session = open_session(&mut world, 1);
     let last = world.congest(1, set("a", &large()));
     [8, 9].into_iter().for_each(|client| world.request(1, client, 1, write_in(session, 1, "one")));
-    let entries: Vec<_> = world.drain(1).iter().map(|its| its.receipt().index - last).collect();
+    let entries: Vec<_> = world.drain(1).iter().map(|answer| answer.receipt().index - last).collect();
     assert_eq!((entries, world.last_entry(1)), (vec![0, 1, 1], last + 1));
 }
 
@@ -226,7 +227,7 @@ fn a_leader_that_is_cut_off_refuses_waiting_writes_but_no_retry() {
     world.isolate(leader);
     world.stall(20);
     let answers = world.answers(leader);
-    let of = |client| answers.iter().find(|its| its.client == client).unwrap().outcome();
+    let of = |client| answers.iter().find(|answer| answer.client == client).unwrap().outcome();
     assert!(matches!((of(8), of(9)), (Outcome::Unknown { .. }, Outcome::Refused(_))));
     assert_eq!(world.last_entry(leader), last);
 }

@@ -109,7 +109,8 @@ fn a_candidate_waits_for_the_vote_of_a_slow_disk() {
 #[test]
 fn a_full_leader_gives_way_only_if_a_quorum_has_more_memory() {
     for larger in 0..=2 {
-        let mut world = World::led(3, 2, Leadership::Elected, |its| its.memory_bytes_max = 100_000).form();
+        let mut world =
+            World::led(3, 2, Leadership::Elected, |settings| settings.memory_bytes_max = 100_000).form();
         let leader = world.wait_for_leader();
         world.settings.memory_bytes_max *= 10;
         world.ids().filter(|id| *id != leader).take(larger).for_each(|id| world.restart(id));

@@ -76,7 +76,7 @@ fn clients_are_told_the_addresses_of_members_only() {
     let removed = node_id(follower(leader));
     let is_named = |world: &mut World| {
         let welcome = world.machine(leader).node.welcome(false);
-        welcome.nodes.iter().any(|its| its.node == removed)
+        welcome.nodes.iter().any(|named| named.node == removed)
     };
     assert!(is_named(&mut world));
     members(&configure(&mut world, leader, ConfigurationChange::Remove { node: removed }));
@@ -94,7 +94,7 @@ fn clients_are_not_told_of_a_removed_node_that_is_accepted_while_there_is_no_lea
     wait(&mut world);
     world.meet(other, removed).unwrap();
     let welcome = world.machine(other).node.welcome(false);
-    assert!(welcome.nodes.iter().all(|its| its.node != node_id(removed)), "{:?}", welcome.nodes);
+    assert!(welcome.nodes.iter().all(|named| named.node != node_id(removed)), "{:?}", welcome.nodes);
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn clients_can_read_the_addresses_if_there_is_a_leader_besides_as_many_members_a
     );
     let welcome = world.machine(away).node.welcome(false);
     assert_eq!(parse::<Welcome>(&encoded(&welcome)).unwrap(), welcome);
-    let is_named = |id| welcome.nodes.iter().any(|its| its.node == node_id(id));
+    let is_named = |id| welcome.nodes.iter().any(|named| named.node == node_id(id));
     assert!(is_named(away) && is_named(newest), "{:?}", welcome.nodes);
 }
 

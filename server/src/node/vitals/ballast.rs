@@ -52,12 +52,12 @@ struct Outcome {
 impl Test {
     /// The last outcome, unless the load has halved since. All links may have become slower then.
     fn outcome(&self, load: u64) -> Option<Outcome> {
-        self.last.filter(|its| load >= its.load / 2)
+        self.last.filter(|outcome| load >= outcome.load / 2)
     }
 
     /// Begins a test if one is due. Returns the size of the ballast to send.
     pub(super) fn begin(&mut self, now: Time, load: u64) -> Option<usize> {
-        let last = self.sent.map(|(at, _)| at).or(self.outcome(load).map(|its| its.at));
+        let last = self.sent.map(|(at, _)| at).or(self.outcome(load).map(|outcome| outcome.at));
         last.is_none_or(|at| now >= at + TEST_PAUSE).then(|| self.sent.insert((now, 0)).1)
     }
 
@@ -86,8 +86,8 @@ impl Test {
     }
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {
-        self.outcome(load).is_some_and(|its| {
-            now < its.at + 2 * TEST_PAUSE && its.bytes_per_second >= LOAD_FACTOR_MIN * load as f64
+        self.outcome(load).is_some_and(|outcome| {
+            now < outcome.at + 2 * TEST_PAUSE && outcome.bytes_per_second >= LOAD_FACTOR_MIN * load as f64
         })
     }
 }

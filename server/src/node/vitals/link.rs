@@ -40,7 +40,7 @@ impl Link {
         }
         self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
         (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
-        self.distance = Some(self.distance.map_or(self.round_trip, |its| its.min(self.round_trip)));
+        self.distance = Some(self.distance.map_or(self.round_trip, |distance| distance.min(self.round_trip)));
     }
 
     /// Roughly when a message that arrives now was sent: after the last answer, and before the next question arrived.

@@ -134,12 +134,12 @@ impl Monitor {
         let (leader, quorum) = (context.replica.leader(), context.replica.quorums().quorum());
         let Survey { own, reports, .. } = context.replica.survey();
         // All disks store the same entries, so their times can be compared.
-        let faster = reports.values().filter(|its| its.sync < self.sync / 4).count();
+        let faster = reports.values().filter(|vitals| vitals.sync < self.sync / 4).count();
         let has_slowest_disk = self.sync > if own.is_overloaded { BUSY_SYNC } else { limit }
             && faster >= reports.len().clamp(1, quorum.into());
         // An overload outlasts a change of leader, so a follower keeps track of it.
         let is_overloaded = own.is_overloaded
-            || leader.and_then(|node| reports.get(&node)).is_some_and(|its| its.is_overloaded);
+            || leader.and_then(|node| reports.get(&node)).is_some_and(|vitals| vitals.is_overloaded);
         self.survey_node(context, has_slowest_disk || effects.is_certificate_out_of_date());
         // The leader's link may be too slow to say that it is late.
         if self.slow_since.is_some() || context.replica.late_leader(now).is_some() {
@@ -153,7 +153,7 @@ impl Monitor {
         disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
         self.note_slow_links(context);
         context.replica.survey().is_strained =
-            self.slowness.problems().any(|its| its.kind == ProblemKind::SlowWrites);
+            self.slowness.problems().any(|problem| problem.kind == ProblemKind::SlowWrites);
     }
 
     fn note_slow_links(&mut self, Context { now, replica, base }: &Context<'_>) {
@@ -162,7 +162,7 @@ impl Monitor {
         for (&node, link) in &self.links {
             let unheard = replica
                 .follower(node)
-                .and_then(|its| its.heard)
+                .and_then(|progress| progress.heard)
                 .map(|at| now.saturating_sub(at.max(link.first_question)));
             // Such a follower is about to count as unreachable, and must not be blamed for its leader's link.
             if let Some(time) = unheard.filter(|time| *time > timeout * 5 / 6) {
@@ -180,7 +180,7 @@ impl Monitor {
         if writes.longest >= self.commit.0 || now >= self.commit.1 {
             self.commit = (writes.longest, now + SLOW_WRITE_REMEMBERED_FOR);
         }
-        let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
+        let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |vitals| vitals.sync);
         if writes.has_refused {
             self.failing_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
@@ -215,7 +215,7 @@ impl Monitor {
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
         survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
-        survey.load = heard.map(|(_, its)| its.load).fold(survey.own.load, Option::max);
+        survey.load = heard.map(|(_, vitals)| vitals.load).fold(survey.own.load, Option::max);
         survey.own.tested =
             self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
     }
@@ -233,14 +233,14 @@ impl Monitor {
         own.memory_bytes_max = storage.memory.bytes_max();
         own.is_memory_full = storage.memory.is_reached(&storage.store);
         own.data_bytes_max = storage.space.data_bytes_max();
-        let storing = others().filter(|(node, its)| !its.not_storing.contains(**node));
+        let storing = others().filter(|(node, vitals)| !vitals.not_storing.contains(**node));
         let limits = storing.map(|(node, vitals)| (*node, vitals.data_bytes_max));
         storage.space.hear_voters(limits.collect(), voters.contains(node), quorums.quorum());
         own.ceiling = if *is_stopping || !storage.has_keys() {
             Rank::Unable
         } else if is_handicapped
             || storage.space.is_lacking()
-            || lacks_memory(own, others().map(|(_, its)| its), quorums.quorum())
+            || lacks_memory(own, others().map(|(_, vitals)| vitals), quorums.quorum())
         {
             Rank::Handicapped
         } else {
@@ -282,7 +282,7 @@ impl Monitor {
     }
 
     pub(super) fn problems(&self, leads: bool) -> impl Iterator<Item = Problem> {
-        self.slowness.problems().filter(move |its| leads || its.kind != ProblemKind::SlowWrites)
+        self.slowness.problems().filter(move |problem| leads || problem.kind != ProblemKind::SlowWrites)
     }
 
     pub(super) fn timings(&self, now: Time, replica: &Replica, base: &Base) -> Timings {
@@ -305,6 +305,7 @@ fn send_ballast(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects
 /// leader notices that a write does not fit, so its equals must not seem better.
 fn lacks_memory<'a>(own: &Vitals, others: impl Iterator<Item = &'a Vitals> + Clone, quorum: u8) -> bool {
     let exceeds = |one: &Vitals, other: &Vitals| one.memory_bytes_max / 9 > other.memory_bytes_max / 8;
-    let is_reached = own.is_memory_full || others.clone().any(|its| its.is_memory_full && !exceeds(own, its));
-    is_reached && others.filter(|its| exceeds(its, own)).count() >= quorum.into()
+    let is_reached =
+        own.is_memory_full || others.clone().any(|vitals| vitals.is_memory_full && !exceeds(own, vitals));
+    is_reached && others.filter(|vitals| exceeds(vitals, own)).count() >= quorum.into()
 }

@@ -30,11 +30,13 @@ struct Finding {
 impl Slowness {
     /// Notes a problem, which is reported once it has lasted for `patience`.
     pub(super) fn note(&mut self, now: Time, problem: Problem, patience: Time) {
-        let is_same = |its: &Problem| {
-            its.kind == problem.kind && (its.kind != ProblemKind::SlowLink || its.nodes == problem.nodes)
+        let is_same = |known: &Problem| {
+            known.kind == problem.kind
+                && (known.kind != ProblemKind::SlowLink || known.nodes == problem.nodes)
         };
-        let earlier = self.0.iter().position(|its| is_same(&its.problem)).map(|at| self.0.remove(at));
-        let (since, was_reported) = earlier.map_or((now, false), |its| (its.since, its.is_reported));
+        let earlier = self.0.iter().position(|finding| is_same(&finding.problem)).map(|at| self.0.remove(at));
+        let (since, was_reported) =
+            earlier.map_or((now, false), |finding| (finding.since, finding.is_reported));
         let is_reported = was_reported || now >= since + patience;
         if is_reported && !was_reported {
             tracing::warn!("{}", problem.text);
@@ -43,18 +45,23 @@ impl Slowness {
     }
 
     pub(super) fn forget_old(&mut self, now: Time) {
-        self.0.retain_mut(|its| {
-            its.is_over = now >= its.seen + OVER_AFTER;
-            !its.is_over || its.is_reported && now < its.seen + RELAPSE_WITHIN
+        self.0.retain_mut(|finding| {
+            finding.is_over = now >= finding.seen + OVER_AFTER;
+            !finding.is_over || finding.is_reported && now < finding.seen + RELAPSE_WITHIN
         });
     }
 
     pub(super) fn forget_link(&mut self, node: NodeId) {
-        self.0.retain(|its| its.problem.kind != ProblemKind::SlowLink || !its.problem.nodes.contains(node));
+        self.0.retain(|finding| {
+            finding.problem.kind != ProblemKind::SlowLink || !finding.problem.nodes.contains(node)
+        });
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = Problem> {
-        self.0.iter().filter(|its| its.is_reported && !its.is_over).map(|its| its.problem.clone())
+        self.0
+            .iter()
+            .filter(|finding| finding.is_reported && !finding.is_over)
+            .map(|finding| finding.problem.clone())
     }
 }
 

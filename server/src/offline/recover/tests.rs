@@ -298,7 +298,10 @@ fn a_directory_and_its_backup_and_its_recovery_have_the_same_doubt() {
         assert!(checked.findings.is_empty(), "{doubt:?}: {:?}", checked.findings);
         assert_eq!(judged, doubt);
         let found = find(&directory).unwrap();
-        assert_eq!(found.doubt.map(|its| its.to_string()).or(found.damage), doubt.map(|its| its.to_string()));
+        assert_eq!(
+            found.doubt.map(|doubt| doubt.to_string()).or(found.damage),
+            doubt.map(|doubt| doubt.to_string())
+        );
     }
 }
 

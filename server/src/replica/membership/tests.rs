@@ -9,7 +9,8 @@ fn node(id: u8) -> NodeId {
 /// A configuration with these voting members, each with its incarnation, and these learners.
 fn configuration(quorum: u8, voters: &[(u8, u64)], learners: &[u8]) -> Configuration {
     let with = |id: u8, role| ConfiguredMember { node: node(id), role, address: format!("host:{id}") };
-    let voters = voters.iter().map(|(id, its)| with(*id, MemberRole::Voter(Incarnation(*its))));
+    let voters =
+        voters.iter().map(|(id, incarnation)| with(*id, MemberRole::Voter(Incarnation(*incarnation))));
     let learners = learners.iter().map(|id| with(*id, MemberRole::Learner));
     Configuration::new(quorum, voters.chain(learners).collect()).unwrap()
 }
@@ -167,7 +168,7 @@ fn an_admission_changes_only_an_incarnation_in_a_configuration() {
     let mut membership = Membership::configured(with(22));
     membership.set(8, admits(2, 99));
     assert_eq!([7, 8].map(|index| membership.configuration_at(index)), [Some(with(22)), Some(with(99))]);
-    let standings = [22, 99].map(|its| membership.standing(7, member(2, its)));
+    let standings = [22, 99].map(|incarnation| membership.standing(7, member(2, incarnation)));
     assert_eq!(standings, [Standing::Outgoing, Standing::Incoming]);
     assert_eq!(membership.at(8), [member(1, 11), member(2, 99)], "a learner is no voting member");
 }
@@ -179,8 +180,11 @@ fn until_the_first_configuration_the_quorum_and_the_nodes_are_those_that_formed_
     let formed = Quorums::new(3, 2).unwrap();
     let all = |ids: [u8; 3]| ids.into_iter().map(node).collect();
     let rosters = [4, 5].map(|index| membership.roster(index));
-    assert_eq!(rosters.each_ref().map(|its| its.quorums(formed)), [formed, Quorums::new(2, 1).unwrap()]);
-    assert_eq!(rosters.map(|its| its.nodes(all([1, 2, 3]))), [all([1, 2, 3]), all([1, 2, 4])]);
+    assert_eq!(
+        rosters.each_ref().map(|roster| roster.quorums(formed)),
+        [formed, Quorums::new(2, 1).unwrap()]
+    );
+    assert_eq!(rosters.map(|roster| roster.nodes(all([1, 2, 3]))), [all([1, 2, 3]), all([1, 2, 4])]);
 }
 
 #[test]
@@ -233,7 +237,7 @@ fn a_disk_that_was_replaced_does_not_count_again_when_its_node_is_removed() {
     let mut membership = founders();
     membership.set(5, admits(3, 99));
     membership.set(9, configures(&configuration(2, &[(1, 11), (2, 22)], &[])));
-    let standings = [33, 99].map(|its| membership.standing(0, member(3, its)));
+    let standings = [33, 99].map(|incarnation| membership.standing(0, member(3, incarnation)));
     assert_eq!(standings, [Standing::Outgoing, Standing::NonMember]);
     assert!(membership.has_at(8, member(3, 99)) && membership.admits(4, 5, member(3, 99)));
 }

@@ -60,17 +60,18 @@ impl Replica {
     pub(super) fn review_excuse(&mut self, now: Time, passed: Time) {
         let (leads, end_of_trial) = (self.is_leader(), self.end_of_trial(now));
         let Succession { excuse, survey, .. } = &mut self.succession;
-        excuse.take_if(|its| now >= its.lapses || its.ends.is_some_and(|end| now >= end));
-        if let Some(its) = excuse {
+        excuse
+            .take_if(|hysteresis| now >= hysteresis.lapses || hysteresis.ends.is_some_and(|end| now >= end));
+        if let Some(hysteresis) = excuse {
             let (load, share) = (survey.load.unwrap_or(0), passed.div_duration_f64(LOAD_LASTS).min(0.5));
-            its.load += (load.saturating_sub(its.load) as f64 * share) as u64;
+            hysteresis.load += (load.saturating_sub(hysteresis.load) as f64 * share) as u64;
             if !leads {
-                its.lapses = its.lapses.min(end_of_trial);
-            } else if survey.own.is_overloaded || load < its.first_load / 2 {
-                its.lapses = its.lapses.max(end_of_trial); // A pause between two bursts proves nothing.
+                hysteresis.lapses = hysteresis.lapses.min(end_of_trial);
+            } else if survey.own.is_overloaded || load < hysteresis.first_load / 2 {
+                hysteresis.lapses = hysteresis.lapses.max(end_of_trial); // A pause between two bursts proves nothing.
             }
         }
-        let is_chosen = excuse.is_some_and(|its| its.ends.is_none());
+        let is_chosen = excuse.is_some_and(|hysteresis| hysteresis.ends.is_none());
         if !leads
             && !is_chosen
             && self.late_leader(now).is_some()
@@ -84,20 +85,22 @@ impl Replica {
     /// times.
     pub(super) fn use_excuse(&mut self, now: Time, passed: Time, better: &mut Vec<(Rank, NodeId)>) {
         let (node, settling) = (self.settings.node, settling_time(self.settings.election_timeout));
-        let counts = |its: &Excuse| !better.is_empty() && self.excuses(now, node, its.rank, its.first_load);
-        let Some(mut its) = self.succession.excuse.filter(counts) else { return };
+        let counts = |hysteresis: &Excuse| {
+            !better.is_empty() && self.excuses(now, node, hysteresis.rank, hysteresis.first_load)
+        };
+        let Some(mut hysteresis) = self.succession.excuse.filter(counts) else { return };
         // At first, a traffic shaper lets through what the idle node has saved up.
-        let has_gained = its.used >= 3 * settling
-            && its.ends.is_some()
-            && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > its.first_load;
+        let has_gained = hysteresis.used >= 3 * settling
+            && hysteresis.ends.is_some()
+            && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > hysteresis.first_load;
         // The load also rises and falls with the size of values. So that is no reason to try an earlier leader again.
         let has_changed = has_gained || !self.is_excused(now, node);
         better.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
-        its.used += passed;
-        if its.used >= settling {
-            its.lapses = now + LEADER_CHANGE_MEMORY;
+        hysteresis.used += passed;
+        if hysteresis.used >= settling {
+            hysteresis.lapses = now + LEADER_CHANGE_MEMORY;
         }
-        self.succession.excuse = Some(its);
+        self.succession.excuse = Some(hysteresis);
     }
 
     pub(super) fn is_excused(&self, now: Time, leader: NodeId) -> bool {

@@ -122,7 +122,7 @@ impl Replica {
         }
         let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
         let mut better = if stays { Vec::new() } else { self.successors(now) };
-        better.retain(|(its, _)| *its > rank);
+        better.retain(|(successor_rank, _)| *successor_rank > rank);
         // No follower can catch up from a disk that hangs.
         let is_stuck = self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
@@ -157,23 +157,25 @@ impl Replica {
         let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
         let is_first = attempts == 0 || rank == Rank::Unable && self.succession.tried == 0;
         if !self.is_handing_over() && (is_first || has_paused(doublings_max.min(attempts - 1))) {
-            let (its_rank, to) = better[self.succession.tried % better.len()];
+            let (successor_rank, to) = better[self.succession.tried % better.len()];
             (self.succession.attempts, self.succession.tried) =
                 ((attempts + 1, now), self.succession.tried + 1);
             self.begin_leadership_transfer(now, Some(to));
             self.note(format!(
-                "transferring leadership to node {to}: it ranks {its_rank}, and this node {rank}"
+                "transferring leadership to node {to}: it ranks {successor_rank}, and this node {rank}"
             ));
         }
     }
 
     /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
-        let able = self.followers().filter(|(_, its)| {
-            its.voting && its.is_reachable(now, self.silence_max()) && its.obstacle.is_none()
+        let able = self.followers().filter(|(_, progress)| {
+            progress.voting && progress.is_reachable(now, self.silence_max()) && progress.obstacle.is_none()
         });
         let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
-        ranked.sort_by_key(|(rank, node)| Reverse((*rank, self.follower(*node).map(|its| its.durable))));
+        ranked.sort_by_key(|(rank, node)| {
+            Reverse((*rank, self.follower(*node).map(|progress| progress.durable)))
+        });
         ranked
     }
 
@@ -201,7 +203,7 @@ impl Replica {
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
     fn is_clogged(&self, leader: NodeId) -> bool {
         let Survey { clogged, reports, silent, .. } = &self.succession.survey;
-        let others = reports.iter().filter(|(_, its)| its.clogged_leader == Some(leader));
+        let others = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
         let waiting = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
         clogged.contains(leader)
             && self.voting.lack_of_votes(self.nodes().without(waiting.without(*silent))).is_none()

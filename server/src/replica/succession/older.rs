@@ -38,8 +38,9 @@ impl Replica {
         }
         self.succession.poll = Poll { due: Some(now + 2 * settling_time(timeout)), ..Poll::default() };
         // A full replica gives a pre-vote, but takes no entries. So the successor must find one more for each.
-        let is_full = |its: &Progress| its.voting && its.obstacle.is_some() && its.may_vote();
-        let full = self.followers().filter(|(_, its)| is_full(its)).count() as u8
+        let is_full =
+            |progress: &Progress| progress.voting && progress.obstacle.is_some() && progress.may_vote();
+        let full = self.followers().filter(|(_, progress)| is_full(progress)).count() as u8
             + u8::from(self.counts_itself() && self.obstacle == Some(Obstacle::DiskFull));
         let needs = (self.quorums().quorum() + full).max(self.quorums().election_quorum());
         let hears_all = self.own_vitals(now).not_voting.common(self.voting.newest.nodes).is_empty();
@@ -52,7 +53,7 @@ impl Replica {
 
     pub(in crate::replica) fn note_offer(&mut self, from: NodeId) {
         // Until the followers have answered, such a pre-vote may be left over from this node's own election.
-        if self.follower(from).is_some_and(|its| its.heard.is_some()) {
+        if self.follower(from).is_some_and(|progress| progress.heard.is_some()) {
             self.succession.poll.offers.insert(from);
         }
     }

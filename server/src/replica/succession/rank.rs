@@ -77,16 +77,17 @@ impl Replica {
             add(&mut vitals.slow, is_slow);
         };
         // A leader whose memory is full still takes entries.
-        let is_blocked = self.obstacle.is_some_and(|its| its != Obstacle::MemoryFull || !self.is_leader());
+        let is_blocked =
+            self.obstacle.is_some_and(|obstacle| obstacle != Obstacle::MemoryFull || !self.is_leader());
         note(
             own,
             [!self.may_change_hard_state() || self.held.is_some(), is_blocked, survey.own.slow.contains(own)],
         );
-        for (node, its) in &survey.reports {
-            note(*node, [its.not_voting, its.not_storing, its.slow].map(|set| set.contains(*node)));
+        for (node, vitals) in &survey.reports {
+            note(*node, [vitals.not_voting, vitals.not_storing, vitals.slow].map(|set| set.contains(*node)));
         }
-        for (node, its) in self.followers().filter(|(_, its)| its.connected) {
-            note(node, [!its.may_vote(), its.obstacle.is_some(), false]);
+        for (node, progress) in self.followers().filter(|(_, progress)| progress.connected) {
+            note(node, [!progress.may_vote(), progress.obstacle.is_some(), false]);
         }
         vitals
     }
@@ -95,7 +96,7 @@ impl Replica {
         let (survey, excuse) = (&self.succession.survey, self.succession.excuse);
         let mut vitals = survey.own;
         vitals.clogged_leader = self.recent_leader().filter(|leader| survey.clogged.contains(*leader));
-        vitals.excuse = excuse.map(|its| (its.rank, its.load));
+        vitals.excuse = excuse.map(|hysteresis| (hysteresis.rank, hysteresis.load));
         let may_lead = match self.is_leader() {
             true => !(self.is_removed_leader() && self.members.is_settled(self.commit)),
             false => self.may_campaign() && self.held.is_none() && self.standing().counts(),

@@ -87,7 +87,7 @@ impl MemberSet {
 
     /// Whether another disk of the member's node votes.
     fn has_another(&self, member: Member) -> bool {
-        self.incarnation(member.node).is_some_and(|its| its != member.incarnation)
+        self.incarnation(member.node).is_some_and(|incarnation| incarnation != member.incarnation)
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = Member> {

@@ -100,7 +100,11 @@ impl Cluster {
         // If the quorums have changed, the leader may have waited for another number of copies.
         let is_certain = is_early && self.oracle.configurations.quorums().len() == 1;
         let Some(life) = self.machines[from].life.as_ref().filter(|_| is_certain) else { return };
-        let leads = life.process.node.replica().is_some_and(|it| it.is_leader() && it.term() == receipt.term);
+        let leads = life
+            .process
+            .node
+            .replica()
+            .is_some_and(|replica| replica.is_leader() && replica.term() == receipt.term);
         assert!(
             !leads || life.process.node.is_stopping(),
             "of {wanted} copies only {receipt:?} are waited for"

@@ -163,7 +163,7 @@ impl Cluster {
 
     /// Whether no key is left that was due at `time`.
     pub(super) fn is_swept(&self, time: Timestamp) -> bool {
-        self.oracle.keys.items(self.oracle.last()).all(|its| !has_passed(its.record.deadline, time))
+        self.oracle.keys.items(self.oracle.last()).all(|item| !has_passed(item.record.deadline, time))
     }
 
     /// Counts an event if a key has an expiry after the entry `index`.

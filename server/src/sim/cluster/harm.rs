@@ -148,7 +148,7 @@ impl Machine {
         let is_possible = |noted: Membership| {
             let open: Vec<Index> = noted.changes_after(noted.last_committed(0)).collect();
             let configurations = open.iter().filter_map(|change| noted.configuration_at(*change));
-            configurations.into_iter().any(|its| its.quorums().quorum() == 1)
+            configurations.into_iter().any(|configuration| configuration.quorums().quorum() == 1)
         };
         // A disk that was replaced has no directory yet.
         self.disk.images().names().next().is_some() && self.noted().is_some_and(is_possible)
@@ -287,7 +287,7 @@ impl Cluster {
         // restart. They do when an admission is answered.
         let last_change = self.oracle.configurations.last_change();
         let has_noted = |other: &Machine| {
-            other.has_formed && other.noted().is_some_and(|its| its.last_committed(0) >= last_change)
+            other.has_formed && other.noted().is_some_and(|noted| noted.last_committed(0) >= last_change)
         };
         let is_known = || others().all(|other| has_noted(other) || other.newest_checkpoint() >= last_change);
         if !roster.votes(host) || is_replaced && n == m && !is_known() {

@@ -117,7 +117,8 @@ impl Cluster {
         let mut hosts: Vec<Host> = Vec::new();
         for (.., host) in ranked {
             let lacks = |members: &&MemberSet| {
-                let (quorums, voters) = (members.quorums(), hosts.iter().filter(|its| members.votes(**its)));
+                let (quorums, voters) =
+                    (members.quorums(), hosts.iter().filter(|member| members.votes(**member)));
                 let needed = match self.plan.leadership {
                     Leadership::Configured(_) => quorums.quorum(),
                     Leadership::Elected => quorums.quorum().max(quorums.election_quorum()),

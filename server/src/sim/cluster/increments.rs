@@ -63,10 +63,11 @@ impl Cluster {
             return;
         };
         let name = Text(key);
-        let Ok(own) = all.binary_search_by_key(&index, |its| its.index) else {
+        let Ok(own) = all.binary_search_by_key(&index, |increment| increment.index) else {
             panic!("entry {index} increments {name:?} to {sum}, but its session does not allow that");
         };
-        let first = all[..=own].binary_search_by_key(&(all[own].after - sum), |its| its.before).ok();
+        let first =
+            all[..=own].binary_search_by_key(&(all[own].after - sum), |increment| increment.before).ok();
         let Some(first) = first.filter(|first| key == HOT || *first == 0) else {
             panic!("entry {index} makes {name:?} {sum}: an increment is lost or doubled");
         };

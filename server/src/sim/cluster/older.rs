@@ -63,7 +63,7 @@ impl Cluster {
                 let (message, postscript) =
                     PeerMessage::parse(message).expect("what a node sends can be read");
                 assert!(
-                    postscript.is_none_or(|its| its.version() <= version),
+                    postscript.is_none_or(|postscript| postscript.version() <= version),
                     "node {} cannot read a postscript",
                     to + 1
                 );

@@ -434,8 +434,12 @@ impl Oracle {
                 self.appended.insert((entry.term, at.session, at.sequence));
             }
             match entry.membership_change() {
-                Some(MembershipChange::Configure(its)) => self.configurations.append(entry.index, &its),
-                Some(MembershipChange::Admit(its)) => self.configurations.append_admission(entry.index, its),
+                Some(MembershipChange::Configure(configuration)) => {
+                    self.configurations.append(entry.index, &configuration)
+                }
+                Some(MembershipChange::Admit(member)) => {
+                    self.configurations.append_admission(entry.index, member)
+                }
                 Some(MembershipChange::Settle) | None => {}
             }
         }

@@ -40,7 +40,8 @@ pub(super) async fn put_back() {
     sleep(end + SECOND - now()).await;
     wait(SETTLING_MAX, "the regions neither become equal nor say that they are not", |world| {
         let Some(stores) = stores(world) else { return false };
-        let says = |at: usize, kind| problems(stores[at], u64::MAX, 0).iter().any(|its| its.kind == kind);
+        let says =
+            |at: usize, kind| problems(stores[at], u64::MAX, 0).iter().any(|problem| problem.kind == kind);
         let copies: Vec<_> = (0..REGIONS).filter(|at| says(*at, ProblemKind::RegionEarlierCopy)).collect();
         assert!(
             copies.iter().all(|copy| *copy == at(site)),
@@ -49,7 +50,7 @@ pub(super) async fn put_back() {
         let differ = (0..REGIONS).any(|at| says(at, ProblemKind::RegionDiffers));
         let content = |store: &Store, number| store.version(&key(number))?.content;
         let are_equal =
-            (0..KEYS).all(|key| stores.iter().all(|its| content(its, key) == content(stores[0], key)));
+            (0..KEYS).all(|key| stores.iter().all(|store| content(store, key) == content(stores[0], key)));
         count_if(!copies.is_empty(), "earlier copies that are found");
         count_if(differ && copies.is_empty(), "differences that only the digest finds");
         are_equal || differ || !copies.is_empty()

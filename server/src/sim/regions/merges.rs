@@ -37,7 +37,7 @@ fn expected(versions: &[Version]) -> Version {
     let mut latest = versions.iter().max_by_key(order).unwrap().clone();
     latest.content.take_if(|content| content.deadline.is_some_and(|deadline| deadline < NOW));
     latest.stamp.seen =
-        std::array::from_fn(|seat| versions.iter().map(|its| its.stamp.seen[seat]).max().unwrap());
+        std::array::from_fn(|seat| versions.iter().map(|version| version.stamp.seen[seat]).max().unwrap());
     latest
 }
 

@@ -120,7 +120,7 @@ impl History {
     fn is_accounted(&self, id: Id) -> bool {
         let is_gone = |write: &Write| write.content.is_none() || write.has_expired;
         let mut later = self.writes.range(id..).skip(1);
-        self.writes[&id].is_accounted || is_gone(&self.writes[&id]) && later.any(|(_, its)| is_gone(its))
+        self.writes[&id].is_accounted || is_gone(&self.writes[&id]) && later.any(|(_, write)| is_gone(write))
     }
 
     fn write(&mut self, (time, writer, _): Rank) -> &mut Write {
@@ -210,7 +210,7 @@ impl Oracle {
     }
 
     fn joined(&mut self, host: usize) {
-        note(|| format!("region {} joins: {:?}", host + 1, self.logs[host].state().map(|its| its.own)));
+        note(|| format!("region {} joins: {:?}", host + 1, self.logs[host].state().map(|state| state.own)));
         self.logs[host].leaves = None;
         self.logs[host].merges.clear();
         for number in 0..KEYS {
@@ -231,7 +231,11 @@ impl Oracle {
         for (number, held) in held.iter().enumerate() {
             let kept = self.logs[host].store.get(&key(number)).map(|record| record.value);
             let content = held.version.as_ref().and_then(|version| version.content.as_ref());
-            assert_eq!(kept, content.map(|its| &its.value[..]), "a former region has another key {number}");
+            assert_eq!(
+                kept,
+                content.map(|content| &content.value[..]),
+                "a former region has another key {number}"
+            );
             let is_handed_over = self.highest(number) >= held.written;
             assert!(
                 is_handed_over || leaves == Some(true),
@@ -259,7 +263,10 @@ impl Oracle {
             Action::Put { value, expiry, .. } => Some((value, expiry != Expiry::Never)),
             _ => None,
         };
-        assert_eq!(version.content.as_ref().map(|its| (&its.value[..], its.deadline.is_some())), wanted);
+        assert_eq!(
+            version.content.as_ref().map(|content| (&content.value[..], content.deadline.is_some())),
+            wanted
+        );
         assert!(Some(rank(&version)) > lowest, "a write of key {number} does not beat {lowest:?} (R36)");
         count_if(version.stamp.time > (now + 1) * 1000, "stamps ahead of their clock");
         let (held, history) = (&mut self.logs[host].keys[number], &mut self.keys[number]);
@@ -375,7 +382,7 @@ impl Oracle {
         let Some(state) = self.logs[host].state() else { return };
         let Some(peer) = state.peer(from) else { return };
         self.logs[host].merges.push((from, peer.merged, state.last));
-        let sender = self.logs.iter().find(|log| log.state().is_some_and(|its| its.own == from));
+        let sender = self.logs.iter().find(|log| log.state().is_some_and(|state| state.own == from));
         let mut merges = sender.filter(|_| peer.confirmed > 0).into_iter().flat_map(|log| &log.merges);
         if let Some((.., last)) = merges.find(|(of, merged, _)| *of == state.own && *merged >= peer.confirmed)
         {
@@ -447,7 +454,7 @@ impl Oracle {
         let written = rank.and_then(|(time, writer, _)| writes[&(time, writer)].content.as_ref());
         assert_eq!(
             value.as_ref(),
-            written.map(|its| &its.value),
+            written.map(|write| &write.value),
             "a read of key {number} finds another value"
         );
         let deletes = writes.iter().filter(|(_, write)| write.is_stored && write.content.is_none());
@@ -509,7 +516,7 @@ impl Oracle {
             let values = self
                 .logs
                 .each_ref()
-                .map(|log| log.store.version(&key(number)).filter(|its| its.content.is_some()));
+                .map(|log| log.store.version(&key(number)).filter(|version| version.content.is_some()));
             assert!(values.iter().all(|value| *value == values[0]), "the regions differ: {values:?}");
             let wanted = highest.filter(|(.., is_tombstone)| !is_tombstone);
             assert_eq!(values[0].as_ref().map(rank), wanted, "key {number} lacks its highest version");

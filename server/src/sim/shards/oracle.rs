@@ -224,9 +224,10 @@ impl Oracle {
                 self.moves.remove(&(shard, id.number));
             }
             Step::Release { id, target, .. } => {
-                let its = self.moves.get_mut(&(shard, id.number)).filter(|its| its.released.is_none())?;
-                its.released = Some(revision);
-                let (slots, to) = (its.slots.clone(), its.to);
+                let moved =
+                    self.moves.get_mut(&(shard, id.number)).filter(|moved| moved.released.is_none())?;
+                moved.released = Some(revision);
+                let (slots, to) = (moved.slots.clone(), moved.to);
                 assert!(self.owned(shard).covers(&slots), "shard {shard} releases slots of others: {slots}");
                 tags_in(&slots).for_each(|tag| _ = self.former_owners[tag].insert(shard));
                 let owned = self.owned(shard).without(&slots);
@@ -274,7 +275,7 @@ impl Oracle {
     pub(super) fn check_store(&self, shard: ShardId, index: Index, store: &Store) {
         let log = &self.logs[&shard];
         let (owned, revision) = (log.owned_at(index), log.entries[index as usize].revision);
-        let found = store.shard().map_or(log.owned_at(0), |its| its.owned());
+        let found = store.shard().map_or(log.owned_at(0), |shard| shard.owned());
         assert_eq!(found, owned, "shard {shard} has other slots at entry {index}");
         assert_eq!(store.revision(index), revision, "entry {index} of shard {shard} has another revision");
         for key in tags_in(owned).flat_map(|tag| (tag..KEYS).step_by(TAGS).map(key)) {

@@ -82,8 +82,8 @@ pub(crate) fn one_in(cases: u64) -> bool {
     below(cases) == 0
 }
 
-pub(crate) fn one_of<T: Copy>(these: &[T]) -> T {
-    these[among(these.len())]
+pub(crate) fn one_of<T: Copy>(choices: &[T]) -> T {
+    choices[among(choices.len())]
 }
 
 pub(crate) fn count(what: impl Into<&'static str>) {

@@ -66,18 +66,19 @@ fn shown_extension(message: &[u8]) -> String {
 pub(crate) fn shown_response(message: &[u8]) -> String {
     use extension::Outcome::{Changes, Page, Records};
     let (id, answer) = Answer::parse(message);
-    let versioned = |its: &Versioned<'_>| shown_record(&Record::plain(its.revision, its.value));
+    let versioned =
+        |versioned: &Versioned<'_>| shown_record(&Record::plain(versioned.revision, versioned.value));
     let outcome = match &answer {
         Answer::Released(Outcome::Value { token, value }) => {
             format!("{}, {token:?}", value.as_ref().map_or("absent".into(), versioned))
         }
         Answer::Released(Outcome::Page { token, items, .. }) => {
             let shown =
-                |its: &response::Item<'_>| format!("{:?}: {}", Text(its.key), versioned(&its.versioned));
+                |item: &response::Item<'_>| format!("{:?}: {}", Text(item.key), versioned(&item.versioned));
             format!("page, {token:?}: {}", listed(items, shown))
         }
         Answer::Extension(Records { token, now, records }) => {
-            let records = listed(records, |its| its.as_ref().map_or("absent".into(), shown_record));
+            let records = listed(records, |record| record.as_ref().map_or("absent".into(), shown_record));
             format!("at {now}, {token:?}: {records}")
         }
         Answer::Extension(Page { token, now, items, .. }) => {
@@ -115,8 +116,8 @@ fn shown_keys(keys: &[&[u8]]) -> String {
     listed(keys, |key| format!("{:?}", Text(key)))
 }
 
-fn listed<T>(these: impl IntoIterator<Item = T>, shown: impl Fn(T) -> String) -> String {
-    these.into_iter().map(shown).collect::<Vec<_>>().join(", ")
+fn listed<T>(elements: impl IntoIterator<Item = T>, shown: impl Fn(T) -> String) -> String {
+    elements.into_iter().map(shown).collect::<Vec<_>>().join(", ")
 }
 
 pub(crate) fn shown_payload(entry: &Entry<'_>) -> String {

@@ -234,9 +234,9 @@ impl Order {
         assert_eq!(self.starts.len(), self.leaves.len());
         assert_eq!(self.starts.values().next_back(), Some(&self.last));
         for (start, &number) in &self.starts {
-            let (its_start, leaf) = &self.leaves[number];
+            let (leaf_start, leaf) = &self.leaves[number];
             leaf.check(records);
-            assert!(its_start == start && (!leaf.slots().is_empty() || self.leaves.len() == 1));
+            assert!(leaf_start == start && (!leaf.slots().is_empty() || self.leaves.len() == 1));
             for &Slot { address, .. } in leaf.slots() {
                 assert_eq!((records.leaf(address), self.leaf_for(records.key(address))), (number, number));
             }

@@ -57,7 +57,8 @@ impl Both {
     fn check(&mut self, bound: &[u8]) {
         self.map.end_load();
         let map = &self.map;
-        let all: Vec<_> = self.model.iter().map(|(key, its)| Item { key, record: its.record() }).collect();
+        let all: Vec<_> =
+            self.model.iter().map(|(key, expected)| Item { key, record: expected.record() }).collect();
         map.order.check(&map.records);
         map.expiries.check();
         map.look_ahead(all.iter().map(|item| (map.hash(item.key), MapChange::Remove)));

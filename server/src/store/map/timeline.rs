@@ -117,7 +117,7 @@ impl Timeline {
     pub(super) fn check(&self) {
         let places: Vec<_> = self.ascending(None).collect();
         assert!(places.is_sorted() && self.runs.len() <= 2 + self.len / RUN_MIN);
-        assert_eq!((places.len(), places.first().map(|its| its.expiry)), (self.len, self.earliest));
+        assert_eq!((places.len(), places.first().map(|place| place.expiry)), (self.len, self.earliest));
         assert!(places.iter().all(|place| self.ascending(Some(*place)).next() == Some(*place)));
     }
 }

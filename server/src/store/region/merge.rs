@@ -113,7 +113,7 @@ impl Store {
     /// wrong, so the value is renewed, and goes back to that region.
     pub(super) fn undo_early_expiry(&mut self, own: &mut Region, version: &Version, now: Timestamp) -> bool {
         let Version { key, stamp, content: None } = version else { return false };
-        if self.get(key).and_then(|its| its.deadline) <= Some(now.saturating_add(SKEW_MS_MAX)) {
+        if self.get(key).and_then(|record| record.deadline) <= Some(now.saturating_add(SKEW_MS_MAX)) {
             return false;
         }
         let old = self.change_of(key).map(|(_, change)| change.stamp);
@@ -155,7 +155,7 @@ impl Store {
         if !own.is_upgraded {
             return !winner.includes(&loser);
         }
-        let new = version.content.as_ref().map(|its| (its.kind, &its.value[..]));
+        let new = version.content.as_ref().map(|content| (content.kind, &content.value[..]));
         loser.author().is_some_and(|seat| winner.seen[usize::from(seat)] < loser.time)
             && new != self.get(&version.key).map(|old| (old.kind, old.value))
     }
@@ -176,8 +176,8 @@ impl Store {
     #[cold]
     fn keep_conflict(&mut self, counts: &mut Counts, found_at: Timestamp, winner: Stamp, mut lost: Version) {
         let key = |number: u64| [CONFLICTS, &number.to_be_bytes()].concat();
-        let lost_bytes = lost.content.as_ref().map_or(0, |its| its.value.len() as u32);
-        lost.content.iter_mut().for_each(|its| its.value.truncate(LOST_BYTES_MAX));
+        let lost_bytes = lost.content.as_ref().map_or(0, |content| content.value.len() as u32);
+        lost.content.iter_mut().for_each(|content| content.value.truncate(LOST_BYTES_MAX));
         self.save(&key(counts.conflicts), &Conflict { found_at, winner, lost, lost_bytes });
         if let Some(oldest) = counts.conflicts.checked_sub(CONFLICTS_KEPT) {
             self.discard(&key(oldest));

@@ -39,7 +39,7 @@ impl Store {
             through = position;
             if change.from != Some(to) {
                 let content = self.content(change.key);
-                bytes += change.key.len() + content.as_ref().map_or(0, |its| its.value.len());
+                bytes += change.key.len() + content.as_ref().map_or(0, |content| content.value.len());
                 versions.push(Version { key: change.key.into(), stamp: change.stamp, content });
             }
         }
@@ -122,7 +122,7 @@ impl Store {
         parcel: Option<&Parcel>,
         now: Timestamp,
     ) -> bool {
-        let is_partial = parcel.is_some_and(|its| its.is_partial);
+        let is_partial = parcel.is_some_and(|parcel| parcel.is_partial);
         let is_stale = own.is_stale(page, parcel) && !is_on(Mutant::StaleValueMerged);
         let mut is_whole = !is_partial;
         for version in &page.versions {

@@ -58,9 +58,12 @@ impl Store {
     /// stay in it, as an entry under way may yet set their keys.
     pub(crate) fn make_partial(&self, own: &Region, parcel: &mut Parcel, now: Timestamp) -> Growth {
         parcel.is_partial = true;
-        parcel.page.versions.retain(|its| its.content.is_none() || !self.growth_by_version(its).has_keys());
-        let kept = parcel.page.versions.iter().filter(|its| !self.may_drop(own, its, now));
-        kept.map(|its| self.growth_by_version(its)).fold(Growth::default(), Growth::and).in_margin()
+        parcel
+            .page
+            .versions
+            .retain(|version| version.content.is_none() || !self.growth_by_version(version).has_keys());
+        let kept = parcel.page.versions.iter().filter(|version| !self.may_drop(own, version, now));
+        kept.map(|version| self.growth_by_version(version)).fold(Growth::default(), Growth::and).in_margin()
     }
 
     fn growth_by_version(&self, Version { key, content, .. }: &Version) -> Growth {
@@ -79,7 +82,7 @@ impl Store {
         for extension::Item { key, record, .. } in items.by_ref().take(MEASURED_KEYS) {
             let twin = twin_key(key);
             let change = self.load(&twin).and_then(|position| self.get(&change_key(position)));
-            let bytes = change.map_or(key.len() + FIRST_CHANGE_BYTES, |its| its.value.len());
+            let bytes = change.map_or(key.len() + FIRST_CHANGE_BYTES, |change| change.value.len());
             let stamp =
                 Growth::of_plain(&change_key(0), bytes).and(Growth::of_plain(&twin, size_of::<u32>()));
             copy = copy.and(Growth::of_record(key, &record).and(stamp).size());

@@ -35,7 +35,10 @@ impl Store {
             return Outcome::Unfit;
         };
         let bytes = |Version { key, content, .. }: &Version| {
-            History::record_bytes(key, content.as_ref().map_or(0, |its| its.value.len() + ATTRIBUTES_BYTES))
+            History::record_bytes(
+                key,
+                content.as_ref().map_or(0, |content| content.value.len() + ATTRIBUTES_BYTES),
+            )
         };
         self.history.make_room(self.applied, step.versions().iter().map(bytes).sum());
         own.is_upgraded |= step.upgrades();

@@ -97,7 +97,7 @@ impl Shard {
     pub(crate) fn is_replaced(&self, own: impl FnOnce() -> Option<ClusterId>) -> bool {
         self.map
             .location(self.id())
-            .is_some_and(|its| its.version > 0 && own().is_some_and(|own| own != its.cluster))
+            .is_some_and(|location| location.version > 0 && own().is_some_and(|own| own != location.cluster))
     }
 
     /// Whether keys of other slots are still to be removed.

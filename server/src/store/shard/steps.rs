@@ -68,7 +68,7 @@ impl Store {
     #[deny(clippy::wildcard_enum_match_arm)]
     fn change(&mut self, shard: &mut Shard, step: &Step) {
         let (own, revision) = (shard.id(), self.applied + self.offset);
-        let is_removed = |its: &shard::Location| its.standing == shard::Standing::Removed;
+        let is_removed = |location: &shard::Location| location.standing == shard::Standing::Removed;
         match step {
             Step::Join { .. } | Step::Load(_) | Step::Sweep => {}
             // The map of a restored shard says how old its slots are.
@@ -110,7 +110,9 @@ impl Store {
                 self.begin_era(shard, owned, floor, loaded);
             }
             Step::Abort(id) if shard.is_source_of(*id) => shard.standing.moving = None,
-            Step::Finish(id) if shard.moving().is_some_and(|its| its.id == *id && its.ticket.is_some()) => {
+            Step::Finish(id)
+                if shard.moving().is_some_and(|moving| moving.id == *id && moving.ticket.is_some()) =>
+            {
                 shard.standing.moving = None;
                 shard.standing.sweep = (!is_on(Mutant::MoveBeforeSweep)).then(Vec::new);
             }
@@ -173,7 +175,8 @@ impl Store {
         };
         let Some(moving) = standing.moving.as_mut().filter(is_next) else { return };
         moving.pages = moving.pages.max(page.number + 1);
-        for Copied { key, record } in page.keys().flatten().filter(|its| moving.slots.has_key(its.key)) {
+        for Copied { key, record } in page.keys().flatten().filter(|copied| moving.slots.has_key(copied.key))
+        {
             let hash = self.map.hash(key);
             match record {
                 Some(record) => self.put(hash, key, record),
@@ -229,7 +232,8 @@ impl Shard {
     }
 
     fn can_move(&self, slots: &Slots, to: ShardId) -> bool {
-        let stays = self.map.location(to).is_some_and(|its| its.standing == shard::Standing::Member);
+        let stays =
+            self.map.location(to).is_some_and(|location| location.standing == shard::Standing::Member);
         stays && !slots.is_empty() && self.moving().is_none() && !self.is_sweeping() && !self.is_restored()
     }
 

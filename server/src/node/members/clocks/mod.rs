@@ -97,10 +97,14 @@ impl Clocks {
     /// time is only a guess, either clock may be wrong, and both nodes report.
     fn difference(&self, now: Time, own: Offset, voters: NodeSet) -> Option<Difference> {
         let ignores_own = self.keeper.ignores_clock();
-        let is_disputed = |its: &Reading| self.keeper.is_guess() || !(ignores_own || its.ignores_clock());
-        let disputed = self.readings.fresh(now, voters).filter(|(_, its)| is_disputed(its));
+        let is_disputed =
+            |reading: &Reading| self.keeper.is_guess() || !(ignores_own || reading.ignores_clock());
+        let disputed = self.readings.fresh(now, voters).filter(|(_, reading)| is_disputed(reading));
         disputed
-            .map(|(node, its)| Difference { ahead_ms: own - its.clock(now).nearest(own), of: Some(node) })
+            .map(|(node, reading)| Difference {
+                ahead_ms: own - reading.clock(now).nearest(own),
+                of: Some(node),
+            })
             .find(|difference| difference.ahead_ms.abs() > self.tolerance_ms())
             .or(ignores_own.then_some(Difference { ahead_ms: own - self.keeper.offset(), of: None }))
     }
@@ -125,8 +129,9 @@ impl Clocks {
     /// Decides on this node's time, and tells the replica which nodes should not lead.
     fn judge(&mut self, now: Time, node: NodeId, own: Offset, expects_answers: bool, replica: &mut Replica) {
         let voters = replica.voting_nodes();
-        let others = || self.readings.of(voters).map(|(_, its)| its);
-        let clocks = others().map(|its| its.vote(now)).chain(voters.contains(node).then_some(own.into()));
+        let others = || self.readings.of(voters).map(|(_, reading)| reading);
+        let clocks =
+            others().map(|reading| reading.vote(now)).chain(voters.contains(node).then_some(own.into()));
         let median = readings::median(clocks, voters.len());
         self.keeper.follow(own);
         self.keeper.establish(now, median, others(), expects_answers, replica.leads_quorum(now));
@@ -134,9 +139,11 @@ impl Clocks {
         self.is_waiting = expects_answers && !self.keeper.is_established();
         self.report_difference(now, self.difference(now, own, voters));
 
-        let is_wrong =
-            |its: &Reading| its.ignores_clock() || its.clock(now).is_far_from(self.keeper.offset());
-        let wrong = self.readings.fresh(now, voters).filter(|(_, its)| is_wrong(its)).map(|(node, _)| node);
+        let is_wrong = |reading: &Reading| {
+            reading.ignores_clock() || reading.clock(now).is_far_from(self.keeper.offset())
+        };
+        let wrong =
+            self.readings.fresh(now, voters).filter(|(_, reading)| is_wrong(reading)).map(|(node, _)| node);
         replica.survey().wrong_clocks =
             wrong.chain((self.is_waiting || self.keeper.ignores_clock()).then_some(node)).collect();
     }

@@ -71,10 +71,10 @@ impl From<Offset> for Interval {
 /// earlier time, and behind any later one. As two majorities share a member, the interval is never empty.
 pub(super) fn median(clocks: impl Iterator<Item = Interval>, voters: usize) -> Interval {
     let mut clocks: SmallVec<[_; limits::REPLICAS_MAX as usize]> = clocks.collect();
-    clocks.sort_unstable_by_key(|its| Reverse(its.earliest));
-    let earliest = clocks.get(voters / 2).map_or(Offset::MIN, |its| its.earliest);
-    clocks.sort_unstable_by_key(|its| its.latest);
-    Interval { earliest, latest: clocks.get(voters / 2).map_or(Offset::MAX, |its| its.latest) }
+    clocks.sort_unstable_by_key(|interval| Reverse(interval.earliest));
+    let earliest = clocks.get(voters / 2).map_or(Offset::MIN, |interval| interval.earliest);
+    clocks.sort_unstable_by_key(|interval| interval.latest);
+    Interval { earliest, latest: clocks.get(voters / 2).map_or(Offset::MAX, |interval| interval.latest) }
 }
 
 /// An answer, and the times between which it was given.
@@ -192,6 +192,6 @@ impl Readings {
 
     /// The readings of those of the nodes that still answer.
     pub(super) fn fresh(&self, now: Time, nodes: NodeSet) -> impl Iterator<Item = (NodeId, &Reading)> {
-        self.of(nodes).filter(move |(_, its)| its.is_fresh(now))
+        self.of(nodes).filter(move |(_, reading)| reading.is_fresh(now))
     }
 }

@@ -95,14 +95,15 @@ impl Timekeeper {
         // would go too soon once it is corrected.
         let logged = offset(now, self.last_time);
         let order = |time: &Offset| (*time < logged - TOLERANCE_MS, *time);
-        match others.min_by_key(|its| (!its.answer.is_established, order(&its.time(now).latest))) {
+        match others.min_by_key(|reading| (!reading.answer.is_established, order(&reading.time(now).latest)))
+        {
             Some(other) if other.answer.is_established => {
                 (self.offset, self.is_established) = (other.time(now).nearest(self.offset), true);
             }
             _ if expects_answers => {}
             best => {
-                self.offset =
-                    best.map_or(self.offset, |its| min_by_key(self.offset, its.time(now).latest, order));
+                self.offset = best
+                    .map_or(self.offset, |reading| min_by_key(self.offset, reading.time(now).latest, order));
                 (self.is_established, self.is_guess) = (leads, true);
             }
         }

@@ -169,8 +169,8 @@ impl<E: Effects> Round<'_, E> {
     /// cannot be sent now. Returns the number of bytes sent.
     fn send_or_park(&mut self, id: WatchId, stage: Stage, look: &Look<'_>, may_send: bool) -> usize {
         let watch = self.watches.table.get(id);
-        let (its_stage, after) = watch.cursor();
-        if its_stage != stage || look.find(watch, after).next().is_none() {
+        let (watch_stage, after) = watch.cursor();
+        if watch_stage != stage || look.find(watch, after).next().is_none() {
             return 0;
         }
         let fits = |bytes_max| look.page(watch, after).iter().map(bytes_of).sum::<usize>() < bytes_max;

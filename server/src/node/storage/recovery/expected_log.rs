@@ -48,7 +48,8 @@ pub(crate) fn must_reach_checkpoint(identity: &Identity, evidence: &Evidence<'_>
     let own = Member { node: identity.node, incarnation: identity.incarnation };
     let was_last_leader = evidence.has_older && evidence.vote.is_some_and(|vote| vote.led_with_intact_log());
     let had_everything = |newest: &CheckpointHeader| {
-        let quorums = newest.configuration.as_ref().map_or(identity.quorums, |its| its.quorums());
+        let quorums =
+            newest.configuration.as_ref().map_or(identity.quorums, |configuration| configuration.quorums());
         members_at(newest, identity).at(newest.index) == [own] || was_last_leader && quorums.quorum() == 1
     };
     identity.leadership == Leadership::Configured(identity.node)

@@ -151,7 +151,12 @@ fn a_follower_without_its_keys_says_so_and_leads_only_if_no_other_can() {
         world.ask(2, set("key", "new")).receipt();
         catch_up(&mut world);
         assert_eq!(state(&mut world, 1), state(&mut world, 2));
-        assert!(world.machines.iter().all(|its| its.error.is_none() && its.node.divergence().is_none()));
+        assert!(
+            world
+                .machines
+                .iter()
+                .all(|machine| machine.error.is_none() && machine.node.divergence().is_none())
+        );
     }
 }
 

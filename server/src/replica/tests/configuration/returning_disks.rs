@@ -341,7 +341,9 @@ fn a_vote_is_not_sent_on_a_connection_that_began_after_the_request() {
     replica.step(LONG, Input::Connected(Member { incarnation: Incarnation(103), ..member(3) }));
     replica.finish_iteration(LONG, &mut outputs);
     assert_eq!(replica.hard_state().voted_for, Some(node(3)));
-    assert!(!outputs.iter().any(|its| matches!(its, Output::Send { message: Message::Ballot { .. }, .. })));
+    assert!(
+        !outputs.iter().any(|output| matches!(output, Output::Send { message: Message::Ballot { .. }, .. }))
+    );
 }
 
 #[test]
@@ -406,8 +408,8 @@ fn a_promoted_learner_that_begins_with_a_checkpoint_does_not_vote_as_if_it_were_
         }
         cut(&mut cluster, 1, 2);
         let mut members = configuration(2, &[1, 3, 4], &[2]).members().to_vec();
-        members.iter_mut().filter(|its| its.node == node(3)).for_each(|its| {
-            its.role = MemberRole::Voter(cluster.identity(3).incarnation);
+        members.iter_mut().filter(|member| member.node == node(3)).for_each(|member| {
+            member.role = MemberRole::Voter(cluster.identity(3).incarnation);
         });
         let promotion = configure(&mut cluster, &Configuration::new(2, members).unwrap()).unwrap();
         cluster.isolate(1);

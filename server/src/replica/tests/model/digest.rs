@@ -170,8 +170,8 @@ pub(super) fn noted_configurations(disk: &Disk) -> u64 {
 
 fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
     let sent = |ballots: &Ballots| -> Vec<_> {
-        let its = ballots.0.iter().filter(|(member, _)| member.node == node);
-        its.map(|(member, committed)| (directory_of(member.incarnation), *committed)).collect()
+        let of_node = ballots.0.iter().filter(|(member, _)| member.node == node);
+        of_node.map(|(member, committed)| (directory_of(member.incarnation), *committed)).collect()
     };
     let ballots = match &replica.role {
         Role::Candidate(candidate) => (sent(&candidate.votes), sent(&candidate.answers)),
@@ -189,7 +189,7 @@ fn towards_node(replica: &Replica, disk: &Disk, node: NodeId) -> u64 {
 fn admissions(members: &Membership, node: NodeId) -> u64 {
     let mut digest = Digest::default();
     let Some((_, admissions, committed)) = members.admissions() else { return 0 };
-    for (at, Member { incarnation, .. }) in admissions.into_iter().filter(|(_, its)| its.node == node) {
+    for (at, Member { incarnation, .. }) in admissions.into_iter().filter(|(_, member)| member.node == node) {
         (at, directory_of(incarnation), at <= committed).hash(&mut digest);
     }
     digest.finish()

@@ -51,7 +51,7 @@ fn a_write_moves_few_keys_when_the_table_grows_and_all_are_found_meanwhile() {
     }
     assert!(map.table.parts.len() > 50, "nothing was shown");
     assert_eq!(map.table.parts.iter().map(|part| part.keys.len()).sum::<usize>(), model.len());
-    assert!(model.into_iter().all(|(key, its)| revision(&map, key) == Some(its)));
+    assert!(model.into_iter().all(|(key, expected)| revision(&map, key) == Some(expected)));
 }
 
 /// A write may move all keys of one part, so the size of a part limits the cost of a write.
