@@ -586,13 +586,19 @@ fn health_response() -> extension::Response<'static> {
 fn timings_response() -> extension::Response<'static> {
     use quorate_protocol::vitals::{LinkTimings, Rank, Timings};
     let (mut timings, time) = (Timings::default(), |seconds| std::time::Duration::new(seconds, 9));
-    (timings.rank, timings.sync, timings.commit) = (Rank::Late, time(3), time(4));
+    timings.rank = Rank::Late;
+    timings.sync = time(3);
+    timings.commit = time(4);
     let space = &mut timings.space;
-    (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
-        (Some(7), Some(8), 10, 11);
+    space.free_bytes = Some(7);
+    space.usable_bytes = Some(8);
+    space.needed_bytes = 10;
+    space.failed_checkpoints = 11;
     let usage = &mut timings.usage;
-    (usage.memory_bytes, usage.disk_bytes, usage.disk_bytes_max, usage.batches_across_slots) =
-        (12, 13, Some(14), 15);
+    usage.memory_bytes = 12;
+    usage.disk_bytes = 13;
+    usage.disk_bytes_max = Some(14);
+    usage.batches_across_slots = 15;
     timings.links.push(LinkTimings::new(node(2), time(5), time(6)));
     extension::Response::new(300, extension::Outcome::Timings(timings.into()))
 }

@@ -63,7 +63,9 @@ impl Calls {
     ) -> Duration {
         let (call, end) = (Rc::new(call), self.made.get() + count);
         let calling = |client: &Client| {
-            let (client, call, made) = (client.clone(), call.clone(), self.made.clone());
+            let client = client.clone();
+            let call = call.clone();
+            let made = self.made.clone();
             self.executor.spawn(async move {
                 while made.get() < end {
                     made.set(made.get() + 1);

@@ -9,6 +9,8 @@
 //!
 //! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::costs::Cost;
@@ -302,9 +304,14 @@ fn quorums(report: &Report) -> Vec<Quorum<'_>> {
 /// Cases that differ only in these fields then compare equal, and can be grouped.
 fn without_load(case: &Case) -> Case {
     let mut settings = case.clone();
-    (settings.load.clients, settings.load.in_flight, settings.load.arrivals) = (0, 0, Arrivals::Closed);
-    (settings.load.duration, settings.load.warmup, settings.load.deadline) = Default::default();
-    (settings.faults, settings.probes_per_second) = Default::default();
+    settings.load.clients = 0;
+    settings.load.in_flight = 0;
+    settings.load.arrivals = Arrivals::Closed;
+    settings.load.duration = Duration::ZERO;
+    settings.load.warmup = Duration::ZERO;
+    settings.load.deadline = Duration::ZERO;
+    settings.faults = Vec::new();
+    settings.probes_per_second = 0;
     settings
 }
 

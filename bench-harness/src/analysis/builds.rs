@@ -119,8 +119,9 @@ pub(crate) mod tests {
 
     /// Two builds on a machine that drifts by a factor of 2. Each run adds 3 % of noise, and a factor of 4 in its tail.
     pub(crate) fn report(seed: u64, repeats: u32, change: impl Fn(&mut Run)) -> Report {
-        let (mut report, mut random, case) =
-            (sample::report(), fastrand::Rng::with_seed(seed), sample::run(2).case);
+        let mut report = sample::report();
+        let mut random = fastrand::Rng::with_seed(seed);
+        let case = sample::run(2).case;
         report.plan.cases = vec![case.clone(), case];
         report.plan.cases[0].system = System::Build("old".to_owned());
         for repeat in 1..=repeats {

@@ -228,7 +228,9 @@ mod tests {
     fn the_load_is_named_only_where_it_differs_and_a_fault_without_its_end() {
         let names = |restart: &str| {
             let mut report = report();
-            let (mut highest, killed, mut other) = (run(2), run_with_a_kill(2, 0.5), run_with_a_kill(2, 0.5));
+            let mut highest = run(2);
+            let killed = run_with_a_kill(2, 0.5);
+            let mut other = run_with_a_kill(2, 0.5);
             highest.case.load.in_flight = 64;
             other.case.faults[1] = restart.parse().unwrap();
             report.runs = vec![run(2), highest, killed, other];

@@ -19,7 +19,9 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     let size = |case: &Case| (case.shards, case.replicas);
     let is_of_size = |(at, case): (usize, &Case)| {
         let differs_in_size = |other: &Case| {
-            let (shards, replicas, quorum) = (case.shards, case.replicas, case.quorum);
+            let shards = case.shards;
+            let replicas = case.replicas;
+            let quorum = case.quorum;
             size(other) != size(case) && Case { shards, replicas, quorum, ..other.clone() } == *case
         };
         let mut earlier = cases[..at].iter().filter(|other| other.is_compared_with(case));

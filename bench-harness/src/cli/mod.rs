@@ -106,7 +106,9 @@ fn measure(options: &Measure) -> Result<(), Failure> {
 
 /// Measures every quorum: in emulated topologies, or in each shard of a running cluster.
 fn quorums(options: &QuorumSweep) -> Result<(), Failure> {
-    let (mut plan, access, mut down) = (options.plan(&[])?, options.access()?, Vec::new());
+    let mut plan = options.plan(&[])?;
+    let access = options.access()?;
+    let mut down = Vec::new();
     if uses_running_cluster(&plan) {
         plan = options.plan(&smol::block_on(connected::shards(&options.connect, &access))?)?;
     }

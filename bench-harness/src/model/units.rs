@@ -40,7 +40,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let advice =
         || format!("{text:?} is not a duration: write a number and a unit, like 10s, 100ms or 1m30s");
     // Each unit must be shorter than the one before.
-    let (mut micros, mut units, mut rest) = (0.0, TIME_UNITS.iter(), Some(text));
+    let mut micros = 0.0;
+    let mut units = TIME_UNITS.iter();
+    let mut rest = Some(text);
     while let Some(part) = rest {
         let (number, after) = split_number_and_unit(part).ok_or_else(advice)?;
         let (unit, next) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));

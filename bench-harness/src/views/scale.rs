@@ -72,8 +72,9 @@ pub(super) fn notes(report: &Report, lines: &[Line<'_>]) -> Vec<String> {
             true => "The CPUs may have been the limit, so choose a lower --capacity",
             false => "The CPUs were not the limit",
         };
-        let (cores, all, harness) =
-            (counted(report.environment.cores as u64, "core"), percent(all), percent(harness));
+        let cores = counted(report.environment.cores as u64, "core");
+        let all = percent(all);
+        let harness = percent(harness);
         notes.push(format!(
             "{verdict}: nodes and harness used up to {all} % of {cores}, the harness {harness} % of one."
         ));

@@ -86,7 +86,9 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
     // A run that happens to see no fault must not recommend a replication model that has them.
     let mut lucky = report.clone();
     for figures in lucky.runs.iter_mut().filter_map(|run| run.style.as_mut()) {
-        (figures.lost_writes, figures.stale_reads, figures.conflicts) = (0, 0, 0);
+        figures.lost_writes = 0;
+        figures.stale_reads = 0;
+        figures.conflicts = 0;
     }
     let page = bench_harness::views::page(&lucky);
     let safe = page.lines().find(|line| line.contains("For no stale read")).unwrap();

@@ -99,7 +99,9 @@ impl<'a> Deletion<'a> {
         };
         let Some(last) = last else { return Ok(0) };
         let is_within = |key: &[u8]| *key <= *last.key;
-        let (mut scan, mut removed, mut goes_on) = (keys().items_per_page(DELETES_MAX), 0, true);
+        let mut scan = keys().items_per_page(DELETES_MAX);
+        let mut removed = 0;
+        let mut goes_on = true;
         while goes_on && let Some(page) = scan.next_page().await.transpose()? {
             goes_on = page.items.iter().all(|item| is_within(&item.key));
             let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();

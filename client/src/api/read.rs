@@ -24,7 +24,9 @@ use crate::{Client, Consistency, Entry, Error, Lookup, Lookups};
 impl Client {
     /// Reads the value of a key.
     pub fn get<'a>(&'a self, key: impl Into<Data<'a>>) -> GetCall<'a> {
-        let (core, consistency, deadline) = (&*self.handle, self.consistency, self.deadline);
+        let core = &*self.handle;
+        let consistency = self.consistency;
+        let deadline = self.deadline;
         GetCall(UsualCall::new(GetParameters { core, key: key.into(), consistency, deadline }))
     }
 

@@ -200,7 +200,10 @@ impl Stream for Entries {
 impl Parameters {
     /// Reads the first page of a range.
     async fn page(self, range: KeyRange) -> Result<Merged, Error> {
-        let (scan, range, handle, slots) = (&self, &range, &self.client.handle, &self.slots);
+        let scan = &self;
+        let range = &range;
+        let handle = &self.client.handle;
+        let slots = &self.slots;
         let items_max = self.items_per_page.clamp(1, limits::SCAN_ITEMS_MAX);
         let open_call = handle.shared.calls.enter(self.client.deadline)?;
         let attempt = |shared, part, consistency, deadline| async move {

@@ -51,7 +51,9 @@ fn occupant(at: ClusterIndex) -> Occupant {
 }
 
 fn reported(at: ClusterIndex, roster: Roster, peer: Peer) -> Answer {
-    let (own, stage, peers) = (occupant(at), Stage::Serving, [peer; 8]);
+    let own = occupant(at);
+    let stage = Stage::Serving;
+    let peers = [peer; 8];
     let state = State { roster, own, stage, last: 0, tombstones: 0, conflicts: 0, peers };
     Answer::Report(Report { cluster: ClusterId([0; 16]), now: 0, state: Some(state) })
 }

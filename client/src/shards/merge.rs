@@ -60,7 +60,9 @@ pub(crate) fn items_per_shard(items_max: usize, part: &Slots, slots: &Slots) -> 
 /// Merges pages that begin at the same key. There must be at least one.
 pub(crate) fn merge(pages: Vec<(Slots, ShardPage)>, reverse: bool, items_max: usize) -> Merged {
     let order = |one: &Vec<u8>, other: &Vec<u8>| if reverse { other.cmp(one) } else { one.cmp(other) };
-    let (mut entries, mut lasts, mut seen) = (Vec::new(), Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut lasts = Vec::new();
+    let mut seen = Vec::new();
     for (slots, page) in pages {
         entries.extend(page.entries);
         lasts.extend(page.last);

@@ -188,7 +188,9 @@ impl Mover<'_> {
     }
 
     async fn end(&self, Move { id, to, slots, .. }: &Move, is_wanted: bool) -> Result<bool, Error> {
-        let (from, to, stage) = (id.from, *to, MoveStage::Copying);
+        let from = id.from;
+        let to = *to;
+        let stage = MoveStage::Copying;
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
         let copied = if is_wanted { self.copy(*id, &mut progress).await } else { Ok(None) };
         // An open move would keep the target full, and every later command would fail in the same way.

@@ -429,17 +429,16 @@ mod tests {
                 last_move: 0,
                 moving: None,
             };
-            let (name, addresses, token, keys, batches_across_slots) = Default::default();
             let (cluster, state) = (ClusterId([cluster; 16]), Some(state));
             router
                 .map_in(&Report {
                     cluster,
-                    name,
-                    addresses,
+                    name: String::new(),
+                    addresses: Vec::new(),
                     shard: 2,
-                    token,
-                    keys,
-                    batches_across_slots,
+                    token: Token::default(),
+                    keys: 0,
+                    batches_across_slots: 0,
                     state,
                 })
                 .is_some()
@@ -454,7 +453,9 @@ mod tests {
     #[test]
     fn a_session_read_goes_to_the_leader_after_a_slow_call_was_served_by_a_shard_that_had_lost_the_slot() {
         for is_write in [true, false] {
-            let (router, slots, until) = (Router::new(Arc::new(Unused)), Slots::from(0..1), Instant::now());
+            let router = Router::new(Arc::new(Unused));
+            let slots = Slots::from(0..1);
+            let until = Instant::now();
             let map =
                 Map::new([1, 2].map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into());
             router.learn(&map);

@@ -39,7 +39,9 @@ fn source(
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
-        let (mut parser, mut buffer, mut piece) = (Parser::default(), Vec::new(), [0; 4096]);
+        let mut parser = Parser::default();
+        let mut buffer = Vec::new();
+        let mut piece = [0; 4096];
         while let Ok(bytes @ 1..) = stream.read(&mut piece) {
             buffer.extend_from_slice(&piece[..bytes]);
             let (mut input, mut out) = (&buffer[..], Vec::new());

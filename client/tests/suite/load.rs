@@ -226,7 +226,9 @@ fn clients_keep_their_connections_their_record_and_their_place_among_sequential_
         warmup: Duration::ZERO,
         ..open(200.0, Spacing::Constant)
     };
-    let (mut clients, mut record, mut written) = (Clients::new(&target), None, 0);
+    let mut clients = Clients::new(&target);
+    let mut record = None;
+    let mut written = 0;
     for _ in 0..3 {
         let report = clients.run(&workload, &Control::default(), record).unwrap();
         (written, record) = (written + report.writes.acknowledged, Some(report.record));

@@ -86,7 +86,9 @@ impl Shared {
         for client in listener.incoming().flatten().take_while(|_| !self.state.lock().unwrap().is_dropped) {
             let Ok(node) = TcpStream::connect(node) else { continue };
             for (from, to, are_answers) in [(&client, &node, false), (&node, &client, true)] {
-                let (shared, from, to) = (self.clone(), from.try_clone().unwrap(), to.try_clone().unwrap());
+                let shared = self.clone();
+                let from = from.try_clone().unwrap();
+                let to = to.try_clone().unwrap();
                 thread::spawn(move || {
                     let _ = shared.relay(&from, &to, are_answers);
                     let _ = to.shutdown(Shutdown::Both);

@@ -73,8 +73,9 @@ fn ranges_and_prefixes_are_exact_at_the_lowest_the_highest_and_the_longest_keys(
 
 #[test]
 fn a_prefix_takes_the_bytes_that_it_always_took() {
-    let (text, shared, boxed) =
-        ("a".to_owned(), std::sync::Arc::new(b"a".to_vec()), Box::<[u8]>::from(*b"a"));
+    let text = "a".to_owned();
+    let shared = std::sync::Arc::new(b"a".to_vec());
+    let boxed = Box::<[u8]>::from(*b"a");
     assert_eq!([prefix(&[97]), prefix(text.as_ref()), prefix(&shared), prefix(&boxed)], [prefix(b"a"); 4]);
     assert_eq!(prefix(&[]), prefix(b""));
 }

@@ -95,7 +95,9 @@ fn a_batch_needs_one_slot_and_its_refusal_explains_tags() {
 #[test]
 fn a_cluster_grows_and_shrinks_under_load_and_counts_each_increment_once() {
     let first = builder(3).start().unwrap();
-    let (client, admin, keys) = (connect(&first), connect(&first), keys(300));
+    let client = connect(&first);
+    let admin = connect(&first);
+    let keys = keys(300);
     fill(&client, &keys);
     let others = [2, 3].map(|shard| builder(3).shard(shard).start().unwrap());
     let is_done = AtomicBool::new(false);
@@ -170,7 +172,9 @@ fn a_lock_is_kept_across_a_move_and_the_next_holder_has_a_higher_token() {
 #[test]
 fn a_watch_from_before_the_first_shard_gets_each_change_once_while_slots_move_there_and_back() {
     let shards = [builder(1).start().unwrap(), builder(1).shard(2).start().unwrap()];
-    let (client, admin, keys) = (connect(&shards[0]), connect(&shards[0]), keys(20));
+    let client = connect(&shards[0]);
+    let admin = connect(&shards[0]);
+    let keys = keys(20);
     let mut watch = client.watch(starting_with("key/"));
     block_on(watch.begin()).unwrap();
     block_on(admin.shards().add(shards[1].addresses())).unwrap();

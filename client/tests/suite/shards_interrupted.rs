@@ -34,7 +34,9 @@ fn reports(client: &Client) -> Vec<Report> {
 
 /// Moves the slot of a key to shard 2, and drops the mover once the reports show that it is far enough.
 fn interrupt_move(first: &TestCluster, key: &str, is_far_enough: impl Fn(&[Report]) -> bool) {
-    let (observer, mover, slots) = (connect(first), connect(first).shards().force(true), slot(key));
+    let observer = connect(first);
+    let mover = connect(first).shards().force(true);
+    let slots = slot(key);
     loop {
         let mut moving = pin!(mover.move_slots(&slots, 2));
         let is_caught = poll_fn(|cx| match is_far_enough(&reports(&observer)) {
@@ -80,7 +82,9 @@ fn current_then_changes_misses_no_key_that_is_written_behind_an_empty_page() {
     interrupt_move(&first, "x", |reports| reports[1].keys == 17_000 && reports[1].moving().is_some());
     assert_eq!(block_on(client.delete_prefix("{x}")), Ok(17_000));
     for polls in 1..8 {
-        let (mut events, mut copy, mut left) = (client.watch(..).with_current(), BTreeMap::new(), polls);
+        let mut events = client.watch(..).with_current();
+        let mut copy = BTreeMap::new();
+        let mut left = polls;
         block_on(poll_fn(|cx| {
             left -= 1;
             if left == 0 { Poll::Ready(()) } else { events.poll_next(cx).map(drop) }

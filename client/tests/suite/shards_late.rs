@@ -79,7 +79,9 @@ fn a_late_step_of_a_dead_mover_opens_no_move_with_a_removed_shard() {
     // The slots of the late step go to its target, or to a third shard that has to tell it.
     for heir in [1, 3] {
         let [first, second, _third]: [_; 3] = builder(1).start_shards(3).unwrap().try_into().unwrap();
-        let (shards, slots, secret) = (connect(&first).shards(), Slots::from(6000..6001), [7; 16]);
+        let shards = connect(&first).shards();
+        let slots = Slots::from(6000..6001);
+        let secret = [7; 16];
         let begun = step(&second, Step::Begin { slots: slots.clone(), to: 1, secret, after: 0 });
         let id = begun.moving.unwrap().id;
         let expect = Step::Expect { id, slots: slots.clone(), secret };

@@ -96,7 +96,9 @@ fn the_position_of_a_watch_moves_while_it_waits() {
 /// refused.
 fn serve_watches(server: Fake) -> JoinHandle<[usize; 2]> {
     thread::spawn(move || {
-        let (mut peer, mut open, mut counts) = (server.peer(), HashSet::new(), [0; 2]);
+        let mut peer = server.peer();
+        let mut open = HashSet::new();
+        let mut counts = [0; 2];
         while let Some(body) = peer.frame() {
             let request: Request<'_> = parse(&body).unwrap();
             let is_full = open.len() == limits::WATCHES_MAX;

@@ -18,7 +18,9 @@ pub fn in_pieces<T, E>(
     piece: usize,
     mut next: impl FnMut(&mut &[u8]) -> Result<Option<T>, E>,
 ) -> (Vec<T>, Option<E>) {
-    let (mut found, mut start, mut end) = (Vec::new(), 0, 0);
+    let mut found = Vec::new();
+let mut start = 0;
+let mut end = 0;
     loop {
         let mut input = &bytes[start..end];
         let result = next(&mut input);

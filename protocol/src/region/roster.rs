@@ -133,7 +133,9 @@ impl Roster {
                 (own, other) if other > own => (other.0, other.1.clone()),
                 _ => continue,
             };
-            (self.turns[seat], self.regions[seat], has_changed) = (turn, region, true);
+            self.turns[seat] = turn;
+            self.regions[seat] = region;
+            has_changed = true;
         }
         has_changed
     }

@@ -20,7 +20,9 @@ fn steps() -> Write<'static> {
 
 pub(crate) fn goldens() -> Vec<Golden> {
     let (consistency, range) = (Consistency::Linearizable, Range { start: b"a", end: RangeEnd::Open });
-    let (keys, token, now) = (Keys(vec![b"a", b"key"]), TOKEN, NOW);
+    let keys = Keys(vec![b"a", b"key"]);
+    let token = TOKEN;
+    let now = NOW;
     let operations = [
         ("Write", Operation::Write { options: WriteOptions::default(), write: steps() }),
         ("GetMany", Operation::GetMany { consistency, keys: keys.clone(), values: true }),

@@ -19,8 +19,10 @@ pub(crate) fn goldens() -> Vec<Golden> {
     let end = Some(End { merged: 5, floor: stamp });
     let page = Page { roster: None, from, to, after: 3, through: 4, versions: vec![version.clone()], end };
     let mut parcel = Parcel::new(page.clone(), 303);
-    (parcel.turns, parcel.swept, parcel.acknowledged, parcel.digest) =
-        (roster.turns(), [6; 8], 7, vec![8; 4]);
+    parcel.turns = roster.turns();
+    parcel.swept = [6; 8];
+    parcel.acknowledged = 7;
+    parcel.digest = vec![8; 4];
     let view = View { id: 7, own: 1, turns: roster.turns() };
     let (stage, peers) = (Stage::Serving, [Peer { merged: 1, caught_up_at: Some(2), confirmed: 3 }; 8]);
     let state = State { roster: roster.clone(), own: to, stage, last: 4, tombstones: 5, conflicts: 6, peers };

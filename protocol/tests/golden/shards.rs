@@ -21,7 +21,9 @@ pub(crate) fn goldens() -> Vec<Golden> {
     let mut page = Page { id: ID, number: 2, bytes: Vec::new() };
     page.push(&Copied { key: b"key", record: Some(RECORD) });
     page.push(&Copied { key: b"a", record: None });
-    let (id, secret, target) = (ID, [7; 16], TOKEN);
+    let id = ID;
+    let secret = [7; 16];
+    let target = TOKEN;
     let steps = vec![
         ("Join", Step::Join { shard: 2, map: map(), replaces: false }),
         ("Learn", Step::Learn(map())),
@@ -70,7 +72,9 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("Missing", Answer::Missing),
     ];
     let (consistency, range) = (Consistency::Linearizable, Range { start: b"a", end: RangeEnd::Open });
-    let (items_max, reverse, values) = (300, true, false);
+    let items_max = 300;
+    let reverse = true;
+    let values = false;
     let operations = [
         ("Shard", Operation::Shard(Request::Report)),
         (

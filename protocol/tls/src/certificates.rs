@@ -66,7 +66,9 @@ impl Loaded {
             roots.add(authority.clone()).or_else(|_| wrong(&path, DAMAGED))?;
         }
         let roots = Arc::new(roots);
-        let (mut own, mut validity, mut warning) = (None, None, None);
+        let mut own = None;
+        let mut validity = None;
+        let mut warning = None;
         if let Some(files) = &files.own {
             let path = directory.join(CERTIFICATE);
             let mut chain = files::certificates(&path, &files.certificate)?;

@@ -381,7 +381,9 @@ pub fn encode_session(id: SessionId, session: &Session, block: &mut Vec<u8>) {
 /// the session and the remaining bytes.
 fn parse_session(bytes: &[u8]) -> Option<((SessionId, Session), &[u8])> {
     let (header, rest) = bytes.split_first_chunk::<SESSION_HEADER_BYTES>()?;
-    let (id, last_used, lowest) = (u64_at(header, 0), u64_at(header, 8), u64_at(header, 16));
+    let id = u64_at(header, 0);
+    let last_used = u64_at(header, 8);
+    let lowest = u64_at(header, 16);
     let count = u32_at(header, 24) as usize;
     if id == 0 || last_used < id || count as u64 > limits::SESSION_WINDOW {
         return None;
@@ -401,7 +403,9 @@ fn parse_session(bytes: &[u8]) -> Option<((SessionId, Session), &[u8])> {
 }
 
 fn parse_result(bytes: &[u8]) -> Option<Done> {
-    let (index, number, revision) = (u64_at(bytes, 8), u32_at(bytes, 21), u64_at(bytes, 25));
+    let index = u64_at(bytes, 8);
+    let number = u32_at(bytes, 21);
+    let revision = u64_at(bytes, 25);
     let is_count = number as usize <= limits::BATCH_MUTATIONS_MAX;
     let is_place = (number as usize) < limits::BATCH_MUTATIONS_MAX;
     let result = match bytes[20] {

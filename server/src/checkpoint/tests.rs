@@ -329,7 +329,9 @@ fn blocks_that_are_swapped_doubled_or_missing_are_found() {
     let mut rest = &whole[..];
     let mut cut = |bytes| rest.split_off(..bytes).unwrap();
     let head = cut(48);
-    let (terms, members, sessions) = (cut(12 + 2 * 16), cut(12 + 3 * 9), cut(lengths[0]));
+    let terms = cut(12 + 2 * 16);
+    let members = cut(12 + 3 * 9);
+    let sessions = cut(lengths[0]);
     let (one, two) = (cut(lengths[1]), cut(lengths[2]));
     let tail = rest;
     for (what, bytes) in [

@@ -67,7 +67,9 @@ pub(super) fn run(
             schedule.patience = Duration::ZERO;
         }
         let incarnation = || Identity::load(&**disk, from).ok().map(|identity| identity.incarnation);
-        let (mut logged, mut pause, mut backed_up) = (None, RETRY_PAUSE_RANGE.0, incarnation());
+        let mut logged = None;
+        let mut pause = RETRY_PAUSE_RANGE.0;
+        let mut backed_up = incarnation();
         while !stop.is_cut() {
             let now = clocks();
             let wait = schedule.wait(now);
@@ -76,7 +78,9 @@ pub(super) fn run(
             if wait.is_zero() || present != backed_up {
                 if add(&**disk, &backups, from, every, keep, now.unix_seconds, &stop) || stop.is_cut() {
                     schedule.record(now, clocks());
-                    (logged, pause, backed_up) = (None, RETRY_PAUSE_RANGE.0, present);
+                    logged = None;
+                    pause = RETRY_PAUSE_RANGE.0;
+                    backed_up = present;
                 } else if once || notify::is_awaited() {
                     return Err(("a backup is due, but no good one could be made".into(), EXIT_FAILURE));
                 } else {
@@ -209,7 +213,9 @@ fn add(
         Ok((name, Backup { manifest, passed_over })) => {
             passed_over.iter().for_each(|skipped| warn!("{}", describe_skipped(skipped)));
             let bytes = manifest.log_bytes + manifest.checkpoint.map_or(0, |checkpoint| checkpoint.bytes);
-            let (bytes, last, took) = (display_bytes(bytes), manifest.last, begun.elapsed().as_secs_f64());
+            let bytes = display_bytes(bytes);
+            let last = manifest.last;
+            let took = begun.elapsed().as_secs_f64();
             let holds = format!("{bytes} with log entries up to {last}, written in {took:.1} s");
             match backups.doubt(&name) {
                 None => info!("backup {name} is complete: {holds}"),

@@ -171,7 +171,9 @@ fn share_port(one: &str, other: &str, resolver: &Resolver) -> bool {
 fn log_settings(server: &ServerSettings, clients: SocketAddr) {
     let DirectorySettings { cluster, node, leadership, durability, .. } = &server.identity;
     let quorums = stored_quorums(server).unwrap_or(server.identity.quorums);
-    let (m, n, data) = (quorums.replicas(), quorums.quorum(), server.data.display());
+    let m = quorums.replicas();
+    let n = quorums.quorum();
+    let data = server.data.display();
     match &server.join {
         Some(address) => tracing::info!(
             "node {node} listens for clients at {clients}, and keeps its data in {data}. The settings of the \

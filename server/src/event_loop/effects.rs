@@ -240,8 +240,9 @@ impl Effects for IoEffects {
     }
 
     fn measure_disk(&mut self) {
-        let (disk, directory, inbox) =
-            (self.writer.disk.clone(), self.writer.directory.clone(), self.inbox.clone());
+        let disk = self.writer.disk.clone();
+        let directory = self.writer.directory.clone();
+        let inbox = self.inbox.clone();
         in_background(move || inbox.push(Event::FreeSpace(disk.free_bytes(&directory).ok())));
     }
 
@@ -279,14 +280,17 @@ impl Effects for IoEffects {
 
     fn store_versions(&mut self, versions: &BTreeMap<NodeId, u16>) -> Result<(), DirectoryError> {
         let DirectoryWriter { disk, directory, .. } = &self.writer;
-        let (versions, disk, directory) = (versions.clone(), disk.clone(), directory.clone());
+        let versions = versions.clone();
+        let disk = disk.clone();
+        let directory = directory.clone();
         let store = move || directory::store_versions(&*disk, &directory, &versions);
         self.writer.store("record the versions of the members in", store)?
     }
 
     fn store_wide_checksum(&mut self, marks: &BTreeMap<Index, u64>) {
-        let (disk, directory, marks) =
-            (self.writer.disk.clone(), self.writer.directory.clone(), marks.clone());
+        let disk = self.writer.disk.clone();
+        let directory = self.writer.directory.clone();
+        let marks = marks.clone();
         // An error is ignored, because the checkpoint that begins now reports a full or failing disk.
         in_background(move || drop(directory::store_checksum(&*disk, &directory, &marks)));
     }
@@ -314,7 +318,9 @@ impl Effects for IoEffects {
 
     fn store_members(&mut self, members: &Membership) -> Result<(), DirectoryError> {
         let DirectoryWriter { disk, directory, .. } = &self.writer;
-        let (members, disk, directory) = (members.clone(), disk.clone(), directory.clone());
+        let members = members.clone();
+        let disk = disk.clone();
+        let directory = directory.clone();
         let store = move || directory::store_members(&*disk, &directory, &members);
         self.writer.store("record the members in", store)?
     }
@@ -325,7 +331,9 @@ impl Effects for IoEffects {
 
     fn store_identity(&mut self, identity: &Identity) -> Result<(), DirectoryError> {
         let DirectoryWriter { disk, directory, .. } = &self.writer;
-        let (identity, disk, directory) = (identity.clone(), disk.clone(), directory.clone());
+        let identity = identity.clone();
+        let disk = disk.clone();
+        let directory = directory.clone();
         self.writer.store("store an identity in", move || identity.store(&*disk, &directory))?
     }
 

@@ -51,17 +51,16 @@ impl NodeMetrics {
         frame::encode(status, &mut encoded);
         let calls = crate::node::Calls::new(Duration::ZERO).metrics().clone();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
-        let (needed_links, clients, expiry, shard, region) = Default::default();
         Self {
             status: encoded,
             health,
             timings: Timings::default(),
-            needed_links,
+            needed_links: NodeSet::default(),
             calls,
-            clients,
-            expiry,
-            shard,
-            region,
+            clients: ClientMetrics::default(),
+            expiry: (0, 0),
+            shard: None,
+            region: None,
             behind,
             is_stopping: false,
         }
@@ -76,7 +75,9 @@ impl EventLoop {
     /// Reads the node's status and request metrics. The histograms in the status are empty unless
     /// `histograms` is true.
     pub(crate) fn metrics(&self, histograms: bool) -> NodeMetrics {
-        let (now, node, effects) = (self.now(), self.node.borrow(), self.effects.borrow());
+        let now = self.now();
+        let node = self.node.borrow();
+        let effects = self.effects.borrow();
         let mut status = Vec::new();
         node.status(now, histograms, |view| frame::encode(&view, &mut status));
         let (connections, connections_max) = self.guard.clients();

@@ -248,8 +248,9 @@ impl EventLoop {
     /// Logs which connected clients have a certificate that expires soon. An application may stay connected for
     /// months, so its certificate must not be checked only when it connects.
     fn check_certificates(&self) {
-        let (effects, mut log, now) =
-            (self.effects.borrow(), self.certificate_warnings.borrow_mut(), self.now());
+        let effects = self.effects.borrow();
+        let mut log = self.certificate_warnings.borrow_mut();
+        let now = self.now();
         for (name, expiry) in effects.clients.values().filter_map(|link| link.certificate.as_ref()) {
             log.check(name, *expiry, now);
         }

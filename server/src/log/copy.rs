@@ -87,7 +87,9 @@ impl OpenLog {
         let (first, segments) =
             (sources.first().map_or(after + 1, |source| source.header.first), sources.len());
         let mut scan = Scan::new(first - 1);
-        let (mut terms, mut bytes, mut chain) = (Vec::new(), 0, 0);
+        let mut terms = Vec::new();
+        let mut bytes = 0;
+        let mut chain = 0;
         let mut sources = sources.into_iter().peekable();
         while let Some(source) = sources.next() {
             scan.begin(source.file.clone(), source.path.clone(), source.header)?;

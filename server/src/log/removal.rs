@@ -111,7 +111,10 @@ impl Log {
         }
         let segment = self.begin_segment(after + 1, 0, 0)?;
         self.active = Active::new(&segment);
-        (self.last, self.commit, self.mark, self.mark_written) = (after, after, after, after);
+        self.last = after;
+        self.commit = after;
+        self.mark = after;
+        self.mark_written = after;
         let needless = mem::replace(&mut self.shared.lock().list, VecDeque::from([segment]));
         self.remove_later(needless.into());
         Ok(())

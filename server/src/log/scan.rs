@@ -470,7 +470,9 @@ impl Scan {
             BatchKind::Mark | BatchKind::Truncate => header.index,
         };
         let tail = &mut self.segments.back_mut()?.tail;
-        (tail.offset, tail.sequence, tail.chain) = (at as u64, header.sequence, header.chain);
+        tail.offset = at as u64;
+        tail.sequence = header.sequence;
+        tail.chain = header.chain;
         Some(at as u64)
     }
 

@@ -75,7 +75,9 @@ pub(super) fn remove<'a>(
     time: Timestamp,
     due: &mut impl Iterator<Item = &'a [u8]>,
 ) -> Result<Option<Index>, Refusal> {
-    let (mut keys, mut bytes, mut freed) = (Vec::new(), 0, 0);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut freed = 0;
     while keys.len() < ENTRY_KEYS_MAX
         && bytes < ENTRY_BYTES
         && freed < FREED_BYTES

@@ -76,7 +76,9 @@ pub(super) fn of_running(
 
 fn without_replica<'a>(base: &'a Base, measured: &'a Histograms) -> Status<'a> {
     let Base { members, storage, metrics, .. } = base;
-    let (identity, store, counters) = (members.identity(), &storage.store, &storage.counters);
+    let identity = members.identity();
+    let store = &storage.store;
+    let counters = &storage.counters;
     Status {
         node: identity.node,
         cluster: &identity.cluster,

@@ -85,7 +85,9 @@ impl Replica {
     /// Becomes the leader of this node's term. A node that leads after a restart begins a new term first,
     /// because it may have sent entries in the old term that it never stored (R11).
     pub(super) fn lead(&mut self) {
-        (self.failed_campaigns, self.silenced, self.led_last) = (0, None, false);
+        self.failed_campaigns = 0;
+        self.silenced = None;
+        self.led_last = false;
         let voters: Vec<NodeId> = match &self.role {
             Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.nodes().iter().collect(),
             _ => Vec::new(),
@@ -185,7 +187,9 @@ impl Replica {
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
         let new = others.filter(|node| !leader.followers.contains_key(node));
         let new: Vec<_> = new.map(|node| (node, self.new_progress(node))).collect();
-        let (nodes, standing, groups) = (self.nodes(), self.standing(), self.groups_of(self.member()));
+        let nodes = self.nodes();
+        let standing = self.standing();
+        let groups = self.groups_of(self.member());
         let may_go_on_alone = self.may_go_on_alone();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.followers.retain(|node, _| nodes.contains(*node));
@@ -494,7 +498,9 @@ impl Replica {
         if leader.followers.values().any(Progress::wants_probe) {
             leader.begin_round(now);
         }
-        let (term, leadership, round) = (head.term, head.leadership, leader.round);
+        let term = head.term;
+        let leadership = head.leadership;
+        let round = leader.round;
         let sender = Sender { now, term, leadership, round, bytes_per_second };
         for (to, progress) in leader.followers.iter_mut().filter(|(_, progress)| progress.connected) {
             progress.read_again_if_due(now, read_again);

@@ -183,7 +183,9 @@ impl Replica {
 
     fn send_position(&mut self, to: NodeId, inquire: &Inquire) {
         let Inquire { pre_vote, question, .. } = *inquire;
-        let (term, last_index, last_term) = (self.hard_state.term, self.last, self.terms.last_term());
+        let term = self.hard_state.term;
+        let last_index = self.last;
+        let last_term = self.terms.last_term();
         let position = Position { term, pre_vote, question, last_index, last_term };
         self.with_progress(to, |progress| progress.intact_from = last_index);
         self.send_ballot(to, PeerMessage::Position(position));

@@ -88,7 +88,9 @@ impl Transfer {
         self.is_heard = true;
         match self.asking {
             Some(first) if first > 0 && round >= first => {
-                (self.acknowledged, self.next, self.asking) = (bytes, bytes, None);
+                self.acknowledged = bytes;
+                self.next = bytes;
+                self.asking = None;
             }
             Some(_) => {}
             None => self.acknowledged = self.acknowledged.max(bytes.min(self.next)),

@@ -182,7 +182,9 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
 async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer {
-    let (clock, mut complaints, mut pause) = (Clock::start(), Complaints::default(), RETRY_PAUSE_RANGE.0);
+    let clock = Clock::start();
+    let mut complaints = Complaints::default();
+    let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
         match ask_for_settings(settings, address).await {
             Ok(answer) => return answer,

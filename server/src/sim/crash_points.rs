@@ -219,7 +219,9 @@ fn try_crashes_in_parallel(recording: &Recording, effort: Effort) -> Tally {
 }
 
 fn try_share(recording: &Recording, effort: Effort, share: usize, shares: usize) -> Tally {
-    let (tally, random, known) = (Tally::default(), Random::new(3), Known::default());
+    let tally = Tally::default();
+    let random = Random::new(3);
+    let known = Known::default();
     let mut trial = Trial { recording, effort, tally, random, known };
     let mut replay = Replay::new(Images::default(), &recording.changes);
     let mut marks = recording.history.marks.iter().peekable();

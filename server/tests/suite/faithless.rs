@@ -69,7 +69,9 @@ fn hear(socket: TcpStream, own: ReplicaIdentity, heard: &Sender<Heard>) -> Optio
         request_bytes_max: 0,
         in_flight_max: 0,
     };
-    let (version, node, cluster) = (VERSION, own.node, NAME.to_owned());
+    let version = VERSION;
+    let node = own.node;
+    let cluster = NAME.to_owned();
     let welcome = Welcome {
         version,
         node,

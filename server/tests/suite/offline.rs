@@ -462,7 +462,9 @@ fn backups_of_a_loaded_node_hold_every_acknowledged_write_while_it_rolls_and_che
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let (server, client) = start(path);
-    let (end, acknowledged, index) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let end = AtomicBool::new(false);
+    let acknowledged = AtomicU64::new(0);
+    let index = AtomicU64::new(0);
     let mut segments = std::collections::BTreeSet::new();
     let mut checkpoints = std::collections::BTreeSet::new();
     thread::scope(|scope| {
@@ -541,7 +543,9 @@ impl Restored {
 fn three_nodes_restored_from_a_running_nodes_backup_have_every_write_acknowledged_before_it() {
     let directory = tempfile::tempdir().unwrap();
     let (server, source) = start(directory.path());
-    let (end, acknowledged, index) = (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+    let end = AtomicBool::new(false);
+    let acknowledged = AtomicU64::new(0);
+    let index = AtomicU64::new(0);
     let mut before = 0;
     thread::scope(|scope| {
         scope.spawn(|| load(&source, &end, &acknowledged, &index));

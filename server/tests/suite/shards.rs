@@ -168,8 +168,9 @@ fn a_shard_that_is_restored_or_recovered_says_that_it_waits_for_a_repair() {
 fn a_stand_in_for_the_first_shard_takes_no_write_before_its_repair() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, flags| Node::start(directory.path(), name, flags);
-    let (one, two, stand_in) =
-        (start("one", &[]), start("two", &["--shard", "2"]), start("new", &["--stand-in"]));
+    let one = start("one", &[]);
+    let two = start("two", &["--shard", "2"]);
+    let stand_in = start("new", &["--stand-in"]);
     block_on(one.client().shards().add([two.clients.to_string()])).unwrap();
     block_on(one.client().shards().move_slots(&upper_slots(), 2)).unwrap();
     drop(one);

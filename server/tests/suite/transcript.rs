@@ -49,7 +49,9 @@ impl Runner for Shell<'_> {
         if context.prefix.as_deref() == Some("world") {
             return Ok((self.world)(&command.to_string().split(' ').collect::<Vec<_>>()));
         }
-        let (name, start, line) = (self.program.rsplit('/').next().unwrap(), self.start, &command.name);
+        let name = self.program.rsplit('/').next().unwrap();
+        let start = self.start;
+        let line = &command.name;
         let script = format!(
             r#"exec 2>&1; umask 077
             {name}() {{

@@ -52,7 +52,9 @@ pub(super) fn is_same(one: &Case, other: &Case) -> bool {
 
 fn identity(case: &Case) -> Case {
     let mut same = case.clone();
-    (same.load.duration, same.load.warmup, same.load.deadline) = Default::default();
+    same.load.duration = Duration::ZERO;
+    same.load.warmup = Duration::ZERO;
+    same.load.deadline = Duration::ZERO;
     (same.probes_per_second, same.checkpoint_mib) = (0, None);
     same.leadership = LeaderSettings::default();
     if let System::Connected(servers) = &mut same.system {
@@ -226,7 +228,9 @@ mod tests {
         let (mut cut, mut lossy, mut late) = (sample::run(2), sample::run(2), sample::run(2));
         cut.interrupted = true;
         lossy.verified = Some(Verified { lost: 1, ..Verified::default() });
-        (late.generator.fell_behind, late.others_share, late.writes.unknown) = (true, Some(0.5), 3);
+        late.generator.fell_behind = true;
+        late.others_share = Some(0.5);
+        late.writes.unknown = 3;
         report.runs.extend([cut, lossy, late]);
         let all = repeats(&report);
         assert_eq!(all.iter().map(|repeats| repeats.runs.len()).collect::<Vec<_>>(), [1, 2, 1]);

@@ -484,7 +484,9 @@ mod tests {
         });
         assert!(said.contains("do not combine them with --connect"), "{said}");
         let mut measured = case(2);
-        (measured.system, measured.replicas, measured.quorum) = (connected(), 0, 0);
+        measured.system = connected();
+        measured.replicas = 0;
+        measured.quorum = 0;
         measured.check().unwrap();
     }
 

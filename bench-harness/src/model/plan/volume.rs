@@ -34,7 +34,9 @@ impl Volume {
         Self { operations_per_second: 1_000_000, bytes_per_second: 4_000_000_000, latency: Duration::ZERO };
 
     fn from_limits(text: &str) -> Result<Self, String> {
-        let (mut operations, mut bytes, mut latency) = (None, None, None);
+        let mut operations = None;
+        let mut bytes = None;
+        let mut latency = None;
         for part in text.split(',').map(str::trim) {
             let is_new = if let Some(number) = part.to_ascii_lowercase().strip_suffix("iops") {
                 let number = number.trim().parse().map_err(|_| format!("{part:?} has no whole number"))?;

@@ -263,8 +263,10 @@ fn run_of_five(quorum: u8, repeat: u32) -> Run {
     let mut run = run_with_a_pause();
     let number = u64::from(quorum) * 7 + u64::from(repeat);
     let slower = 1.0 + f64::from(quorum) * 0.21;
-    (run.case_number, run.repeat, run.case.quorum, run.case.replicas) =
-        (usize::from(quorum) - 1, repeat, quorum, 5);
+    run.case_number = usize::from(quorum) - 1;
+    run.repeat = repeat;
+    run.case.quorum = quorum;
+    run.case.replicas = 5;
     run.case.load.arrivals = Arrivals::Open { per_second: 25_000.0, spacing: Spacing::Poisson };
     run.case.load.reads = 0.2;
     run.case.faults = run
@@ -295,13 +297,17 @@ fn run_of_five(quorum: u8, repeat: u32) -> Run {
 
 fn peer_run() -> Run {
     let mut run = run(2);
-    (run.case_number, run.case.system, run.case.quorum, run.case.replicas) =
-        (5, System::Peer(PeerKind::Redis), 3, 5);
+    run.case_number = 5;
+    run.case.system = System::Peer(PeerKind::Redis);
+    run.case.quorum = 3;
+    run.case.replicas = 5;
     run.case.load.arrivals = Arrivals::Open { per_second: 25_000.0, spacing: Spacing::Poisson };
     run.writes = calls(2_700_000);
     run.writes.per_second = 17_310.0;
     run.generator.fell_behind = true;
-    (run.followers, run.verified, run.floor) = (Vec::new(), None, None);
+    run.followers = Vec::new();
+    run.verified = None;
+    run.floor = None;
     run.nodes.iter_mut().for_each(|node| node.log = None);
     run.peer = Some(PeerDescription {
         name: "Redis".to_owned(),

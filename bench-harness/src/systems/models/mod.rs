@@ -65,7 +65,9 @@ impl Sites {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let is_one = replication.name == ReplicationModel::Leader;
-        let (mut clusters, mut nodes, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut nodes = Vec::new();
+        let mut addresses = Vec::new();
         for site in 1..=if is_one { 1 } else { SITES } {
             clusters.push(Cluster::start(Settings {
                 program: Program::harness(launcher::harness()?).with_front(true),
@@ -197,7 +199,9 @@ impl Sites {
 
 impl RunningSystem for Sites {
     fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
-        let (replication, routes, history) = (self.replication, self.routes.clone(), self.history.clone());
+        let replication = self.replication;
+        let routes = self.routes.clone();
+        let history = self.history.clone();
         Generator::start(Clients { replication, routes, deadline: load.deadline, history }, PREFIX)
     }
 

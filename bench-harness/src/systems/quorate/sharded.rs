@@ -239,7 +239,9 @@ mod tests {
 
     fn run() -> Run {
         let mut run = sample::run(2);
-        (run.duration_s, run.writes.acknowledged, run.reads) = (5.0, 4_100, None);
+        run.duration_s = 5.0;
+        run.writes.acknowledged = 4_100;
+        run.reads = None;
         run.seconds = [3, 7, 40, 20, 90].map(|max_us| Second { max_us, ..Second::default() }).into();
         run
     }

@@ -226,7 +226,9 @@ fn lag_band(run: &Run) -> Vec<Span> {
         let to = if next_s - from > GAP_S { from + SAMPLED_S } else { next_s };
         match band.last_mut().filter(|span| span.to >= from && second(span.from) == second(from)) {
             Some(span) => {
-                (span.to, span.lowest, span.highest) = (to, span.lowest.min(lag), span.highest.max(lag));
+                span.to = to;
+                span.lowest = span.lowest.min(lag);
+                span.highest = span.highest.max(lag);
             }
             None => band.push(Span { from, to, lowest: lag, highest: lag }),
         }

@@ -50,7 +50,9 @@ mod tests {
     fn the_bar_of_a_lag_has_the_stages_in_order_and_names_their_sum() {
         let mut follower = run(2).followers.remove(0);
         let stages = follower.stages.as_mut().unwrap();
-        (stages.queue_us.mean, stages.network_us.mean, stages.disk_us.mean) = (40.0, 160.0, 500.0);
+        stages.queue_us.mean = 40.0;
+        stages.network_us.mean = 160.0;
+        stages.disk_us.mean = 500.0;
         (stages.sync_us.mean, stages.apply_us.mean) = (220.0, 300.0);
         let Group { text, bars } = bar(&follower, "n = 2").unwrap();
         assert_eq!(

@@ -170,9 +170,14 @@ fn a_case_in_detail_has_its_nodes_and_its_way_back() {
 fn a_cluster_on_other_machines_has_no_figures_of_usage() {
     let mut report = whole();
     for run in &mut report.runs {
-        (run.machine, run.harness, run.others_share, run.floor) = (None, None, None, None);
+        run.machine = None;
+        run.harness = None;
+        run.others_share = None;
+        run.floor = None;
         for node in &mut run.nodes {
-            (node.usage, node.cpu_us_per_write, node.disk_bytes_per_write) = (None, None, None);
+            node.usage = None;
+            node.cpu_us_per_write = None;
+            node.disk_bytes_per_write = None;
         }
     }
     let page = super::page(&report);

@@ -83,8 +83,9 @@ impl Load {
     fn closed_loop(&self) -> f64 {
         let began = Instant::now();
         let caller = |client: &Client| {
-            let (client, value, limit) =
-                (client.with_deadline(WAIT_MAX), self.value.clone(), self.setup.limit);
+            let client = client.with_deadline(WAIT_MAX);
+            let value = self.value.clone();
+            let limit = self.setup.limit;
             self.executor.spawn(async move {
                 let mut succeeded = 0;
                 while began.elapsed() < CLOSED_LOOP_TIME {
@@ -120,7 +121,9 @@ impl Load {
     fn begin(&self, timeout: Duration) {
         let number = self.calls.borrow().len();
         let client = self.clients[number % self.clients.len()].with_deadline(timeout);
-        let (value, limit, began) = (self.value.clone(), self.setup.limit, Instant::now());
+        let value = self.value.clone();
+        let limit = self.setup.limit;
+        let began = Instant::now();
         self.calls.borrow_mut().push(self.executor.spawn(async move {
             let result = match limit {
                 Limit::Reads => client.get(READ_KEY).await.map(|_| None),

@@ -44,7 +44,9 @@ fn regions_whose_leaders_are_killed_end_equal_and_lose_no_write_against_an_earli
     let (mut scene, counters) = (Scene::start(3), Arc::new(Counters::default()));
     let (running, stopped) = smol::channel::bounded::<()>(1);
     let writers = REGIONS.map(|region| {
-        let (client, counters, stopped) = (scene.client(region), Arc::clone(&counters), stopped.clone());
+        let client = scene.client(region);
+        let counters = Arc::clone(&counters);
+        let stopped = stopped.clone();
         thread::spawn(move || {
             let writes =
                 std::iter::from_fn(|| (!stopped.is_closed()).then(|| write(&client, region, &counters)));

@@ -125,7 +125,9 @@ impl Scene {
         let mut untouched_slots: Vec<_> = untouched.iter().filter_map(|its| slot_of(&its.key)).collect();
         untouched_slots.sort_unstable();
         let watcher = Watcher::start(connect(&first), Arc::clone(&recorder));
-        let (keys, counters, pause) = (KEYS, COUNTERS, Duration::ZERO);
+        let keys = KEYS;
+        let counters = COUNTERS;
+        let pause = Duration::ZERO;
         let load =
             Load { connections, callers: 1, keys, counters, pause, deadline: CALL, patient: false, seed };
         let mut scene = Self {
@@ -231,7 +233,9 @@ impl Scene {
 
     /// Writes to each key and each counter until that is acknowledged.
     fn write_all(&self) -> Result<(), String> {
-        let (probe, recorder, began) = (&self.probe, &*self.recorder, Instant::now());
+        let probe = &self.probe;
+        let recorder = &*self.recorder;
+        let began = Instant::now();
         let write = |key: Key| async move {
             loop {
                 let answered = match key.checked_sub(KEYS) {

@@ -70,7 +70,9 @@ impl Drop for Claim {
 
 /// Retries deleting the lock's key, at most until the key has expired or the client is closed.
 async fn keep_deleting(terms: &Terms) {
-    let (calls, began, mut backoff) = (&terms.client.handle.shared.calls, runtime::now(), terms.backoff());
+    let calls = &terms.client.handle.shared.calls;
+    let began = runtime::now();
+    let mut backoff = terms.backoff();
     while may_succeed_later(&delete(terms).await) && runtime::elapsed(began) < terms.ttl && !calls.is_closed()
     {
         Timer::after(backoff.next_pause()).await;

@@ -225,7 +225,9 @@ impl Tenure {
 
 /// Waits until the key is no longer that of this holder. If it cannot be watched, the next renewal finds out.
 async fn displaced(terms: &Terms) -> LockTrouble {
-    let (own, mut holders, mut backoff) = (Holder::of(&terms.value), Holders::fresh(terms), terms.backoff());
+    let own = Holder::of(&terms.value);
+    let mut holders = Holders::fresh(terms);
+    let mut backoff = terms.backoff();
     while let Some(holder) = holders.next().await {
         match holder {
             Ok(Some(holder)) if holder == own => backoff.reset(),

@@ -47,7 +47,9 @@ impl<'a> Resharding<'a> {
         let shard = self.plan.added.ok_or(Error::BadAnswer)?;
         let (new, first) = (self.cluster(shard)?, self.cluster(self.survey.first().unwrap_or(1))?);
         let newest = self.users_source().unwrap_or(first);
-        let (from, to, version) = (self.look.at(newest), self.look.at(new), new.users.clone()?.version);
+        let from = self.look.at(newest);
+        let to = self.look.at(new);
+        let version = new.users.clone()?.version;
         // A removed shard counts as soon as it is in the map again, so it must not have its old users by then.
         if new.state().is_some() {
             users::copy(&from, &to, version).await?;

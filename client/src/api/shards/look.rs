@@ -68,9 +68,15 @@ impl Look {
     pub(super) async fn begin(client: &Client, depth: Depth, patience: Duration) -> Result<Self, Error> {
         let (shared, grace) = (&client.handle.shared, client.deadline.min(GRACE_MAX));
         drop(shared.calls.enter(client.deadline)?);
-        let (seen, silent, tried, examined) = Default::default();
-        let mut look =
-            Self { client: client.with_deadline(patience), grace, depth, seen, silent, tried, examined };
+        let mut look = Self {
+            client: client.with_deadline(patience),
+            grace,
+            depth,
+            seen: Vec::new(),
+            silent: Vec::new(),
+            tried: Vec::new(),
+            examined: BTreeSet::new(),
+        };
         let mut deadline = Deadline::after(patience);
         look.call_roll(&shared.settings.servers, shared.settings.cluster_id, false).await;
         // The members may have changed, so that a node at those addresses no longer knows them.

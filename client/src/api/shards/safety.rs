@@ -72,7 +72,9 @@ pub(super) async fn await_copies(
     is_forced: bool,
 ) -> Result<(), Error> {
     let (source, mut target) = try_zip(leader_of(client, from), leader_of(client, to)).await?;
-    let (last, mut known, mut since) = (target.view().last, Vec::new(), runtime::now());
+    let last = target.view().last;
+    let mut known = Vec::new();
+    let mut since = runtime::now();
     loop {
         let lacks = |follower: &&FollowerStatus<'_>| follower.durable < last;
         let awaited = fitness::awaited(&source.view(), &target.view(), is_forced);

@@ -37,8 +37,9 @@ impl<'a> FirstTry<'a> {
         if deadline.is_bulk {
             return Err(Box::new(Call::new(shared, deadline, policy)));
         }
-        let (link, operation, mut trace) =
-            (shared.leader_link(), operation(policy.stamp()), CallTrace::default());
+        let link = shared.leader_link();
+        let operation = operation(policy.stamp());
+        let mut trace = CallTrace::default();
         trace.trying(&operation, &link.address);
         match link.exchange_now(&operation, deadline, waker) {
             Some(pending) => Ok(Self { pending, policy, trace }),

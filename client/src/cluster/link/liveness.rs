@@ -153,7 +153,9 @@ mod tests {
         under_way: u64,
         answers_elsewhere: bool,
     ) -> Vec<(ServerState, u128)> {
-        let (mut liveness, began, mut found) = (Liveness::default(), Instant::now(), Vec::new());
+        let mut liveness = Liveness::default();
+        let began = Instant::now();
+        let mut found = Vec::new();
         for time in (0..).map(|look| look * interval.unwrap_or(WATCH_CHECK_INTERVAL)) {
             let state = liveness.check_liveness(began + time, 0, 0, interval);
             found.extend((state != Alive).then_some((state, time.as_millis())));

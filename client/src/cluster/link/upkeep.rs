@@ -178,7 +178,9 @@ impl ConnectionState {
 
     /// Ends the calls whose deadlines have passed.
     pub(super) fn expire(&mut self, now: Instant, wakers: &mut Vec<Waker>) {
-        let (heard, is_open, reason) = (self.heard, self.is_open, self.down_reason.clone());
+        let heard = self.heard;
+        let is_open = self.is_open;
+        let reason = self.down_reason.clone();
         self.slots.answer_all(wakers, |phase, deadline| match phase {
             _ if deadline.is_none_or(|deadline| now < deadline) => None,
             // There is a connection, so the call waited for room in the output.

@@ -315,7 +315,9 @@ impl Route {
         server.is_unformed = welcome.cluster_id.is_none();
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
-        (server.lost, server.refusal, server.failures) = (None, None, 0);
+        server.lost = None;
+        server.refusal = None;
+        server.failures = 0;
         self.add_reported_nodes(welcome);
         if self.leader == Some(at) && welcome.leader.is_none() {
             // This server is not the leader: a leader names itself in its welcome.

@@ -17,7 +17,9 @@ fn feed<T, E>(
     mut piece: impl FnMut() -> usize,
     mut next: impl FnMut(&mut &[u8]) -> Result<Option<T>, E>,
 ) -> Found<T, E> {
-    let (mut buffer, mut found, mut left_max) = (Vec::new(), Vec::new(), 0);
+    let mut buffer = Vec::new();
+    let mut found = Vec::new();
+    let mut left_max = 0;
     while !bytes.is_empty() {
         buffer.extend_from_slice(bytes.split_off(..piece().min(bytes.len())).unwrap());
         let mut input = &buffer[..];
@@ -118,7 +120,9 @@ fn a_command_is_an_array_of_its_words() {
 fn commands_are_found_as_they_were_sent_unless_they_are_too_large() {
     for seed in 0..SEEDS {
         let mut random = Rng::with_seed(seed);
-        let (mut bytes, mut expected, bytes_max) = (Vec::new(), Vec::new(), random.usize(..300));
+        let mut bytes = Vec::new();
+        let mut expected = Vec::new();
+        let bytes_max = random.usize(..300);
         for _ in 0..5 {
             let words: Vec<_> = (0..random.usize(1..6)).map(|_| noise(&mut random, 40)).collect();
             let words: Vec<_> = words.iter().map(Vec::as_slice).collect();

@@ -199,7 +199,9 @@ impl<'a> Link<'a> {
         merged: &(dyn Fn(Position) + Send + Sync),
     ) -> Result<Option<Position>, Error> {
         let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
-        let (mut stored, mut end_due, mut digest_due) = (sent, self.network.now(), self.network.now());
+        let mut stored = sent;
+        let mut end_due = self.network.now();
+        let mut digest_due = self.network.now();
         let (mut bytes_under_way, mut window) = (0, 0);
         let (mut clock, mut clock_due) = (self.clock().await?, self.network.now() + CHECK_EVERY);
         loop {

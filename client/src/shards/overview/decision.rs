@@ -48,8 +48,15 @@ pub struct Plan {
 
 impl Plan {
     pub(super) fn new(map: Map) -> Self {
-        let (moves, settlement, users_to) = Default::default();
-        Self { map, added: None, moves, settlement, users_from: None, users_to, hindrance: None }
+        Self {
+            map,
+            added: None,
+            moves: Vec::new(),
+            settlement: Settlement::default(),
+            users_from: None,
+            users_to: Vec::new(),
+            hindrance: None,
+        }
     }
 
     /// Whether the plan aborts an unfinished move. Only the command that began the move has checked it, perhaps long
@@ -185,7 +192,9 @@ pub(crate) fn taken(shard: ShardId) -> Error {
 }
 
 pub(super) fn check_name(new: &Seen, known: &Seen) -> Result<(), Error> {
-    let (shard, new_name, own) = (new.shard(), &new.report.name, &known.report.name);
+    let shard = new.shard();
+    let new_name = &new.report.name;
+    let own = &known.report.name;
     if new_name == own {
         return Ok(());
     }

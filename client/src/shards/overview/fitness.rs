@@ -39,7 +39,9 @@ struct Side<'a> {
 /// objections are about the health of nodes.
 pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMove]) -> Result<(), Error> {
     let side = |shard| Some(Side { seen: survey.member(shard)?, nodes: inspection.get(&shard)? });
-    let (mut lasting, mut passing, mut gains) = (Vec::new(), Vec::new(), BTreeMap::<_, Usage>::new());
+    let mut lasting = Vec::new();
+    let mut passing = Vec::new();
+    let mut gains = BTreeMap::<_, Usage>::new();
     for PlannedMove { from, to, slots } in moves {
         let (source, target) = side(*from).zip(side(*to)).ok_or(Error::BadAnswer)?;
         // The target may have the keys of an open move already. All slots are taken to be equally large.
@@ -169,7 +171,9 @@ impl Side<'_> {
 
 /// Returns a warning if a cluster does not answer at the addresses that it advertises.
 pub(super) fn wrong_address_warning(cluster: &Seen) -> Option<String> {
-    let (shard, address, error) = (cluster.shard(), cluster.address(), cluster.unreached.as_ref()?);
+    let shard = cluster.shard();
+    let address = cluster.address();
+    let error = cluster.unreached.as_ref()?;
     Some(format!(
         "shard {shard} answers at {address}, but not where it sends clients ({error}): correct its --advertise"
     ))
@@ -179,7 +183,9 @@ pub(super) fn wrong_address_warning(cluster: &Seen) -> Option<String> {
 pub(super) fn clocks_differ(one: &Seen, other: &Seen) -> Option<String> {
     let (own, others) = one.clock.as_ref().zip(other.clock.as_ref())?;
     let ms = (own.start() - others.end()).max(others.start() - own.end());
-    let (one, other, seconds) = (one.shard(), other.shard(), (ms + 500) / 1000);
+    let one = one.shard();
+    let other = other.shard();
+    let seconds = (ms + 500) / 1000;
     (ms > CLOCK_TOLERANCE_MS).then(|| {
         format!(
             "the clocks of shards {one} and {other} differ by {seconds} s, so keys and locks that move would expire at \

@@ -181,7 +181,9 @@ impl Survey {
 
     /// Returns the worst flaw of one cluster.
     fn flaw_of(&self, cluster: &Seen, map: &Map) -> Option<Flaw> {
-        let (shard, address, is_member) = (cluster.shard(), cluster.address(), self.is_member(cluster));
+        let shard = cluster.shard();
+        let address = cluster.address();
+        let is_member = self.is_member(cluster);
         let flaw = |kind, text| Flaw::new(kind, Some(cluster), text);
         let mended = |kind, text| flaw(kind, text).mended_by(self.command("repair"));
         let newest = self.newest_users();

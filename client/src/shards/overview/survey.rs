@@ -64,8 +64,14 @@ pub struct Users {
 impl Seen {
     /// A cluster of which only the report is known.
     pub fn new(report: Report) -> Self {
-        let (named, is_argument, clock, unreached) = Default::default();
-        Self { report, named, is_argument, users: Err(Error::Deadline), clock, unreached }
+        Self {
+            report,
+            named: Vec::new(),
+            is_argument: false,
+            users: Err(Error::Deadline),
+            clock: None,
+            unreached: None,
+        }
     }
 
     /// The shard number that the cluster has, or will have once it is added.

@@ -17,7 +17,9 @@ fn location(cluster: u16) -> Location {
 /// A shard at the time of this map. A restored one is another cluster.
 fn seen(map: &Map, shard: ShardId, is_restored: bool) -> Seen {
     let Location { cluster, addresses, .. } = location(shard + 10 * u16::from(is_restored));
-    let (version, owned, mut map) = (map.last_move(&Slots::all()), map.slots_of(shard), map.clone());
+    let version = map.last_move(&Slots::all());
+    let owned = map.slots_of(shard);
+    let mut map = map.clone();
     if is_restored {
         map.hide_addresses();
     }

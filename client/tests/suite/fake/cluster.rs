@@ -178,7 +178,9 @@ impl Cluster {
     /// the nodes lack. After that, all running nodes have caught up.
     fn status(&mut self) -> Outcome<'static> {
         let Outcome::Status(base) = status() else { unreachable!("it is a status") };
-        let (leader, example, is_changed) = (self.leader, base.followers[0], !self.made.is_empty());
+        let leader = self.leader;
+        let example = base.followers[0];
+        let is_changed = !self.made.is_empty();
         let role = if self.is_cut_off { Role::Follower } else { Role::Leader };
         let others = self.configuration.members().iter().filter(|member| member.node != leader);
         let followers = others.map(|member| {

@@ -158,7 +158,9 @@ fn at_the_memory_limit_writes_are_refused_and_a_lock_can_still_be_released() {
 #[test]
 fn commands_that_need_no_value_fetch_none_and_leave_it_whole() {
     let (_cluster, proxy) = small(&[]);
-    let (mut raw, keys, value) = (proxy.connect(), ["a", "b", "c", "d"], "v".repeat(900_000));
+    let mut raw = proxy.connect();
+    let keys = ["a", "b", "c", "d"];
+    let value = "v".repeat(900_000);
     keys.iter().for_each(|key| assert_eq!(raw.call(&["HSET", key, "f", &value]), ":1"));
     assert_eq!(raw.ask("SET small 1 ; WATCH a b c d"), "+OK ; +OK");
     let mut transaction = |commands: &str, replies: &str| {

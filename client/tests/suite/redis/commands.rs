@@ -192,7 +192,9 @@ fn wait_counts_the_followers_that_hold_the_writes_of_the_connection() {
 #[test]
 fn the_fields_of_a_hash_in_the_released_format_are_found_with_and_without_decoding_it() {
     let (cluster, proxy) = small(&[]);
-    let (client, mut raw, stored) = (connect(&cluster), proxy.connect(), b"\x01\x01a\x01b\x01b\x00");
+    let client = connect(&cluster);
+    let mut raw = proxy.connect();
+    let stored = b"\x01\x01a\x01b\x01b\x00";
     client.set("h", &stored[..]).kind(ValueKind::HASH).wait().unwrap();
     client.set("cut", &stored[..7]).kind(ValueKind::HASH).wait().unwrap();
     assert_eq!(

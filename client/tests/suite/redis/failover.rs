@@ -33,7 +33,9 @@ fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
     let ways = [("counter", "INCR counter"), ("script", &script)];
     let replies: Vec<Vec<String>> = thread::scope(|scope| {
         let client = |number: usize| {
-            let (mut raw, ends, steps) = (proxy.connect(), &ends, &steps);
+            let mut raw = proxy.connect();
+            let ends = &ends;
+            let steps = &steps;
             let step = move |_| raw.ask(ways[number % 2].1);
             let done =
                 move |reply: &String| _ = steps.fetch_add(reply.starts_with(':').into(), Ordering::Relaxed);
@@ -68,7 +70,9 @@ fn sixty_four_clients_lose_and_double_no_step_while_leaders_are_killed() {
         cluster.map(|_| replies).unwrap()
     });
     for (way, (key, _)) in ways.iter().enumerate() {
-        let (mut numbers, mut unknown, mut unavailable) = (BTreeSet::new(), 0, 0);
+        let mut numbers = BTreeSet::new();
+        let mut unknown = 0;
+        let mut unavailable = 0;
         for reply in replies.iter().skip(way).step_by(2).flatten() {
             match kinds(reply)[0] {
                 "-UNKNOWN" => unknown += 1,

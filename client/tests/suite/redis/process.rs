@@ -87,7 +87,9 @@ fn a_signal_closes_the_connections_and_ends_the_proxy_with_code_0() {
 #[test]
 fn commands_that_wait_in_the_socket_at_a_signal_are_answered() {
     let (mut cluster, proxy) = small(&[]);
-    let (mut busy, mut idle, node) = (proxy.connect(), proxy.connect(), cluster.leader().unwrap());
+    let mut busy = proxy.connect();
+    let mut idle = proxy.connect();
+    let node = cluster.leader().unwrap();
     assert_eq!([idle.ask("INCR a"), busy.ask("INCR a")], [":1", ":2"]);
     cluster.pause(node).unwrap();
     // The first reply leaves when the proxy begins to wait for the second, and reads no further.

@@ -60,7 +60,9 @@ fn pipelines_and_commands_on_many_keys_span_shards_unless_they_must_be_atomic() 
 #[test]
 fn a_script_counts_every_step_once_while_its_slot_moves() {
     let shards = builder(1).start_shards(2).unwrap();
-    let (proxy, mover, ends) = (Proxy::start(&shards[0], &[]), connect(&shards[0]), AtomicBool::new(false));
+    let proxy = Proxy::start(&shards[0], &[]);
+    let mover = connect(&shards[0]);
+    let ends = AtomicBool::new(false);
     let (mut raw, script) = (proxy.connect(), format!(r#"EVAL "{STEP}" 1 n"#));
     thread::scope(|scope| {
         scope.spawn(|| {

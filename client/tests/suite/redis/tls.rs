@@ -85,7 +85,9 @@ fn a_client_with_tls_is_served_and_one_without_is_told_why_not() {
 #[test]
 #[ignore = "slow: waits for real timeouts"]
 fn new_files_are_used_once_they_belong_together_and_open_connections_stay() {
-    let (old, new, cluster) = (Host::new(), Host::new(), crate::shards::builder(1).start().unwrap());
+    let old = Host::new();
+    let new = Host::new();
+    let cluster = crate::shards::builder(1).start().unwrap();
     let mut command = quorate(&servers(&cluster), &["redis", "--listen", "127.0.0.1:0"]);
     command.args(old.options()).stderr(Stdio::piped());
     let mut proxy = Proxy::of(command);
@@ -101,7 +103,9 @@ fn new_files_are_used_once_they_belong_together_and_open_connections_stay() {
 
 #[test]
 fn wrong_files_are_named_and_the_proxy_does_not_start() {
-    let (host, other, node) = (Host::new(), Host::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let host = Host::new();
+    let other = Host::new();
+    let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let missing = format!("{}-missing", host.key);
     for (options, expected) in [
         (&["--certificate", &host.certificate, "--key", &other.key][..], "host-key.pem does not belong"),

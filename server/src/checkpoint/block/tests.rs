@@ -6,7 +6,9 @@ use super::*;
 
 /// The blocks of a store's snapshot, and the number of calls that produced them.
 fn read(store: &mut Store) -> (Vec<Block>, usize) {
-    let (mut blocks, mut steps, mut is_last) = (Vec::new(), 0, false);
+    let mut blocks = Vec::new();
+    let mut steps = 0;
+    let mut is_last = false;
     while !is_last {
         let block;
         (block, is_last) = next_block(store);

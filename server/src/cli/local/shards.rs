@@ -25,7 +25,9 @@ pub(super) async fn arrange(leaders: &[SocketAddr], is_new: bool) -> Result<Stri
         }
         answer => answer?,
     };
-    let (mut text, mut new, mut restored) = (String::new(), String::new(), String::new());
+    let mut text = String::new();
+    let mut new = String::new();
+    let mut restored = String::new();
     for (report, leader) in reports.iter().zip(leaders) {
         let known = map.as_ref().and_then(|map| map.location(report.shard));
         if known.is_some_and(|location| {

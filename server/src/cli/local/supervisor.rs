@@ -264,7 +264,9 @@ impl Cluster {
             format!("{:<6}{:<17}{pid:<9}{}\n", node.id.get(), node.address(), node.process.log.display())
         };
         let rows: String = self.nodes.iter().map(row).collect();
-        let (leader, n, m) = (self.told, self.quorums.quorum(), self.quorums.replicas());
+        let leader = self.told;
+        let n = self.quorums.quorum();
+        let m = self.quorums.replicas();
         format!(
             "Node {leader} leads. A write is acknowledged when {n} of {m} nodes hold it.\n\n\
              node  clients          process  log\n\

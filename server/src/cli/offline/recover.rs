@@ -158,7 +158,9 @@ fn describe_survivor(found: &Survivor, in_place: bool) -> String {
 }
 
 fn describe_recovered(data: &Path, restored: &Restored) -> String {
-    let (keys, last, origin) = (restored.checkpoint.keys, restored.manifest.last, restored.checkpoint.index);
+    let keys = restored.checkpoint.keys;
+    let last = restored.manifest.last;
+    let origin = restored.checkpoint.index;
     format!(
         "recovered {}, which has {keys} keys and the log entries up to {last}\n\
          New revisions and fencing tokens are above {origin}, beyond those of the old cluster.\n\

@@ -37,7 +37,10 @@ fn measure(load: Load, sync: Duration, gathers: bool) -> Measured {
         Load::Open(_) => VecDeque::new(),
     };
     let (mut unanswered, mut syncing) = (VecDeque::new(), None);
-    let (mut last, mut stored, mut syncs, mut waited) = (0, 0, 0, Duration::ZERO);
+    let mut last = 0;
+    let mut stored = 0;
+    let mut syncs = 0;
+    let mut waited = Duration::ZERO;
     for now in (0..400_000).map(|step| STEP * step) {
         if matches!(load, Load::Open(distance) if random.f64() < STEP.div_duration_f64(distance)) {
             arrivals.push_back(now);

@@ -166,8 +166,10 @@ fn metrics_of_leader() -> String {
     region.peers[usize::from(us.seat)].caught_up_at = Some(1000);
     metrics.region = Some((region, 1250, 47));
     let space = &mut metrics.timings.space;
-    (space.free_bytes, space.usable_bytes, space.needed_bytes, space.failed_checkpoints) =
-        (Some(48), Some(49), 50, 51);
+    space.free_bytes = Some(48);
+    space.usable_bytes = Some(49);
+    space.needed_bytes = 50;
+    space.failed_checkpoints = 51;
     metrics.clients =
         ClientMetrics { connections: 70, connections_max: 4096, certificate_expiry: Some(1_900_000_000) };
     let tls = CertificateMetrics { expiry: Some(1_800_000_000), are_files_wrong: true };

@@ -225,7 +225,9 @@ impl Hold {
         if !is_short && moving.is_some_and(|moving| moving.slots.len() > SMALLEST_MOVE_SLOTS) {
             store.end_copy();
         } else if backlog.needs_holds {
-            let (term, last, began) = (context.replica.term(), context.replica.last(), context.now);
+            let term = context.replica.term();
+            let last = context.replica.last();
+            let began = context.now;
             self.active =
                 Some(Active { id, term, last, until: began + HOLD_MAX, began, first_page: pages, is_short });
             store.set_held(true);

@@ -76,7 +76,9 @@ impl Progress {
             _ => {}
         }
         let say = |moving: &Move, what: &str| {
-            let (number, from, to) = (moving.id.number, moving.id.from, moving.to);
+            let number = moving.id.number;
+            let from = moving.id.from;
+            let to = moving.to;
             tracing::info!(
                 shard,
                 "move {number} of {} slots from shard {from} to shard {to} {what}",

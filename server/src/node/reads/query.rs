@@ -195,8 +195,9 @@ pub(super) fn due<'a>(
             // Due keys take no room on the page, so the search continues until unexpired keys fill the page.
             let mut page = Page::new(*paging, slots.as_ref());
             let met = visible_items(store, range, *paging).map_while(move |item| {
-                let (is_met, is_shown, is_due) =
-                    (!page.is_full(), page.shows(&item), item.record.is_due(time));
+                let is_met = !page.is_full();
+                let is_shown = page.shows(&item);
+                let is_due = item.record.is_due(time);
                 if is_shown && !is_due {
                     page.add(&item);
                 }

@@ -70,8 +70,9 @@ impl Judge<'_> {
 
     fn difference(&self, other: Occupant, region: &region::Region) -> Option<Problem> {
         let keys = Some(self.own.differences(other)).filter(|keys| *keys > 0)?;
-        let (name, other, steps) =
-            (&self.own_region.name, &region.name, self.replacement_commands(region, self.own_region));
+        let name = &self.own_region.name;
+        let other = &region.name;
+        let steps = self.replacement_commands(region, self.own_region);
         let text = format!(
             "{name} and {other} differ in {keys} or more shared keys, and lag does not explain it. To keep those of \
              {name}, {steps}"
@@ -81,7 +82,9 @@ impl Judge<'_> {
 
     /// The commands that give one region the keys of another.
     fn replacement_commands(&self, wrong: &region::Region, right: &region::Region) -> String {
-        let (name, servers, others) = (&wrong.name, wrong.addresses.join(","), right.addresses.join(","));
+        let name = &wrong.name;
+        let servers = wrong.addresses.join(",");
+        let others = right.addresses.join(",");
         let prefix = String::from_utf8_lossy(&self.state.roster.prefix).replace('\'', r"'\''");
         let empty = match prefix.is_empty() {
             true => "start it with empty directories".into(),
@@ -132,7 +135,9 @@ impl Judge<'_> {
     }
 
     fn lag(&self, other: Occupant, other_name: &str) -> Option<Problem> {
-        let (name, peer, link) = (&self.own_region.name, self.state.peer(other)?, self.own.link(other));
+        let name = &self.own_region.name;
+        let peer = self.state.peer(other)?;
+        let link = self.own.link(other);
         let text = if peer.lag_ms(self.now).is_some_and(|ms| ms <= LAG_MS_MAX) {
             link.taken_at.filter(|at| at.abs_diff(self.now) > LAG_MS_MAX)?;
             format!(

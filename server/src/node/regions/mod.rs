@@ -238,7 +238,10 @@ impl Regions {
     /// Continues the region's background work, such as removing tombstones, one entry at a time.
     pub(super) fn tick(&mut self, context: &mut Context<'_>, writes: &mut Writes, effects: &impl Effects) {
         let Some(own) = context.base.storage.store.region() else {
-            return (self.ripening, self.purging, self.is_full, self.time) = Default::default();
+            return self.ripening = None;
+            self.purging = None;
+            self.is_full = false;
+            self.time = 0;
         };
         self.time = context.base.members.clocks.time(context.now, effects);
         let term = context.replica.term();
@@ -276,7 +279,9 @@ fn report(context: &Context<'_>, effects: &impl Effects) -> Result<Report, Refus
 }
 
 fn survey(base: &Base, report: Report) -> Survey {
-    let (store, now, mut survey) = (&base.storage.store, report.now, Survey::new(report));
+    let store = &base.storage.store;
+    let now = report.now;
+    let mut survey = Survey::new(report);
     if let Some(own) = store.region() {
         (survey.is_upgraded, survey.conditions) = (own.is_upgraded(), own.conditions());
         survey.gets_pages = std::array::from_fn(|seat| own.gets_pages(seat));
@@ -330,7 +335,9 @@ fn admit(context: &mut Context<'_>, step: &mut Step, now: Timestamp) -> Result<G
         // A region that was full before its upgrade still has to learn that the others send parcels.
         (Some(own), Step::Deliver(parcel)) if !own.gets_parcels(parcel.page.from.seat.into()) => {
             let page = &mut parcel.page;
-            (page.versions, page.through, page.end) = (Vec::new(), page.after, None);
+            page.versions = Vec::new();
+            page.through = page.after;
+            page.end = None;
             Ok(Growth::default())
         }
         _ => admitted,

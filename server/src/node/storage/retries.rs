@@ -17,7 +17,9 @@ pub(super) struct Retries {
 impl Retries {
     pub(super) fn failed(&mut self, now: Time, why: String) {
         self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-        (self.failures, self.why, self.next) = (self.failures + 1, Some(why), now + self.pause);
+        self.failures = self.failures + 1;
+        self.why = Some(why);
+        self.next = now + self.pause;
     }
 
     pub(super) fn succeeded(&mut self) {

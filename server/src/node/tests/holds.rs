@@ -213,7 +213,9 @@ fn logged(work: impl FnOnce()) -> String {
 fn the_line_of_a_slow_write_has_its_times_after_a_move_has_raised_the_revisions() {
     let mut world = World::formed(3, 2);
     step(&mut world, join(false));
-    let (id, secret, revision) = (MoveId { from: 2, number: 1 }, [7; 16], 1_000_000_u64);
+    let id = MoveId { from: 2, number: 1 };
+    let secret = [7; 16];
+    let revision = 1_000_000_u64;
     step(&mut world, Step::Expect { id, slots: slots("a"), secret });
     let mut seal = [0; 16];
     blake3::Hasher::new().update(&secret).update(&revision.to_le_bytes()).finalize_xof().fill(&mut seal);

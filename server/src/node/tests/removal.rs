@@ -109,7 +109,9 @@ fn clients_can_read_the_addresses_if_there_is_a_leader_besides_as_many_members_a
     // Meanwhile another node has taken the place of a member, and leads.
     let newest = limits::REPLICAS_MAX + 1;
     for id in 4..=newest {
-        let (node, incarnation, advertise) = (node_id(id), Incarnation(id.into()), format!("host:{id}"));
+        let node = node_id(id);
+        let incarnation = Incarnation(id.into());
+        let advertise = format!("host:{id}");
         let introduction = world.machine(leader).node.introduction();
         let peer = ReplicaIdentity { node, incarnation, advertise, ..introduction };
         let Process { node, effects, .. } = &mut world.machine(away).process;

@@ -149,7 +149,9 @@ impl Drop for ChangeGuard<'_> {
 impl TransferWorker {
     /// Creates a worker for the directory that holds the checkpoints.
     pub fn new(disk: Arc<dyn Disk>, directory: PathBuf) -> Self {
-        let (outgoing, changes, ended) = (Mutex::default(), Mutex::default(), Condvar::new());
+        let outgoing = Mutex::default();
+        let changes = Mutex::default();
+        let ended = Condvar::new();
         Self { disk, directory, outgoing, changes, ended }
     }
 

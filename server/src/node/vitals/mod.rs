@@ -176,7 +176,9 @@ impl Monitor {
 
     /// Finds out whether this node leads and is overloaded. If so, returns the links on which its messages queue.
     fn survey_writes(&mut self, Context { now, replica, base }: &mut Context<'_>, writes: Delays) -> NodeSet {
-        let (now, leads, survey) = (*now, replica.is_leader(), replica.survey());
+        let now = *now;
+        let leads = replica.is_leader();
+        let survey = replica.survey();
         if writes.longest >= self.commit.0 || now >= self.commit.1 {
             self.commit = (writes.longest, now + SLOW_WRITE_REMEMBERED_FOR);
         }
@@ -222,7 +224,9 @@ impl Monitor {
 
     fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {
         let Base { storage, settings, is_stopping, .. } = base;
-        let (node, quorums, voters) = (replica.node(), replica.quorums(), replica.voting_nodes());
+        let node = replica.node();
+        let quorums = replica.quorums();
+        let voters = replica.voting_nodes();
         let limit = time_limit(settings.election_timeout);
         let Survey { own, reports, .. } = replica.survey();
         let others = || reports.iter().filter(|(node, _)| voters.contains(**node));

@@ -96,7 +96,9 @@ pub(super) fn read(
     may_be_absent: bool,
     mut on: impl FnMut(Step<'_>) -> Result<(), LogError>,
 ) -> Result<Readable, LogError> {
-    let (mut last, mut has_begun, mut has_ended) = (base, false, false);
+    let mut last = base;
+    let mut has_begun = false;
+    let mut has_ended = false;
     let (mut damage, mut passed) = (None, Ok(()));
     let mut differs_at_base = false;
     let inspected = inspect(disk, log, base, may_be_absent, |item| match item {

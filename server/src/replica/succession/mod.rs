@@ -103,7 +103,9 @@ impl Replica {
             self.succession.led = Some(now);
             self.give_way_if_outranked(now, passed);
         } else {
-            (self.succession.outranked, self.succession.tried, self.succession.poll) = Default::default();
+            self.succession.outranked = Time::ZERO;
+            self.succession.tried = 0;
+            self.succession.poll = Poll::default();
             self.desert_if_clogged(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;

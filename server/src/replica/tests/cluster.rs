@@ -530,9 +530,11 @@ impl Cluster {
 
     /// Gives a message to a node without taking it from a link.
     pub(super) fn receive(&mut self, from: u8, to: u8, message: &Message) {
-        let (from, message, postscript) = (self.identity(from), message.to_wire(), message.postscript());
+        let from = self.identity(from);
+        let on_wire = message.to_wire();
+        let postscript = message.postscript();
         self.iterate(to, |replica, now| {
-            replica.step(now, Input::message(from, &message, postscript.as_ref()))
+            replica.step(now, Input::message(from, &on_wire, postscript.as_ref()))
         });
     }
 

@@ -44,7 +44,10 @@ impl Leader {
     }
 
     fn ack_of(&mut self, from: Member, durable: Index) {
-        let (applied, applied_ago_us, disk_us, sync_us) = (0, 0, 0, 0);
+        let applied = 0;
+        let applied_ago_us = 0;
+        let disk_us = 0;
+        let sync_us = 0;
         let round = self.replica.follower(from.node).map_or(0, |progress| progress.round_sent);
         let ack = Ack { term: 1, durable, applied, applied_ago_us, round, disk_us, sync_us };
         self.iterate(Input::Message { from, message: &PeerMessage::Ack(ack) });

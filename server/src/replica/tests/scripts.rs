@@ -175,14 +175,17 @@ impl Script {
     fn begin(&mut self, args: &mut ArgumentConsumer<'_>) -> Result<String> {
         let mut number = |key| args.take_key(key).map(str::parse::<u16>).transpose();
         let (m, n) = (number("m")?.ok_or("m?")? as u8, number("n")?.ok_or("n?")? as u8);
-        let (leader, lease, tail) = (number("leader")?, number("lease")?, number("tail")?);
+        let leader = number("leader")?;
+        let lease = number("lease")?;
+        let tail = number("tail")?;
         self.cluster = Some(Cluster::with(m, n, |settings| {
             settings.leadership =
                 leader.map_or(Leadership::Elected, |id| Leadership::Configured(node(id as u8)));
             settings.lease = lease.map(|ms| Duration::from_millis(ms.into()));
             settings.tail_bytes_max = tail.map_or(settings.tail_bytes_max, usize::from);
         }));
-        (self.held, self.reads) = Default::default();
+        self.held = BTreeMap::new();
+        self.reads = Vec::new();
         let quorums = Quorums::new(m, n)?;
         Ok(format!("m={m} n={n} e={} r={}", quorums.election_quorum(), quorums.read_quorum()))
     }

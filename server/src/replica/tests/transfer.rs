@@ -253,7 +253,9 @@ fn a_follower_without_room_says_so_and_goes_on_when_there_is_some() {
 
 /// Node 2 of 3. Its log has entries of these terms, all durable, and none known to be committed.
 fn follower(log: &[Term]) -> Replica {
-    let (mut terms, mut tail, mut bytes) = (Terms::default(), Tail::default(), Vec::new());
+    let mut terms = Terms::default();
+    let mut tail = Tail::default();
+    let mut bytes = Vec::new();
     for (index, term) in (1..).zip(log) {
         terms.push(index, *term);
         bytes.extend(entry(*term, index, b"value"));

@@ -137,8 +137,10 @@ impl Cluster {
     /// Checks that a message is true when it is sent.
     pub(super) fn check_said(&mut self, host: Host, to: Host, said: &PeerMessage<'_>) {
         let machine = &self.machines[host];
-        let (id, member, hard_state, held) =
-            (machine.id, machine.member(), machine.model.hard_state, machine.model.held);
+        let id = machine.id;
+        let member = machine.member();
+        let hard_state = machine.model.hard_state;
+        let held = machine.model.held;
         match *said {
             PeerMessage::Append(Append { term, .. }) => {
                 assert_eq!(hard_state.term, term, "node {id} appends in a term that it has not promised");
@@ -227,7 +229,9 @@ impl Cluster {
     pub(super) fn check_state(&mut self, host: Host) {
         let Machine { life: Some(life), model, .. } = &mut self.machines[host] else { return };
         let Some(replica) = life.process.node.replica() else { return };
-        let (term, commit, is_leader) = (replica.term(), replica.commit(), replica.is_leader());
+        let term = replica.term();
+        let commit = replica.commit();
+        let is_leader = replica.is_leader();
         assert!(commit >= model.commit, "the commit index goes back from {} to {commit}", model.commit); // R16
         assert!(term >= model.term, "the term goes back from {} to {term}", model.term);
         assert_eq!(replica.applied(), model.applied, "what is applied");
@@ -237,7 +241,9 @@ impl Cluster {
         if becomes_leader {
             model.inherited_bytes = replica.bytes_above(commit.min(replica.durable()));
         }
-        (model.commit, model.term, model.is_leader) = (commit, term, is_leader);
+        model.commit = commit;
+        model.term = term;
+        model.is_leader = is_leader;
         if becomes_leader {
             self.becomes_leader(host);
         }

@@ -168,7 +168,9 @@ impl Cluster {
     /// Checks the progress of the shuffle, and does its next step.
     fn go_on_shuffling(&mut self) {
         let Some(mut shuffle) = self.shuffle.take() else { return };
-        let (now, leader, follower) = (now(), shuffle.leader, shuffle.follower);
+        let now = now();
+        let leader = shuffle.leader;
+        let follower = shuffle.follower;
         let is_stored = |replica: &Replica| {
             let members = replica.members();
             members.has(self.machines[follower].member()) && members.change_after(replica.durable()).is_none()

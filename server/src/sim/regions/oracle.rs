@@ -334,8 +334,9 @@ impl Oracle {
 
     /// Checks what an entry has made of a key. It may have expired if its deadline is before `now`.
     fn observe(&mut self, host: usize, number: usize, now: Timestamp) {
-        let (lowest, log, history) =
-            (self.lowest(host, number), &mut self.logs[host], &mut self.keys[number]);
+        let lowest = self.lowest(host, number);
+        let log = &mut self.logs[host];
+        let history = &mut self.keys[number];
         let (held, version) = (&mut log.keys[number], log.store.version(&key(number)));
         if version == held.version {
             return;

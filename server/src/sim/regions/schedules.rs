@@ -247,7 +247,9 @@ fn the_repetition_of_a_stored_write_is_refused_for_good_once_it_is_below_the_flo
 
 #[test]
 fn a_region_does_not_leave_by_force_unless_another_learns_of_it() {
-    let (mut logs, network, named) = (regions::<2>(), Waiting::default(), two_names());
+    let mut logs = regions::<2>();
+    let network = Waiting::default();
+    let named = two_names();
     let mut removal = pin!(remove(&network, &named, (0, true), &|_, _, _| {}));
     assert_eq!(network.answer(&mut removal, &mut logs, &[0]), None);
     network.fail(1);
@@ -257,7 +259,9 @@ fn a_region_does_not_leave_by_force_unless_another_learns_of_it() {
 
 #[test]
 fn a_cluster_that_has_left_unknown_to_the_others_does_not_get_its_old_seat() {
-    let (mut logs, network, named) = (regions::<2>(), Waiting::default(), two_names());
+    let mut logs = regions::<2>();
+    let network = Waiting::default();
+    let named = two_names();
     logs[0].write(Some("kept"));
     exchange_all(&mut logs);
     // The only region that knew of the removal has lost its disk.
@@ -297,7 +301,9 @@ fn a_new_region_joins_only_once_all_others_keep_their_tombstones_for_it() {
 
 #[test]
 fn a_region_is_not_removed_on_the_pages_of_a_deposed_leader() {
-    let (mut logs, network, named) = (regions::<2>(), Waiting::default(), two_names());
+    let mut logs = regions::<2>();
+    let network = Waiting::default();
+    let named = two_names();
     let [mut deposed, _] = regions();
     logs[0].write(Some("last"));
     let mut removal = pin!(remove(&network, &named, (0, false), &|_, _, _| {}));

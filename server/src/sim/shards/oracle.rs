@@ -122,7 +122,9 @@ impl Oracle {
 
     /// Takes an entry that a node has applied.
     pub(super) fn applied(&mut self, shard: ShardId, entry: &Entry<'_>) -> Option<OwnerChange> {
-        let (index, term, checksum) = (entry.index, entry.term, entry.checksum());
+        let index = entry.index;
+        let term = entry.term;
+        let checksum = entry.checksum();
         if let Some(known) = self.logs[&shard].entries.get(index as usize) {
             assert_eq!(
                 (known.term, known.checksum),

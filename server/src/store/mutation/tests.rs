@@ -233,7 +233,9 @@ fn a_remembered_failure_tells_no_value_to_a_step_that_needs_no_right_to_read() {
 
 #[test]
 fn only_keys_with_an_expiry_pay_for_it_and_never_more_than_the_leader_has_expected() {
-    let (mut log, key, value) = (Log::new(), [7; 40], [0; 104]);
+    let mut log = Log::new();
+    let key = [7; 40];
+    let value = [0; 104];
     let mut after = |action| {
         let expected = log.store.memory_bytes_with(growth(&step(&key, action), &log.store));
         log.write(1, Write::Steps(vec![step(&key, action)]));

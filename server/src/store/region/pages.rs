@@ -31,7 +31,9 @@ const _: () = assert!(
 impl Store {
     /// The changes after a position, for a region that this one [knows](Region::knows).
     pub fn page(&self, own: &Region, to: Occupant, after: Position) -> Page {
-        let (mut versions, mut bytes, mut through) = (Vec::new(), 0, after);
+        let mut versions = Vec::new();
+        let mut bytes = 0;
+        let mut through = after;
         for (position, change) in self.changes_after(after).take(PAGE_VERSIONS_MAX) {
             if bytes >= PAGE_BYTES {
                 break;

@@ -59,7 +59,9 @@ impl Store {
         {
             return None;
         }
-        let (id, is_restored, secret) = (*id, *replaces, Secret::default());
+        let id = *id;
+        let is_restored = *replaces;
+        let secret = Secret::default();
         let standing =
             Standing { id, owned, is_restored, last_move: 0, moving: None, secret, loaded: 0, sweep: None };
         Some(Box::new(Shard { standing, eras: Eras::new(None), map: map.clone() }))

@@ -18,7 +18,9 @@ pub(in crate::systems::peers) async fn start(
     installed: &InstalledPeer,
 ) -> anyhow::Result<(StartedPeer, Cluster)> {
     let Settings { launcher, quorums, durability, directory, .. } = settings.clone();
-    let (program, name, own) = (Program::harness(&launcher), "bench".to_owned(), directory.join("face"));
+    let program = Program::harness(&launcher);
+    let name = "bench".to_owned();
+    let own = directory.join("face");
     let nodes = cluster::Settings {
         program,
         quorums,

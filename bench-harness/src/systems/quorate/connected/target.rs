@@ -114,8 +114,9 @@ impl<T: Target<Connection = QuorateConnection>> Target for Guest<T> {
 impl GuestConnection {
     /// Returns when the write is committed. Its further receipts are awaited in the background.
     async fn write_with_receipts(&self, key: Vec<u8>, value: Vec<u8>, due: Instant) -> Result<Index, Error> {
-        let (client, shared, (outcome, told)) =
-            (self.plain.writer().clone(), self.shared.clone(), channel::bounded(1));
+        let client = self.plain.writer().clone();
+        let shared = self.shared.clone();
+        let (outcome, told) = channel::bounded(1);
         let task = self.executor.upgrade().expect("it runs this call").spawn(async move {
             let receipts = shared.receipts.as_ref().expect("the caller has looked");
             receipts.follow(shared.keys.set(&client, key, value).progress(), due, outcome).await;

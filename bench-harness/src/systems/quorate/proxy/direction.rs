@@ -277,7 +277,9 @@ mod tests {
     #[test]
     fn a_full_link_carries_its_rate_even_if_the_proxy_wakes_late() {
         for sleep_ms in [1, 20, 200] {
-            let (start, mut narrow, mut bytes) = (Instant::now(), state("20ms,1MB/s"), 0);
+            let start = Instant::now();
+            let mut narrow = state("20ms,1MB/s");
+            let mut bytes = 0;
             for now in (0..=1000).step_by(sleep_ms).map(|ms| start + ms * MS) {
                 while narrow.throttled_until(now).is_none() {
                     assert!(narrow.arrival(1000, now, true) >= now + 20 * MS);

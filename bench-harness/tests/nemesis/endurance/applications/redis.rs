@@ -34,7 +34,9 @@ impl Redis {
     pub(crate) fn send(&mut self) -> Result<Vec<Reply>> {
         let commands = std::mem::take(&mut self.commands);
         self.stream.get_mut().write_all(&std::mem::take(&mut self.pipeline))?;
-        let (mut answers, mut input, mut replies) = (Answers::default(), Vec::new(), Vec::new());
+        let mut answers = Answers::default();
+        let mut input = Vec::new();
+        let mut replies = Vec::new();
         while replies.len() < commands {
             let bytes = input.write(self.stream.fill_buf()?)?;
             ensure!(bytes > 0, "the proxy has closed the connection");

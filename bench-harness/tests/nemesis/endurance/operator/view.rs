@@ -37,7 +37,9 @@ impl View {
         let mut probe = Probe::connect(address, token)?;
         let Status { role, last, applied, .. } = probe.status()?;
         ensure!(role == response::Role::Leader && applied == last, "{address} is no leader at rest");
-        let (mut keys, mut is_idle, users) = (BTreeMap::new(), false, probe.users()?);
+        let mut keys = BTreeMap::new();
+        let mut is_idle = false;
+        let users = probe.users()?;
         for key in KEYS {
             match probe.ask(Operation::Get { consistency: Consistency::Local, key: key.as_bytes() })? {
                 Outcome::Value { value, .. } => drop(keys.insert(key, value.map(|its| text(its.value)))),

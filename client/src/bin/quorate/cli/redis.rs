@@ -2,6 +2,7 @@
 //!
 //! The exit code is 0 after a signal, 1 if it cannot listen, and 2 for a wrong setting.
 
+use std::cell::Cell;
 use std::future::pending;
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -50,8 +51,13 @@ pub(super) async fn run(
     let (executor, mut stop) = (Rc::new(LocalExecutor::new()), StopSignals::new()?);
     let (warn, warnings) = channel::bounded(WARNINGS_MAX);
     let proxy = proxy(&executor, arguments, redis, token, warn.clone())?;
-    let (open, refused) = Default::default();
-    let listener = Rc::new(Listener { proxy: proxy.clone(), certificate, connections_max, open, refused });
+    let listener = Rc::new(Listener {
+        proxy: proxy.clone(),
+        certificate,
+        connections_max,
+        open: Cell::default(),
+        refused: Cell::default(),
+    });
     let _http = http.map(|socket| executor.spawn(metrics::run(socket, listener.clone())));
     let serve = async {
         if let Err(error) = proxy.check_cluster().await {
@@ -90,7 +96,9 @@ fn proxy(
     token: Option<&str>,
     warn: channel::Sender<String>,
 ) -> Result<Rc<Proxy>, Failure> {
-    let (servers, tls, timeout) = (arguments.servers.clone(), arguments.tls.clone(), arguments.timeout);
+    let servers = arguments.servers.clone();
+    let tls = arguments.tls.clone();
+    let timeout = arguments.timeout;
     let builder = move |token: Option<&str>| {
         let builder = Client::builder().servers(&servers).deadline(timeout);
         let builder = tls.iter().fold(builder, |builder, directory| builder.tls(directory));

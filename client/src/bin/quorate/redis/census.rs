@@ -62,7 +62,9 @@ impl Census {
 /// Counts the keys, and returns a line of `INFO keyspace` for each database; none if there are too many keys.
 async fn keyspace_lines(client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
     let mut all = client.scan(..).keys_only().items_per_page(SCAN_ITEMS_MAX).entries();
-    let (mut tallies, mut seen, now) = (BTreeMap::<_, Tally>::new(), 0, SystemTime::now());
+    let mut tallies = BTreeMap::<_, Tally>::new();
+    let mut seen = 0;
+    let now = SystemTime::now();
     while let Some(page) = all.next_page().await.transpose()? {
         seen += page.entries.len();
         if page.more && seen >= keys_max {

@@ -59,7 +59,9 @@ impl Reader {
         let known = self.cursor.filter(|cursor| history.has(*cursor));
         let mut cursor = known.or_else(|| history.seek(self.through)).expect("the history has these changes");
         let after = self.through;
-        let (mut changes, mut bytes, mut entry) = (Vec::new(), 0, after);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut entry = after;
         self.through = loop {
             let Some((change, next)) = history.read(cursor).filter(|(change, _)| change.index <= end) else {
                 break end;

@@ -106,7 +106,9 @@ impl<'a> LogOpener<'a> {
         );
         self.give_up_older()?;
         restart_at(log, base)?;
-        (recovery.first, recovery.last, recovery.committed) = (base + 1, base, base);
+        recovery.first = base + 1;
+        recovery.last = base;
+        recovery.committed = base;
         Ok(())
     }
 

@@ -214,7 +214,9 @@ impl Start<'_> {
         }
         let Replay { store, terms, members, tail, applied, checksum, checkpoints, last_time, .. } = replay;
         let DataDirectory { vote, lock, .. } = directory;
-        let (hard_state, led, led_since) = (vote.hard_state(), vote.led(), vote.led_since());
+        let hard_state = vote.hard_state();
+        let led = vote.led();
+        let led_since = vote.led_since();
         let recovered =
             Recovered { hard_state, led, led_since, terms, members, held, applied, tail, has_withdrawn };
         let versions = directory::load_versions(disk, path);

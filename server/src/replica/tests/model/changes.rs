@@ -208,7 +208,10 @@ fn the_whole_space_keeps_the_rules_while_the_configuration_changes() {
         found
     };
     for row in &TABLE {
-        let (mut models, mut states, mut largest, mut depth) = (0, 0, 0, 0);
+        let mut models = 0;
+        let mut states = 0;
+        let mut largest = 0;
+        let mut depth = 0;
         let Counts { terms, entries, crashes, reads, .. } = (row.limits)(row.m, 1).most;
         for model in row.models() {
             let found = visit(model);

@@ -322,7 +322,9 @@ impl Small {
     }
 
     fn events_at(&self, state: &State, at: usize) -> Vec<Event> {
-        let (node, used, most) = (&state.nodes[at], &state.used, &self.most);
+        let node = &state.nodes[at];
+        let used = &state.used;
+        let most = &self.most;
         let is_leader = node.replica.is_leader();
         let floor = state.history.committed.len() as Index;
         let mut events = Vec::new();

@@ -35,7 +35,9 @@ pub(super) fn set_up(shell: &mut Shell<'_>) -> Result<()> {
 
 pub(super) fn make_mistakes(shell: &mut Shell<'_>) -> Result<()> {
     let [at, about] = [(); 2].map(|()| shell.rng.usize(..NAMES.len()));
-    let (name, named, wrong) = (NAMES[about], shell.site.named(about), shell.site.servers(at));
+    let name = NAMES[about];
+    let named = shell.site.named(about);
+    let wrong = shell.site.servers(at);
     let mut lines = [
         (format!("regions add {named} --prefix=t/"), 1),
         (format!("regions add {named} --prefix=s/ --keep-tombstones=1h"), 1),

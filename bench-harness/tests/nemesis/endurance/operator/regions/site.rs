@@ -44,8 +44,15 @@ impl<'a> Site<'a> {
     /// Starts clusters that are no regions yet.
     pub(super) fn start(programs: &'a Programs, directory: &'a Path, journal: &'a Journal) -> Result<Self> {
         let (host, resources) = (reserve_host()?, Resources::new(SAMPLE, journal));
-        let (regions, nodes, replicators) = Default::default();
-        let mut site = Self { programs, directory, host, resources, regions, nodes, replicators };
+        let mut site = Self {
+            programs,
+            directory,
+            host,
+            resources,
+            regions: Vec::new(),
+            nodes: Default::default(),
+            replicators: Default::default(),
+        };
         for (at, name) in NAMES.into_iter().enumerate() {
             fs::create_dir_all(directory.join(name))?;
             site.tool(&format!("certificates init admin/{name}"))?;

@@ -110,7 +110,9 @@ impl Copier {
     /// Says whether applications can switch from the source to the proxy. This needs no cluster.
     async fn report_compatibility(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
         let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
-        let (lacks, mut keys, mut bytes) = (Lacks::ask(&mut self.source, is_known).await?, 0, 0);
+        let lacks = Lacks::ask(&mut self.source, is_known).await?;
+        let mut keys = 0;
+        let mut bytes = 0;
         let tally = async |pair: Pair| {
             (keys, bytes) = (keys + 1, bytes + (pair.key.len() + pair.value.len()) as u64);
             true
@@ -146,7 +148,9 @@ impl Copier {
 
     /// Reads all keys, until `take` returns false.
     async fn all(&mut self, mut take: impl AsyncFnMut(Pair) -> bool) -> Result<(), Failure> {
-        let (mut cursor, mut read, mut shown_at) = (Bytes::from("0"), 0, Instant::now());
+        let mut cursor = Bytes::from("0");
+        let mut read = 0;
+        let mut shown_at = Instant::now();
         loop {
             let names = self.scan(&mut cursor).await?;
             let keys = self.keep_strings_and_hashes(names).await?;

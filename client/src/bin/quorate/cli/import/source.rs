@@ -59,8 +59,16 @@ impl Source {
             Failure::new(Exit::Later, format!("Redis at {address} cannot be reached: {error}"))
         })?;
         _ = stream.set_nodelay(true); // Without it, the import is only slower.
-        let (unsent, received, answers) = Default::default();
-        let mut source = Self { target, address, stream, time_max, unsent, received, used: 0, answers };
+        let mut source = Self {
+            target,
+            address,
+            stream,
+            time_max,
+            unsent: Vec::new(),
+            received: Vec::new(),
+            used: 0,
+            answers: Answers::default(),
+        };
         // Only a server that answers like Redis gets the password.
         let pong = source.call(&[b"PING"]).await.map_err(|Failure { exit, message }| {
             Failure::new(exit, format!("{message}; check that this is the port of a Redis without TLS"))

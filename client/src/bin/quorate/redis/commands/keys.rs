@@ -17,7 +17,9 @@ pub(super) fn type_of(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
 }
 
 pub(super) fn rename(overlay: &mut Overlay<'_>, command: &Command) -> Answer {
-    let (old, new, only_new) = (&command[1], &command[2], command.name() == "renamenx");
+    let old = &command[1];
+    let new = &command[2];
+    let only_new = command.name() == "renamenx";
     overlay.get(old).ok_or(Reply::error("ERR no such key"))?;
     let moves = old != new && !(only_new && overlay.get(new).is_some());
     if moves && let Some(item) = overlay.remove(old) {

@@ -61,7 +61,9 @@ impl Pattern {
     pub(in crate::redis) fn matches(&self, name: &[u8]) -> Result<bool, Reply> {
         self.steps_left.update(|left| STEPS_MAX.min(left + STEPS_PER_BYTE * name.len()));
         // After a mismatch, only the last `*` has to take one more byte.
-        let (mut part, mut at, mut retry) = (0, 0, None);
+        let mut part = 0;
+        let mut at = 0;
+        let mut retry = None;
         while let Some(byte) = name.get(at) {
             let Some(left) = self.steps_left.get().checked_sub(1) else {
                 return Err(Reply::error(

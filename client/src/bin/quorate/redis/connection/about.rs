@@ -214,8 +214,10 @@ pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> R
         client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
     }
     let name = subcommand(command, &["info", "keyslot", "nodes", "shards", "slots"])?;
-    let (host, port, id, last) =
-        (peer.local.ip().to_canonical(), peer.local.port(), "0".repeat(40), SLOTS - 1);
+    let host = peer.local.ip().to_canonical();
+    let port = peer.local.port();
+    let id = "0".repeat(40);
+    let last = SLOTS - 1;
     let line = format!("{id} {host}:{port}@0 myself,master - 0 0 0 connected 0-{last}\n");
     let (host, port) = (Reply::bulk(host.to_string()), Reply::Integer(port.into()));
     let (id, slots) = (Reply::bulk(id), [0, last].map(|slot| Reply::Integer(slot.into())));

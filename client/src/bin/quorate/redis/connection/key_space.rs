@@ -99,7 +99,9 @@ async fn keys(
     database: Database,
     pattern: &Pattern,
 ) -> Result<Reply, Failure> {
-    let (mut keys, mut bytes, mut held) = (Vec::new(), 0, proxy.counts.hold());
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    let mut held = proxy.counts.hold();
     for range in ranges(database, &pattern.prefix(), None) {
         let mut all = entries(client, range, SCAN_ITEMS_MAX);
         while let Some(page) = all.next_page().await {

@@ -68,8 +68,9 @@ impl Session<'_> {
             Some(Some(_)) => Err(Reply::error("NOPROTO unsupported protocol version"))?,
             Some(None) => Err(Reply::error("ERR Protocol version is not an integer or out of range"))?,
         };
-        let (mut options, mut login, mut name) =
-            (command.get(2..).unwrap_or_default(), None, self.name.clone());
+        let mut options = command.get(2..).unwrap_or_default();
+        let mut login = None;
+        let mut name = self.name.clone();
         loop {
             match options {
                 [] => break,

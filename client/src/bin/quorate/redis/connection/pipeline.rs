@@ -57,8 +57,16 @@ pub(super) struct Pipeline {
 
 impl Pipeline {
     pub(super) fn new() -> Self {
-        let (waiting, answers, owed, names, outages) = Default::default();
-        Self { waiting, answers, owed, names, share: UNITS_MAX, has_new_units: false, bytes_held: 0, outages }
+        Self {
+            waiting: VecDeque::new(),
+            answers: Vec::new(),
+            owed: 0..0,
+            names: Vec::new(),
+            share: UNITS_MAX,
+            has_new_units: false,
+            bytes_held: 0,
+            outages: Outages::default(),
+        }
     }
 
     pub(super) fn replies_owed(&self) -> usize {

@@ -82,17 +82,16 @@ pub(super) struct Session<'a> {
 impl<'a> Session<'a> {
     pub(super) fn new(proxy: &'a Proxy, peer: Peer) -> Self {
         let user = proxy.users.without_login().filter(|_| proxy.trusts(&peer));
-        let (version, name, copies, database, transaction) = Default::default();
         Self {
             proxy,
             peer,
             id: proxy.counts.connections_total.get(),
             user,
-            version,
-            name,
-            copies,
-            database,
-            transaction,
+            version: Version::default(),
+            name: None,
+            copies: Copies::default(),
+            database: Database::default(),
+            transaction: Transaction::default(),
         }
     }
 

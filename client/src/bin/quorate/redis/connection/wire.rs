@@ -65,20 +65,19 @@ pub(super) struct Wire<'a, S> {
 
 impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     pub(super) fn new(proxy: &'a Proxy, stream: S) -> Self {
-        let (parser, input, output, needs_flush, bytes_beside, deadline) = Default::default();
         let stopping = proxy.stopping.listen();
         Self {
             proxy,
             stream,
-            parser,
-            input,
-            output,
-            needs_flush,
+            parser: Parser::default(),
+            input: Buffer::default(),
+            output: Buffer::default(),
+            needs_flush: false,
             is_mute: false,
             stopping,
-            bytes_beside,
+            bytes_beside: 0,
             held: proxy.counts.hold(),
-            deadline,
+            deadline: None,
         }
     }
 
@@ -144,7 +143,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
         poll_fn(|cx| {
             let before = self.output.rest().len();
             if let Poll::Ready(Err(_)) = self.poll_send(cx) {
-                (self.is_mute, self.needs_flush, self.output) = (true, false, Buffer::default());
+                self.is_mute = true;
+                self.needs_flush = false;
+                self.output = Buffer::default();
             }
             self.held.set(
                 self.bytes_beside

@@ -76,7 +76,9 @@ impl Claims {
 #[test]
 fn a_write_waits_only_for_earlier_claims_on_its_slots() {
     use futures_lite::future::{block_on, poll_once};
-    let (claims, slots, hour) = (Claims::default(), Slots::from(5..6), Duration::from_secs(3600));
+    let claims = Claims::default();
+    let slots = Slots::from(5..6);
+    let hour = Duration::from_secs(3600);
     claims.note([1; 16], Some(b"0-9"), hour);
     claims.note([2; 16], Some(b"10-19"), hour);
     assert!(block_on(poll_once(claims.give_way(&slots, Some([1; 16])))).is_some());

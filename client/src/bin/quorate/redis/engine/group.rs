@@ -77,7 +77,9 @@ pub(super) async fn run_alone(user: &User, job: &mut Job) {
 
 /// Runs as many units of these jobs as fit into one group, in order. After a conflict, returns the key that has changed.
 pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Ticket<'a>>) -> Option<Bytes> {
-    let (counts, layout, now) = (&user.common.counts, user.layout(), Instant::now());
+    let counts = &user.common.counts;
+    let layout = user.layout();
+    let now = Instant::now();
     jobs.iter_mut().filter(|job| job.deadline <= now).for_each(|job| job.fail(counts, 1, &Error::Deadline));
     let mut jobs: Vec<_> = jobs
         .iter_mut()
@@ -161,7 +163,9 @@ impl<'a> Group<'a> {
             &mut guessed,
             units.iter().flat_map(|unit| unit.keys_of_scripts()).map(|key| (key.clone(), true)),
         );
-        let (mut snapshot, mut needs_read, mut reads) = (Snapshot::default(), !needed.is_empty(), 0);
+        let mut snapshot = Snapshot::default();
+        let mut needs_read = !needed.is_empty();
+        let mut reads = 0;
         loop {
             if needs_read {
                 let time_shown = snapshot.time_shown.or(snapshot.now).filter(|_| reads >= FRESH_TIMES_MAX);

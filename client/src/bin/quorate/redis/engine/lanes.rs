@@ -91,7 +91,9 @@ pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
 
 /// Runs one group after the other, until no job waits.
 async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
-    let (mut lost, mut losses, mut claim) = (None::<Bytes>, 0, None::<(Ticket<'_>, Slots, Instant)>);
+    let mut lost = None::<Bytes>;
+    let mut losses = 0;
+    let mut claim = None::<(Ticket<'_>, Slots, Instant)>;
     while !lane.waiting.borrow().is_empty() {
         // A claim lasts while the lane loses, as the writes that were under way still come in between. Others
         // heed it only for half of the time until the next, in case it never wins.

@@ -56,14 +56,13 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn new(user: &User, layout: Layout, destination: Destination) -> Self {
-        let (units, replies, written, failure) = Default::default();
         Self {
             destination,
-            units,
+            units: VecDeque::new(),
             deferred: VecDeque::new(),
-            replies,
-            written,
-            failure,
+            replies: Vec::new(),
+            written: Vec::new(),
+            failure: None,
             is_too_large: false,
             conflicts: 0,
             layout,

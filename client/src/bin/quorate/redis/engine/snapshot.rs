@@ -53,7 +53,9 @@ async fn read_alike(
     may_split: bool,
 ) -> Result<Option<Snapshot>, Error> {
     let wanted: Vec<Data<'_>> = keys.iter().copied().map(Data::from).collect();
-    let (mut found, mut piece, mut bytes) = (Vec::new(), wanted.len(), 0);
+    let mut found = Vec::new();
+    let mut piece = wanted.len();
+    let mut bytes = 0;
     let mut held = user.common.counts.hold();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());

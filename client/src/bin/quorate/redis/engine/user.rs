@@ -65,20 +65,19 @@ impl User {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Scripts::default);
-        let (cursors, census, lanes, pools, tickets, met_shards, met_old_nodes, refused) = Default::default();
         let common = common.clone();
         Ok(Rc::new(Self {
             client,
             scripts,
-            cursors,
-            census,
+            cursors: Cursors::default(),
+            census: Census::default(),
             common,
-            lanes,
-            pools,
-            tickets,
-            met_shards,
-            met_old_nodes,
-            refused,
+            lanes: Lanes::default(),
+            pools: Pools::default(),
+            tickets: Tickets::default(),
+            met_shards: Cell::default(),
+            met_old_nodes: Cell::default(),
+            refused: Cell::default(),
         }))
     }
 
