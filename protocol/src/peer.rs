@@ -94,9 +94,9 @@ pub enum Postscript {
     ClockAnswer(ClockQuestion, ClockAnswer),
     /// Takes the place of [`ClockQuestion`](Self::ClockQuestion) from [`VITALS_VERSION`] on (R44).
     Vitals(ClockQuestion, Vitals),
-    /// After [`PeerMessage::Stored`]: the sender's monotonic clock, and bytes that only test the link (R44).
+    /// After [`PeerMessage::Stored`]: the sender's monotonic clock, and padding that probes the bandwidth (R44).
     Ballast(Duration, #[serde(with = "serde_bytes")] Vec<u8>),
-    /// After [`PeerMessage::Stored`]: repeats the time of such ballast, and adds the receiver's monotonic clock.
+    /// After [`PeerMessage::Stored`]: repeats the time of such a probe, and adds the receiver's monotonic clock.
     BallastArrived(Duration, Duration),
     /// After [`PeerMessage::Stored`]: an operator has named the receiver to succeed the leader of this term (R45).
     Chosen(Term),

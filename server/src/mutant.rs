@@ -101,11 +101,11 @@ pub(crate) enum Mutant {
     /// A leader that commits late does not give way.
     LateLeaderStays,
     /// Followers keep a leader whose messages take seconds to arrive.
-    CloggedLeaderObeyed,
+    CongestedLeaderObeyed,
     /// The idle links of a follower count as faster than those of a late leader, without a test.
     IdleLinksTrusted,
     /// A leader gives way although it does no worse than the one that it has replaced.
-    NoExcuse,
+    NoHysteresis,
     /// A leader admits a new member although the leader's disk may have no room for the list of members.
     AdmitsWithFullDisk,
     /// A node begins a checkpoint although it has already installed a newer one.

@@ -26,7 +26,7 @@ const DERIVED_FILES: [(&str, Writer); 7] = [
     ("seconds.csv", csv::seconds),
     ("report.md", |report| markdown::render(&views::article(report))),
     ("report.html", views::page),
-    ("costs.svg", views::picture),
+    ("costs.svg", views::headline_chart_svg),
     ("plan.json", |report| report.plan.json()),
 ];
 

@@ -35,7 +35,7 @@ pub struct FloorInputs {
 
 /// The lowest latency that a write can have with the settings of one case.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Floor {
+pub struct LatencyFloor {
     /// Time from a client's call to its answer, in microseconds. This is the sum of the parts.
     pub latency_us: u64,
     /// The parts, in the order in which they happen. Parts that take no time are left out.
@@ -60,7 +60,7 @@ impl FloorInputs {
     }
 }
 
-impl Floor {
+impl LatencyFloor {
     /// The lowest possible latency of writes that are acknowledged once `quorum` replicas have them, the
     /// leader included. None if `quorum` is 0 or exceeds the number of replicas.
     pub fn of(quorum: u8, durability: Durability, inputs: &FloorInputs) -> Option<Self> {
@@ -123,13 +123,13 @@ mod tests {
     use crate::model::report::sample::environment;
 
     /// The lowest possible latency of a write if a round trip takes 50 µs and a sync 120 µs.
-    fn floor(quorum: u8, durability: Durability, follower_delay_us: &[u64]) -> Option<Floor> {
+    fn floor(quorum: u8, durability: Durability, follower_delay_us: &[u64]) -> Option<LatencyFloor> {
         let follower_delay_us = follower_delay_us.to_vec();
         let inputs = FloorInputs { loopback_rtt_us: 50, sync_us: 120, follower_delay_us };
-        Floor::of(quorum, durability, &inputs)
+        LatencyFloor::of(quorum, durability, &inputs)
     }
 
-    fn parts_us(floor: &Floor) -> Vec<u64> {
+    fn parts_us(floor: &LatencyFloor) -> Vec<u64> {
         floor.parts.iter().map(|part| part.us).collect()
     }
 
@@ -192,7 +192,7 @@ mod tests {
     fn a_measured_latency_is_so_many_times_the_floor() {
         let floor = floor(2, Durability::Fsync, &[0, 0]).unwrap();
         assert_eq!([682, 220, 100, 0].map(|us| floor.multiple(us)), [3.1, 1.0, 0.5, 0.0].map(Some));
-        let nothing = Floor { latency_us: 0, parts: Vec::new() };
+        let nothing = LatencyFloor { latency_us: 0, parts: Vec::new() };
         assert_eq!(nothing.multiple(682), None);
     }
 
@@ -201,6 +201,6 @@ mod tests {
         let floor = floor(3, Durability::Fsync, &[7, 11]).unwrap();
         assert_eq!(floor.latency_us, parts_us(&floor).iter().sum::<u64>());
         let json = serde_json::to_string(&floor).unwrap();
-        assert_eq!(serde_json::from_str::<Floor>(&json).unwrap(), floor);
+        assert_eq!(serde_json::from_str::<LatencyFloor>(&json).unwrap(), floor);
     }
 }

@@ -34,7 +34,7 @@ pub mod versus;
 use serde::Serialize;
 
 pub use document::Document;
-pub use page::{page, picture};
+pub use page::{headline_chart_svg, page};
 pub use troubles::troubles;
 
 use crate::analysis::answer::{self, AnswerRow};

@@ -57,7 +57,7 @@ impl LivenessCheck {
     }
 
     /// From now on, a node need not answer. Call this before the node is killed or stopped.
-    pub(crate) fn excuse(&self, node: u8) {
+    pub(crate) fn exempt(&self, node: u8) {
         self.shared.running.lock().unwrap().remove(&node);
     }
 

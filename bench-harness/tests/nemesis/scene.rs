@@ -176,7 +176,7 @@ impl Scene {
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: u8) {
         self.check_up();
-        self.liveness.excuse(node);
+        self.liveness.exempt(node);
         self.cluster.kill(node).unwrap();
         assert_eq!(self.cluster.process_id(node), None);
         self.broken.down.insert(node);
@@ -191,7 +191,7 @@ impl Scene {
 
     /// Pauses a node with SIGSTOP, and waits until it has stopped.
     pub(crate) fn pause(&mut self, node: u8) {
-        self.liveness.excuse(node);
+        self.liveness.exempt(node);
         self.cluster.pause(node).unwrap();
         let process = self.cluster.process_id(node).unwrap();
         wait_for("a process that is stopped", || {

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::{Allowance, MEMORY, Window, Work};
+use super::{InitialWindow, MEMORY, Window, Work};
 
-const ALLOWANCE: Allowance = Allowance { floor: 4 << 10, burst: 256 << 10 };
+const INITIAL_WINDOW: InitialWindow = InitialWindow { floor: 4 << 10, burst: 256 << 10 };
 
 /// This queue keeps links busy, even if a thread is late.
 const QUEUE_DELAY: Duration = Duration::from_millis(100);
@@ -33,7 +33,7 @@ pub struct LogWindow {
 
 impl Default for LogWindow {
     fn default() -> Self {
-        let mut window = Window::new(ALLOWANCE, Duration::ZERO);
+        let mut window = Window::new(INITIAL_WINDOW, Duration::ZERO);
         window.queue_delay_max = QUEUE_DELAY.as_secs_f64();
         Self { window, timeouts: [Duration::MAX; 2], period_ends: Duration::ZERO, probe: None }
     }

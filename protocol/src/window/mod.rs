@@ -51,7 +51,7 @@ type Seconds = f64;
 
 /// The loads that a window allows without a measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Allowance {
+pub struct InitialWindow {
     /// The load that is too small to cause a queue.
     pub floor: usize,
     /// The first burst.
@@ -85,7 +85,7 @@ struct Flight {
 /// The work on one path, and what the path has been seen to carry. Times count from any fixed moment.
 #[derive(Debug, Default)]
 pub struct Window {
-    allowance: Allowance,
+    initial: InitialWindow,
     round_trip: Seconds,
     queue_delay_max: Seconds,
     /// How long a sync takes now, if the path has disks.
@@ -111,10 +111,10 @@ pub struct Window {
 
 impl Window {
     /// Creates the window of an empty path, on which no work takes less than `round_trip`.
-    pub fn new(allowance: Allowance, round_trip: Duration) -> Self {
+    pub fn new(initial: InitialWindow, round_trip: Duration) -> Self {
         let round_trip = round_trip.as_secs_f64();
         let (latency, distance) = (round_trip, round_trip);
-        Self { allowance, round_trip, latency, distance, queue_delay_max: QUEUE_DELAY_MAX, ..Self::default() }
+        Self { initial, round_trip, latency, distance, queue_delay_max: QUEUE_DELAY_MAX, ..Self::default() }
     }
 
     /// The size of the work on the path.
@@ -168,7 +168,7 @@ impl Window {
     #[inline]
     pub fn has_room(&self, now: Duration, size: usize, timeout: Duration) -> bool {
         let load = self.load + size;
-        let is_calm = || load <= self.allowance.burst && !self.is_full(now) && self.age(now) < NOISE;
+        let is_calm = || load <= self.initial.burst && !self.is_full(now) && self.age(now) < NOISE;
         self.load == 0 || is_calm() || load <= self.limit(now, timeout)
     }
 
@@ -181,9 +181,9 @@ impl Window {
             self.rate * target
         } else {
             let haste = GROWTH_ROUND_TRIPS * self.distance / timeout.as_secs_f64();
-            self.burst.max(self.allowance.burst as f64 * (1.0 + haste * haste))
+            self.burst.max(self.initial.burst as f64 * (1.0 + haste * haste))
         };
-        self.allowance.floor.max(limit as usize)
+        self.initial.floor.max(limit as usize)
     }
 
     /// Decides whether to refuse waiting work that has only this time `left`. Only a flood is refused early.
@@ -244,7 +244,7 @@ impl Window {
         let size = self.remove(count);
 
         // No queue explains the time for one piece, or for hardly anything.
-        let small = self.allowance.floor.max(load / SMALL_PARTS);
+        let small = self.initial.floor.max(load / SMALL_PARTS);
         let is_latency = served <= small || served == oldest.work.size && oldest.work.is_single;
         let is_distance = served.max(newest.load) <= small;
         self.latency = self.latency.max(if is_latency { pause } else { 0.0 }).min(since(newest.entered));

@@ -65,9 +65,9 @@ struct Sender {
 impl Sender {
     fn new(is_leader: bool, round_trip: Duration) -> Self {
         let mut log = LogWindow::default();
-        let allowance =
-            if is_leader { log.window.allowance } else { Allowance { floor: 512, burst: 256 << 10 } };
-        log.window = Window::new(allowance, round_trip);
+        let initial =
+            if is_leader { log.window.initial } else { InitialWindow { floor: 512, burst: 256 << 10 } };
+        log.window = Window::new(initial, round_trip);
         if is_leader {
             log.window.round_trip = 0.0;
         }

@@ -384,12 +384,12 @@ fn has_loopback(addresses: &[SocketAddr]) -> bool {
 /// logged again only after ten minutes ([`SAME_REASON_PAUSE`](Self::SAME_REASON_PAUSE)), because a replica may be
 /// down for days.
 #[derive(Default)]
-pub(crate) struct Complaints {
+pub(crate) struct WarningLimiter {
     last: Option<(Time, String)>,
     pause: Duration,
 }
 
-impl Complaints {
+impl WarningLimiter {
     const SAME_REASON_PAUSE: Duration = Duration::from_secs(600);
 
     /// Whether to log a failure for this reason now. If so, the failure counts as logged.
@@ -483,13 +483,13 @@ mod tests {
 
     #[test]
     fn a_failure_is_logged_once_and_then_rarely() {
-        let mut complaints = Complaints::default();
+        let mut warnings = WarningLimiter::default();
         let seconds = Duration::from_secs;
-        assert!(complaints.is_due(seconds(5), "refused"));
-        assert!(!complaints.is_due(seconds(6), "refused"));
-        assert!(complaints.is_due(seconds(6), "late"), "it is another reason");
-        assert!(complaints.is_due(seconds(700), "late"));
-        let mut one_after_another = Complaints::default();
+        assert!(warnings.is_due(seconds(5), "refused"));
+        assert!(!warnings.is_due(seconds(6), "refused"));
+        assert!(warnings.is_due(seconds(6), "late"), "it is another reason");
+        assert!(warnings.is_due(seconds(700), "late"));
+        let mut one_after_another = WarningLimiter::default();
         let reasons = (0..3600)
             .filter(|at| one_after_another.is_due(seconds(*at), ["refused", "late"][*at as usize % 2]));
         assert!(reasons.count() < 20, "reasons that alternate fill no log");

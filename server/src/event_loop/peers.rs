@@ -15,7 +15,7 @@ use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
 
 use super::EventLoop;
 use super::clients::{refuse, refuse_unread};
-use super::dial::{Complaints, Link, PeerDialer};
+use super::dial::{Link, PeerDialer, WarningLimiter};
 use crate::net::guard::Port;
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::node::{Event, LinkFault, LinkState};
@@ -32,14 +32,14 @@ const REDIAL_PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer) {
     let node = dialer.node;
     let mut pause = REDIAL_PAUSE_RANGE.0;
-    let mut complaints = Complaints::default();
+    let mut warnings = WarningLimiter::default();
     loop {
         let replica_connected = event_loop.replica_connected.listen();
         match dialer.dial(&event_loop).await {
             Ok(Link { address, remote, stream, receiver, incarnation, version }) => {
                 tracing::info!(%node, address = %remote, "connected to a replica");
                 let connected = event_loop.now();
-                complaints = Complaints::default();
+                warnings = WarningLimiter::default();
                 event_loop.note_version(node, version);
                 event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
                 event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
@@ -63,7 +63,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
             }
             Err(error) => {
                 event_loop.note_link(node, error.link_state(&dialer.address));
-                if complaints.is_due(event_loop.now(), &error.to_string()) {
+                if warnings.is_due(event_loop.now(), &error.to_string()) {
                     tracing::warn!(
                         %node, address = dialer.address,
                         "cannot connect to a replica, trying again: {error}"

@@ -189,7 +189,7 @@ pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub(crate) use recovery::recover;
 pub use scan::TornTail;
-pub(crate) use size::Allowance;
+pub(crate) use size::LogQuota;
 pub(crate) use survey::Survey;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
 pub use worker::{LogCounters, LogEvent, LogWorker};
@@ -547,7 +547,7 @@ impl Log {
         let is_outdated = layout == Layout::Packed
             && !is_torn
             && self.begins_stamped()
-            && self.shared.lock().allowance.keeps_spares;
+            && self.shared.lock().quota.keeps_spares;
         if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 

@@ -14,7 +14,7 @@ use super::error::unreadable;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
 use super::layout::Layout;
 use super::segment::{POINT_SPACING_BYTES, Point, Shared};
-use super::{Allowance, LogError};
+use super::{LogError, LogQuota};
 use crate::disk::{DiskFile, read_readable_at};
 
 /// Reads entries back from the log, on any thread, while the writer appends.
@@ -146,8 +146,8 @@ impl LogReader {
     }
 
     /// Tells the log how much space it has. Needless spares go with the next [`drop_before`](super::Log::drop_before).
-    pub(crate) fn allow(&self, allowance: Allowance) {
-        self.shared.lock().allowance = allowance;
+    pub(crate) fn set_quota(&self, quota: LogQuota) {
+        self.shared.lock().quota = quota;
     }
 
     /// The size of the files that wait to be used again.

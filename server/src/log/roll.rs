@@ -71,10 +71,10 @@ impl Log {
             return Ok(spare);
         }
         let needed = SEGMENT_HEADER_BYTES as u64 + batch_bytes(self.active.layout, payload_bytes);
-        let (bytes_max, allowance) = (self.settings.segment_bytes, self.shared.lock().allowance);
+        let (bytes_max, quota) = (self.settings.segment_bytes, self.shared.lock().quota);
         let (least, left) =
-            (least_bytes(needed, bytes_max), allowance.bytes.saturating_sub(self.reader().bytes()));
-        if allowance.is_firm && left < least.max(needed) {
+            (least_bytes(needed, bytes_max), quota.bytes.saturating_sub(self.reader().bytes()));
+        if quota.is_hard_limit && left < least.max(needed) {
             let kept =
                 io::Error::new(io::ErrorKind::StorageFull, "the next checkpoint needs the rest of the disk");
             return Err(LogError::room("extend", &self.directory)(kept));

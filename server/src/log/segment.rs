@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_protocol::Index;
 
-use super::Allowance;
+use super::LogQuota;
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, entry_claim};
 use super::layout::{Layout, Stamp};
 use crate::disk::DiskFile;
@@ -181,7 +181,7 @@ pub(super) struct Segments {
     pub(super) last: Index,
     /// Whether new segments must be packed, so that earlier releases can still read the log.
     pub(super) stays_packed: bool,
-    pub(super) allowance: Allowance,
+    pub(super) quota: LogQuota,
     /// The size of all [spares](super::spare).
     pub(super) spare_bytes: u64,
 }
@@ -196,7 +196,7 @@ impl Segments {
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
         let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
-        Self { list, begins: 0, last, stays_packed, allowance: Allowance::AMPLE, spare_bytes: 0 }
+        Self { list, begins: 0, last, stays_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
     }
 
     pub(super) fn first(&self) -> Index {

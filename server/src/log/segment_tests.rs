@@ -68,7 +68,7 @@ fn whatever_a_crash_keeps_of_a_new_segment_and_its_zeros_the_log_is_whole() {
     let disk = SimDisk::default();
     let (mut log, _) = Log::open(Arc::new(disk.clone()), "/log".into(), SETTINGS, 0).unwrap();
     disk.allow_direct_writes();
-    log.reader().allow(Allowance { keeps_spares: false, ..Allowance::AMPLE });
+    log.reader().set_quota(LogQuota { keeps_spares: false, ..LogQuota::AMPLE });
     go_on(&mut log, 30);
     for round in 0..60 {
         let (before, last) = (disk.images(), log.last());
@@ -90,16 +90,16 @@ fn whatever_a_crash_keeps_of_a_new_segment_and_its_zeros_the_log_is_whole() {
 }
 
 #[test]
-fn a_log_waits_at_a_firm_allowance_and_passes_another_in_the_smallest_steps() {
+fn a_log_waits_at_a_hard_quota_and_passes_a_soft_one_in_the_smallest_steps() {
     let (mut log, _) =
         Log::open(Arc::new(SimDisk::default()), "/log".into(), LogSettings::default(), 0).unwrap();
-    let allowance = Allowance { bytes: 3 << 20, is_firm: true, keeps_spares: false };
-    log.reader().allow(allowance);
+    let quota = LogQuota { bytes: 3 << 20, is_hard_limit: true, keeps_spares: false };
+    log.reader().set_quota(quota);
     let (next, error) = (1..)
         .find_map(|next| Some((next, log.append([entries(1, next..=next)], next, next, 0).err()?)))
         .unwrap();
     assert!(error.is_disk_full() && log.reader().bytes() == 3 << 20, "{error}");
-    log.reader().allow(Allowance { is_firm: false, ..allowance });
+    log.reader().set_quota(LogQuota { is_hard_limit: false, ..quota });
     append(&mut log, 1, next..=next);
     assert_eq!(log.reader().bytes(), 4 << 20);
 }

@@ -10,17 +10,17 @@ const LEFT_PART: u64 = 4;
 
 /// The disk space that the node gives to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct LogQuota {
     /// The bytes of all segments.
     pub(crate) bytes: u64,
     /// Whether the log waits at that limit. Otherwise it goes on with segments of the smallest size.
-    pub(crate) is_firm: bool,
+    pub(crate) is_hard_limit: bool,
     /// Whether there is room for [spares](super::spare).
     pub(crate) keeps_spares: bool,
 }
 
-impl Allowance {
-    pub(crate) const AMPLE: Self = Self { bytes: u64::MAX, is_firm: false, keeps_spares: true };
+impl LogQuota {
+    pub(crate) const AMPLE: Self = Self { bytes: u64::MAX, is_hard_limit: false, keeps_spares: true };
 }
 
 /// The size of the smallest segment that has room for `needed` bytes. `bytes_max` is the configured size.

@@ -27,7 +27,7 @@ impl Log {
     /// the log will need about as many segments as it has kept since the last one.
     pub(super) fn keep_spares(&mut self, dropped: Vec<Segment>) -> Vec<Segment> {
         let wanted = match &*self.shared.lock() {
-            segments if segments.allowance.keeps_spares => segments.list.len() + 1,
+            segments if segments.quota.keeps_spares => segments.list.len() + 1,
             _ => 0,
         };
         let mut needless = self.spares.split_off(wanted.min(self.spares.len()));
@@ -84,7 +84,7 @@ impl Log {
 
     /// Removes the spares, and keeps no others until the node says that there is space again.
     pub(super) fn give_up_spares(&mut self) {
-        self.shared.lock().allowance.keeps_spares = false;
+        self.shared.lock().quota.keeps_spares = false;
         let spares = mem::take(&mut self.spares);
         self.count_spares();
         self.remove_later(spares);

@@ -22,7 +22,7 @@ use super::{ServerError, ServerSettings};
 use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
-use crate::event_loop::dial::{Complaints, NAME_TIMEOUT};
+use crate::event_loop::dial::{NAME_TIMEOUT, WarningLimiter};
 use crate::net::HELLO_TIMEOUT;
 use crate::net::tls::TlsSettings;
 use crate::node::RecoveryError;
@@ -183,12 +183,12 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 /// and the same reason again only rarely.
 async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer {
     let clock = Clock::start();
-    let mut complaints = Complaints::default();
+    let mut warnings = WarningLimiter::default();
     let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
         match ask_for_settings(settings, address).await {
             Ok(answer) => return answer,
-            Err(reason) if complaints.is_due(clock.elapsed(), &reason) => {
+            Err(reason) if warnings.is_due(clock.elapsed(), &reason) => {
                 tracing::warn!("cannot join the cluster of {address} yet, trying again: {reason}");
             }
             Err(_) => {}

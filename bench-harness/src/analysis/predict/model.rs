@@ -155,7 +155,7 @@ mod tests {
     use quorate_protocol::Durability;
 
     use super::*;
-    use crate::model::floor::{Floor, FloorInputs};
+    use crate::model::floor::{FloorInputs, LatencyFloor};
 
     fn costs(round_trip_us: u64, sync_us: u64) -> Costs {
         Costs::alike(Times::constant(round_trip_us), Times::constant(sync_us), Vec::new())
@@ -213,7 +213,7 @@ mod tests {
         let follower_delay_us = vec![5_000, 0, 1_000, 40_000];
         let inputs = FloorInputs { loopback_rtt_us: 50, sync_us: 120, follower_delay_us };
         for (quorum, latency) in (1..).zip(latencies) {
-            let floor = Floor::of(quorum, Durability::Fsync, &inputs).unwrap();
+            let floor = LatencyFloor::of(quorum, Durability::Fsync, &inputs).unwrap();
             assert_eq!(latency, [floor.latency_us; 2], "n = {quorum}");
         }
     }

@@ -32,7 +32,7 @@ pub use shards::{Rebalance, Shard};
 pub use usage::{MachineUsage, Pressure, Usage};
 
 use super::failure::Failure;
-use super::floor::Floor;
+use super::floor::LatencyFloor;
 use super::plan::{Case, Plan, Step, System};
 
 /// Name of the JSON file in the output directory.
@@ -120,7 +120,7 @@ pub struct Run {
     pub catch_ups: Vec<CatchUp>,
     /// The lowest latency that a write could have on this machine. None for systems other than Quorate, and
     /// for a cluster on other machines.
-    pub floor: Option<Floor>,
+    pub floor: Option<LatencyFloor>,
     /// If the system is not Quorate: its version, its settings, and what its acknowledgements mean.
     pub peer: Option<PeerDescription>,
     /// Whether all acknowledged writes were found after the run. None if this was not checked.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 
 use super::*;
-use crate::model::floor::{Floor, FloorPart};
+use crate::model::floor::{FloorPart, LatencyFloor};
 use crate::model::plan::tests::case;
 use crate::model::plan::{Arrivals, PeerKind, Plan, Spacing, System, Topology};
 
@@ -117,7 +117,7 @@ fn new_run(quorum: u8) -> Run {
         others_share: Some(0.02),
         events: Vec::new(),
         catch_ups: Vec::new(),
-        floor: Some(Floor {
+        floor: Some(LatencyFloor {
             latency_us: 170,
             parts: [("client to leader and back", 50), ("the leader's sync", 120)]
                 .map(|(name, us)| FloorPart { name: name.to_owned(), us })

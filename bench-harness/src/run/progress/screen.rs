@@ -38,7 +38,7 @@ const LEAVE_SCREEN: &str = "\x1b[?1049l\x1b[?25h";
 
 /// The content of the screen.
 #[derive(Debug, Default)]
-struct Picture {
+struct Dashboard {
     case: String,
     total: Duration,
     phase: String,
@@ -62,7 +62,7 @@ struct TimeAxis {
 #[derive(Debug)]
 pub(super) struct Screen {
     terminal: Term,
-    picture: Picture,
+    dashboard: Dashboard,
 }
 
 impl Screen {
@@ -78,18 +78,18 @@ impl Screen {
 
     fn open_on(terminal: Term, case: String, total: Duration) -> io::Result<Self> {
         terminal.write_str(ENTER_SCREEN)?;
-        Ok(Self { terminal, picture: Picture { case, total, ..Picture::default() } })
+        Ok(Self { terminal, dashboard: Dashboard { case, total, ..Dashboard::default() } })
     }
 
     /// Shows what the harness does while the load generator does not run, such as "verifying".
     pub(super) fn phase(&mut self, phase: &str) {
-        phase.clone_into(&mut self.picture.phase);
+        phase.clone_into(&mut self.dashboard.phase);
         self.draw();
     }
 
     /// Shows how far the load generator is, and what it measures.
     pub(super) fn load(&mut self, state: &LoadState) {
-        self.picture.add(state);
+        self.dashboard.add(state);
         self.draw();
     }
 
@@ -97,7 +97,7 @@ impl Screen {
         let (rows, columns) = self.terminal.size();
         // The last column stays empty, as the control sequence that erases the rest of a line would also
         // erase a character there.
-        let lines = self.picture.lines(rows.into(), usize::from(columns).saturating_sub(1));
+        let lines = self.dashboard.lines(rows.into(), usize::from(columns).saturating_sub(1));
         // Everything is written at once over the old content, so that the screen does not flicker. An error
         // is ignored, as it must not end the measurement.
         let _ = self.terminal.write_str(&format!("\x1b[H{}\x1b[J", lines.join("\x1b[K\r\n")));
@@ -127,7 +127,7 @@ fn leave_on_panic() {
     });
 }
 
-impl Picture {
+impl Dashboard {
     fn add(&mut self, state: &LoadState) {
         self.phase = if state.is_warmup { "warm-up" } else { "measuring" }.to_owned();
         if let Some(live) = state.figures() {
@@ -272,13 +272,13 @@ mod tests {
 
     #[test]
     fn the_screen_shows_rate_latency_lag_and_events() {
-        let mut picture = Picture {
+        let mut dashboard = Dashboard {
             case: "quorum 2 of 3".to_owned(),
             total: Duration::from_secs(12),
-            ..Picture::default()
+            ..Dashboard::default()
         };
         for (second, per_second, p99_us) in [(1, 1_000.0, 3_000), (2, 4_000.0, 6_000), (3, 2_500.0, 0)] {
-            picture.add(&state(second, per_second, p99_us));
+            dashboard.add(&state(second, per_second, p99_us));
         }
         let expected = "\
 quorum 2 of 3: measuring, 3 of 12 s
@@ -299,15 +299,19 @@ node 2: 64 entries behind, 700 µs
 node 3: 97,500 entries behind, 2.40 s
 3.0 s: pause 3
 Ctrl-C ends the run and keeps what was measured";
-        let lines = picture.lines(18, 60);
+        let lines = dashboard.lines(18, 60);
         assert_eq!(lines.iter().map(|line| line.trim_end()).collect::<Vec<_>>().join("\n"), expected);
     }
 
     #[test]
     fn before_the_end_of_the_first_second_there_are_axes_but_no_figures() {
-        let mut picture = Picture { total: Duration::from_secs(5), ..Picture::default() };
-        picture.add(&LoadState { elapsed: Duration::from_secs(1), is_warmup: true, ..LoadState::default() });
-        let lines: Vec<_> = picture.lines(9, 37).iter().map(|line| line.trim_end().to_owned()).collect();
+        let mut dashboard = Dashboard { total: Duration::from_secs(5), ..Dashboard::default() };
+        dashboard.add(&LoadState {
+            elapsed: Duration::from_secs(1),
+            is_warmup: true,
+            ..LoadState::default()
+        });
+        let lines: Vec<_> = dashboard.lines(9, 37).iter().map(|line| line.trim_end().to_owned()).collect();
         assert_eq!(
             lines,
             [
@@ -332,15 +336,15 @@ Ctrl-C ends the run and keeps what was measured";
 
     #[test]
     fn any_size_has_room_for_what_fits_and_long_runs_for_their_last_seconds() {
-        let mut picture = Picture { total: Duration::from_secs(1_000), ..Picture::default() };
-        (0..1_000).for_each(|second| picture.add(&state(second, second as f64, u64::MAX)));
-        assert_eq!((picture.seconds.len(), picture.count), (SECONDS_SHOWN_MAX, 1_000));
+        let mut dashboard = Dashboard { total: Duration::from_secs(1_000), ..Dashboard::default() };
+        (0..1_000).for_each(|second| dashboard.add(&state(second, second as f64, u64::MAX)));
+        assert_eq!((dashboard.seconds.len(), dashboard.count), (SECONDS_SHOWN_MAX, 1_000));
         for (rows, columns) in [(0, 0), (1, 1), (2, 3), (12, 12), (24, 80), (60, 1_000)] {
-            let lines = picture.lines(rows, columns);
+            let lines = dashboard.lines(rows, columns);
             assert!(lines.len() <= rows, "{lines:?}");
             assert!(lines.iter().all(|line| line.chars().count() <= columns), "{lines:?}");
         }
-        assert_eq!(Picture::default().lines(25, 80).len(), 25);
+        assert_eq!(Dashboard::default().lines(25, 80).len(), 25);
     }
 
     #[test]
@@ -359,7 +363,7 @@ Ctrl-C ends the run and keeps what was measured";
     fn a_terminal_that_has_gone_is_drawn_on_without_an_error() {
         let gone = || File::options().write(true).open("/dev/full").unwrap();
         let terminal = Term::read_write_pair(gone(), gone());
-        let mut screen = Screen { terminal, picture: Picture::default() };
+        let mut screen = Screen { terminal, dashboard: Dashboard::default() };
         screen.load(&state(1, 1_000.0, 3_000));
     }
 }

@@ -11,7 +11,7 @@ use super::cluster::{Cluster, Links, Program, Settings};
 use super::keys::Keys;
 use super::nodes::Nodes;
 use super::verify::verify;
-use crate::model::floor::{Floor, FloorInputs, follower_delays_us};
+use crate::model::floor::{FloorInputs, LatencyFloor, follower_delays_us};
 use crate::model::plan::{Capacity, Case, Load, System};
 use crate::model::report::{Environment, Run, Verified};
 use crate::systems::access::Access;
@@ -132,7 +132,7 @@ impl RunningSystem for Started {
     fn describe(&self, run: &mut Run, environment: &Environment) {
         let case = &run.case;
         let delays = follower_delays_us(&case.links, self.nodes.leader, case.replicas);
-        run.floor = Floor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
+        run.floor = LatencyFloor::of(case.quorum, case.durability, &FloorInputs::new(environment, delays));
     }
 
     fn end(mut self: Box<Self>) -> Pending<'static, ()> {

@@ -85,7 +85,7 @@ pub(super) fn by_topic(report: &Report) -> [(&'static str, Vec<Figure>); 4] {
 }
 
 /// The chart that stands for the report outside of its page.
-pub(super) fn picture(report: &Report, caption: &str) -> String {
+pub(super) fn headline_chart(report: &Report, caption: &str) -> String {
     match Question::of(report) {
         Question::Models => models::figure(&columns(report)).svg,
         Question::Scale => scale::figure(&lines(report)).svg,

@@ -1,4 +1,4 @@
-//! The HTML page of a report, and its picture for other pages.
+//! The HTML page of a report, and its headline chart for other pages.
 
 #[cfg(test)]
 mod tests;
@@ -39,8 +39,8 @@ pub fn page(report: &Report) -> String {
 }
 
 /// All cases in one chart, as an SVG file.
-pub fn picture(report: &Report) -> String {
-    html::svg_file(&charts::picture(report, &caption(report)))
+pub fn headline_chart_svg(report: &Report) -> String {
+    html::svg_file(&charts::headline_chart(report, &caption(report)))
 }
 
 /// Divides the answer. The title has the first sentence of each of its main parts.

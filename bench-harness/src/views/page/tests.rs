@@ -97,7 +97,7 @@ fn a_fault_is_shaded_and_named_in_both_opening_charts() {
 #[test]
 fn all_topologies_share_one_axis_on_the_page_and_in_the_file() {
     let report = reference("quorums");
-    let file = super::picture(&report);
+    let file = super::headline_chart_svg(&report);
     for svg in opening(&report).iter().chain([&file]) {
         assert_eq!(["class=\"dot s", ">1 ms<"].map(|part| count_of(svg, part)), [12, 1], "{svg}");
     }

@@ -29,7 +29,7 @@ pub struct Change<'a> {
 }
 
 /// A cluster that has answered.
-struct Met {
+struct ReachedCluster {
     client: Client,
     report: Report,
     conditions: Conditions,
@@ -100,7 +100,7 @@ impl<'a> Change<'a> {
             })
             .collect();
         knowing.sort_by_key(|(leaving, state, _)| (state.own != *leaving, state.own.seat));
-        let Some(&(leaving, home, Met { client, .. })) = knowing.first() else {
+        let Some(&(leaving, home, ReachedCluster { client, .. })) = knowing.first() else {
             return refuse(format!(
                 "there is no region {name:?} here: see 'quorate regions'; if its removal was interrupted, run this \
                  with its own --servers"
@@ -153,9 +153,9 @@ impl Regions {
         }
     }
 
-    async fn meet(&self, (name, addresses): &Named) -> Result<Met, Error> {
+    async fn meet(&self, (name, addresses): &Named) -> Result<ReachedCluster, Error> {
         let met = meet_all(&self.client(name, addresses)?).await.map_err(|error| error.of_region(name))?;
-        match <[Met; 1]>::try_from(met) {
+        match <[ReachedCluster; 1]>::try_from(met) {
             Ok([only]) => Ok(only),
             Err(_) => refuse(format!("the addresses of {name} lead to different clusters")),
         }
@@ -164,11 +164,11 @@ impl Regions {
     /// Adds the present regions that were not named, and returns their roster. Each may know of further ones.
     async fn meet_the_rest(
         &self,
-        homes: &[Met],
+        homes: &[ReachedCluster],
         clusters: &mut Vec<Named>,
-        met: &mut Vec<Met>,
+        met: &mut Vec<ReachedCluster>,
     ) -> Result<Option<Roster>, Error> {
-        let mut rest = Vec::<(_, Named, Result<Met, Error>)>::new();
+        let mut rest = Vec::<(_, Named, Result<ReachedCluster, Error>)>::new();
         loop {
             let all = homes.iter().chain(&*met).chain(rest.iter().flat_map(|(.., meeting)| meeting));
             let Some(roster) = merged(all.map(|cluster| &cluster.report))? else { return Ok(None) };
@@ -192,7 +192,7 @@ impl Regions {
 
 /// Only the first region may bring shared keys, and the order of the names must not matter. If a cluster fails here, it
 /// fails the plan's check, too.
-async fn put_founder_first(clusters: &mut [Named], met: &mut [Met], prefix: &[u8]) {
+async fn put_founder_first(clusters: &mut [Named], met: &mut [ReachedCluster], prefix: &[u8]) {
     for at in 0..met.len() {
         let mut keys = met[at].client.scan(crate::prefix(prefix)).keys_only().items_per_page(1);
         if let Some(Ok(_)) = keys.next().await {
@@ -218,11 +218,11 @@ pub async fn clusters_at(client: &Client) -> Result<Vec<Client>, Error> {
     Ok(seen.iter().map(|cluster| client.beside(cluster.addresses(), Some(cluster.report.cluster))).collect())
 }
 
-async fn meet_all(client: &Client) -> Result<Vec<Met>, Error> {
+async fn meet_all(client: &Client) -> Result<Vec<ReachedCluster>, Error> {
     let meet = |client: Client| async move {
         let Survey { report, conditions, .. } =
             regions::survey(&Clients::new(vec![client.clone()]), 0, client.deadline).await?;
-        Ok(Met { client, report, conditions })
+        Ok(ReachedCluster { client, report, conditions })
     };
     let calls: Vec<_> = clusters_at(client).await?.into_iter().map(meet).collect();
     join_all(calls).await.into_iter().collect()

@@ -104,8 +104,8 @@ impl Regions {
     }
 
     /// Sets how long tombstones stay after all regions have them; 10 minutes by default. It cannot change once the
-    /// first regions are added. It should be longer than the calls of leaderless clients take, and than their
-    /// clocks are late.
+    /// first regions are added. It should be longer than both the timeout and the clock skew of any
+    /// leaderless client.
     pub fn keep_tombstones(self, keep: Duration) -> Self {
         Self { keep: Some(keep), ..self }
     }

@@ -12,7 +12,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::response::Refusal;
-use quorate_protocol::window::{Allowance, Window, Work};
+use quorate_protocol::window::{InitialWindow, Window, Work};
 use quorate_protocol::{frame, limits};
 
 use super::liveness::NO_ANSWER;
@@ -28,8 +28,8 @@ use crate::runtime;
 const WRITE_LANE: usize = 0;
 const READ_LANE: usize = 1;
 
-const WRITE_ALLOWANCE: Allowance = Allowance { floor: 512, burst: 256 << 10 };
-const READ_ALLOWANCE: Allowance = Allowance { floor: READ_BYTES_MIN, burst: 1 << 20 };
+const INITIAL_WRITE_WINDOW: InitialWindow = InitialWindow { floor: 512, burst: 256 << 10 };
+const INITIAL_READ_WINDOW: InitialWindow = InitialWindow { floor: READ_BYTES_MIN, burst: 1 << 20 };
 
 /// A read counts with the size of recent answers. Its own answer may be larger, above all if it is one of the first.
 const READ_BYTES_MIN: usize = 1 << 10;
@@ -69,13 +69,10 @@ pub(super) struct Lanes {
 
 impl Lanes {
     pub(super) fn new(round_trip: Duration) -> Self {
-        let lane = |allowance| Lane {
-            window: Window::new(allowance, round_trip),
-            held: VecDeque::new(),
-            held_bytes: 0,
-        };
+        let lane =
+            |initial| Lane { window: Window::new(initial, round_trip), held: VecDeque::new(), held_bytes: 0 };
         Self {
-            lanes: [WRITE_ALLOWANCE, READ_ALLOWANCE].map(lane),
+            lanes: [INITIAL_WRITE_WINDOW, INITIAL_READ_WINDOW].map(lane),
             read_bytes: FIRST_READ_BYTES,
             cause: None,
             has_refused: false,

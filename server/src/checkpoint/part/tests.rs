@@ -13,9 +13,9 @@ const DIRECTORY: &str = "/checkpoint";
 
 /// A disk on which each call of `remove` finds that another thread has just removed the file.
 #[derive(Clone, Debug, Default)]
-struct Forestalled(SimDisk);
+struct RacingRemoval(SimDisk);
 
-impl Hook for Forestalled {
+impl Hook for RacingRemoval {
     fn inner(&self) -> &dyn Disk {
         &self.0
     }
@@ -45,7 +45,7 @@ fn what_is_written_to_a_part_that_a_newer_checkpoint_has_removed_is_no_error() {
 
 #[test]
 fn a_part_that_another_thread_has_removed_meanwhile_is_gone_and_no_error() {
-    let (disk, directory) = (Forestalled::default(), Path::new(DIRECTORY));
+    let (disk, directory) = (RacingRemoval::default(), Path::new(DIRECTORY));
     disk.create_directory(directory).unwrap();
     assert_eq!(open(&disk, directory, 5, 100).unwrap(), 0);
     assert_eq!(open(&disk, directory, 9, 100).unwrap(), 0, "the older part is not needed");
@@ -56,7 +56,7 @@ fn a_part_that_another_thread_has_removed_meanwhile_is_gone_and_no_error() {
 
 #[test]
 fn a_checkpoint_that_another_thread_has_removed_meanwhile_is_gone_and_no_error() {
-    let (disk, directory) = (Forestalled::default(), Path::new(DIRECTORY));
+    let (disk, directory) = (RacingRemoval::default(), Path::new(DIRECTORY));
     disk.create_directory(directory).unwrap();
     [5, 9].into_iter().for_each(|index| drop(disk.create(&path(directory, index)).unwrap()));
     remove_before(&disk, directory, 9).unwrap();

@@ -36,7 +36,7 @@ fn fill_segment(log: &mut Log) {
 fn wrapped(is_reused: bool) -> (SimDisk, Log) {
     let disk = SimDisk::default();
     let (mut log, _) = open_simulated(&disk, 0).unwrap();
-    log.reader().allow(Allowance { keeps_spares: is_reused, ..Allowance::AMPLE });
+    log.reader().set_quota(LogQuota { keeps_spares: is_reused, ..LogQuota::AMPLE });
     for _ in 0..4 {
         fill_segment(&mut log);
         log.drop_before(log.active.first).unwrap();
@@ -221,7 +221,7 @@ fn spares_are_removed_when_space_is_short() {
             disk.fail(Some(Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true }));
             assert!(log.mark(0).unwrap_err().is_no_room());
         } else {
-            log.reader().allow(Allowance { keeps_spares: false, ..Allowance::AMPLE });
+            log.reader().set_quota(LogQuota { keeps_spares: false, ..LogQuota::AMPLE });
             log.drop_before(0).unwrap();
         }
         assert!(!has_spare(&disk));

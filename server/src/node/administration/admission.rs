@@ -74,8 +74,8 @@ impl Admissions {
         self.0.extend(asked.map(|(requester, outcome)| Admission { requester, node, index, outcome }));
     }
 
-    /// Answers when the admission is applied wherever it must be known, or at the deadline. If this node stops
-    /// or no longer leads, it answers at once, because it then learns nothing more about the others.
+    /// Answers once the admitted node has applied the entry, or at the deadline. At n = m, waits for all voters.
+    /// If this node stops or no longer leads, it answers at once, because it then learns nothing more about the others.
     pub(crate) fn answer_due(&mut self, context: &Context<'_>, effects: &mut impl Effects) {
         self.0.retain(|&Admission { requester, node, index, outcome }| {
             let (replica, quorums) = (&*context.replica, context.replica.quorums());

@@ -348,7 +348,7 @@ impl Running {
             let delays = self.writes.queue.take_delays(now);
             self.vitals.measure(&mut Context { now, replica: &mut self.replica, base }, delays, effects);
             self.writes.queue.tick(now, self.vitals.commit_sync(&mut self.replica));
-            // Writes pile up during a change of leader. In one burst, they would clog a slow link for seconds.
+            // Writes pile up during a change of leader. In one burst, they would congest a slow link for seconds.
             if self.vitals.has_seen_lateness(now)
                 && (!self.replica.leads_quorum(now) || self.replica.is_handing_over())
             {

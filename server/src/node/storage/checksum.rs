@@ -53,20 +53,20 @@ pub(crate) struct Checksum {
     recent: VecDeque<u64>,
     /// The checksum at some earlier indexes, and where it begins. The oldest are forgotten after
     /// 67 million entries.
-    marks: BTreeMap<Index, u64>,
+    checksum_by_index: BTreeMap<Index, u64>,
 }
 
 impl Checksum {
     /// Begins a checksum of the entries after `index`.
     pub(crate) fn after(index: Index) -> Self {
-        Self { last: index, sum: 0, recent: VecDeque::new(), marks: [(index, 0)].into() }
+        Self { last: index, sum: 0, recent: VecDeque::new(), checksum_by_index: [(index, 0)].into() }
     }
 
-    /// Continues a checksum after `index`, if its stored `marks` have that index. Otherwise begins a new one.
-    pub(crate) fn resume(index: Index, mut marks: BTreeMap<Index, u64>) -> Self {
-        marks.retain(|marked, _| *marked <= index);
-        match marks.get(&index) {
-            Some(&sum) => Self { sum, marks, ..Self::after(index) },
+    /// Continues a checksum after `index`, if `checksum_by_index` has that index. Otherwise begins a new one.
+    pub(crate) fn resume(index: Index, mut checksum_by_index: BTreeMap<Index, u64>) -> Self {
+        checksum_by_index.retain(|marked, _| *marked <= index);
+        match checksum_by_index.get(&index) {
+            Some(&sum) => Self { sum, checksum_by_index, ..Self::after(index) },
             None => Self::after(index),
         }
     }
@@ -84,27 +84,28 @@ impl Checksum {
         }
     }
 
-    /// Remembers the present checksum for long, as another replica may begin its own here. Returns all marks.
+    /// Remembers the present checksum for long, as another replica may begin its own here. Returns all that are
+    /// remembered.
     pub(crate) fn mark(&mut self) -> &BTreeMap<Index, u64> {
-        self.marks.insert(self.last, self.sum);
-        if self.marks.len() > MARKS_MAX {
-            self.marks.pop_first();
+        self.checksum_by_index.insert(self.last, self.sum);
+        if self.checksum_by_index.len() > MARKS_MAX {
+            self.checksum_by_index.pop_first();
         }
-        &self.marks
+        &self.checksum_by_index
     }
 
     fn at(&self, index: Index) -> Option<u64> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         let recent = self.recent.iter().chain([&self.sum]).nth_back(back);
-        recent.or_else(|| self.marks.get(&index)).copied()
+        recent.or_else(|| self.checksum_by_index.get(&index)).copied()
     }
 
     /// The index after which entries can be compared.
     pub(crate) fn first(&self) -> Index {
-        self.marks.first_key_value().map_or(self.last, |(index, _)| *index)
+        self.checksum_by_index.first_key_value().map_or(self.last, |(index, _)| *index)
     }
 
-    /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
+    /// The checksum at the indexes that a replica most likely knows, too. `peer_samples` are what it has sent last.
     pub(crate) fn samples(&self, peer_samples: &[(Index, u64)]) -> Vec<(Index, u64)> {
         let first = self.first();
         let within = |(index, _): &(Index, u64)| (*index).clamp(first, self.last);
@@ -241,7 +242,7 @@ mod tests {
             checksum.last += 1;
             checksum.mark();
         }
-        assert_eq!((checksum.recent.len(), checksum.marks.len()), (RECENT_MAX, MARKS_MAX));
+        assert_eq!((checksum.recent.len(), checksum.checksum_by_index.len()), (RECENT_MAX, MARKS_MAX));
         let samples = checksum.samples(&[(Index::MAX, 0), (0, 0)]);
         assert!(samples.len() <= quorate_protocol::peer::CHECKSUMS_MAX);
     }

@@ -4,7 +4,7 @@
 use quorate_protocol::NodeId;
 use quorate_protocol::vitals::LinkTimings;
 
-use super::ballast::Test;
+use super::bandwidth::BandwidthProbe;
 use crate::node::members::ASK_EVERY;
 use crate::replica::Time;
 
@@ -21,7 +21,7 @@ pub(super) struct Link {
     round_trip: Time,
     /// The shortest round trip.
     pub(super) distance: Option<Time>,
-    pub(super) test: Test,
+    pub(super) probe: BandwidthProbe,
 }
 
 impl Link {

@@ -1,10 +1,10 @@
 //! Measures this node's disk, links and writes, and exchanges that with the other replicas (R44). The replica makes
 //! ranks of it, and `health` reports it.
 //!
-//! - `link`: round trips. `ballast`: the bandwidth of idle links.
+//! - `link`: round trips. `bandwidth`: the bandwidth of idle links.
 //! - `problems`: what operators are told.
 
-mod ballast;
+mod bandwidth;
 mod link;
 mod problems;
 
@@ -20,7 +20,7 @@ use super::base::{Base, Context};
 use super::effects::Effects;
 use super::writes::Delays;
 use crate::replica::{HardState, Replica, Survey, Time, settling_time, time_limit};
-use ballast::LoadMeter;
+use bandwidth::LoadMeter;
 use link::Link;
 use problems::{REPORT_AFTER, Slowness};
 
@@ -57,7 +57,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Sends a question for the clock, and with it this node's vitals. They do not wait for a question of the
-    /// receiver, whose link may be clogged.
+    /// receiver, whose link may be congested.
     pub(super) fn ask(
         &mut self,
         context: &Context<'_>,
@@ -94,8 +94,8 @@ impl Monitor {
             }
             (Postscript::BallastArrived(sent, arrived), Some(link)) => {
                 let load = replica.survey().load.unwrap_or(u64::MAX);
-                let next = link.test.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
-                send_ballast(context, from, next, effects);
+                let next = link.probe.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
+                send_padding(context, from, next, effects);
             }
             (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
             _ => {}
@@ -112,10 +112,10 @@ impl Monitor {
     pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
         self.links.remove(&node);
         self.slowness.forget_link(node);
-        let Survey { reports, silent, clogged, .. } = replica.survey();
+        let Survey { reports, silent, congested, .. } = replica.survey();
         reports.remove(&node);
         silent.remove(node);
-        clogged.remove(node);
+        congested.remove(node);
     }
 
     /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock.
@@ -144,7 +144,7 @@ impl Monitor {
         // The leader's link may be too slow to say that it is late.
         if self.slow_since.is_some() || context.replica.late_leader(now).is_some() {
             self.late_until = now + LATENESS_REMEMBERED_FOR;
-            self.test_links(context, effects);
+            self.probe_links(context, effects);
         }
 
         let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
@@ -211,15 +211,15 @@ impl Monitor {
         // While the first long append arrives, the last interval says nothing about the link.
         let shows_load = |link: &&Link| link.wait(now) <= limit || Some(self.meter.began) > self.slow_since;
         let survey = replica.survey();
-        survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
-        survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
+        survey.congested = self.links_where(|link| link.wait(now) >= settling_time(timeout));
+        survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.congested);
         survey.busy = self.links_where(|link| link.handled() < voted && now < voted + VOTE_TIME_MAX);
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
         survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
         survey.load = heard.map(|(_, vitals)| vitals.load).fold(survey.own.load, Option::max);
         survey.own.tested =
-            self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
+            self.links_where(|link| survey.load.is_some_and(|load| link.probe.beats(now, load)));
     }
 
     fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {
@@ -252,8 +252,8 @@ impl Monitor {
         };
     }
 
-    /// Tests the links to the other voters, except that to the leader.
-    fn test_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+    /// Probes the links to the other voters, except that to the leader.
+    fn probe_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         let (now, replica) = (context.now, &mut *context.replica);
         let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
         if replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
@@ -262,7 +262,7 @@ impl Monitor {
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
         for (node, link) in &mut self.links {
             if wanted.contains(*node) && context.replica.survey().reports.contains_key(node) {
-                send_ballast(context, *node, link.test.begin(now, load), effects);
+                send_padding(context, *node, link.probe.begin(now, load), effects);
             }
         }
     }
@@ -299,7 +299,7 @@ impl Monitor {
     }
 }
 
-fn send_ballast(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
+fn send_padding(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
     if let Some(bytes) = bytes {
         context.base.members.tell(to, &Postscript::Ballast(context.now, vec![0; bytes]), effects);
     }

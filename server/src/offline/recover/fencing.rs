@@ -1,9 +1,10 @@
 //! Chooses the index at which a recovered cluster begins, so that its fencing tokens are above all earlier ones.
 //!
 //! Two other clusters may have given out tokens that the copy lacks: the old one, and one that has taken over from it
-//! before, at another standby. A lead over the copy's last entry outruns the first. Only the clock can order the two
-//! takeovers. So the index is the time, plus one lead for each takeover in the cluster's history. Its last three digits
-//! count these, as that index is all that the old cluster's nodes know of their history.
+//! before, at another standby. The new index is at least `last + LEAD`, so it exceeds the old cluster's tokens. Only
+//! the clock can order the two takeovers. So the index is also at least the time, plus one `LEAD` for each takeover in
+//! the cluster's history. Its last three digits count these, as that index is all that the old cluster's nodes know of
+//! their history.
 //!
 //! A packed record has 48 bits for its revision. That is enough for 50 years with 120 takeovers.
 

@@ -4,10 +4,10 @@
 //! appends. So nothing but availability depends on it.
 //!
 //! - `rank`: how well a node would lead.
-//! - `excuse`: why a leader stays although another ranks higher.
+//! - `hysteresis`: why a leader stays although another ranks higher.
 //! - `older`: nodes that report no vitals.
 
-mod excuse;
+mod hysteresis;
 mod older;
 mod rank;
 
@@ -20,7 +20,7 @@ use quorate_protocol::{NodeId, NodeSet, Term};
 
 use super::{Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
-use excuse::Excuse;
+use hysteresis::RankHysteresis;
 use older::Poll;
 
 /// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.
@@ -55,7 +55,7 @@ pub(crate) struct Survey {
     /// The connected nodes that do not answer.
     pub(crate) silent: NodeSet,
     /// The silent nodes whose answer has been due for the [`settling_time`].
-    pub(crate) clogged: NodeSet,
+    pub(crate) congested: NodeSet,
     /// The nodes whose clock is wrong, or not compared yet. They are handicapped, whatever they report.
     pub(crate) wrong_clocks: NodeSet,
     /// The bytes per second that the leader gets through to a follower.
@@ -84,7 +84,7 @@ pub(super) struct Succession {
     tried: usize,
     /// The leader whose appends this node drops.
     deserted: Option<(NodeId, Term)>,
-    excuse: Option<Excuse>,
+    hysteresis: Option<RankHysteresis>,
     poll: Poll,
 }
 
@@ -98,7 +98,7 @@ impl Replica {
         // A pause of this process says nothing about ranks.
         let ticked = std::mem::replace(&mut self.succession.ticked, now);
         let passed = now.saturating_sub(ticked).min(self.settings.election_timeout);
-        self.review_excuse(now, passed);
+        self.review_hysteresis(now, passed);
         if self.is_leader() {
             self.succession.led = Some(now);
             self.give_way_if_outranked(now, passed);
@@ -106,7 +106,7 @@ impl Replica {
             self.succession.outranked = Time::ZERO;
             self.succession.tried = 0;
             self.succession.poll = Poll::default();
-            self.desert_if_clogged(now);
+            self.desert_if_congested(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;
             if !busy.common(silent).is_empty() && self.awaits_slow_votes(now) {
@@ -130,7 +130,7 @@ impl Replica {
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
             return self.fall_silent(now, "this node's disk does not answer");
         }
-        self.use_excuse(now, passed, &mut better);
+        self.apply_hysteresis(now, passed, &mut better);
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
             Rank::Late if !better.is_empty() => *suspect_until = now + LEADER_CHANGE_MEMORY,
@@ -187,12 +187,12 @@ impl Replica {
         self.is_elected() && !is_in_vain && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
     }
 
-    fn desert_if_clogged(&mut self, now: Time) {
+    fn desert_if_congested(&mut self, now: Time) {
         let deserted = self.recent_leader().filter(|leader| {
-            self.is_clogged(*leader)
-                && !self.is_excused(now, *leader)
+            self.is_congested(*leader)
+                && !self.is_within_hysteresis(now, *leader)
                 && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
-                && !is_on(Mutant::CloggedLeaderObeyed)
+                && !is_on(Mutant::CongestedLeaderObeyed)
         });
         if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.hard_state.term)) {
             self.note(format!(
@@ -203,11 +203,11 @@ impl Replica {
     }
 
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
-    fn is_clogged(&self, leader: NodeId) -> bool {
-        let Survey { clogged, reports, silent, .. } = &self.succession.survey;
+    fn is_congested(&self, leader: NodeId) -> bool {
+        let Survey { congested, reports, silent, .. } = &self.succession.survey;
         let others = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
         let waiting = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
-        clogged.contains(leader)
+        congested.contains(leader)
             && self.voting.lack_of_votes(self.nodes().without(waiting.without(*silent))).is_none()
     }
 

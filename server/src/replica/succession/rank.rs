@@ -32,7 +32,7 @@ impl Replica {
     pub(crate) fn rank(&self, now: Time, node: NodeId) -> Rank {
         let leads = self.recent_leader() == Some(node);
         let mut vitals = self.vitals_of(now, node);
-        if leads && self.is_clogged(node) {
+        if leads && self.is_congested(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Late);
         } else if !leads
             && let Some(leader) = self.late_leader(now)
@@ -93,10 +93,10 @@ impl Replica {
     }
 
     pub(super) fn own_vitals(&self, now: Time) -> Vitals {
-        let (survey, excuse) = (&self.succession.survey, self.succession.excuse);
+        let (survey, hysteresis) = (&self.succession.survey, self.succession.hysteresis);
         let mut vitals = survey.own;
-        vitals.clogged_leader = self.recent_leader().filter(|leader| survey.clogged.contains(*leader));
-        vitals.excuse = excuse.map(|hysteresis| (hysteresis.rank, hysteresis.load));
+        vitals.clogged_leader = self.recent_leader().filter(|leader| survey.congested.contains(*leader));
+        vitals.excuse = hysteresis.map(|hysteresis| (hysteresis.rank, hysteresis.load));
         let may_lead = match self.is_leader() {
             true => !(self.is_removed_leader() && self.members.is_settled(self.commit)),
             false => self.may_campaign() && self.held.is_none() && self.standing().counts(),

@@ -558,12 +558,12 @@ fn a_leader_with_a_full_disk_first_asks_the_follower_that_has_all_entries() {
 }
 
 #[test]
-fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
+fn a_congested_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
     let check = |is_tested: bool| {
         let mut cluster = without(3, 2, &[]);
         cluster.iterate(2, |replica, _| {
             let survey = replica.survey();
-            (survey.clogged, survey.silent) = (node(1).into(), node(1).into());
+            (survey.congested, survey.silent) = (node(1).into(), node(1).into());
             survey.reports.entry(node(3)).or_default().clogged_leader = Some(node(1));
             survey.own.tested = is_tested.then_some(node(3)).into_iter().collect();
         });
@@ -573,7 +573,7 @@ fn a_clogged_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links
         assert_eq!(cluster.replica(2).last() < index, is_tested);
     };
     shows(Mutant::IdleLinksTrusted, || check(false));
-    shows(Mutant::CloggedLeaderObeyed, || check(true));
+    shows(Mutant::CongestedLeaderObeyed, || check(true));
 }
 
 #[test]

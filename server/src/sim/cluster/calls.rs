@@ -13,7 +13,7 @@ use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::{Index, entry, parse};
 
 use super::counts::Happened;
-use super::oracle::{Came, operation_of};
+use super::oracle::{EntryResult, operation_of};
 use super::plan::PREFIX;
 use super::requests::Query;
 use super::{Cluster, cluster};
@@ -225,7 +225,7 @@ impl Cluster {
             entry::Entry::parse(&committed.bytes).unwrap().any_write().expect("the entry is a write");
         let logged: Write<'_> = parse(logged).unwrap();
         assert!(logged.steps().eq(write.steps()), "entry {index} is {logged:?}, and not {write:?}");
-        assert_eq!(Came::To(result), committed.came, "what a call returns for entry {index}");
+        assert_eq!(EntryResult::To(result), committed.came, "what a call returns for entry {index}");
         if let Some(operation) = operation_of(write) {
             self.counters
                 .told(operation, matches!(result, WriteResult::Applied { .. } | WriteResult::Counted(_)));

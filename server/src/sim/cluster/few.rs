@@ -20,7 +20,7 @@ const LENGTH: Range<Moment> = 250 * MILLISECOND..900 * MILLISECOND;
 
 /// A disturbance.
 #[derive(Clone, Copy, Debug)]
-enum Blip {
+enum Disturbance {
     /// The leader reaches no other node.
     Silence,
     /// The leader's process is paused.
@@ -61,15 +61,21 @@ impl Cluster {
 
     /// Returns the length of the disturbance, which lasts until the next healing.
     fn disturb(&mut self, leader: Host) -> Moment {
-        let blip = one_of(&[Blip::Silence, Blip::Pause, Blip::HandOver, Blip::FullDisk, Blip::StalledDisk]);
+        let disturbance = one_of(&[
+            Disturbance::Silence,
+            Disturbance::Pause,
+            Disturbance::HandOver,
+            Disturbance::FullDisk,
+            Disturbance::StalledDisk,
+        ]);
         let length = LENGTH.start + below(LENGTH.end - LENGTH.start);
-        self.node_note(leader, || format!("leads few nodes, and then: {blip:?}"));
-        match blip {
-            Blip::Silence => network(|network| network.cut(&self.links_across(&[leader]))),
-            Blip::Pause => self.machines[leader].paused_until = now() + length,
-            Blip::FullDisk => self.machines[leader].drive.full_until = now() + length,
-            Blip::HandOver => self.transfer_leadership(leader, None),
-            Blip::StalledDisk => {
+        self.node_note(leader, || format!("leads few nodes, and then: {disturbance:?}"));
+        match disturbance {
+            Disturbance::Silence => network(|network| network.cut(&self.links_across(&[leader]))),
+            Disturbance::Pause => self.machines[leader].paused_until = now() + length,
+            Disturbance::FullDisk => self.machines[leader].drive.full_until = now() + length,
+            Disturbance::HandOver => self.transfer_leadership(leader, None),
+            Disturbance::StalledDisk => {
                 self.machines[leader].drive.stalled_until = now() + length;
                 // A longer stall stops the node, as it should.
                 return length.min(micros(self.plan.settings.disk_timeout) / 3 * 2);

@@ -49,7 +49,7 @@ pub(super) struct Committed {
     pub(super) bytes: Bytes,
     checksum: u32,
     /// The entry's result according to the model.
-    pub(super) came: Came,
+    pub(super) came: EntryResult,
     /// The digest of the model's sessions after this entry.
     sessions: u32,
     /// The time at which the first node applied the entry.
@@ -58,7 +58,7 @@ pub(super) struct Committed {
 
 /// The result of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Came {
+pub(super) enum EntryResult {
     /// The result of a client's write.
     To(WriteResult),
     /// The entry has no effect, because no client asked for it or its session does not allow it.
@@ -187,40 +187,40 @@ impl Oracle {
         true
     }
 
-    fn apply(&mut self, entry: &Entry<'_>, at: Moment) -> Came {
+    fn apply(&mut self, entry: &Entry<'_>, at: Moment) -> EntryResult {
         let index = entry.index;
         if let Some((now, session, write)) = entry.any_write() {
             return match session {
-                None => Came::To(self.execute(index, now, write)),
+                None => EntryResult::To(self.execute(index, now, write)),
                 Some(host) => self.apply_in_session(index, now, host, write),
             };
         }
         if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
             keys.0.iter().for_each(|key| self.keys.expire(index, now, key));
-            return Came::ToNothing;
+            return EntryResult::ToNothing;
         }
         match entry.payload().expect("an entry that is applied can be read") {
-            Payload::Noop => Came::ToNothing,
+            Payload::Noop => EntryResult::ToNothing,
             Payload::Admit(member) => {
                 self.configurations.admit(index, member);
-                Came::ToNothing
+                EntryResult::ToNothing
             }
             Payload::Configure(configuration) => {
                 self.configurations.configure(index, &configuration);
-                Came::ToNothing
+                EntryResult::ToNothing
             }
             Payload::Settle => {
                 self.configurations.settle(index);
-                Came::ToNothing
+                EntryResult::ToNothing
             }
             Payload::Write { .. } => unreachable!("writes are handled above"),
             Payload::OpenSession => {
                 self.sessions.open(index);
-                Came::To(WriteResult::Applied { existed: 0 })
+                EntryResult::To(WriteResult::Applied { existed: 0 })
             }
             Payload::EndSessions(ended) => {
                 self.check_expiry(&ended, at);
-                Came::To(WriteResult::Applied { existed: self.sessions.end(&ended) })
+                EntryResult::To(WriteResult::Applied { existed: self.sessions.end(&ended) })
             }
         }
     }
@@ -231,16 +231,16 @@ impl Oracle {
         now: Timestamp,
         host: SessionSequence,
         write: &[u8],
-    ) -> Came {
+    ) -> EntryResult {
         if self.sessions.judge(index, host, write) != Verdict::Do {
-            return Came::ToNothing;
+            return EntryResult::ToNothing;
         }
         let SessionSequence { session, sequence, .. } = host;
         let first = self.firsts.insert((session, sequence), index);
         assert_eq!(first, None, "number {sequence} of session {session} is done for the second time");
         let result = self.execute(index, now, write);
         self.sessions.done(host, First { index, write: write.to_vec(), result });
-        Came::To(result)
+        EntryResult::To(result)
     }
 
     /// Checks that a leader only ends sessions that were unused for the timeout. The leader's clock may run a

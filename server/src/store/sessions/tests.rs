@@ -213,33 +213,33 @@ type Results = BTreeMap<SequenceNumber, (Index, u8)>;
 struct Model(BTreeMap<SessionId, (Index, SequenceNumber, Results)>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Said {
+enum Response {
     Done,
     Before(Index),
     Refused(SessionError),
 }
 
 impl Model {
-    fn write(&mut self, index: Index, at: SessionSequence, value: u8) -> Said {
+    fn write(&mut self, index: Index, at: SessionSequence, value: u8) -> Response {
         let Some((last_used, lowest, results)) = self.0.get_mut(&at.session) else {
-            return Said::Refused(SessionError::Expired);
+            return Response::Refused(SessionError::Expired);
         };
         *last_used = index;
         *lowest = at.lowest_open.max(*lowest);
         let floor = *lowest;
         results.retain(|sequence, _| *sequence >= floor);
         if at.sequence < floor {
-            return Said::Refused(SessionError::SequencePassed);
+            return Response::Refused(SessionError::SequencePassed);
         }
         if at.sequence >= floor + limits::SESSION_WINDOW {
-            return Said::Refused(SessionError::SequenceBeyondWindow);
+            return Response::Refused(SessionError::SequenceBeyondWindow);
         }
         match results.get(&at.sequence) {
-            Some((first, known)) if *known == value => Said::Before(*first),
-            Some(_) => Said::Refused(SessionError::SequenceReused),
+            Some((first, known)) if *known == value => Response::Before(*first),
+            Some(_) => Response::Refused(SessionError::SequenceReused),
             None => {
                 results.insert(at.sequence, (index, value));
-                Said::Done
+                Response::Done
             }
         }
     }
@@ -314,18 +314,18 @@ proptest! {
                     let place = at(id(session), sequence, lowest);
                     let known = log.store.known(&place, &set(&value.to_string()).into());
                     let said = match log.write(place, &value.to_string()) {
-                        Applied::Written(_) => Said::Done,
-                        Applied::Repeated(done) => Said::Before(done.index),
-                        Applied::Refused(error) => Said::Refused(error),
+                        Applied::Written(_) => Response::Done,
+                        Applied::Repeated(done) => Response::Before(done.index),
+                        Applied::Refused(error) => Response::Refused(error),
                         other => panic!("{other:?}"),
                     };
                     prop_assert_eq!(said, model.write(log.index, place, value));
-                    let known = known.map(|known| known.map_or_else(Said::Refused, |done| Said::Before(done.index)));
+                    let known = known.map(|known| known.map_or_else(Response::Refused, |done| Response::Before(done.index)));
                     // An answer that was known before the write is also the answer of the log entry. There is
                     // one exception: the entry itself says that the client no longer waits for this write.
                     // The write is then refused.
                     let is_same = known.is_none_or(|known| known == said);
-                    prop_assert!(is_same || said == Said::Refused(SessionError::SequencePassed), "{:?}", known);
+                    prop_assert!(is_same || said == Response::Refused(SessionError::SequencePassed), "{:?}", known);
                 }
                 Step::Close(session) => {
                     let id = id(session);

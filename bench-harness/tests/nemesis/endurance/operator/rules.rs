@@ -120,8 +120,8 @@ impl Step<'_> {
             let both = after.slots().common(&self.after(other).slots());
             let is_seen = self.commands.iter().all(|its| its.sight.contains(&other));
             let are_peers = after.names(self.after(other)) && self.after(other).names(after);
-            let is_excused = !are_peers && (!is_seen || before.slots().covers(&both));
-            ensure!(both.is_empty() || is_excused, "c{at} and c{other} both serve the slots {both}");
+            let is_exempt = !are_peers && (!is_seen || before.slots().covers(&both));
+            ensure!(both.is_empty() || is_exempt, "c{at} and c{other} both serve the slots {both}");
         }
         Ok(())
     }

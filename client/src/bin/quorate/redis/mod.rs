@@ -15,13 +15,13 @@
 //! All of it runs in one thread, together with the clients of the cluster. `docs/internals/architecture.md` says why commands
 //! happen once and in order. [`resp`] and [`hash`] are in the library, as other programs use them, too.
 
-mod census;
 mod commands;
 mod connection;
 mod counts;
 mod cursors;
 mod engine;
 mod errors;
+mod keyspace_stats;
 pub(crate) mod listener;
 pub(crate) mod metrics;
 mod overlay;

@@ -2,7 +2,7 @@
 
 use quorate_protocol::room::Lack;
 
-use crate::log::{Allowance, SEGMENT_BYTES};
+use crate::log::{LogQuota, SEGMENT_BYTES};
 
 /// Room for the log never counts as short if it exceeds the next checkpoint by this much.
 pub(super) const AMPLE_BYTES: u64 = 256 << 20;
@@ -101,13 +101,13 @@ impl Budget {
         if self.can_make_room() { data_bytes_max(self.usable) } else { 0 }
     }
 
-    pub(super) fn allowance(&self) -> Allowance {
+    pub(super) fn quota(&self) -> LogQuota {
         // The older checkpoint gives way to one that has not begun yet. Data that is added meanwhile needs room in the next.
         let others = self.taking.map_or(self.older.max(self.data), |next| self.older + next.max(self.data));
-        Allowance {
+        LogQuota {
             bytes: self.left_beside(others),
             // If waiting frees nothing, only deletes can help, and they need the log.
-            is_firm: self.reclaimable() > 0 && self.can_make_room(),
+            is_hard_limit: self.reclaimable() > 0 && self.can_make_room(),
             keeps_spares: self.log_room_bytes().saturating_sub(self.spares)
                 >= self.wanted_room_bytes(u64::MAX),
         }

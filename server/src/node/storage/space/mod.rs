@@ -24,7 +24,7 @@ use quorate_protocol::vitals::{DiskSpace, Usage};
 use super::{CheckpointInterval, Storage};
 use crate::checkpoint;
 use crate::directory::Identity;
-use crate::log::{Allowance, LogCommand};
+use crate::log::{LogCommand, LogQuota};
 use crate::node::effects::Effects;
 use crate::node::transfer_worker::TransferCommand;
 use crate::replica::{Replica, Time};
@@ -119,13 +119,17 @@ impl Storage {
         self.update_shortage(&budget, replica.is_leader());
         self.checkpoints.skips_regular = budget.skips_regular();
 
-        let allowance = budget.allowance();
-        let keeps_spares = allowance.keeps_spares && !is_full && !self.disk.is_full();
+        let quota = budget.quota();
+        let keeps_spares = quota.keeps_spares && !is_full && !self.disk.is_full();
         // Deletes do not need this follower. It keeps the room to receive a smaller checkpoint later.
         let drops_out = self.space.is_lacking()
             && !replica.is_leader()
             && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
-        self.reader.allow(Allowance { keeps_spares, is_firm: allowance.is_firm || drops_out, ..allowance });
+        self.reader.set_quota(LogQuota {
+            keeps_spares,
+            is_hard_limit: quota.is_hard_limit || drops_out,
+            ..quota
+        });
         // A segment that was still in use, or not written yet, has outlasted the last drop. Those that damage has cut off
         // count as below any index. On a roomy disk they stay until the next drop, so that an operator can examine them.
         let spared = if is_short { 0 } else { self.reader.bytes_below(0) };

@@ -122,7 +122,7 @@ use digest::{Parts, hash_of};
 use disk::Operation;
 use limits::Counts;
 use network::Network;
-use node::{Envelope, Event, Manner, Node, Transition, gives_up_alone, is_about_to_settle};
+use node::{Envelope, Event, Node, Simplifications, Transition, gives_up_alone, is_about_to_settle};
 use rules::{Committed, History, Rule};
 use still::{Cut, Outlook, Still};
 use targets::{TARGETS_MAX, Target};
@@ -246,7 +246,7 @@ impl State {
             },
             last_term: model.most.terms,
         };
-        let nodes = self.nodes.iter().map(|node| &node.essence).collect();
+        let nodes = self.nodes.iter().map(|node| &node.abstraction).collect();
         let still = Still { nodes, cut: self.cut, outlook };
         if still.is_over() && self.broken.is_none() {
             return 0;
@@ -300,8 +300,8 @@ impl Small {
         transition
     }
 
-    fn manner(&self) -> Manner {
-        Manner { has_pre_votes: self.has_pre_votes, is_prompt: self.network == Network::Prompt }
+    fn simplifications(&self) -> Simplifications {
+        Simplifications { has_pre_votes: self.has_pre_votes, is_prompt: self.network == Network::Prompt }
     }
 
     /// Runs production code, with the known bug of this model if it has one.
@@ -313,7 +313,7 @@ impl Small {
     }
 
     fn make_transition(&self, node: &Node, event: &Event) -> Option<Transition> {
-        let run = || self.run(|| node.transition(event, self.manner()));
+        let run = || self.run(|| node.transition(event, self.simplifications()));
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             let broken = Some(Rule::NoAssertionFails);
             let (sent, applied) = (Vec::new(), Vec::new());

@@ -16,7 +16,7 @@ use super::super::super::{
 use super::digest::{Marks, hash_of};
 use super::disk::{Directory, Disk, Operation, Shelf, directory_of, incarnation_of, split};
 use super::rules::Rule;
-use super::still::Essence;
+use super::still::AbstractNode;
 use super::targets::Target;
 use super::*;
 
@@ -89,7 +89,7 @@ impl Event {
 
 /// The simplifications that apply to a node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Manner {
+pub(super) struct Simplifications {
     /// Whether pre-votes are modelled as messages. Otherwise a node always gets the pre-votes that it asks
     /// for.
     pub(super) has_pre_votes: bool,
@@ -225,7 +225,7 @@ pub(super) struct Node {
     pub(super) kind: u64,
     pub(super) reads: Vec<Read>,
     pub(super) marks: Marks,
-    pub(super) essence: Essence,
+    pub(super) abstraction: AbstractNode,
     /// A hash of everything that determines how the node continues, including its number.
     pub(super) identity: u64,
 }
@@ -255,7 +255,7 @@ impl Node {
             kind,
             reads: Vec::new(),
             marks: Marks::default(),
-            essence: Essence::default(),
+            abstraction: AbstractNode::default(),
             identity: 0,
         };
         node.connect(others_of(&node.replica.settings));
@@ -266,16 +266,16 @@ impl Node {
     }
 
     /// Runs one turn with one event. Returns `None` if the event had no effect.
-    pub(super) fn transition(&self, event: &Event, manner: Manner) -> Option<Transition> {
+    pub(super) fn transition(&self, event: &Event, simplifications: Simplifications) -> Option<Transition> {
         let mut node = self.clone();
-        let mut carried = Carried { manner, ..Carried::default() };
+        let mut carried = Carried { simplifications, ..Carried::default() };
         if !node.happens(event, &mut carried) {
             return None;
         }
         node.finish(&mut carried);
         let reads_answered = node.answer_reads(&mut carried);
         node.mark();
-        if !manner.has_pre_votes {
+        if !simplifications.has_pre_votes {
             carried.sent.retain(|envelope| !envelope.is_pre_vote());
         }
         Some(Transition {
@@ -314,14 +314,14 @@ impl Node {
         // that equal questions are equal messages.
         self.replica.timeouts = Timeouts::new(0, self.replica.settings.node);
         self.marks = Marks::of(self);
-        self.essence = Essence::of(self);
+        self.abstraction = AbstractNode::of(self);
         self.identity = hash_of((self.id(), &self.marks));
     }
 
     /// Applies an event. Returns whether it was possible.
     fn happens(&mut self, event: &Event, carried: &mut Carried) -> bool {
         match event {
-            Event::Stand => self.stand(carried.manner.has_pre_votes),
+            Event::Stand => self.stand(carried.simplifications.has_pre_votes),
             Event::StepDown => {
                 self.tick();
                 self.clock += LONG;
@@ -338,7 +338,8 @@ impl Node {
             }
             Event::Receive { message } => self.receive(message),
             Event::Sync => {
-                let done = if carried.manner.is_prompt { self.disk.sync_batch() } else { self.disk.sync() };
+                let done =
+                    if carried.simplifications.is_prompt { self.disk.sync_batch() } else { self.disk.sync() };
                 if let Some((generation, index)) = done {
                     let (disk, sync) = (Time::ZERO, Time::ZERO);
                     self.replica.step(self.clock, durable(generation, index, disk, sync));
@@ -430,7 +431,7 @@ impl Node {
         let others = std::mem::take(&mut self.replica.connected);
         self.replica = Replica::new(
             self.replica.settings.clone(),
-            self.disk.recover(founders_of(&self.replica.settings), carried.manner.is_prompt),
+            self.disk.recover(founders_of(&self.replica.settings), carried.simplifications.is_prompt),
         );
         carried.applied = self.disk.entries[..self.replica.applied() as usize].to_vec();
         self.connect(others);
@@ -464,7 +465,8 @@ impl Node {
                     .entries
                     .get(from as usize - 1..through as usize)
                     .filter(|found| !found.is_empty());
-                let found = found.map(|found| if carried.manner.is_prompt { &found[..1] } else { found });
+                let found =
+                    found.map(|found| if carried.simplifications.is_prompt { &found[..1] } else { found });
                 let read = found.map_or(LogRead::Unreadable, |found| LogRead::Entries(found.concat().into()));
                 self.replica.step(self.clock, Input::LogRead { to, read });
             }
@@ -524,7 +526,7 @@ impl Node {
 /// The results of a turn so far.
 #[derive(Default)]
 struct Carried {
-    manner: Manner,
+    simplifications: Simplifications,
     sent: Vec<Arc<Envelope>>,
     applied: Vec<Bytes>,
     broken: Option<Rule>,

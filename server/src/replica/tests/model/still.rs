@@ -35,7 +35,7 @@ use super::{Index, NodeId, Term};
 /// The properties of a node that can affect later steps, while no message to or from the node is pending or
 /// late.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Essence {
+pub(super) struct AbstractNode {
     /// See [`Small::kind_of`](super::Small::kind_of).
     kind: u64,
     /// A hash of the log, in memory and on disk, of the known commit index, and of the known configurations.
@@ -103,7 +103,7 @@ impl Followed {
     }
 }
 
-impl Essence {
+impl AbstractNode {
     pub(super) fn of(node: &Node) -> Self {
         let Node { replica, disk, reads, .. } = node;
         let followed = |node| replica.follower(node).map(Followed::of).unwrap_or_default();
@@ -111,7 +111,7 @@ impl Essence {
         // A leader that has stepped down may resume its leadership in the same term.
         let silenced = replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term);
         let known = (configurations(replica), silenced.is_some());
-        let mut essence = Self {
+        let mut abstraction = Self {
             kind: node.kind,
             log: hash_of((indexes, &disk.entries, replica.held, known)),
             noted: noted_configurations(disk),
@@ -133,16 +133,16 @@ impl Essence {
             followers: replica.settings.nodes.iter().map(followed).collect(),
             ..Self::default()
         };
-        disk.submitted.iter().for_each(|operation| essence.add(operation, replica.generation));
+        disk.submitted.iter().for_each(|operation| abstraction.add(operation, replica.generation));
         match &replica.role {
             Role::Leader(leader) => {
                 let confirmations = (leader.confirmations.wanted, leader.confirmations.round);
-                essence.reads = hash_of((hash_of(reads), leader.round, confirmations));
+                abstraction.reads = hash_of((hash_of(reads), leader.round, confirmations));
             }
-            Role::Follower(follower) => essence.matched = follower.matched,
+            Role::Follower(follower) => abstraction.matched = follower.matched,
             Role::Candidate(_) | Role::Inquirer(_) => {}
         }
-        essence
+        abstraction
     }
 
     /// The lowest term in any directory of the node.
@@ -186,7 +186,7 @@ pub(super) struct Outlook {
 
 /// The properties that can affect later steps of a cluster without pending messages.
 pub(super) struct Still<'a> {
-    pub(super) nodes: Vec<&'a Essence>,
+    pub(super) nodes: Vec<&'a AbstractNode>,
     pub(super) cut: Cut,
     pub(super) outlook: Outlook,
 }

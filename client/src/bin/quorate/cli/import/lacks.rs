@@ -1,4 +1,4 @@
-//! [`Lacks`]: the commands and the eviction of a Redis that the proxy does not have.
+//! [`MissingFeatures`]: the commands and the eviction of a Redis that the proxy does not have.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave debug failover hpttl la
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 const SENTINEL_COMMANDS: [&str; 2] = ["PUBLISH", "SUBSCRIBE"];
 
-pub(super) struct Lacks {
+pub(super) struct MissingFeatures {
     /// The commands that the proxy lacks, each with its number of calls; none if Redis does not report them.
     pub(super) commands: Option<BTreeMap<String, u64>>,
     /// The `maxmemory-policy` of Redis, if that policy evicts keys.
@@ -26,7 +26,7 @@ pub(super) struct Lacks {
     pub(super) has_sentinel: bool,
 }
 
-impl Lacks {
+impl MissingFeatures {
     pub(super) async fn ask(source: &mut Source, is_known: fn(&str) -> bool) -> Result<Self, Failure> {
         let lacking = |(field, value): (String, String)| {
             let name = field.strip_prefix("cmdstat_")?;

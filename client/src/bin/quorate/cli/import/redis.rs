@@ -18,7 +18,7 @@ use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::{Value as Json, json};
 
-use super::lacks::Lacks;
+use super::lacks::MissingFeatures;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
@@ -110,7 +110,7 @@ impl Copier {
     /// Says whether applications can switch from the source to the proxy. This needs no cluster.
     async fn report_compatibility(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
         let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
-        let lacks = Lacks::ask(&mut self.source, is_known).await?;
+        let lacks = MissingFeatures::ask(&mut self.source, is_known).await?;
         let mut keys = 0;
         let mut bytes = 0;
         let tally = async |pair: Pair| {

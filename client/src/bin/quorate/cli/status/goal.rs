@@ -32,7 +32,7 @@ impl Goal {
         // Two addresses may lead to one node.
         members.sort_by_key(|(id, row)| (*id, row.own.is_none()));
         members.dedup_by_key(|(id, _)| *id);
-        let look = Look { leader, members, slow: Slow::among(&cluster.rows), applied_min };
+        let look = ClusterView { leader, members, slow: Slow::among(&cluster.rows), applied_min };
         match self {
             Self::MayStop(id) => {
                 let row = look.member(id)?;
@@ -65,14 +65,14 @@ fn why_no_room(row: &Row<'_>, lack_max: Lack) -> Option<&'static str> {
 }
 
 /// A cluster with a leader, at one moment.
-struct Look<'a> {
+struct ClusterView<'a> {
     leader: &'a Status<'a>,
     members: Vec<(NodeId, &'a Row<'a>)>,
     slow: Slow,
     applied_min: Index,
 }
 
-impl<'a> Look<'a> {
+impl<'a> ClusterView<'a> {
     fn member(&self, id: NodeId) -> Result<&'a Row<'a>, Failure> {
         self.members.iter().find(|its| its.0 == id).map(|its| its.1).ok_or_else(|| {
             let all = nodes(self.members.iter().map(|its| its.0));

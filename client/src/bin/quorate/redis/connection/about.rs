@@ -152,15 +152,17 @@ pub(super) async fn info_with_keys(
 ) -> Result<Reply, Failure> {
     let asks_for = |names| wanted.iter().any(|word| one_of(word, names).is_some());
     let key_space = match wanted {
-        [only] if is(only, "keyspace") => Some(user.census.count(&user.client).await?),
-        _ if asks_for(&["keyspace", "all", "everything"]) => user.census.count(&user.client).await.ok(),
-        _ if wanted.is_empty() || asks_for(&["default"]) => user.census.glance(&user.client).await,
+        [only] if is(only, "keyspace") => Some(user.keyspace_stats.count(&user.client).await?),
+        _ if asks_for(&["keyspace", "all", "everything"]) => {
+            user.keyspace_stats.count(&user.client).await.ok()
+        }
+        _ if wanted.is_empty() || asks_for(&["default"]) => user.keyspace_stats.glance(&user.client).await,
         _ => None,
     };
     let memory = match wanted {
         [only] if is(only, "memory") => internal::memory(&user.client).await.ok(),
         _ if wanted.is_empty() || asks_for(&["memory", "default", "all", "everything"]) => {
-            user.census.memory(&user.client).await
+            user.keyspace_stats.memory(&user.client).await
         }
         _ => None,
     };

@@ -7,8 +7,8 @@ mod outages;
 mod pipeline;
 mod session;
 mod split;
+mod stream;
 mod wait;
-mod wire;
 
 use std::io;
 use std::mem;
@@ -20,7 +20,7 @@ use quorate_protocol::limits::VALUE_BYTES_MAX;
 use self::outages::Outages;
 use self::pipeline::Pipeline;
 use self::session::{Accepted, Failure, Session};
-use self::wire::Wire;
+use self::stream::RespStream;
 use super::commands::Command;
 use super::engine::{Destination, UNITS_MAX};
 use super::proxy::{Peer, Proxy};
@@ -39,20 +39,20 @@ enum Pause {
 }
 
 struct Connection<'a, S> {
-    wire: Wire<'a, S>,
+    stream: RespStream<'a, S>,
     session: Session<'a>,
     pipeline: Pipeline,
 }
 
 /// Serves one connection until it ends.
-pub(super) async fn serve(proxy: &Proxy, stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
+pub(super) async fn serve(proxy: &Proxy, socket: impl AsyncRead + AsyncWrite + Unpin, peer: Peer) {
     proxy.counts.connections.update(|count| count + 1);
     proxy.counts.connections_total.update(|count| count + 1);
-    let (wire, session) = (Wire::new(proxy, stream), Session::new(proxy, peer));
-    let mut connection = Connection { wire, session, pipeline: Pipeline::new() };
+    let (stream, session) = (RespStream::new(proxy, socket), Session::new(proxy, peer));
+    let mut connection = Connection { stream, session, pipeline: Pipeline::new() };
     // A socket error is ignored, as it cannot be reported to the client.
     if connection.serve_commands().await.is_ok() {
-        _ = connection.wire.close().await;
+        _ = connection.stream.close().await;
     }
     proxy.counts.connections.update(|count| count - 1);
     proxy.closed.notify(1);
@@ -64,19 +64,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         loop {
             let mut bytes = 0;
             let pause = self.fill_pipeline(&mut bytes);
-            self.wire.deadline = match self.session.user {
+            self.stream.deadline = match self.session.user {
                 Some(_) => None,
-                None => self.wire.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
+                None => self.stream.deadline.or_else(|| Some(Instant::now() + LOGIN_TIME_MAX)),
             };
             let mut has_new_input = false;
             while self.pipeline.replies_owed() > 0 {
-                self.wire.bytes_beside = self.session.bytes_held() + self.pipeline.bytes_held + bytes;
-                self.wire.send_down_to(self.session.room()).await?;
+                self.stream.bytes_beside = self.session.bytes_held() + self.pipeline.bytes_held + bytes;
+                self.stream.send_down_to(self.session.room()).await?;
                 self.run_round_and_reply().await;
                 has_new_input |= self.receive_after_outage().await;
             }
             let alone = if let Pause::Alone(command) = &pause { command.weight() } else { 0 };
-            self.wire.bytes_beside = self.session.bytes_held() + alone;
+            self.stream.bytes_beside = self.session.bytes_held() + alone;
             match pause {
                 Pause::Full => {}
                 Pause::NeedsInput if has_new_input => {}
@@ -84,26 +84,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                 Pause::NeedsInput => {
                     self.pipeline.outages = Outages::default();
                     let idle_since = self.session.is_unguarded().then(Instant::now);
-                    if !self.wire.receive().await? {
+                    if !self.stream.receive().await? {
                         // When the proxy stops, the socket may still have commands.
-                        self.wire.receive_now(self.session.command_bytes_max()).await;
+                        self.stream.receive_now(self.session.command_bytes_max()).await;
                         is_ending = true;
                     }
                     idle_since.inspect(|since| self.session.was_idle(since.elapsed()));
                 }
                 Pause::Alone(command) => {
-                    self.wire.send_down_to(self.session.room()).await?;
+                    self.stream.send_down_to(self.session.room()).await?;
                     let reply = Box::pin(self.alone(&command)).await;
                     self.receive_after_outage().await;
                     self.session.proxy.counts.refusals.note(command.name(), &reply);
-                    self.wire.reply(&reply, self.session.version);
+                    self.stream.reply(&reply, self.session.version);
                     if command.name() == "quit" {
                         return Ok(());
                     }
                 }
                 Pause::Broken(error) => {
                     self.session.proxy.counts.protocol_errors.update(|count| count + 1);
-                    self.wire.reply(&Reply::error(format!("ERR {error}")), self.session.version);
+                    self.stream.reply(&Reply::error(format!("ERR {error}")), self.session.version);
                     return Ok(());
                 }
             }
@@ -114,7 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     /// Moves the commands that have come into the pipeline, and adds their size to `bytes`.
     fn fill_pipeline(&mut self, bytes: &mut usize) -> Pause {
         while self.pipeline.replies_owed() < UNITS_MAX && *bytes < VALUE_BYTES_MAX {
-            let request = match self.wire.next(self.session.command_bytes_max()) {
+            let request = match self.stream.next(self.session.command_bytes_max()) {
                 Ok(Some(request)) => request,
                 Ok(None) => return Pause::NeedsInput,
                 Err(error) => return Pause::Broken(error),
@@ -138,7 +138,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         }
         while let Some((name, reply)) = self.pipeline.pop() {
             self.session.proxy.counts.refusals.note(name, &reply);
-            self.wire.reply(&reply, self.session.version);
+            self.stream.reply(&reply, self.session.version);
         }
     }
 
@@ -146,7 +146,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn receive_after_outage(&mut self) -> bool {
         let has_news = mem::take(&mut self.pipeline.outages.has_news);
         if has_news {
-            self.wire.receive_now(self.session.command_bytes_max()).await;
+            self.stream.receive_now(self.session.command_bytes_max()).await;
         }
         has_news
     }
@@ -163,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         };
         let answer = self.session.alone(command, outage.clone());
         let gone = async {
-            self.wire.gone(room).await;
+            self.stream.gone(room).await;
             Ok(Reply::error("ERR the wait was cut short, as the connection ends"))
         };
         // Only `WAIT` and `WAITAOF` can block for ever, so they end when the client disconnects.

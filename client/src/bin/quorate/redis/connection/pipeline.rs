@@ -11,7 +11,7 @@ use std::rc::Rc;
 use quorate_client::internal::join_all;
 
 use super::outages::Outages;
-use super::split::{self, Seam};
+use super::split::{self, MergePlan};
 use super::wait::Copies;
 use crate::redis::engine::{self, Destination, Job, UNITS_MAX, Unit, User};
 use crate::redis::errors::CROSS_SLOT;
@@ -36,7 +36,7 @@ enum Answer {
     #[default]
     Missing,
     Known(Reply),
-    Divided(Box<Seam>, Range<usize>),
+    Divided(Box<MergePlan>, Range<usize>),
 }
 
 pub(super) struct Pipeline {
@@ -182,13 +182,13 @@ impl Pipeline {
     }
 
     /// Puts the parts of a unit in its place, at the front.
-    fn replace_with_parts(&mut self, position: Position, (seam, parts): (Seam, Vec<Unit>)) {
+    fn replace_with_parts(&mut self, position: Position, (plan, parts): (MergePlan, Vec<Unit>)) {
         let range = self.answers.len()..self.answers.len() + parts.len();
         self.answers.resize_with(range.end, Answer::default);
         for (own, part) in range.clone().zip(parts).rev() {
             self.waiting.push_front((Position { own, ..position }, part));
         }
-        self.answers[position.own] = Answer::Divided(seam.into(), range);
+        self.answers[position.own] = Answer::Divided(plan.into(), range);
     }
 
     fn answer(&mut self, at: usize, reply: Reply) {
@@ -211,7 +211,7 @@ impl Pipeline {
                 self.bytes_held -= reply.weight();
                 reply
             }
-            Answer::Divided(seam, parts) => seam.join(parts.map(|part| self.take(part)).collect()),
+            Answer::Divided(plan, parts) => plan.join(parts.map(|part| self.take(part)).collect()),
         }
     }
 }

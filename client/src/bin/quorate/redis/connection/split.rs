@@ -10,7 +10,7 @@ use crate::redis::engine::{Destination, Layout, Unit, Watched};
 use crate::redis::resp::Reply;
 
 /// Describes how to join the replies to the parts of a divided unit into one reply.
-pub(super) struct Seam {
+pub(super) struct MergePlan {
     /// The destination of each part, in ascending order.
     destinations: Vec<Destination>,
     kind: Kind,
@@ -22,16 +22,16 @@ enum Kind {
     /// Numbers are added up, and any other reply stands for all.
     Sum { writes: bool },
     /// A transaction, with the way to join the replies for each of its commands.
-    Transaction(Vec<Seam>),
+    Transaction(Vec<MergePlan>),
 }
 
 /// Divides a unit that [suits shards](Unit::suits_shards).
-pub(super) fn divide(unit: Unit, layout: &Layout) -> (Seam, Vec<Unit>) {
+pub(super) fn divide(unit: Unit, layout: &Layout) -> (MergePlan, Vec<Unit>) {
     divide_beside(unit, &|key| layout.destination(key), Destination::Anywhere)
 }
 
 /// Divides a unit with keys in several slots in two. Each slot stays in one part, and so stays atomic.
-pub(super) fn halve(unit: Unit) -> (Seam, Vec<Unit>) {
+pub(super) fn halve(unit: Unit) -> (MergePlan, Vec<Unit>) {
     let slots: Slots = unit.keys().filter_map(|key| slot_of(key)).collect();
     let middle = slots.iter().nth(slots.len() / 2);
     divide_beside(
@@ -46,34 +46,35 @@ fn divide_beside(
     unit: Unit,
     destination_of: &dyn Fn(&[u8]) -> Destination,
     beside: Destination,
-) -> (Seam, Vec<Unit>) {
+) -> (MergePlan, Vec<Unit>) {
     let first = unit.keys().next().map_or(beside, |key| destination_of(key));
     match unit {
         Unit::Command(command) if matches!(command.spec.keys, Keys::All | Keys::Pairs) => {
             divide_keys(&command, destination_of)
         }
         Unit::Transaction(transaction) => {
-            let (mut parts, mut seams) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-            for (seam, pieces) in
+            let (mut parts, mut plans) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+            for (plan, pieces) in
                 transaction.1.into_iter().map(|unit| divide_beside(unit, destination_of, first))
             {
-                seam.destinations
+                plan.destinations
                     .iter()
                     .zip(pieces)
                     .for_each(|(destination, piece)| parts.entry(*destination).or_default().push(piece));
-                seams.push(seam);
+                plans.push(plan);
             }
-            let seam = Seam { destinations: parts.keys().copied().collect(), kind: Kind::Transaction(seams) };
+            let plan =
+                MergePlan { destinations: parts.keys().copied().collect(), kind: Kind::Transaction(plans) };
             (
-                seam,
+                plan,
                 parts.into_values().map(|units| Unit::Transaction((Watched::new(), units).into())).collect(),
             )
         }
-        whole => (Seam { destinations: vec![first], kind: Kind::Sum { writes: false } }, vec![whole]),
+        whole => (MergePlan { destinations: vec![first], kind: Kind::Sum { writes: false } }, vec![whole]),
     }
 }
 
-fn divide_keys(command: &Command, destination_of: &dyn Fn(&[u8]) -> Destination) -> (Seam, Vec<Unit>) {
+fn divide_keys(command: &Command, destination_of: &dyn Fn(&[u8]) -> Destination) -> (MergePlan, Vec<Unit>) {
     let of_keys: Vec<_> = command.keys().map(|key| destination_of(key)).collect();
     let mut parts = BTreeMap::<_, Vec<_>>::new();
     for (destination, words) in
@@ -86,11 +87,11 @@ fn divide_keys(command: &Command, destination_of: &dyn Fn(&[u8]) -> Destination)
     } else {
         Kind::Sum { writes: command.may_write() }
     };
-    let seam = Seam { destinations: parts.keys().copied().collect(), kind };
-    (seam, parts.into_values().map(|words| Unit::Command(command.with(words))).collect())
+    let plan = MergePlan { destinations: parts.keys().copied().collect(), kind };
+    (plan, parts.into_values().map(|words| Unit::Command(command.with(words))).collect())
 }
 
-impl Seam {
+impl MergePlan {
     /// Takes the reply of each part. In a transaction, only the commands of a failed part get its error.
     pub(super) fn join(self, replies: Vec<Reply>) -> Reply {
         let errors: Vec<_> = replies
@@ -112,13 +113,13 @@ impl Seam {
                 (Reply::Integer(sum), Reply::Integer(more)) => Reply::Integer(sum + more),
                 (_, reply) => reply,
             }),
-            Kind::Transaction(seams) => {
+            Kind::Transaction(plans) => {
                 let mut next = items(self.destinations, replies);
-                let join = |seam: Self| {
-                    let pieces = seam.destinations.iter().map(&mut next).collect();
-                    seam.join(pieces)
+                let join = |plan: Self| {
+                    let pieces = plan.destinations.iter().map(&mut next).collect();
+                    plan.join(pieces)
                 };
-                seams.into_iter().map(join).collect()
+                plans.into_iter().map(join).collect()
             }
         }
     }

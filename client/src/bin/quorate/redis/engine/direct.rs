@@ -7,7 +7,7 @@ use quorate_protocol::extension::{Expiry, WriteResult};
 use quorate_protocol::limits::{BATCH_MUTATIONS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Unit;
-use super::group::{Answers, Group, Setback};
+use super::group::{Answers, Group, GroupError};
 use crate::redis::commands::{amount, is, plain_expiry};
 use crate::redis::errors::{NOT_AN_INTEGER, OVERFLOW, WRONG_TYPE};
 use crate::redis::resp::{Bytes, Reply};
@@ -43,7 +43,7 @@ pub(super) fn of(unit: &Unit) -> Option<Direct<'_>> {
 }
 
 impl Direct<'_> {
-    pub(super) async fn run(self, group: &Group<'_>) -> Result<Answers, Setback> {
+    pub(super) async fn run(self, group: &Group<'_>) -> Result<Answers, GroupError> {
         let (client, mut answers) = (&group.client(), Answers::default());
         let reply = match self {
             Self::Add(key, amount) => {
@@ -91,7 +91,11 @@ fn fit_one_write(keys: &[Bytes]) -> bool {
     keys.len() <= BATCH_MUTATIONS_MAX && keys.iter().map(Bytes::len).sum::<usize>() <= VALUE_BYTES_MAX
 }
 
-async fn delete_in_parts(client: &Client, keys: &[Bytes], answers: &mut Answers) -> Result<Reply, Setback> {
+async fn delete_in_parts(
+    client: &Client,
+    keys: &[Bytes],
+    answers: &mut Answers,
+) -> Result<Reply, GroupError> {
     let mut removed = 0;
     for part in keys.chunks(PART_KEYS) {
         match internal::write_batches(client, part, |key| key, |key| client.delete(key)).await {

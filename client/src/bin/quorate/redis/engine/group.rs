@@ -34,7 +34,7 @@ pub(super) struct Answers {
 }
 
 /// Why a group has no answers. Only after [`Failed`](Self::Failed) may it have written.
-pub(super) enum Setback {
+pub(super) enum GroupError {
     /// This key has changed since it was read.
     Conflict(Bytes),
     /// The keys may be at other destinations than the layout says.
@@ -44,7 +44,7 @@ pub(super) enum Setback {
     Failed(Error),
 }
 
-impl Setback {
+impl GroupError {
     /// Whether the first of this many units is too large for one read or write.
     fn is_first_unit_too_large(&self, units: usize) -> bool {
         match self {
@@ -55,7 +55,7 @@ impl Setback {
     }
 }
 
-impl From<Error> for Setback {
+impl From<Error> for GroupError {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
@@ -94,33 +94,33 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
     let ended = loop {
         match group.attempt(&units[..count]).await {
             Ok(answers) => break Ok(answers),
-            Err(Setback::Conflict(key)) => {
+            Err(GroupError::Conflict(key)) => {
                 counts.conflicts.update(|count| count + 1);
                 jobs.iter_mut().for_each(|job| job.conflicts += 1);
                 return Some(key);
             }
-            Err(Setback::Misplaced) => return None,
-            Err(setback)
+            Err(GroupError::Misplaced) => return None,
+            Err(error)
                 if user.common.splits_across_slots
-                    && setback.is_first_unit_too_large(count)
+                    && error.is_first_unit_too_large(count)
                     && units[0].has_parts(group.layout.is_sharded) =>
             {
                 jobs[0].is_too_large = true;
                 return None;
             }
-            Err(Setback::OverLimit(0, reply)) => {
+            Err(GroupError::OverLimit(0, reply)) => {
                 break Ok(Answers { replies: vec![reply], ..Answers::default() });
             }
-            Err(Setback::OverLimit(at, _)) => count = at,
-            Err(Setback::Failed(error)) if error.is_moved() => {
+            Err(GroupError::OverLimit(at, _)) => count = at,
+            Err(GroupError::Failed(error)) if error.is_moved() => {
                 match Box::pin(group.find_owners(&units, redirects)).await {
                     Ok(()) => redirects += 1,
                     Err(error) => break Err(error),
                 }
             }
             // The group is too large, or a unit lacks a permission or memory. The others must not fail with it.
-            Err(Setback::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
-            Err(Setback::Failed(error)) => break Err(error),
+            Err(GroupError::Failed(error)) if error.kind() == ErrorKind::Refused && count > 1 => count /= 2,
+            Err(GroupError::Failed(error)) => break Err(error),
         }
         yield_now().await;
     };
@@ -150,7 +150,7 @@ fn add_wanted_keys(wanted: &mut Wanted, more: impl IntoIterator<Item = (Bytes, b
 }
 
 impl<'a> Group<'a> {
-    async fn attempt(&mut self, mut units: &[&Unit]) -> Result<Answers, Setback> {
+    async fn attempt(&mut self, mut units: &[&Unit]) -> Result<Answers, GroupError> {
         self.check_layout()?;
         if let [unit] = units
             && let Some(write) = direct::of(unit)
@@ -179,11 +179,11 @@ impl<'a> Group<'a> {
             units = &units[..replies.len() + usize::from(limit.is_some())];
             match (runner.overlay.missed.take(), limit) {
                 (None, None) => return self.commit(&runner, units, replies).await,
-                (None, Some(OverLimit(reply))) => return Err(Setback::OverLimit(replies.len(), reply)),
+                (None, Some(OverLimit(reply))) => return Err(GroupError::OverLimit(replies.len(), reply)),
                 _ if reads >= PATIENT_READS
                     && Instant::now() + self.user.client.deadline() / 4 > self.deadline =>
                 {
-                    return Err(Setback::OverLimit(sound, Reply::error(TOO_MANY_READS)));
+                    return Err(GroupError::OverLimit(sound, Reply::error(TOO_MANY_READS)));
                 }
                 _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
                 (Some(Missed::Time), _) => {}
@@ -202,7 +202,7 @@ impl<'a> Group<'a> {
         units: &[&Unit],
         needed: &Wanted,
         guessed: &mut Wanted,
-    ) -> Result<Snapshot, Setback> {
+    ) -> Result<Snapshot, GroupError> {
         if !guessed.is_empty() {
             add_wanted_keys(guessed, needed.iter().map(|(key, needs_value)| (key.clone(), *needs_value)));
             match snapshot::read(self.user, &self.client(), guessed, false).await {
@@ -217,7 +217,7 @@ impl<'a> Group<'a> {
         let may_split = matches!(units, [Unit::Command(command)] if command.spec.keys == Keys::All && !command.may_write());
         snapshot::read(self.user, &self.client(), needed, may_split)
             .await?
-            .ok_or(Setback::OverLimit(0, REPLY_TOO_LARGE))
+            .ok_or(GroupError::OverLimit(0, REPLY_TOO_LARGE))
     }
 
     fn runner<'s>(&self, snapshot: &'s Snapshot) -> Runner<'s>
@@ -242,7 +242,7 @@ impl<'a> Group<'a> {
         runner: &Runner<'_>,
         units: &[&Unit],
         replies: Vec<Reply>,
-    ) -> Result<Answers, Setback> {
+    ) -> Result<Answers, GroupError> {
         let overlay = &runner.overlay;
         let (Some(steps), Some(key)) = (overlay.steps(), overlay.key_written()) else {
             return Ok(Answers { replies, ..Answers::default() });
@@ -254,7 +254,7 @@ impl<'a> Group<'a> {
         self.ticket = None;
         let written = match (self.write(steps, suits_shards).await, units) {
             // Keys that regions share may take no condition.
-            (Err(Setback::Failed(error)), [unit])
+            (Err(GroupError::Failed(error)), [unit])
                 if error.reason() == Reason::Other && unit.only_sets_and_deletes() =>
             {
                 let steps =
@@ -265,14 +265,18 @@ impl<'a> Group<'a> {
         };
         match written.result {
             Some(WriteResult::ConditionFailed { mutation: step, .. }) => {
-                Err(Setback::Conflict(overlay.key_of_step(step as usize).unwrap_or(key).clone()))
+                Err(GroupError::Conflict(overlay.key_of_step(step as usize).unwrap_or(key).clone()))
             }
             _ => Ok(Answers { replies, written: vec![(key.clone(), written.receipt)] }),
         }
     }
 
     /// A write that does not suit shards goes as an ordinary batch. The cluster refuses that if it has shards after all.
-    pub(super) async fn write(&self, steps: Vec<Step<'_>>, suits_shards: bool) -> Result<Written, Setback> {
+    pub(super) async fn write(
+        &self,
+        steps: Vec<Step<'_>>,
+        suits_shards: bool,
+    ) -> Result<Written, GroupError> {
         let (user, client) = (self.user, self.client());
         let shard = self
             .destination
@@ -287,11 +291,11 @@ impl<'a> Group<'a> {
             Err(Reason::Unsupported) if shard.is_some() => user.met_old_nodes.set(Some(Instant::now())),
             _ => return Ok(written?),
         }
-        Err(Setback::Misplaced)
+        Err(GroupError::Misplaced)
     }
 
-    fn check_layout(&self) -> Result<(), Setback> {
-        if self.layout == self.user.layout() { Ok(()) } else { Err(Setback::Misplaced) }
+    fn check_layout(&self) -> Result<(), GroupError> {
+        if self.layout == self.user.layout() { Ok(()) } else { Err(GroupError::Misplaced) }
     }
 
     /// Brings the map up to date after the shard has refused a write, as it lacks one of the slots.

@@ -16,10 +16,10 @@ use super::lanes::Lanes;
 use super::layout::Layout;
 use super::pools::Pools;
 use super::tickets::Tickets;
-use crate::redis::census::Census;
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_unauthenticated;
+use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
 
 /// How long a login waits for the first shard before it also asks the others.
@@ -48,7 +48,7 @@ pub(in crate::redis) struct User {
     /// None if scripts are switched off.
     pub(in crate::redis) scripts: Option<Scripts>,
     pub(in crate::redis) cursors: Cursors,
-    pub(in crate::redis) census: Census,
+    pub(in crate::redis) keyspace_stats: KeyspaceStats,
     pub(super) common: Common,
     pub(super) lanes: Lanes,
     pub(super) pools: Pools,
@@ -70,7 +70,7 @@ impl User {
             client,
             scripts,
             cursors: Cursors::default(),
-            census: Census::default(),
+            keyspace_stats: KeyspaceStats::default(),
             common,
             lanes: Lanes::default(),
             pools: Pools::default(),

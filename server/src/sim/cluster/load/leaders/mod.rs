@@ -50,11 +50,11 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 30,
     common_events: &[RECOVERIES, "Checkpoints"],
     events: || Fault::COUNTED.into(),
-    // The links here drain too soon for `CloggedLeaderObeyed`, which `replica/tests/successors.rs` finds.
+    // The links here drain too soon for `CongestedLeaderObeyed`, which `replica/tests/successors.rs` finds.
     mutants: &[
         (Mutant::LateLeaderStays, Some(10)),
         (Mutant::IdleLinksTrusted, Some(338)),
-        (Mutant::NoExcuse, Some(14)),
+        (Mutant::NoHysteresis, Some(14)),
     ],
 };
 

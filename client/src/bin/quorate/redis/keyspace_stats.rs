@@ -1,4 +1,4 @@
-//! [`Census`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all names.
+//! [`KeyspaceStats`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ const GLANCE_PAUSE: Duration = Duration::from_secs(10);
 
 /// The cached key counts and memory use for one user.
 #[derive(Default)]
-pub(super) struct Census {
+pub(super) struct KeyspaceStats {
     lines: RefCell<Option<String>>,
     began: Cell<Option<Instant>>,
     memory: Cell<Option<(u64, u64)>>,
@@ -29,7 +29,7 @@ struct Tally {
     ttl_ms_sum: u128,
 }
 
-impl Census {
+impl KeyspaceStats {
     pub(super) async fn count(&self, client: &Client) -> Result<String, Error> {
         Ok(self.recount_keys(client, usize::MAX).await?.unwrap_or_default())
     }

@@ -1,4 +1,4 @@
-//! [`Wire`]: the socket of a connection, and the bytes that wait on both sides of it.
+//! [`RespStream`]: the socket of a connection, and the bytes that wait on both sides of it.
 
 use std::future::poll_fn;
 use std::io;
@@ -45,13 +45,13 @@ impl Buffer {
     }
 }
 
-pub(super) struct Wire<'a, S> {
+pub(super) struct RespStream<'a, S> {
     proxy: &'a Proxy,
-    stream: S,
+    socket: S,
     parser: Parser,
     input: Buffer,
     output: Buffer,
-    /// Whether the stream must be flushed, as TLS may buffer written bytes.
+    /// Whether the socket must be flushed, as TLS may buffer written bytes.
     needs_flush: bool,
     /// Sending has failed. Replies are dropped from then on, but the commands that have come are still carried out.
     is_mute: bool,
@@ -63,12 +63,12 @@ pub(super) struct Wire<'a, S> {
     pub(super) deadline: Option<Instant>,
 }
 
-impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
-    pub(super) fn new(proxy: &'a Proxy, stream: S) -> Self {
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> RespStream<'a, S> {
+    pub(super) fn new(proxy: &'a Proxy, socket: S) -> Self {
         let stopping = proxy.stopping.listen();
         Self {
             proxy,
-            stream,
+            socket,
             parser: Parser::default(),
             input: Buffer::default(),
             output: Buffer::default(),
@@ -97,9 +97,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
 
     /// Waits for more input, and sends replies meanwhile. Returns false if none will come, or the proxy stops.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
-        self.wait(|wire, cx| match wire.proxy.is_stopping.get() || wire.stopping.poll(cx).is_ready() {
+        self.wait(|stream, cx| match stream.proxy.is_stopping.get() || stream.stopping.poll(cx).is_ready() {
             true => Poll::Ready(Ok(false)),
-            false => wire.poll_receive(cx),
+            false => stream.poll_receive(cx),
         })
         .await
     }
@@ -124,14 +124,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     /// Sends replies, and waits until no more than this many bytes are left of them.
     pub(super) async fn send_down_to(&mut self, bytes_max: usize) -> io::Result<()> {
         self.wait(
-            |wire, _| if wire.output.rest().len() <= bytes_max { Poll::Ready(Ok(())) } else { Poll::Pending },
+            |stream, _| {
+                if stream.output.rest().len() <= bytes_max { Poll::Ready(Ok(())) } else { Poll::Pending }
+            },
         )
         .await
     }
 
     pub(super) async fn close(&mut self) -> io::Result<()> {
         self.send_down_to(0).await?;
-        within(Timer::after(CLOSE_TIME_MAX), self.stream.close()).await.unwrap_or(Ok(()))
+        within(Timer::after(CLOSE_TIME_MAX), self.socket.close()).await.unwrap_or(Ok(()))
     }
 
     /// Sends replies until `done` is ready, or the client has stalled.
@@ -175,13 +177,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.output.rest().is_empty() {
             self.needs_flush = true;
-            match ready!(Pin::new(&mut self.stream).poll_write(cx, self.output.rest()))? {
+            match ready!(Pin::new(&mut self.socket).poll_write(cx, self.output.rest()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 sent => self.output.take(sent),
             }
         }
         if self.needs_flush {
-            ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
+            ready!(Pin::new(&mut self.socket).poll_flush(cx))?;
             self.needs_flush = false;
         }
         Poll::Ready(Ok(()))
@@ -189,7 +191,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Wire<'a, S> {
 
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut scratch = self.proxy.scratch.borrow_mut();
-        let received = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut scratch))?;
+        let received = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut scratch))?;
         self.input.bytes.extend_from_slice(&scratch[..received]);
         Poll::Ready(Ok(received > 0))
     }

@@ -1,29 +1,29 @@
 //! Finds out whether an idle link has more bandwidth than a slow leader achieves (R44).
 //!
-//! A [`Test`] sends ever more ballast (filler bytes), until it is enough or delayed. So it never clogs a slow link. It
-//! times only the way there, against empty ballast, as the way back may be the slow one.
+//! A [`BandwidthProbe`] sends ever more padding, until it is enough or delayed. So it never congests a slow link. It
+//! times only the way there, against an empty message, as the way back may be the slow one.
 
 use quorate_protocol::peer::BALLAST_BYTES_MAX;
 
 use crate::replica::Time;
 
-/// How many times the leader's load a link must carry. Of three nodes, a follower tests one link, while the leader
+/// How many times the leader's load a link must carry. Of three nodes, a follower probes one link, while the leader
 /// feeds two. So an equal machine may show twice the load.
 const LOAD_FACTOR_MIN: f64 = 2.5;
 
 const FIRST_BYTES: usize = 512;
 
-/// The shortest delay that a test attributes to the link. A shorter one may come from thread scheduling.
+/// The shortest delay that a probe attributes to the link. A shorter one may come from thread scheduling.
 const NOTICEABLE_DELAY: Time = Time::from_millis(50);
 
-/// Ballast for this time is enough. A traffic shaper lets less through at any speed, and more could clog its link.
-const BALLAST_DURATION: Time = Time::from_millis(400);
+/// Padding for this time is enough. A traffic shaper lets less through at any speed, and more could congest its link.
+const PADDING_DURATION: Time = Time::from_millis(400);
 
-/// TCP may need this many more round trips for ballast that has grown fourfold.
+/// TCP may need this many more round trips for padding that has grown fourfold.
 const SLOW_START_ROUNDS: u32 = 3;
 
-/// The pause between two tests. A result counts twice as long.
-const TEST_PAUSE: Time = Time::from_secs(3);
+/// The pause between two probes. A result counts twice as long.
+const PROBE_PAUSE: Time = Time::from_secs(3);
 
 /// The load is measured over at least this time.
 const LOAD_INTERVAL: Time = Time::from_millis(500);
@@ -32,12 +32,12 @@ const LOAD_INTERVAL: Time = Time::from_millis(500);
 const LOAD_VALID_FOR: Time = Time::from_secs(4);
 
 #[derive(Debug, Default)]
-pub(super) struct Test {
-    /// When the ballast that is on its way was sent, and its size.
+pub(super) struct BandwidthProbe {
+    /// When the padding that is on its way was sent, and its size.
     sent: Option<(Time, usize)>,
-    /// The shortest one-way delay of this test in seconds, plus the difference between the two clocks.
+    /// The shortest one-way delay of this probe in seconds, plus the difference between the two clocks.
     shortest: f64,
-    /// How often this test has sent the largest ballast. On a long route, TCP needs several to get up to speed.
+    /// How often this probe has sent the largest padding. On a long route, TCP needs several to get up to speed.
     largest: u32,
     last: Option<Outcome>,
 }
@@ -49,19 +49,19 @@ struct Outcome {
     load: u64,
 }
 
-impl Test {
+impl BandwidthProbe {
     /// The last outcome, unless the load has halved since. All links may have become slower then.
     fn outcome(&self, load: u64) -> Option<Outcome> {
         self.last.filter(|outcome| load >= outcome.load / 2)
     }
 
-    /// Begins a test if one is due. Returns the size of the ballast to send.
+    /// Begins a probe if one is due. Returns the size of the padding to send.
     pub(super) fn begin(&mut self, now: Time, load: u64) -> Option<usize> {
         let last = self.sent.map(|(at, _)| at).or(self.outcome(load).map(|outcome| outcome.at));
-        last.is_none_or(|at| now >= at + TEST_PAUSE).then(|| self.sent.insert((now, 0)).1)
+        last.is_none_or(|at| now >= at + PROBE_PAUSE).then(|| self.sent.insert((now, 0)).1)
     }
 
-    /// Notes that ballast has arrived. Returns the size of the next, unless the test is over.
+    /// Notes that padding has arrived. Returns the size of the next, unless the probe is over.
     pub(super) fn go_on(
         &mut self,
         now: Time,
@@ -75,7 +75,7 @@ impl Test {
         let (took, noticeable) =
             (way - self.shortest, (NOTICEABLE_DELAY + SLOW_START_ROUNDS * distance).as_secs_f64());
         let enough =
-            (LOAD_FACTOR_MIN * load as f64 * BALLAST_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
+            (LOAD_FACTOR_MIN * load as f64 * PADDING_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
         self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };
         if took >= noticeable || bytes >= enough.max(FIRST_BYTES) || self.largest == SLOW_START_ROUNDS {
             self.last = Some(Outcome { at: now, bytes_per_second: bytes as f64 / took, load });
@@ -87,7 +87,7 @@ impl Test {
 
     pub(super) fn beats(&self, now: Time, load: u64) -> bool {
         self.outcome(load).is_some_and(|outcome| {
-            now < outcome.at + 2 * TEST_PAUSE && outcome.bytes_per_second >= LOAD_FACTOR_MIN * load as f64
+            now < outcome.at + 2 * PROBE_PAUSE && outcome.bytes_per_second >= LOAD_FACTOR_MIN * load as f64
         })
     }
 }
