@@ -242,7 +242,7 @@ impl Quorum {
         let answers = self.round(call, Request::Step(Step::Put(version)), self.w, stored, |_| false).await;
         let blame = |error: Error| match call.ahead {
             Some(at) => error.advised(&format!(
-                "the timestamp follows one of member {}, whose clock may be wrong",
+                "member {} has a timestamp far ahead of this client's clock: check both clocks",
                 at + 1
             )),
             None => error,

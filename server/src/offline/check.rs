@@ -32,8 +32,9 @@ const START_REFUSED_ADVICE: &str = "no node starts with this directory (exit cod
                        the directory; if there is none, keep the directory aside; while another node leads, \
                        start this replica with an empty directory, and otherwise restore the copy that holds most";
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
-                             of the directory; if there is none, keep the directory: 'quorate-server recover' \
-                             may get more from it than if you restore a backup into an empty directory";
+                             of the directory; if there is none, keep the directory, and try 'quorate-server recover' \
+                             first, as it may save newer writes. If that fails, restore a backup into an empty \
+                             directory";
 const LOG_REPAIR_ADVICE: &str =
     "the next start sets the log aside, and gets its entries from the other replicas";
 const LOST_VOTE: &str =
