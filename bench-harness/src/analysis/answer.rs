@@ -196,9 +196,9 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
     for row in rows {
         let found = quorums.iter().find(|quorum| quorum.settings == without_load(row.case)).zip(usual);
         let kind = |case: &Case| (case.load.saturates(), case.faults.is_empty());
-        if found
-            .is_some_and(|(its, usual)| kind(row.case) != kind(usual) && its.with_usual_load(usual).is_some())
-        {
+        if found.is_some_and(|(candidate, usual)| {
+            kind(row.case) != kind(usual) && candidate.with_usual_load(usual).is_some()
+        }) {
             continue;
         }
         let highest = found.and_then(|(quorum, usual)| quorum.highest(usual));
@@ -395,8 +395,10 @@ impl<'a> Quorum<'a> {
     fn stop(&self, is_pause: bool) -> Option<Stop> {
         let (mut seconds, mut has_ended) = (Vec::new(), true);
         for run in self.rows.iter().flat_map(|row| &row.runs) {
-            for effect in
-                run.effects.iter().filter(|its| its.hit_leader && its.what.starts_with("pause") == is_pause)
+            for effect in run
+                .effects
+                .iter()
+                .filter(|effect| effect.hit_leader && effect.what.starts_with("pause") == is_pause)
             {
                 // Before release 0.1.4, an effect had the time of the probes, which notice a silent leader sooner.
                 let of_load = run.stop_max_s().filter(|_| is_pause && run.stops.is_none());

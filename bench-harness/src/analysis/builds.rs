@@ -40,7 +40,8 @@ pub(crate) fn changes(report: &Report) -> Vec<Change> {
     for other in rows.iter().filter(|row| matches!(row.case.system, System::Build(_))) {
         for ours in rows.iter().filter(|row| plan.baseline(row.case_number) == Some(other.case_number)) {
             let runs = by_repeat(&ours.runs, &other.runs);
-            let figures = figures.iter().filter(|its| plan.metrics.contains(its) || is_known(its, &runs));
+            let figures =
+                figures.iter().filter(|figure| plan.metrics.contains(figure) || is_known(figure, &runs));
             all.extend(figures.filter_map(|figure| Some((ours, Pairs::of(*figure, &runs)?))));
         }
     }
@@ -55,11 +56,12 @@ pub(crate) fn changes(report: &Report) -> Vec<Change> {
 pub(crate) fn check(report: &Report, tolerance: f64) -> Result<(), Failure> {
     let changes = changes(report);
     if let Some(figure) =
-        report.plan.metrics.iter().find(|its| changes.iter().all(|change| change.figure != **its))
+        report.plan.metrics.iter().find(|figure| changes.iter().all(|change| change.figure != **figure))
     {
         return Err(Failure::WrongUse(format!("--metric: this load has not measured {}", figure.name())));
     }
-    let is_worse = |its: &&Change| its.verdict == Verdict::Worse && (its.amount() - 1.0).abs() > tolerance;
+    let is_worse =
+        |change: &&Change| change.verdict == Verdict::Worse && (change.amount() - 1.0).abs() > tolerance;
     match &changes.iter().filter(is_worse).map(Change::in_words).collect::<Vec<_>>()[..] {
         [] => Ok(()),
         worse => Err(Failure::Worse(format!("this build is worse in {}", listed(worse)))),
@@ -70,7 +72,7 @@ impl Change {
     fn of(case_number: usize, pairs: Pairs, alpha: f64) -> Self {
         // A trimmed mean would hide failures in a few runs.
         let [fails, failed] =
-            [pairs.ours, pairs.other].map(|its| pairs.figure.counts_failures() && its.median > 0.0);
+            [pairs.ours, pairs.other].map(|spread| pairs.figure.counts_failures() && spread.median > 0.0);
         if fails != failed {
             let verdict = if fails { Verdict::Worse } else { Verdict::Better };
             return Self { case_number, figure: pairs.figure, ratio: None, verdict, pairs };
@@ -80,11 +82,11 @@ impl Change {
             pairs.always(|lead| lead >= LARGE_FACTOR) || pairs.always(|lead| lead <= LARGE_FACTOR.recip());
         let verdict = match logarithm {
             None => Verdict::NoVerdict,
-            Some(its) if !its.is_shown() && !is_large => Verdict::NoDifferenceShown,
-            Some(its) if pairs.lead(its.amount.exp()) > 1.0 => Verdict::Better,
+            Some(estimate) if !estimate.is_shown() && !is_large => Verdict::NoDifferenceShown,
+            Some(estimate) if pairs.lead(estimate.amount.exp()) > 1.0 => Verdict::Better,
             Some(_) => Verdict::Worse,
         };
-        let ratio = logarithm.map(|its| its.map(|its| rounded(its.exp().min(RATIO_MAX))));
+        let ratio = logarithm.map(|estimate| estimate.map(|bound| rounded(bound.exp().min(RATIO_MAX))));
         Self { case_number, figure: pairs.figure, ratio, verdict, pairs }
     }
 
@@ -149,7 +151,7 @@ pub(crate) mod tests {
             let differs = |seed: &u64| {
                 changes(&report(*seed, repeats, |_| ()))
                     .iter()
-                    .any(|its| its.verdict != Verdict::NoDifferenceShown)
+                    .any(|change| change.verdict != Verdict::NoDifferenceShown)
             };
             assert!((0..100).filter(differs).count() <= 2);
             for seed in 0..100 {

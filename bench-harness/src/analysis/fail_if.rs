@@ -35,7 +35,8 @@ enum Bound {
 
 /// Fails if the plan cannot measure what a condition limits.
 pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> {
-    for (condition, case) in conditions.iter().flat_map(|its| plan.cases.iter().map(move |case| (its, case)))
+    for (condition, case) in
+        conditions.iter().flat_map(|condition| plan.cases.iter().map(move |case| (condition, case)))
     {
         let limit = &condition.limit;
         if condition.applies_to(case, plan)
@@ -62,7 +63,7 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, F
     for (number, case) in cases(report)? {
         let name = name(case, &report.plan.cases);
         let runs: Vec<_> = report.repeats_of(number).collect();
-        for condition in conditions.iter().filter(|its| its.applies_to(case, &report.plan)) {
+        for condition in conditions.iter().filter(|condition| condition.applies_to(case, &report.plan)) {
             let limit = &condition.limit;
             let known =
                 |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
@@ -116,7 +117,8 @@ fn name(case: &Case, cases: &[Case]) -> String {
 impl Condition {
     fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
         // Scripts for release 0.1.3 limit the p99.9 of a topology whose `--rate` has too few writes for it.
-        let is_too_short = |its: &Case| !its.place.is_empty() && !its.receipts && !self.has_enough_calls(its);
+        let is_too_short =
+            |case: &Case| !case.place.is_empty() && !case.receipts && !self.has_enough_calls(case);
         if self.limit.figure == WRITE_P99_9 && plan.cases.iter().any(is_too_short) {
             return case.load.arrivals == Arrivals::Closed;
         }
@@ -351,7 +353,7 @@ mod tests {
         let failure = |condition: &str, recovery_s| {
             let mut report = sample::whole();
             report.plan.cases[1].faults =
-                ["1s surge 5x", "2s surge 1x"].map(|its| its.parse().unwrap()).into();
+                ["1s surge 5x", "2s surge 1x"].map(|fault| fault.parse().unwrap()).into();
             report.runs[1].effects = [
                 ("surge 5x", 200.0, None),
                 ("link 1 1MB/s", 150.0, None),

@@ -44,15 +44,15 @@ impl<'a> Column<'a> {
     }
 
     pub(crate) fn write_us(&self, site: usize) -> Option<f64> {
-        self.figure(|its| median(&its.places.get(site)?.write_us))
+        self.figure(|metrics| median(&metrics.places.get(site)?.write_us))
     }
 
     pub(crate) fn read_us(&self, site: usize) -> Option<f64> {
-        self.figure(|its| median(&its.places.get(site)?.read_us))
+        self.figure(|metrics| median(&metrics.places.get(site)?.read_us))
     }
 
     pub(crate) fn visible_us(&self) -> Option<f64> {
-        self.figure(|its| median(&its.visible_us))
+        self.figure(|metrics| median(&metrics.visible_us))
     }
 
     /// The median write in the slowest site.
@@ -61,16 +61,18 @@ impl<'a> Column<'a> {
     }
 
     pub(crate) fn stale_share(&self) -> Option<f64> {
-        self.fault_share(|its| share(its.stale_reads, its.places.iter().map(|its| its.read_us.count).sum()))
+        self.fault_share(|metrics| {
+            share(metrics.stale_reads, metrics.places.iter().map(|site| site.read_us.count).sum())
+        })
     }
 
     pub(crate) fn lost_share(&self) -> Option<f64> {
-        self.fault_share(|its| share(its.lost_writes, writes(&its.places)))
+        self.fault_share(|metrics| share(metrics.lost_writes, writes(&metrics.places)))
     }
 
     /// The share of writes that lost a conflict. None for one-round leaderless writes, whose conflicts no node sees.
     pub(crate) fn conflict_share(&self) -> Option<f64> {
-        let share = self.fault_share(|its| share(its.conflicts, writes(&its.places)));
+        let share = self.fault_share(|metrics| share(metrics.conflicts, writes(&metrics.places)));
         share.filter(|_| self.replication.name != ReplicationModel::Leaderless)
     }
 
@@ -83,7 +85,7 @@ impl<'a> Column<'a> {
     pub(crate) fn went_on(&self, places: Range<usize>) -> Option<f64> {
         self.cut.as_ref()?.median(|run| {
             let places = run.style.as_ref()?.places.get(places.clone())?;
-            share(writes(places), writes(places) + places.iter().map(|its| its.failed_writes).sum::<u64>())
+            share(writes(places), writes(places) + places.iter().map(|site| site.failed_writes).sum::<u64>())
         })
     }
 

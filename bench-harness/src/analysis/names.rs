@@ -25,7 +25,7 @@ pub(super) fn settings_and_loads(cases: &[&Case]) -> [Vec<String>; 3] {
 pub(crate) fn common_settings(cases: &[&Case]) -> Vec<String> {
     let mut all = cases.iter().map(|case| aspects(case));
     let mut common = all.next().unwrap_or_default();
-    all.for_each(|aspects| common.retain(|its| aspects.iter().any(|other| other.text == its.text)));
+    all.for_each(|aspects| common.retain(|aspect| aspects.iter().any(|other| other.text == aspect.text)));
     common.into_iter().filter(|aspect| !aspect.is_usual).map(|aspect| aspect.text).collect()
 }
 
@@ -137,10 +137,13 @@ fn aspects(case: &Case) -> Vec<Aspect> {
         setting(has_usual_keys, format!("{} ({})", counted(load.keys, "key"), load.distribution)),
         listed(case.links.iter().map(ToString::to_string).collect(), "no slow links"),
         listed(
-            case.capacity.iter().map(|its| format!("emulated capacity {its}")).collect(),
+            case.capacity.iter().map(|capacity| format!("emulated capacity {capacity}")).collect(),
             "no emulated capacity",
         ),
-        listed(case.volume.iter().map(|its| format!("emulated volume {its}")).collect(), "the real disk"),
+        listed(
+            case.volume.iter().map(|volume| format!("emulated volume {volume}")).collect(),
+            "the real disk",
+        ),
         listed(load.key_bytes.iter().map(|bytes| format!("{bytes}B keys")).collect(), "short keys"),
         listed(faults(false), "no faults"),
         listed(faults(true), "nothing undone"),

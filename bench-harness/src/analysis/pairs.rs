@@ -65,5 +65,7 @@ pub(crate) fn is_known(figure: &Figure, runs: &[[&Run; 2]]) -> bool {
 
 /// Joins the runs of the same repeats.
 pub(crate) fn by_repeat<'a>(ours: &[&'a Run], others: &[&'a Run]) -> Vec<[&'a Run; 2]> {
-    ours.iter().filter_map(|run| Some([*run, *others.iter().find(|its| its.repeat == run.repeat)?])).collect()
+    ours.iter()
+        .filter_map(|run| Some([*run, *others.iter().find(|other| other.repeat == run.repeat)?]))
+        .collect()
 }

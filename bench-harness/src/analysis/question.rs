@@ -46,6 +46,6 @@ impl Question {
             ),
             (Self::Quorums, report.plan.slo.is_some() || any(&|case| case.quorum != cases[0].quorum)),
         ];
-        candidates.into_iter().find(|(_, is_it)| *is_it).map_or(Self::Speed, |(question, _)| question)
+        candidates.into_iter().find(|(_, is_asked)| *is_asked).map_or(Self::Speed, |(question, _)| question)
     }
 }

@@ -34,7 +34,7 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<&Slo>) -> Vec<AnswerRow> {
             p99_us: known(quorum, Percentile::P99),
             adds_us: p50_us
                 .zip(known(quorum - 1, Percentile::P50))
-                .map(|(its, before)| rounded(its - before)),
+                .map(|(median, before)| rounded(median - before)),
             sustained: shows(row, quorum).then_some(sustained),
             keeps_goal,
             keeps_goal_without_faults: keeps_goal,
@@ -75,5 +75,9 @@ fn latency_us(run: &Run, copies: u8, percentile: Percentile) -> f64 {
 }
 
 fn times(run: &Run, copies: u8) -> Option<&Distribution> {
-    run.receipts.iter().flatten().find(|its| its.copies == copies).map(|its| &its.latency_us)
+    run.receipts
+        .iter()
+        .flatten()
+        .find(|receipts| receipts.copies == copies)
+        .map(|receipts| &receipts.latency_us)
 }

@@ -163,7 +163,10 @@ impl<'a> Row<'a> {
             return "DIFFER".to_owned();
         }
         match found.first() {
-            Some(_) if found.len() < self.runs.len() || found.iter().any(|its| !its.unchecked.is_empty()) => {
+            Some(_)
+                if found.len() < self.runs.len()
+                    || found.iter().any(|verified| !verified.unchecked.is_empty()) =>
+            {
                 "in part".to_owned()
             }
             Some(verified) => show_count(verified.keys),

@@ -61,7 +61,7 @@ impl Line<'_> {
     /// The ratio of the rates in the two runs of each repeat.
     pub(crate) fn ratios(&self) -> Vec<f64> {
         let runs = self.row.runs.iter().zip(&self.first.runs);
-        let ratios = runs.map(|(its, first)| its.calls().per_second / first.calls().per_second);
+        let ratios = runs.map(|(run, first)| run.calls().per_second / first.calls().per_second);
         ratios.filter(|ratio| ratio.is_finite()).collect()
     }
 

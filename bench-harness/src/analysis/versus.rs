@@ -43,13 +43,13 @@ pub(crate) fn sections(report: &Report) -> Vec<Section<'_>> {
         return Vec::new();
     }
     let sections = cases().filter(|(_, case)| case.system == System::Quorate).filter_map(|(ours, case)| {
-        let (redis, _) = cases().find(|(_, its)| its.system == REDIS && its.is_compared_with(case))?;
+        let (redis, _) = cases().find(|(_, other)| other.system == REDIS && other.is_compared_with(case))?;
         let [ours, redis] = [ours, redis].map(|number| Vec::from_iter(report.repeats_of(number)));
         let runs = by_repeat(&ours, &redis);
         let line = |figure: &Figure| Pairs::of(*figure, &runs).filter(|_| is_known(figure, &runs));
         // A file system in memory has no disk bytes.
         let lines: Vec<_> =
-            figures(case).iter().filter_map(line).filter(|its| its.other.median > 0.0).collect();
+            figures(case).iter().filter_map(line).filter(|pairs| pairs.other.median > 0.0).collect();
         (!lines.is_empty()).then_some(Section { case, runs, lines })
     });
     sections.collect()
@@ -144,7 +144,7 @@ pub(crate) mod tests {
         let report = report();
         let found: Vec<Vec<_>> = sections(&report)
             .iter()
-            .map(|its| its.lines.iter().map(|line| its.standing(line)).collect())
+            .map(|section| section.lines.iter().map(|line| section.standing(line)).collect())
             .collect();
         let [ahead, equal, behind] = [Ahead, Equal, Behind].map(Some);
         let (closed, open) =

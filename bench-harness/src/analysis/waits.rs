@@ -46,8 +46,9 @@ impl<'a> Wait<'a> {
             times: Some(&leader.log.as_ref()?.sync_us),
         };
         let mut voters = vec![own];
-        voters
-            .extend(run.followers.iter().filter(|follower| !follower.learner).map(|its| Self::of(its, run)));
+        voters.extend(
+            run.followers.iter().filter(|follower| !follower.learner).map(|follower| Self::of(follower, run)),
+        );
         voters.sort_by(|one, other| one.median_us().total_cmp(&other.median_us()));
         let mut last = *voters.get(usize::from(quorum).checked_sub(1)?)?;
         last.is_clear = voters.iter().filter(|other| other.node != last.node).all(|other| {
@@ -64,13 +65,14 @@ impl<'a> Wait<'a> {
         let stages = follower.stages.as_ref().filter(|_| !follower.down);
         // The network's time is what the other stages leave. On loopback, it is mostly a wait for a CPU.
         let has_network = matches!(run.case.system, System::Connected(_)) || run.case.needs_proxy();
-        let stage = stages.and_then(|its| {
-            let is_batching = its.queue_us.p50 < BATCHING_MAX_US;
+        let stage = stages.and_then(|stages| {
+            let is_batching = stages.queue_us.p50 < BATCHING_MAX_US;
             let leads = |times: &Distribution, other| {
-                is_slower(times, other) && !(is_batching && its.queue_us.p50 > times.p50)
+                is_slower(times, other) && !(is_batching && stages.queue_us.p50 > times.p50)
             };
-            let network = (has_network && leads(&its.network_us, &its.disk_us)).then_some(Stage::Network);
-            network.or(leads(&its.disk_us, &its.network_us).then_some(Stage::Disk))
+            let network =
+                (has_network && leads(&stages.network_us, &stages.disk_us)).then_some(Stage::Network);
+            network.or(leads(&stages.disk_us, &stages.network_us).then_some(Stage::Disk))
         });
         Self {
             node: follower.node,
@@ -96,10 +98,13 @@ pub(super) fn keep_up(quorum: u8, run: &Run) -> bool {
     let behind = run
         .followers
         .iter()
-        .filter(|its| !its.learner && (its.down || run.backlog_of(its).is_some()))
+        .filter(|follower| !follower.learner && (follower.down || run.backlog_of(follower).is_some()))
         .count();
-    let needed =
-        if quorum == 1 && run.followers.iter().any(|its| !its.learner && !its.down) { 2 } else { quorum };
+    let needed = if quorum == 1 && run.followers.iter().any(|follower| !follower.learner && !follower.down) {
+        2
+    } else {
+        quorum
+    };
     behind + usize::from(needed) <= run.case.replicas.into()
 }
 

@@ -154,8 +154,10 @@ impl Stage {
             let (now, live) = (Instant::now(), control.live());
             let warming = || LoadState { is_warmup: true, live, ..LoadState::default() };
             let has_just_begun = now < since + FIRST_FIGURES_DELAY;
-            let state =
-                || LoadState { has_just_begun, ..tally.as_ref().map_or_else(warming, |its| its.shown(live)) };
+            let state = || LoadState {
+                has_just_begun,
+                ..tally.as_ref().map_or_else(warming, |tally| tally.shown(live))
+            };
             context.progress.advance(now - shown, state);
             shown = now;
         }

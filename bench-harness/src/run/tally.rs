@@ -89,8 +89,9 @@ impl<'a> Tally<'a> {
         let catch_ups = catch_up::catch_ups(&self.injected, samples, &ids);
         let event = |fault: &InjectedFault| Event { t_s: fault.t_s, what: fault.action.to_string() };
         let journal = self.notes.as_ref().map(Notes::journal);
-        let stops =
-            journal.as_ref().map_or_else(|| stops::of_writes(load), |its| its.stops(since, load.elapsed));
+        let stops = journal
+            .as_ref()
+            .map_or_else(|| stops::of_writes(load), |journal| journal.stops(since, load.elapsed));
         let effects = journal.as_ref().map(|journal| {
             effects::effects(&self.injected, load, journal, &stops, pulse, &self.sampler.leaders, &catch_ups)
         });
@@ -166,7 +167,7 @@ impl<'a> Tally<'a> {
             let log = end
                 .statuses
                 .get(&node)
-                .map(|its| lag::log_usage(begin, its, end.at - self.begin.at))
+                .map(|status| lag::log_usage(begin, status, end.at - self.begin.at))
                 .transpose()?;
             let syncs = self.case.durability == Durability::Fsync;
             let written = log.as_ref().filter(|log| syncs && writes > 0 && log.entries > 0);

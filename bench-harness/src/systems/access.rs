@@ -26,7 +26,7 @@ pub struct Access {
 impl Access {
     /// Finds the certificates and the access token for a running cluster. Environment variables supply the defaults.
     pub fn find(certificates: Option<&Path>, token_file: Option<&Path>) -> Result<Self, Failure> {
-        let variable = env::var_os(TLS_VARIABLE).filter(|its| !its.is_empty()).map(PathBuf::from);
+        let variable = env::var_os(TLS_VARIABLE).filter(|value| !value.is_empty()).map(PathBuf::from);
         let certificates = certificates.map(Path::to_owned).or(variable);
         if certificates.is_some() && !cfg!(feature = "tls") {
             let advice = "this harness was built without TLS: build it with --features tls";

@@ -152,7 +152,10 @@ pub fn check(plan: &Plan, access: &Access) -> Result<(), Failure> {
         }
         System::Connected(_)
             if !access.may_change_quorum
-                && plan.cases.iter().any(|its| its.system == case.system && its.quorum != case.quorum) =>
+                && plan
+                    .cases
+                    .iter()
+                    .any(|other| other.system == case.system && other.quorum != case.quorum) =>
         {
             Err("this plan changes the quorum of a running cluster: allow that with --change-quorum"
                 .to_owned())

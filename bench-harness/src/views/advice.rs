@@ -246,12 +246,13 @@ pub(super) fn waits(group: &Group<'_>) -> Option<String> {
 
 /// The most acknowledged data that is on the leader's disk alone at n = 1: what the quickest follower lacks.
 pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option<String> {
-    let at_risk = |run: &'r Run| Some((run, run.followers.iter().min_by_key(|its| its.entries_behind_max)?));
+    let at_risk =
+        |run: &'r Run| Some((run, run.followers.iter().min_by_key(|follower| follower.entries_behind_max)?));
     let alone = rows.filter(|row| (row.case.quorum == 1 || row.case.receipts) && row.case.faults.is_empty());
     let (run, quickest) = alone
         .flat_map(|row| row.runs.iter().copied())
         .filter_map(at_risk)
-        .max_by_key(|(_, its)| its.entries_behind_max)?;
+        .max_by_key(|(_, follower)| follower.entries_behind_max)?;
     let Follower { entries_behind_max, samples, lag_us, .. } = quickest;
     let lags_us = samples.iter().map(|sample| sample.lag_us as f64).chain(lag_us.as_ref().map(|lag| lag.max));
     let place = if run.case.place.is_empty() { String::new() } else { format!(" with {}", run.case.place) };
@@ -265,8 +266,9 @@ pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option
 
 /// Says that nothing was lost, if every replica was checked after every run.
 fn verified(report: &Report) -> Option<String> {
-    let is_whole =
-        |run: &Run| run.verified.as_ref().is_some_and(|its| its.is_clean() && its.unchecked.is_empty());
+    let is_whole = |run: &Run| {
+        run.verified.as_ref().is_some_and(|verified| verified.is_clean() && verified.unchecked.is_empty())
+    };
     let mut runs = report.runs.iter().filter(|run| run.is_quorate()).peekable();
     (runs.peek().is_some() && runs.all(is_whole))
         .then(|| "Every replica of Quorate had every acknowledged write afterwards.".to_owned())

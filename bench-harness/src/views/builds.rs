@@ -39,25 +39,27 @@ pub(super) fn sentence(report: &Report, groups: &[Group<'_>]) -> String {
     let sentence = |group| {
         let named = |is_so: fn(&Change) -> bool| {
             let names: Vec<_> =
-                of_group(&changes, group).filter(|its| is_so(its)).map(Change::in_words).collect();
+                of_group(&changes, group).filter(|change| is_so(change)).map(Change::in_words).collect();
             (!names.is_empty()).then(|| listed(&names))
         };
         let load = headline::title_suffix(group);
-        let judged = of_group(&changes, group).filter(|its| its.verdict != Verdict::NoVerdict).count();
-        let verdict =
-            match (named(|its| its.verdict == Verdict::Worse), named(|its| its.verdict == Verdict::Better)) {
-                _ if judged == 0 => {
-                    format!("There is no verdict{load}: it needs at least {PAIRS_MIN} finished --repeats.")
-                }
-                (Some(worse), Some(better)) => {
-                    format!("This build is worse{load} in {worse}. It is better in {better}.")
-                }
-                (Some(worse), None) => format!("This build is worse{load} in {worse}."),
-                (None, Some(better)) => format!("This build is better{load} in {better}."),
-                (None, None) => {
-                    format!("No difference is shown{load} in {}.", counted(judged as u64, "metric"))
-                }
-            };
+        let judged = of_group(&changes, group).filter(|change| change.verdict != Verdict::NoVerdict).count();
+        let verdict = match (
+            named(|change| change.verdict == Verdict::Worse),
+            named(|change| change.verdict == Verdict::Better),
+        ) {
+            _ if judged == 0 => {
+                format!("There is no verdict{load}: it needs at least {PAIRS_MIN} finished --repeats.")
+            }
+            (Some(worse), Some(better)) => {
+                format!("This build is worse{load} in {worse}. It is better in {better}.")
+            }
+            (Some(worse), None) => format!("This build is worse{load} in {worse}."),
+            (None, Some(better)) => format!("This build is better{load} in {better}."),
+            (None, None) => {
+                format!("No difference is shown{load} in {}.", counted(judged as u64, "metric"))
+            }
+        };
         let suspects =
             named(Change::is_suspect).map(|names| format!(" Use more --repeats to check {names}."));
         verdict + &suspects.unwrap_or_default()
@@ -66,5 +68,5 @@ pub(super) fn sentence(report: &Report, groups: &[Group<'_>]) -> String {
 }
 
 fn of_group<'c>(changes: &'c [Change], group: &'c Group<'_>) -> impl Iterator<Item = &'c Change> {
-    changes.iter().filter(|its| group.lines.iter().any(|line| line.row.case_number == its.case_number))
+    changes.iter().filter(|change| group.lines.iter().any(|line| line.row.case_number == change.case_number))
 }

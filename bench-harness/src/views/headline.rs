@@ -146,9 +146,9 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
                 .values(figure)
                 .into_iter()
                 .zip(line.row.values(figure))
-                .map(|(ours, theirs)| ours / theirs);
+                .map(|(ours, other)| ours / other);
             let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
-            let ratio = Spread::of(&ratios.filter(|its| its.is_finite()).collect::<Vec<_>>())?;
+            let ratio = Spread::of(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())?;
             let range =
                 if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
             Some(format!("{:.2} × that of {name}{range}", ours.median(figure)? / line.row.median(figure)?))
@@ -159,9 +159,10 @@ fn compare_stores(group: &Group<'_>) -> Option<String> {
         (!ratios.is_empty())
             .then(|| format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&ratios)))
     };
-    let of_proxy = row(proxy.clone())
-        .and_then(|ours| compared("The Redis proxy", ours, &|its| *its == System::Peer(PeerKind::Redis)));
-    let is_other = |its: &System| *its != System::Quorate && (*its != proxy || of_proxy.is_none());
+    let of_proxy = row(proxy.clone()).and_then(|ours| {
+        compared("The Redis proxy", ours, &|system| *system == System::Peer(PeerKind::Redis))
+    });
+    let is_other = |system: &System| *system != System::Quorate && (*system != proxy || of_proxy.is_none());
     let of_quorate = row(System::Quorate).and_then(|ours| compared("Quorate", ours, &is_other));
     of_proxy.into_iter().chain(of_quorate).reduce(|one, other| format!("{one} {other}"))
 }

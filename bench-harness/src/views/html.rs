@@ -76,7 +76,7 @@ fn blocks(document: &Document) -> String {
         Block::Text(text) => format!("<p>{}</p>\n", prose(text)),
         Block::Note(text) => format!("<p class=\"note\">{}</p>\n", prose(text)),
         Block::List(items) => list("findings", items),
-        Block::Table(its) => table(its),
+        Block::Table(contents) => table(contents),
         Block::Terms(terms) => {
             let term =
                 |(word, meaning): &_| format!("<dt>{}</dt><dd>{}</dd>\n", Escaped(word), Escaped(meaning));

@@ -12,7 +12,7 @@ pub fn render(document: &Document) -> String {
             Block::Heading(title) => format!("### {}\n", Plain(title)),
             Block::Lead(text) | Block::Text(text) | Block::Note(text) => format!("{}\n", Plain(text)),
             Block::Warnings(items) | Block::List(items) => list(items),
-            Block::Table(its) => table(its),
+            Block::Table(contents) => table(contents),
             Block::Terms(terms) => {
                 list(&terms.iter().map(|(word, meaning)| format!("{word}: {meaning}")).collect::<Vec<_>>())
             }

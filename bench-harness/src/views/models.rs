@@ -50,34 +50,36 @@ pub(super) fn full(document: &mut Document, report: &Report, columns: &[Column<'
         let cell = |column: &Column<'_>| Detail::Full.cell(spread(column, of), |value| show(Some(value)));
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect::<Vec<_>>()
     };
-    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), us, &|its| its.write_us(at)));
-    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), us, &|its| its.read_us(at)));
+    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), us, &|column| column.write_us(at)));
+    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), us, &|column| column.read_us(at)));
     let others = [
-        line("copies at the ack", count, &|its| its.figure(|its| its.copies)),
-        line("visible everywhere", us, &|its| its.visible_us()),
-        line("the same, p99", us, &|its| its.figure(|its| its.visible_us.known(Percentile::P99))),
-        line("stale reads", show_share, &|its| its.stale_share()),
-        line("lost to an earlier one", show_share, &|its| its.lost_share()),
-        line("conflicts", show_share, &|its| its.conflict_share()),
+        line("copies at the ack", count, &|column| column.figure(|metrics| metrics.copies)),
+        line("visible everywhere", us, &|column| column.visible_us()),
+        line("the same, p99", us, &|column| {
+            column.figure(|metrics| metrics.visible_us.known(Percentile::P99))
+        }),
+        line("stale reads", show_share, &|column| column.stale_share()),
+        line("lost to an earlier one", show_share, &|column| column.lost_share()),
+        line("conflicts", show_share, &|column| column.conflict_share()),
     ];
     let mut sections = vec![(String::new(), writes.chain(reads).chain(others).collect())];
-    if let Some(load) = columns.iter().find_map(|its| Some(&its.cut.as_ref()?.case.load)) {
+    if let Some(load) = columns.iter().find_map(|column| Some(&column.cut.as_ref()?.case.load)) {
         let [length, deadline] = [load.duration, load.deadline].map(format_duration);
         let lines = vec![
-            line("in site 1", show_share, &|its| its.went_on(0..1)),
-            line("in sites 2 and 3", show_share, &|its| its.went_on(CONNECTED)),
-            line("longest pause of all", pause, &|its| its.pause_s()),
+            line("in site 1", show_share, &|column| column.went_on(0..1)),
+            line("in sites 2 and 3", show_share, &|column| column.went_on(CONNECTED)),
+            line("longest pause of all", pause, &|column| column.pause_s()),
         ];
         sections.push((
             format!("writes acknowledged within {deadline} while site 1 is cut off for {length}"),
             lines,
         ));
     }
-    let names: Vec<_> = columns.iter().map(|its| its.replication.name.to_string()).collect();
+    let names: Vec<_> = columns.iter().map(|column| column.replication.name.to_string()).collect();
     let header: Vec<_> = [""].into_iter().chain(names.iter().map(String::as_str)).collect();
     document.sections(&caption(columns[0].row.case), &header, sections);
 
-    columns.iter().filter_map(|its| cost_of_regions(its, report)).for_each(|text| document.text(text));
+    columns.iter().filter_map(|column| cost_of_regions(column, report)).for_each(|text| document.text(text));
     let skew = format_duration(columns[0].replication.clock_skew);
     document.note(format!(
         "Times are medians from the start of a call. The one leader is in site 1. \
@@ -102,28 +104,39 @@ fn pause(seconds: Option<f64>) -> String {
 /// For each need, the replication models that have met it. Those with the fastest writes come first.
 pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
     let mut models: Vec<_> =
-        columns.iter().filter(|its| its.replication.name != ReplicationModel::Unshared).collect();
-    let slowest = |its: &Column<'_>| its.slowest_us().unwrap_or(f64::INFINITY);
+        columns.iter().filter(|column| column.replication.name != ReplicationModel::Unshared).collect();
+    let slowest = |column: &Column<'_>| column.slowest_us().unwrap_or(f64::INFINITY);
     models.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
     let line = |need: &str, has_met: &dyn Fn(&Column<'_>) -> Option<bool>| {
-        let judged: Vec<_> = models.iter().filter_map(|its| Some((its, has_met(its)?))).collect();
-        let named = |its: &Column<'_>| format!("{} ({})", its.replication.name, us(its.slowest_us()));
-        let fit: Vec<_> = judged.iter().filter(|(_, has_met)| *has_met).map(|(its, _)| named(its)).collect();
+        let judged: Vec<_> = models.iter().filter_map(|column| Some((column, has_met(column)?))).collect();
+        let named =
+            |column: &Column<'_>| format!("{} ({})", column.replication.name, us(column.slowest_us()));
+        let fit: Vec<_> =
+            judged.iter().filter(|(_, has_met)| *has_met).map(|(column, _)| named(column)).collect();
         let fit = if fit.is_empty() { "none".to_owned() } else { fit.join(", ") };
         (!judged.is_empty()).then(|| format!("For {need}: {fit}."))
     };
     let lines = [
-        line("the fastest write in the slowest site", &|its| Some(its.slowest_us()? <= slowest(models[0]))),
-        line("a second copy at the acknowledgement", &|its| Some(its.figure(|its| its.copies)? >= 2.0)),
-        // Only linearizable models qualify. Other models may avoid anomalies in a short run, but only by chance.
-        line("no stale read, lost write or conflict", &|its| {
-            let is_linearizable =
-                matches!(its.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
-            Some(is_linearizable && its.stale_share()? + its.lost_share()? + its.conflict_share()? == 0.0)
+        line("the fastest write in the slowest site", &|column| {
+            Some(column.slowest_us()? <= slowest(models[0]))
         }),
-        line("writes in a site that is cut off", &|its| Some(its.went_on(0..1)? >= AVAILABLE_SHARE_MIN)),
-        line("writes that go on when another site is lost", &|its| {
-            Some(its.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)
+        line("a second copy at the acknowledgement", &|column| {
+            Some(column.figure(|metrics| metrics.copies)? >= 2.0)
+        }),
+        // Only linearizable models qualify. Other models may avoid anomalies in a short run, but only by chance.
+        line("no stale read, lost write or conflict", &|column| {
+            let is_linearizable =
+                matches!(column.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
+            Some(
+                is_linearizable
+                    && column.stale_share()? + column.lost_share()? + column.conflict_share()? == 0.0,
+            )
+        }),
+        line("writes in a site that is cut off", &|column| {
+            Some(column.went_on(0..1)? >= AVAILABLE_SHARE_MIN)
+        }),
+        line("writes that go on when another site is lost", &|column| {
+            Some(column.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)
         }),
     ];
     lines.into_iter().flatten().collect()

@@ -44,7 +44,8 @@ pub(crate) fn document(prediction: &Prediction) -> Document {
 fn cells(row: &QuorumPrediction, cluster: &ClusterPrediction) -> [String; 7] {
     let Failures { election_quorum, lost_disks_lose_data, .. } = row.failures;
     let depends_on_leader = cluster.quorums.iter().any(|row| quickest(&row.latencies).is_some());
-    let varies = cluster.quorums.iter().flat_map(|row| &row.latencies).any(|its| its.p99_us != its.p50_us);
+    let varies =
+        cluster.quorums.iter().flat_map(|row| &row.latencies).any(|latency| latency.p99_us != latency.p50_us);
     [
         Some(row.quorum.to_string()),
         election_quorum.map(|votes| votes.to_string()),

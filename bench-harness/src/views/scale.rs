@@ -115,12 +115,14 @@ pub(super) fn rebalance(row: &Row<'_>) -> Option<String> {
     let (shards, keys) = (row.case.started_shards(), show_count(row.case.load.keys));
     let mut words = format!("The rebalance of {keys} keys to {shards} shards took {took}.");
     let all = || row.runs.iter().filter_map(|run| run.rebalance);
-    let Some(pause_us) =
-        all().map(|its| its.pause_max_us).collect::<Option<Vec<_>>>().and_then(|all| all.into_iter().max())
+    let Some(pause_us) = all()
+        .map(|rebalance| rebalance.pause_max_us)
+        .collect::<Option<Vec<_>>>()
+        .and_then(|all| all.into_iter().max())
     else {
         return Some(words + " It outlasted the load: for its pause and rate, choose a longer --duration.");
     };
-    let before = all().filter_map(|its| its.pause_max_before_us).max();
+    let before = all().filter_map(|rebalance| rebalance.pause_max_before_us).max();
     let before = before.map_or(String::new(), |before_us| format!(" ({} before)", show_us(before_us)));
     words += &format!(" Meanwhile the longest call took {}{before}.", show_us(pause_us));
     let rates =

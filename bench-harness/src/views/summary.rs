@@ -117,8 +117,8 @@ fn round_trips(group: &Group<'_>) -> String {
         let runs = group.lines.iter().flat_map(|line| &line.row.runs);
         let stages = runs
             .flat_map(|run| &run.followers)
-            .filter(|its| its.node == node)
-            .filter_map(|its| its.stages.as_ref());
+            .filter(|follower| follower.node == node)
+            .filter_map(|follower| follower.stages.as_ref());
         median(&stages.map(|stages| stages.network_us.p50).collect::<Vec<_>>())
     };
     let case = group.lines[0].row.case;

@@ -100,7 +100,7 @@ fn a_node_or_a_stage_is_named_only_if_it_clearly_leads() {
     };
     assert_eq!([said(true, far), said(false, far)], [(Some(3), Some("network")), (Some(3), None)]);
     assert_eq!(said(true, |_| ()), (None, Some("disk")));
-    assert_eq!(said(true, |its| its.stages.as_mut().unwrap().queue_us.p50 = 900.0), (None, None));
+    assert_eq!(said(true, |follower| follower.stages.as_mut().unwrap().queue_us.p50 = 900.0), (None, None));
 }
 
 #[test]

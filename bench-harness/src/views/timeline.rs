@@ -46,10 +46,10 @@ fn line(first: usize, seconds: &[Second]) -> Vec<String> {
     };
     vec![
         format!("{first}–{}", first + seconds.len()),
-        rate(|its| its.writes + its.reads + its.refused + its.unknown),
-        rate(|its| its.writes + its.reads),
-        rate(|its| its.refused),
-        rate(|its| its.unknown),
-        us(median(&Vec::from_iter(seconds.iter().map(|its| its.p50_us as f64).filter(|us| *us > 0.0)))),
+        rate(|second| second.writes + second.reads + second.refused + second.unknown),
+        rate(|second| second.writes + second.reads),
+        rate(|second| second.refused),
+        rate(|second| second.unknown),
+        us(median(&Vec::from_iter(seconds.iter().map(|second| second.p50_us as f64).filter(|us| *us > 0.0)))),
     ]
 }

@@ -83,7 +83,7 @@ pub(super) fn waited(wait: &Wait<'_>) -> String {
         (Some(stage), _) if !wait.is_clear => format!("the {}", stage.name()),
         (Some(stage), _) => format!("{replica} ({})", stage.name()),
         (None, Some(_)) => replica,
-        (None, None) if wait.follower.is_some_and(|its| its.down) => format!("{replica} (down)"),
+        (None, None) if wait.follower.is_some_and(|follower| follower.down) => format!("{replica} (down)"),
         (None, None) => format!("{replica} (silent)"),
     }
 }
@@ -117,7 +117,7 @@ fn call_backlog(run: &Run) -> Option<String> {
         [per_second, run.all_calls().map(|calls| calls.per_second).sum()].map(|rate| count(Some(rate)));
     let wait =
         Wait::at(run.case.quorum, run).filter(|_| run.writes.acknowledged > 0 && run.case.capacity.is_none());
-    let (who, cause) = match run.queues_in_cluster() {
+    let (bottleneck, cause) = match run.queues_in_cluster() {
         true => ("the cluster".to_owned(), wait.map(|wait| format!(". Writes wait for {}", waited(&wait)))),
         false if run.generator.waited_for_slot > run.generator.late => {
             (format!("with {} in flight, the load", counted(run.case.load.unanswered_max(), "call")), None)
@@ -125,7 +125,7 @@ fn call_backlog(run: &Run) -> Option<String> {
         false => ("the load generator".to_owned(), None),
     };
     Some(format!(
-        "A backlog grows: {who} cannot sustain {due} calls/s. It reached {done}, and the median latency {}{}",
+        "A backlog grows: {bottleneck} cannot sustain {due} calls/s. It reached {done}, and the median latency {}{}",
         describe_growth(growth),
         cause.unwrap_or_default()
     ))
@@ -146,9 +146,10 @@ fn follower_backlog(run: &Run) -> Option<String> {
 }
 
 fn stuck(run: &Run) -> Option<String> {
-    let down = run.followers.iter().filter(|its| its.down && !run.case.faults.is_empty());
-    let (node, last) =
-        down.filter_map(|its| Some((its.node, its.samples.last()?))).max_by_key(|(_, last)| last.lag_us)?;
+    let down = run.followers.iter().filter(|follower| follower.down && !run.case.faults.is_empty());
+    let (node, last) = down
+        .filter_map(|follower| Some((follower.node, follower.samples.last()?)))
+        .max_by_key(|(_, last)| last.lag_us)?;
     (last.entries > 0)
         .then(|| format!("Node {node} was down at the end, {} behind the leader", show_us(last.lag_us)))
 }
@@ -188,8 +189,9 @@ pub(super) fn failed_calls(row: &Row<'_>) -> Option<String> {
 
 fn unchecked(run: &Run) -> Option<String> {
     let System::Connected(_) = run.case.system else { return None };
-    let down: Vec<_> = run.followers.iter().filter(|its| its.down).map(|its| its.node).collect();
-    let unchecked = run.verified.as_ref().map_or(&[][..], |its| &its.unchecked);
+    let down: Vec<_> =
+        run.followers.iter().filter(|follower| follower.down).map(|follower| follower.node).collect();
+    let unchecked = run.verified.as_ref().map_or(&[][..], |verified| &verified.unchecked);
     let others: Vec<_> = unchecked.iter().copied().filter(|node| !down.contains(node)).collect();
     let members = (run.followers.len() + 1).max(run.case.replicas.into());
     let checked = run.verified.as_ref().map_or(0, |_| members.saturating_sub(unchecked.len()));

@@ -80,7 +80,7 @@ pub(super) fn figures(document: &mut Document, report: &Report, detail: Detail) 
 /// figures.
 pub fn headline(report: &Report) -> Option<Document> {
     let sections = sections(report);
-    let first = sections.first().filter(|its| its.lines[0].figure == WRITES_PER_S)?;
+    let first = sections.first().filter(|section| section.lines[0].figure == WRITES_PER_S)?;
     let mut document = opening(report)?;
     document.list(guarantees(first));
     document.note(conditions(report));
@@ -159,7 +159,7 @@ fn title(section @ Section { case, runs, .. }: &Section<'_>) -> String {
     let (load, time) = (load(section), format_duration(case.load.duration));
     let checkpoints = runs
         .iter()
-        .filter(|[ours, _]| ours.leader().is_some_and(|its| its.checkpointed == Some(true)))
+        .filter(|[ours, _]| ours.leader().is_some_and(|leader| leader.checkpointed == Some(true)))
         .count();
     match case.preparation {
         Some(Preparation::Restart) => format!("one server with {load}"),
@@ -205,14 +205,15 @@ fn floor(Section { case, runs, lines }: &Section<'_>) -> Option<String> {
 /// Says which rates may be those of the load generator, and not those of a store.
 pub(super) fn generator_limits(sections: &[Section<'_>]) -> Vec<String> {
     let is_busy =
-        |run: &Run| run.harness.as_ref().is_some_and(|its| its.cpu_s() > GENERATOR_BUSY * run.duration_s);
+        |run: &Run| run.harness.as_ref().is_some_and(|usage| usage.cpu_s() > GENERATOR_BUSY * run.duration_s);
     let of_store = |(side, store): (usize, &str)| {
-        let full = sections.iter().filter(|its| {
-            its.case.load.arrivals == Arrivals::Closed && its.case.preparation != Some(Preparation::Restart)
+        let full = sections.iter().filter(|section| {
+            section.case.load.arrivals == Arrivals::Closed
+                && section.case.preparation != Some(Preparation::Restart)
         });
-        let limited = full.filter(|its| its.runs.iter().any(|runs| is_busy(runs[side])));
+        let limited = full.filter(|section| section.runs.iter().any(|runs| is_busy(runs[side])));
         let limited: Vec<_> =
-            limited.map(|its| format!("{} at {}", name(&its.lines[0]), load(its))).collect();
+            limited.map(|section| format!("{} at {}", name(&section.lines[0]), load(section))).collect();
         (!limited.is_empty()).then(|| {
             format!("The load generator needed a whole core, so {store} may do more {}.", listed(&limited))
         })

@@ -35,13 +35,15 @@ pub(crate) async fn call(client: &Client, recorder: &Recorder, counter: Key) -> 
 
 /// Checks the increments of a counter that was read as `end` after all of them. Returns how many were acknowledged.
 pub(crate) fn check(all: &[Increment], counter: Key, end: u64) -> Result<u64, String> {
-    let (mut known, open): (Vec<&Increment>, Vec<_>) =
-        all.iter().filter(|its| its.counter == counter).partition(|its| its.sum.is_some());
-    known.sort_unstable_by_key(|its| its.sum);
+    let (mut known, open): (Vec<&Increment>, Vec<_>) = all
+        .iter()
+        .filter(|increment| increment.counter == counter)
+        .partition(|increment| increment.sum.is_some());
+    known.sort_unstable_by_key(|increment| increment.sum);
     let (mut sum_before, mut last_called) = (0, 0);
     for (before, increment) in (0..).zip(&known) {
         let sum = increment.sum.unwrap();
-        let open_before = || open.iter().filter(|its| its.called < increment.returned).count() as u64;
+        let open_before = || open.iter().filter(|other| other.called < increment.returned).count() as u64;
         if sum <= sum_before || increment.returned < last_called {
             return Err(format!(
                 "{increment:?} is lost, or had returned before one with a lower sum was called"

@@ -82,12 +82,13 @@ impl Broken {
     pub(crate) fn leaves_a_quorum(&self, quorums: &[Quorums], leader: Option<u8>) -> bool {
         let need = |quorums: &Quorums| quorums.quorum().max(quorums.election_quorum());
         let goes_on = |leader| {
-            quorums.iter().all(|its| match its.quorum() {
+            quorums.iter().all(|quorums| match quorums.quorum() {
                 1 => self.is_sound(leader),
-                _ => self.heard_both_ways(leader, its.replicas()) >= need(its),
+                _ => self.heard_both_ways(leader, quorums.replicas()) >= need(quorums),
             })
         };
-        leader.is_some_and(goes_on) || quorums.iter().all(|its| self.has_circle(need(its), its.replicas()))
+        leader.is_some_and(goes_on)
+            || quorums.iter().all(|quorums| self.has_circle(need(quorums), quorums.replicas()))
     }
 }
 

@@ -50,8 +50,11 @@ impl Host {
 
     /// Starts a harness that knows only the first follower.
     fn guest(&self, arguments: &str) -> Guest {
-        let tls =
-            self.cluster.certificates().map(|its| format!("--tls {}", its.display())).unwrap_or_default();
+        let tls = self
+            .cluster
+            .certificates()
+            .map(|directory| format!("--tls {}", directory.display()))
+            .unwrap_or_default();
         Guest::start(&format!("{arguments} {tls} --connect {}", self.cluster.address(self.followers[0])))
     }
 

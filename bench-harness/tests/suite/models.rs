@@ -16,11 +16,11 @@ fn models(directory: &Path, arguments: &str) -> Output {
 }
 
 fn run_of(report: &Report, style: ReplicationModel, is_cut: bool) -> (&Run, &ModelMetrics) {
-    let is_it = |run: &&Run| {
-        matches!(run.case.system, System::ReplicationModel(its) if its.name == style)
+    let is_wanted = |run: &&Run| {
+        matches!(run.case.system, System::ReplicationModel(replication) if replication.name == style)
             && run.case.faults.is_empty() != is_cut
     };
-    let run = report.runs.iter().find(is_it).unwrap();
+    let run = report.runs.iter().find(is_wanted).unwrap();
     (run, run.style.as_ref().unwrap())
 }
 
@@ -37,8 +37,9 @@ fn a_late_clock_loses_writes_only_in_one_round_and_only_regions_write_while_they
 
     let (_, one_round) = run_of(&report, ReplicationModel::Leaderless, false);
     assert!(one_round.lost_writes > 0, "{one_round:?}");
-    for (style, is_cut) in
-        [ReplicationModel::Leader, ReplicationModel::Abd].into_iter().flat_map(|it| [(it, false), (it, true)])
+    for (style, is_cut) in [ReplicationModel::Leader, ReplicationModel::Abd]
+        .into_iter()
+        .flat_map(|model| [(model, false), (model, true)])
     {
         let (_, figures) = run_of(&report, style, is_cut);
         assert_eq!((figures.lost_writes, figures.stale_reads, figures.conflicts), (0, 0, 0), "{style}");

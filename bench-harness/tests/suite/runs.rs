@@ -66,7 +66,7 @@ fn reads_are_measured_beside_writes_and_come_from_followers_when_asked() {
         );
         let run = run_of(&arguments);
         assert_eq!(
-            (run.reads_missed, run.verified.map(|its| (its.keys, its.lost))),
+            (run.reads_missed, run.verified.map(|verified| (verified.keys, verified.lost))),
             (Some(0), Some((2_000, 0)))
         );
         let reads = run.reads.expect("reads were asked for");
@@ -106,7 +106,8 @@ fn a_delayed_link_shows_in_the_lag_and_in_the_time_to_the_last_copy() {
     let run = run_of(
         "--leader 1 --quorum 1 --link 3=60ms --timeout 60s --probes 50 --clients 4 --duration 2s --warmup 200ms --keys 1000",
     );
-    let times: Vec<_> = run.receipts.iter().flatten().map(|its| (its.copies, &its.latency_us)).collect();
+    let times: Vec<_> =
+        run.receipts.iter().flatten().map(|receipts| (receipts.copies, &receipts.latency_us)).collect();
     let [(1, one), (2, two), (3, three)] = times[..] else { panic!("{:?}", copies_of(&run)) };
     // A write with three copies had one and two before. The histogram may show 120 ms as slightly less.
     assert!(one.count >= two.count && two.count >= three.count, "{:?}", copies_of(&run));

@@ -239,8 +239,8 @@ fn escaping_what_was_typed(mut error: clap::Error) -> clap::Error {
 fn variable_with(command: &clap::Command, flag: &str, value: &str) -> Option<String> {
     let own = command.get_arguments().find_map(|argument| {
         let variable = argument.get_env()?;
-        let is_it = argument.to_string() == flag && env::var_os(variable)? == value;
-        is_it.then(|| variable.to_string_lossy().into_owned())
+        let is_source = argument.to_string() == flag && env::var_os(variable)? == value;
+        is_source.then(|| variable.to_string_lossy().into_owned())
     });
     own.or_else(|| command.get_subcommands().find_map(|command| variable_with(command, flag, value)))
 }

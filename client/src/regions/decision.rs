@@ -124,7 +124,7 @@ impl Plan {
             seat_of(&roster, name).filter(|own| state_at(leaving).is_none_or(|state| state.own == *own))
         {
             let has_seat =
-                |report: &Report| roster.find(report.cluster).is_some_and(|(region_id, _)| region_id == own);
+                |report: &Report| roster.find(report.cluster).is_some_and(|(occupant, _)| occupant == own);
             match (&reports[leaving], state_at(leaving)) {
                 _ if others.is_empty() && roster.regions().count() > 1 => {
                     return refuse(

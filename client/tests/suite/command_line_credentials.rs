@@ -18,13 +18,13 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// For how many days a certificate is valid. If it was less than two weeks, `quorate` would print a warning.
 const VALID_DAYS: u32 = 30;
 
-/// Writes the files of a client that trusts `ours`, each with another mistake. The files of `ann` have none.
-fn write_certificates(directory: &Path, ours: &Authority) {
+/// Writes the files of a client that trusts only `trusted`, each with another mistake. The files of `ann` have none.
+fn write_certificates(directory: &Path, trusted: &Authority) {
     let ann = Identity::Client("ann".into());
     let issue = |authority: &Authority| authority.issue(&ann, Validity::days(VALID_DAYS)).unwrap();
-    let valid_from = |from| ours.issue(&ann, Validity { from, days: 10 }).unwrap();
+    let valid_from = |from| trusted.issue(&ann, Validity { from, days: 10 }).unwrap();
     let [other, billing] = ["test", "billing"].map(|name| Authority::new(name, Validity::days(10)).unwrap());
-    let good = issue(ours);
+    let good = issue(trusted);
     let own = good.own.clone().unwrap();
     let with = |own| Files { authority: good.authority.clone(), own: Some(own) };
     let with_certificate =
@@ -36,7 +36,7 @@ fn write_certificates(directory: &Path, ours: &Authority) {
         ("early", valid_from(SystemTime::now() + DAY)),
         ("mixed", with(issue(&other).own.unwrap())),
         ("billing", with(issue(&billing).own.unwrap())),
-        ("other-key", with(OwnFiles { key: issue(ours).own.unwrap().key, ..own.clone() })),
+        ("other-key", with(OwnFiles { key: issue(trusted).own.unwrap().key, ..own.clone() })),
         ("cut", with_certificate(&own.certificate[..own.certificate.len() / 2])),
         ("empty", with_certificate(b"\n")),
         ("no-pem", Files { authority: b"orders".into(), ..good.clone() }),
@@ -64,9 +64,10 @@ fn told(directory: &Path, server: &str, options: &str, words: &str) -> (Option<i
 fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
-    let ours = Authority::new("test", Validity::days(10)).unwrap();
-    save(&ours.issue(&Identity::Node(1), Validity::days(VALID_DAYS)).unwrap(), &path.join("node-1")).unwrap();
-    write_certificates(path, &ours);
+    let trusted = Authority::new("test", Validity::days(10)).unwrap();
+    save(&trusted.issue(&Identity::Node(1), Validity::days(VALID_DAYS)).unwrap(), &path.join("node-1"))
+        .unwrap();
+    write_certificates(path, &trusted);
     let cluster = TestCluster::builder(1, 1).tls(path).patience(PATIENCE).start().unwrap();
     let server = &servers(&cluster);
     let run = |token: &str, arguments: &[&str]| {
@@ -154,7 +155,7 @@ fn each_wrong_certificate_or_token_gets_one_line_that_says_what_to_change() {
     let help = String::from_utf8(help).unwrap();
     assert!(help.contains("QUORATE_TLS") && !help.contains(&new), "{help}");
 
-    let soon = ours.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();
+    let soon = trusted.issue(&Identity::Client("ann".into()), Validity::days(5)).unwrap();
     save(&soon, &path.join("soon")).unwrap();
     told(path, server, "--tls soon", "soon/certificate.pem expires in 4 days: make another with");
 

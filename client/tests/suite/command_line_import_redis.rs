@@ -387,7 +387,7 @@ fn a_dry_run_needs_no_cluster_and_says_what_keeps_applications_from_switching() 
         "over 1 MiB",
     ];
     assert!(
-        said.lines().count() == 7 && said.lines().zip(expected).all(|(line, its)| line.contains(its)),
+        said.lines().count() == 7 && said.lines().zip(expected).all(|(line, phrase)| line.contains(phrase)),
         "{said}"
     );
 }

@@ -65,7 +65,7 @@ fn a_mover_that_is_killed_leaves_all_keys_served_and_goes_on_when_it_is_run_agai
             .wait()
             .unwrap()
             .iter()
-            .any(|(_, its)| its.as_ref().unwrap().moving().is_some())
+            .any(|(_, report)| report.as_ref().unwrap().moving().is_some())
     };
     // The mover may be faster than this thread. Then the next one moves the slots back.
     let mut targets = ["1", "2"].into_iter().cycle();

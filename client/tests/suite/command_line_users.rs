@@ -49,8 +49,8 @@ fn a_client_with_the_certificate_of_a_user_needs_no_token() {
     let directory = tempfile::tempdir().unwrap();
     let authority = Authority::new("test", Validity::days(1)).unwrap();
     let client = |name: &str| Identity::Client(name.into());
-    for (name, whose) in [("node-1", Identity::Node(1)), ("app", client("app")), ("ann", client("ann"))] {
-        let files = authority.issue(&whose, Validity::days(1)).unwrap();
+    for (name, identity) in [("node-1", Identity::Node(1)), ("app", client("app")), ("ann", client("ann"))] {
+        let files = authority.issue(&identity, Validity::days(1)).unwrap();
         certificates::save(&files, &directory.path().join(name)).unwrap();
     }
     let cluster = TestCluster::builder(1, 1).tls(directory.path()).patience(PATIENCE).start().unwrap();

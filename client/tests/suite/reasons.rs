@@ -73,5 +73,7 @@ fn a_node_without_room_has_too_many_connections() {
     let connected = [client_of(&cluster), client_of(&cluster)];
     connected.iter().for_each(|client| client.ping().wait().unwrap());
     let third = client_of(&cluster).with_deadline(Duration::from_millis(200));
-    wait_for("the node refuses", || reason(third.get("a")).filter(|its| *its == Reason::TooManyConnections));
+    wait_for("the node refuses", || {
+        reason(third.get("a")).filter(|reason| *reason == Reason::TooManyConnections)
+    });
 }

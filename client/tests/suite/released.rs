@@ -202,13 +202,15 @@ fn all_fields(status: &Status<'_>) {
     let disk = &status.disk;
     let _: [u64; 4] = [disk.syncs, disk.entries, disk.bytes, disk.busy_us];
     let _: [&[u8]; 3] = [disk.sync_us, disk.batch_entries, disk.batch_bytes];
-    for its in &status.followers {
-        let _: (NodeId, bool, bool, Option<Obstacle>) = (its.node, its.voting, its.reachable, its.obstacle);
-        let _ = its.checkpoint.map(|sent| [sent.index, sent.bytes_received, sent.bytes_total]);
-        let _: [u64; 4] = [its.durable, its.applied, its.entries_behind, its.bytes_behind];
-        let _: u64 = its.lag_now_us;
-        let _: [&[u8]; 4] = [its.lag_us, its.queue_us, its.network_us, its.disk_us];
-        let _: [&[u8]; 3] = [its.sync_us, its.apply_us, its.lag_entries];
+    for follower in &status.followers {
+        let _: (NodeId, bool, bool, Option<Obstacle>) =
+            (follower.node, follower.voting, follower.reachable, follower.obstacle);
+        let _ = follower.checkpoint.map(|sent| [sent.index, sent.bytes_received, sent.bytes_total]);
+        let _: [u64; 4] =
+            [follower.durable, follower.applied, follower.entries_behind, follower.bytes_behind];
+        let _: u64 = follower.lag_now_us;
+        let _: [&[u8]; 4] = [follower.lag_us, follower.queue_us, follower.network_us, follower.disk_us];
+        let _: [&[u8]; 3] = [follower.sync_us, follower.apply_us, follower.lag_entries];
     }
 }
 
@@ -277,9 +279,9 @@ fn errors_say_who_must_act() {
         (Client::connect(nowhere).err(), "the setup", ErrorKind::Refused),
         (Client::connect(["no port"]).err(), "the setup", ErrorKind::Refused),
     ];
-    for (error, who, kind) in errors {
+    for (error, actor, kind) in errors {
         let error = error.unwrap();
-        assert_eq!((who_must_act(&error), error.kind()), (who, kind), "{error}");
+        assert_eq!((who_must_act(&error), error.kind()), (actor, kind), "{error}");
     }
     let client = Client::connect(["127.0.0.1:1"]).unwrap();
     let long = client.set(vec![b'k'; limits::KEY_BYTES_MAX + 1], "").wait().unwrap_err();

@@ -49,10 +49,17 @@ pub(crate) fn backup(shard: &TestCluster) -> TempDir {
 }
 
 pub(crate) fn restore(backup: &TempDir, shard: u16) -> TestCluster {
-    let started = builder(1).shard(shard).start_with(|its| {
+    let started = builder(1).shard(shard).start_with(|settings| {
         let fresh = Incarnation(fastrand::u64(1..));
-        offline::restore(&its.disk, backup.path(), &its.data, &its.identity, fresh, its.segment_bytes)
-            .unwrap();
+        offline::restore(
+            &settings.disk,
+            backup.path(),
+            &settings.data,
+            &settings.identity,
+            fresh,
+            settings.segment_bytes,
+        )
+        .unwrap();
     });
     started.unwrap()
 }

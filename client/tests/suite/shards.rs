@@ -117,8 +117,11 @@ fn a_cluster_grows_and_shrinks_under_load_and_counts_each_increment_once() {
                 shards.add(other.addresses()).await?;
             }
             shards.rebalance().await?;
-            let even =
-                shards.reports().await?.into_iter().map(|(_, its)| its.unwrap().state.unwrap().owned.len());
+            let even = shards
+                .reports()
+                .await?
+                .into_iter()
+                .map(|(_, report)| report.unwrap().state.unwrap().owned.len());
             let even = even.collect::<Vec<_>>();
             shards.remove(1).await.map(|()| even)
         });

@@ -19,7 +19,7 @@ fn two_shards() -> [TestCluster; 2] {
 
 /// A client with these addresses that has met the first of them, and asks for the map by itself after `pause`.
 fn client_of(clusters: &[&TestCluster], pause: Duration) -> Client {
-    let addresses = clusters.iter().flat_map(|its| its.addresses());
+    let addresses = clusters.iter().flat_map(|cluster| cluster.addresses());
     let client = Client::builder().servers(addresses).nodes_pause(pause).connect().unwrap();
     let client = client.with_deadline(Duration::from_secs(60));
     client.status(false).wait().unwrap();

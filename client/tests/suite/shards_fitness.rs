@@ -51,7 +51,7 @@ fn a_refusal_names_all_that_force_would_override_also_batches_under_an_earlier_l
     assert!(
         ["n = 2 instead of 1", "--durability fsync", "batches across slots"]
             .iter()
-            .all(|its| said.contains(its)),
+            .all(|phrase| said.contains(phrase)),
         "{said}"
     );
     block_on(client.shards().force(true).rebalance()).unwrap();
@@ -70,7 +70,7 @@ fn the_last_shard_takes_batches_across_slots_again() {
         block_on(client.shards().rebalance()).unwrap();
         assert!(across_slots(&client).unwrap_err().is_across_slots());
         block_on(client.shards().remove(leaving)).unwrap();
-        [client, connect(&first), connect(&second)].iter().for_each(|its| across_slots(its).unwrap());
+        [client, connect(&first), connect(&second)].iter().for_each(|client| across_slots(client).unwrap());
     }
 }
 

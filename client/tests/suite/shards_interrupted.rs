@@ -225,7 +225,8 @@ fn two_commands_that_remove_the_last_two_shards_end_and_leave_one_that_takes_slo
     assert!(removed.0.is_err() || removed.1.is_err());
     reports(&client);
     let map = block_on(client.shards().map()).unwrap().unwrap();
-    let (stays, _) = map.shards().find(|(_, its)| its.standing == Standing::Member).expect("a shard stays");
+    let (stays, _) =
+        map.shards().find(|(_, location)| location.standing == Standing::Member).expect("a shard stays");
     block_on(client.shards().remove(3 - stays)).unwrap();
     assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
 }
@@ -261,8 +262,8 @@ fn a_token_of_a_removed_shard_holds_up_session_reads_only_if_its_number_is_used_
         let client = connect(&shards[0]);
         (0..200).for_each(|_| _ = block_on(client.set("a", "raises the revisions")).unwrap());
         let token = block_on(client.set("a", "")).unwrap().token();
-        let its = block_on(client.shards().map()).unwrap().unwrap().slots_of(3);
-        block_on(client.shards().move_slots(&its, 1)).unwrap();
+        let slots = block_on(client.shards().map()).unwrap().unwrap().slots_of(3);
+        block_on(client.shards().move_slots(&slots, 1)).unwrap();
         block_on(client.shards().remove(3)).unwrap();
         shards[2] = builder(1).shard(number).start().unwrap();
         block_on(client.shards().add(shards[2].addresses())).unwrap();

@@ -35,11 +35,11 @@ fn run(at: &[&TestCluster], line: &str) -> String {
 
 /// Runs a command that must end with this code and these words, and must append nothing to the watched logs.
 fn changes_nothing(watched: &[&TestCluster], at: &[&TestCluster], line: &str, code: i32, said: &str) {
-    let reports = || Vec::from_iter(watched.iter().map(|its| ask(its, Request::Report)));
-    let is_sweeping = || reports().iter().flat_map(|its| &its.state).any(|state| state.is_sweeping);
+    let reports = || Vec::from_iter(watched.iter().map(|cluster| ask(cluster, Request::Report)));
+    let is_sweeping = || reports().iter().flat_map(|report| &report.state).any(|state| state.is_sweeping);
     crate::programs::wait_for("the sweeps end", || (!is_sweeping()).then_some(()));
     // This is answered after the last entries of a sweep.
-    watched.iter().for_each(|its| _ = ask(its, Request::Step(Step::Sweep)));
+    watched.iter().for_each(|cluster| _ = ask(cluster, Request::Step(Step::Sweep)));
     let before = reports();
     let (ended, stdout, stderr) = crate::commands::ended(quorate(&all(at), &words(line)).ended());
     assert!(
@@ -64,14 +64,21 @@ fn follow_advice(at: &[&TestCluster], kind: &str) -> String {
 /// Starts a shard of one node with its data at another address.
 fn relocated(shard: &mut TestCluster) -> TestCluster {
     shard.stop(node(1)).unwrap();
-    builder(1).start_with(|its| its.data = shard.directory().join("node-1")).unwrap()
+    builder(1).start_with(|settings| settings.data = shard.directory().join("node-1")).unwrap()
 }
 
 fn restore_without_users(saved: &TempDir) -> TestCluster {
-    let first = builder(1).start_with(|its| {
+    let first = builder(1).start_with(|settings| {
         let (from, fresh) = (saved.path(), Incarnation(7));
-        offline::restore_without_users(&its.disk, from, &its.data, &its.identity, fresh, its.segment_bytes)
-            .unwrap();
+        offline::restore_without_users(
+            &settings.disk,
+            from,
+            &settings.data,
+            &settings.identity,
+            fresh,
+            settings.segment_bytes,
+        )
+        .unwrap();
     });
     first.unwrap()
 }
@@ -113,7 +120,7 @@ fn two_owners_are_the_worst_verdict_and_stop_all_commands_until_the_advice_is_fo
         "as different clusters",
     );
     // Release 0.1.2 has added such a shard.
-    let maps = shards.map(|its| ask(its, Request::Report).state.unwrap().map);
+    let maps = shards.map(|cluster| ask(cluster, Request::Report).state.unwrap().map);
     for (shard, map) in shards.iter().flat_map(|shard| maps.iter().map(move |map| (shard, map))) {
         ask(shard, Request::Step(Step::Learn(map.clone())));
     }
@@ -121,7 +128,7 @@ fn two_owners_are_the_worst_verdict_and_stop_all_commands_until_the_advice_is_fo
     for line in ["shards repair", "shards rebalance", "shards remove 3", "shards move 0 --to 2"] {
         changes_nothing(&shards, &[&first], line, 1, "both own the slots 13000-16383");
     }
-    let saved = [second, third].map(|its| backup(&its));
+    let saved = [second, third].map(|cluster| backup(&cluster));
     let (second, third) = (restore(&saved[0], 2), restore(&saved[1], 3));
     follow_advice(&[&first, &second, &third], "restored");
     check([&first, &third], &[("0-16383", "old")]);
@@ -166,7 +173,7 @@ fn a_paused_shard_is_replaced_only_by_force() {
 #[ignore = "slow: waits for real timeouts"]
 fn a_shard_without_room_for_a_connection_is_not_taken_for_lost() {
     let first = builder(1).start().unwrap();
-    let busy = builder(1).shard(2).start_with(|its| its.connections_max = 16).unwrap();
+    let busy = builder(1).shard(2).start_with(|settings| settings.connections_max = 16).unwrap();
     run(&[&first], &format!("shards add {}", servers(&busy)));
     let (copy, clients) = (restore(&backup(&busy), 2), [(); 16].map(|()| connect(&busy)));
     clients.iter().for_each(|client| client.ping().wait().unwrap());
@@ -179,7 +186,7 @@ fn a_slow_repair_does_not_replace_the_heir_of_one_that_has_ended() {
     let mut heirs = [(); 2].map(|()| restore(&backup(&lost), 2));
     drop(lost);
     // Of equal versions, the higher id would win.
-    heirs.sort_by_key(|its| ask(its, Request::Report).cluster.0);
+    heirs.sort_by_key(|cluster| ask(cluster, Request::Report).cluster.0);
     let ([quick, slow], task) = (heirs, Task::Repair { accept_empty: false });
     let (_, plan) = internal::dry_run(&connect(&first).shards(), &task, &slow.addresses()).wait().unwrap();
     run(&[&first, &quick], "shards repair");
@@ -247,7 +254,7 @@ fn a_dry_run_prints_the_plan_and_writes_nothing() {
 #[test]
 fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
     let ([first, second], plain) = (two_shards(), builder(3).start().unwrap());
-    _ = [&first, &plain].map(|its| run(&[its], "users add root --admin"));
+    _ = [&first, &plain].map(|cluster| run(&[cluster], "users add root --admin"));
     for (at, line, code, said) in [
         (&second, "users add app", 0, "would add user app\nwould do so in shards 1 and 2"),
         (&second, "users add root", 1, "already"),
@@ -375,7 +382,7 @@ fn naming_the_present_addresses_of_shards_is_enough() {
     run(&[&first], &format!("shards repair {}", servers(&moved)));
     assert_eq!(whole(&[&first])["well"], true);
     moved.stop(node(1)).unwrap();
-    let second = builder(1).start_with(|its| its.data = old[1].directory().join("node-1")).unwrap();
+    let second = builder(1).start_with(|settings| settings.data = old[1].directory().join("node-1")).unwrap();
     assert_eq!(whole(&[&second])["problems"][0]["kind"], "addresses");
     run(&[&first], &format!("shards add {}", servers(&second)));
     check([&first, &second], &[("0-16383", "old")]);
@@ -398,7 +405,7 @@ fn the_shards_that_are_up_learn_of_new_members_while_another_is_down() {
 #[test]
 fn a_change_of_one_cluster_needs_its_number_unless_all_addresses_are_its_own() {
     let [mut first, second]: [_; 2] = builder(3).start_shards(2).unwrap().try_into().unwrap();
-    let both = [&first, &second].map(|its| its.address(node(1)).unwrap()).join(",");
+    let both = [&first, &second].map(|cluster| cluster.address(node(1)).unwrap()).join(",");
     waits("", &both, "hand-over", 2, &["--shard N"]);
     first.kill(node(1)).unwrap();
     for line in ["members remove 1", "quorum 3", "admit 1"] {

@@ -68,7 +68,7 @@ fn each_kind_of_call_may_take_most_of_its_timeout_and_is_sent_once() {
         assert_eq!(KINDS.map(|kind| proxy.requests_with(&key_of(kind, tenths))), [1; KINDS.len()]);
     };
     let proxies = [3, 6, 9].map(|tenths| (tenths, Proxy::to(&cluster)));
-    thread::scope(|scope| proxies.into_iter().for_each(|its| _ = scope.spawn(|| delayed_by(its))));
+    thread::scope(|scope| proxies.into_iter().for_each(|proxy| _ = scope.spawn(|| delayed_by(proxy))));
 }
 
 #[test]

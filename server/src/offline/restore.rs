@@ -54,7 +54,7 @@ pub(crate) struct Contents {
 impl Contents {
     fn of(store: &Store) -> Self {
         let region = store.region().map(Region::state).and_then(|state| {
-            let (_, region) = state.roster.regions().find(|(region_id, _)| *region_id == state.own)?;
+            let (_, region) = state.roster.regions().find(|(occupant, _)| *occupant == state.own)?;
             Some((region.name.clone(), state.roster.prefix.clone()))
         });
         Self {

@@ -39,9 +39,9 @@ impl Node {
     }
 
     fn wait_metric(&self, start: &str, value: u32) {
-        let is_it = |line: &str| line.starts_with(start) && line.ends_with(&format!(" {value}"));
+        let is_wanted = |line: &str| line.starts_with(start) && line.ends_with(&format!(" {value}"));
         wait_for(&format!("{start} {value}"), || {
-            get(self.http, "/metrics").1.lines().any(is_it).then_some(())
+            get(self.http, "/metrics").1.lines().any(is_wanted).then_some(())
         });
     }
 

@@ -250,12 +250,12 @@ impl CaseComparison {
                 }
             }
         }
-        let is_rough = |its: &Figure| {
+        let is_rough = |figure: &Figure| {
             let mut runs = before.runs.iter().chain(&after.runs);
-            runs.any(|run| its.known(run).is_none() && its.of_at_least(1, run).is_some())
+            runs.any(|run| figure.known(run).is_none() && figure.of_at_least(1, run).is_some())
         };
         let rough: Vec<_> =
-            compared.iter().map(|its| its.of).filter(is_rough).map(|its| its.name()).collect();
+            compared.iter().map(|figure| figure.of).filter(is_rough).map(|figure| figure.name()).collect();
         if !rough.is_empty() {
             remarks.push(Remark::note(format!(
                 "some runs have too few calls for a reliable {}",

@@ -170,7 +170,7 @@ impl Costs {
         // If the cluster was already running, or if its links have delays, each pair of leader and follower
         // has its own lag. The lags of different pairs are then not mixed.
         let are_alike = first.system == System::Quorate
-            && first.links.iter().all(|its| its.link == LinkSettings::default());
+            && first.links.iter().all(|node_link| node_link.link == LinkSettings::default());
         if !are_alike && !links.is_empty() {
             bail!("the lag in the report already includes the delays of its links: leave out --link");
         }

@@ -119,8 +119,9 @@ impl LoadOptions {
         .collect()
     }
 
-    fn pointless(&self, option: &str, needs: &str, has_it: bool) -> Option<String> {
-        (self.has(option) && !has_it).then(|| format!("{option} has no effect: it works only with {needs}"))
+    fn pointless(&self, option: &str, needs: &str, has_needed: bool) -> Option<String> {
+        (self.has(option) && !has_needed)
+            .then(|| format!("{option} has no effect: it works only with {needs}"))
     }
 }
 

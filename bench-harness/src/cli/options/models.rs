@@ -66,7 +66,8 @@ impl Models {
     /// Makes a plan that measures the replication models in rotation, and then with one site cut off.
     pub fn plan(&self) -> Result<Plan, Failure> {
         // With ABD a call crosses a link four times, and the first one has to connect, too.
-        let slowest_call = 8 * self.link.iter().map(|its| its.link.delay).max().unwrap_or_default();
+        let slowest_call =
+            8 * self.link.iter().map(|node_link| node_link.link.delay).max().unwrap_or_default();
         // No call should wait for another, but each open call needs a task.
         let in_flight =
             |time: Duration| ((self.rate * time.as_secs_f64()) as u32 / u32::from(SITES)).clamp(16, 4_096);

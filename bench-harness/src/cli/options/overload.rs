@@ -24,14 +24,15 @@ impl LoadOptions {
     /// Sets the scenario's link limits and load, except for options that the user has given.
     pub(super) fn fit_to_overload(&self, case: &mut Case) -> Result<(), String> {
         if !case.has_bandwidth() {
-            let unnamed = (2..=case.replicas).filter(|node| case.links.iter().all(|its| its.node != *node));
+            let unnamed =
+                (2..=case.replicas).filter(|node| case.links.iter().all(|node_link| node_link.node != *node));
             let unnamed: Vec<_> =
                 unnamed.map(|node| NodeLink { node, link: LinkSettings::default() }).collect();
             // Between two nodes the later link counts, so the user's delays stay.
             case.links.splice(..0, unnamed);
             case.links
                 .iter_mut()
-                .for_each(|its| its.link.bytes_per_second = Some(Scenario::BYTES_PER_SECOND));
+                .for_each(|node_link| node_link.link.bytes_per_second = Some(Scenario::BYTES_PER_SECOND));
         } else if self.rate.is_none() {
             return Err("with limits of your own, this scenario needs a --rate: choose about 70 % of what the cluster \
                         reaches without the scenario".to_owned());

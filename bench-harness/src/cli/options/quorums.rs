@@ -194,7 +194,7 @@ impl QuorumSweep {
         self.slo
             .iter()
             .flat_map(|goal| &goal.0)
-            .chain(self.output_options.fail_if.iter().map(|its| &its.limit))
+            .chain(self.output_options.fail_if.iter().map(|condition| &condition.limit))
     }
 
     /// What the harness needs to reach the running cluster.

@@ -102,7 +102,9 @@ impl ClusterOptions {
         let usual =
             loads.iter().map(|load| Case::new(self.replicas, self.quorum, self.durability, load.clone()));
         usual
-            .flat_map(|case| systems.iter().map(move |its| Case { system: its.clone(), ..case.clone() }))
+            .flat_map(|case| {
+                systems.iter().map(move |system| Case { system: system.clone(), ..case.clone() })
+            })
             .collect()
     }
 }

@@ -59,9 +59,9 @@ pub const RECOVERY: Figure =
     Figure::new("recovery_s", "calls failed until", Unit::Seconds, Run::recovery_max_s);
 pub const RECOVERED: Figure = Figure::new("recovered_s", "recovered within", Unit::Seconds, Run::recovered_s);
 pub const REFUSED: Figure =
-    Figure::failures("refused", "refused", |run| run.all_calls().map(|its| its.refused).sum());
+    Figure::failures("refused", "refused", |run| run.all_calls().map(|calls| calls.refused).sum());
 pub const UNKNOWN: Figure =
-    Figure::failures("unknown", "outcome unknown", |run| run.all_calls().map(|its| its.unknown).sum());
+    Figure::failures("unknown", "outcome unknown", |run| run.all_calls().map(|calls| calls.unknown).sum());
 pub const UNSENT: Figure = Figure::failures("unsent", "not sent", Run::unsent);
 pub const FAILED: Figure = Figure::failures("failed", "failed", Run::failed);
 pub const DISK_BYTES: Figure =
@@ -218,12 +218,11 @@ impl Figure {
                 Some(of(run) as f64 / (succeeded + run.failed()).max(1) as f64)
             }
             Source::Failures(of) => Some(of(run) as f64),
-            Source::Percentile(series, percentile) => greatest(
-                series
-                    .distributions(run)
-                    .into_iter()
-                    .map(|times| Some(times.filter(|its| its.count >= values)?.at(percentile))),
-            ),
+            Source::Percentile(series, percentile) => {
+                greatest(series.distributions(run).into_iter().map(|times| {
+                    Some(times.filter(|distribution| distribution.count >= values)?.at(percentile))
+                }))
+            }
         }
     }
 
@@ -298,10 +297,12 @@ impl Series {
         match self {
             Self::Writes => vec![Some(&run.writes.latency_us)],
             Self::Reads => vec![run.reads.as_ref().map(|reads| &reads.latency_us)],
-            Self::Lag => followers.map(|its| its.lag_us.as_ref()).collect(),
+            Self::Lag => followers.map(|follower| follower.lag_us.as_ref()).collect(),
             // If more than 1 % of the probes have failed, the others say nothing about the 99th percentile.
             Self::Visible => followers
-                .map(|its| its.visible_us.as_ref().filter(|seen| its.probes_failed <= seen.count / 100))
+                .map(|follower| {
+                    follower.visible_us.as_ref().filter(|seen| follower.probes_failed <= seen.count / 100)
+                })
                 .collect(),
         }
     }

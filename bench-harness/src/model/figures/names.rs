@@ -56,12 +56,15 @@ impl Figure {
             let (stem, percentile) = name.split_once(['-', '_']).unwrap_or(("write", name));
             let percentile = percentile.replace('_', ".").parse().ok()?;
             let all = [Series::Writes, Series::Reads, Series::Lag, Series::Visible];
-            all.map(|series| Self::time(series, percentile)).into_iter().find(|its| its.stems.0 == stem)
+            all.map(|series| Self::time(series, percentile)).into_iter().find(|figure| figure.stems.0 == stem)
         })
     }
 
     fn listed(name: &str) -> Option<Self> {
-        SHORT_NAMES.into_iter().find(|(short, its)| *short == name || its.key() == name).map(|(_, its)| its)
+        SHORT_NAMES
+            .into_iter()
+            .find(|(short, figure)| *short == name || figure.key() == name)
+            .map(|(_, figure)| figure)
     }
 }
 
@@ -97,7 +100,7 @@ mod tests {
 
     #[test]
     fn a_figure_is_found_by_its_key_and_by_its_short_name() {
-        for figure in COMPARED.into_iter().chain(SHORT_NAMES.map(|(_, its)| its)) {
+        for figure in COMPARED.into_iter().chain(SHORT_NAMES.map(|(_, figure)| figure)) {
             assert_eq!(figure.key().parse(), Ok(figure));
         }
         for (short, key) in [

@@ -330,7 +330,7 @@ impl Case {
     pub fn has_bandwidth(&self) -> bool {
         self.capacity.is_some()
             || self.volume.is_some()
-            || self.links.iter().any(|its| its.link.bytes_per_second.is_some())
+            || self.links.iter().any(|node_link| node_link.link.bytes_per_second.is_some())
     }
 
     /// Whether every key is written before the load. The history of a replication model has to begin with an empty store.

@@ -69,7 +69,7 @@ impl Scenario {
                 faults
             }
             Self::SlowLeader => {
-                let links = case.links.iter().map(|its| its.link);
+                let links = case.links.iter().map(|node_link| node_link.link);
                 let usual =
                     links.min_by_key(|link| link.bytes_per_second.unwrap_or(u64::MAX)).unwrap_or_default();
                 let rate = usual.bytes_per_second.unwrap_or(Self::BYTES_PER_SECOND) / OVERLOAD_FACTOR;

@@ -67,7 +67,10 @@ impl FromStr for Percentile {
             return Err(());
         }
         let stored = [Self::P50, Self::P90, Self::P99, Self::P99_9, Self::Max];
-        Ok(stored.into_iter().find(|its| its.millionths() == millionths).unwrap_or(Self::Other(millionths)))
+        Ok(stored
+            .into_iter()
+            .find(|percentile| percentile.millionths() == millionths)
+            .unwrap_or(Self::Other(millionths)))
     }
 }
 

@@ -108,7 +108,7 @@ impl Connection for SiteClient {
         let began = Instant::now();
         let value = match &self.store {
             Store::Cluster(client) | Store::Local(client) => {
-                client.get(key).await.map(|found| found.value.map(|its| its.value))
+                client.get(key).await.map(|found| found.value.map(|versioned| versioned.value))
             }
             Store::Leaderless(store) => store.get(key).await.map(|found| found.value),
         };

@@ -69,9 +69,11 @@ impl History {
         let reads = || self.reads.iter().filter(|read| read.began >= since);
         let failed = || self.failed_writes.iter().filter(|write| write.began >= since);
         let site = |site| SiteCalls {
-            write_us: times(writes().filter(|its| its.site == site).map(|its| its.ended - its.began)),
-            read_us: times(reads().filter(|its| its.site == site).map(|its| its.ended - its.began)),
-            failed_writes: failed().filter(|its| its.site == site).count() as u64,
+            write_us: times(
+                writes().filter(|write| write.site == site).map(|write| write.ended - write.began),
+            ),
+            read_us: times(reads().filter(|read| read.site == site).map(|read| read.ended - read.began)),
+            failed_writes: failed().filter(|write| write.site == site).count() as u64,
         };
         let applied = self.applied.each_ref().map(|all| all.iter().copied().collect::<HashMap<_, _>>());
         let visible = |write: &Call<Acknowledged>| {
@@ -79,13 +81,14 @@ impl History {
             Some(applied.iter().try_fold(write.began, later)? - write.began)
         };
         let among =
-            |ids: &HashSet<WriteId>| writes().filter(|its| ids.contains(&its.result.id)).count() as u64;
+            |ids: &HashSet<WriteId>| writes().filter(|write| ids.contains(&write.result.id)).count() as u64;
         let (copies, count) = (writes().map(|write| write.result.copies).sum::<usize>(), writes().count());
         ModelMetrics {
             places: (1..=SITES).map(site).collect(),
             copies: (count > 0).then(|| copies as f64 / count as f64),
             visible_us: times(writes().filter_map(visible)),
-            stale_reads: reads().filter(|its| index.is_stale(&its.key, its.began, its.result)).count() as u64,
+            stale_reads: reads().filter(|read| index.is_stale(&read.key, read.began, read.result)).count()
+                as u64,
             lost_writes: among(&self.lost(&index)),
             conflicts: among(&self.conflicts),
         }
@@ -184,7 +187,7 @@ mod tests {
     #[test]
     fn a_write_is_lost_only_if_an_earlier_one_wins_by_its_rank_or_at_a_node() {
         for (order, lost) in [([1, 2, 3, 4], 0), ([2, 1, 3, 4], 0), ([4, 1, 2, 3], 0), ([1, 3, 2, 4], 1)] {
-            let rank = |number| order.iter().position(|its| *its == number).unwrap() as u64;
+            let rank = |number| order.iter().position(|ranked| *ranked == number).unwrap() as u64;
             assert_eq!(history(Some([1, 2, 3, 4].map(rank))).figures(at(0)).lost_writes, lost, "{order:?}");
             let mut history = history(None);
             history.applied[2] = order.map(|number| (id(number), at(90))).into();
@@ -201,7 +204,7 @@ mod tests {
         history.failed_writes = vec![call("k", (5, 90), ()), call("k", (45, 90), ())];
         let ModelMetrics { places, copies, visible_us, conflicts, .. } = history.figures(at(40));
         assert_eq!((visible_us.count, visible_us.max.round(), copies, conflicts), (1, 50.0, Some(3.5), 1));
-        let counts: Vec<_> = places.iter().map(|its| (its.write_us.count, its.failed_writes)).collect();
+        let counts: Vec<_> = places.iter().map(|site| (site.write_us.count, site.failed_writes)).collect();
         assert_eq!(counts, [(2, 1), (0, 0), (0, 0)]);
     }
 

@@ -185,9 +185,13 @@ impl Sites {
                 (2..=SITES).filter(|node| all[usize::from(*node) - 1] != all[0]).collect();
             if differing.is_empty() || Instant::now() >= deadline {
                 for node in &self.nodes {
-                    let losers =
-                        node.regions().conflicts().await?.into_iter().filter_map(|its| its.lost.content);
-                    lock(&self.history).conflicts.extend(losers.map(|its| write_id(&its.value)));
+                    let losers = node
+                        .regions()
+                        .conflicts()
+                        .await?
+                        .into_iter()
+                        .filter_map(|conflict| conflict.lost.content);
+                    lock(&self.history).conflicts.extend(losers.map(|content| write_id(&content.value)));
                 }
                 return Ok(Some((all.swap_remove(0), differing)));
             }
@@ -206,7 +210,8 @@ impl RunningSystem for Sites {
     }
 
     fn processes(&self) -> Vec<(u8, u32)> {
-        let ids = self.clusters.iter().flat_map(|its| (1..=SITES).filter_map(|node| its.process_id(node)));
+        let ids =
+            self.clusters.iter().flat_map(|cluster| (1..=SITES).filter_map(|node| cluster.process_id(node)));
         (1..).zip(ids).collect()
     }
 

@@ -234,7 +234,7 @@ impl PeerCluster {
     fn node_ids(&self) -> impl Iterator<Item = u32> {
         self.nodes
             .iter()
-            .flat_map(|nodes| (1..=nodes.quorums().replicas()).filter_map(|it| nodes.process_id(it)))
+            .flat_map(|nodes| (1..=nodes.quorums().replicas()).filter_map(|node| nodes.process_id(node)))
     }
 
     /// The store as a target of the load generator. A call without an answer fails after `deadline`, with an

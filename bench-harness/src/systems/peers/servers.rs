@@ -330,7 +330,9 @@ fn parent(process: u32) -> Option<u32> {
 fn with_descendants(mut processes: Vec<u32>, parents: &HashMap<u32, u32>) -> Vec<u32> {
     let mut next = 0;
     while let Some(parent) = processes.get(next).copied() {
-        processes.extend(parents.iter().filter(|(_, its)| **its == parent).map(|(process, _)| *process));
+        processes.extend(
+            parents.iter().filter(|(_, parent_id)| **parent_id == parent).map(|(process, _)| *process),
+        );
         next += 1;
     }
     processes

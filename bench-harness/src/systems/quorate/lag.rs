@@ -24,7 +24,8 @@ use crate::model::report::{Distribution, Follower, LogUsage, Stages};
 pub fn between(begin: Option<&NodeStatus>, end: &NodeStatus) -> anyhow::Result<Vec<Follower>> {
     let begin = begin.map(NodeStatus::view);
     let of_follower = |after: &FollowerStatus<'_>| {
-        let before = begin.iter().flat_map(|begin| &begin.followers).find(|its| its.node == after.node);
+        let before =
+            begin.iter().flat_map(|begin| &begin.followers).find(|follower| follower.node == after.node);
         follower(before, after).with_context(|| {
             format!("the lag of node {} cannot be read from the leader's status", after.node)
         })
@@ -34,15 +35,15 @@ pub fn between(begin: Option<&NodeStatus>, end: &NodeStatus) -> anyhow::Result<V
 
 fn follower<'a>(before: Option<&FollowerStatus<'a>>, after: &FollowerStatus<'a>) -> anyhow::Result<Follower> {
     let gained = |of: fn(&FollowerStatus<'a>) -> &'a [u8]| {
-        histogram_gain(before.map_or(&[], of), of(after)).map(|its| Distribution::of(&its))
+        histogram_gain(before.map_or(&[], of), of(after)).map(|histogram| Distribution::of(&histogram))
     };
-    let lag_us = Some(gained(|its| its.lag_us)?).filter(|lag| lag.count > 0);
+    let lag_us = Some(gained(|follower| follower.lag_us)?).filter(|lag| lag.count > 0);
     let stages = Stages {
-        queue_us: gained(|its| its.queue_us)?,
-        network_us: gained(|its| its.network_us)?,
-        disk_us: gained(|its| its.disk_us)?,
-        sync_us: gained(|its| its.sync_us)?,
-        apply_us: gained(|its| its.apply_us)?,
+        queue_us: gained(|follower| follower.queue_us)?,
+        network_us: gained(|follower| follower.network_us)?,
+        disk_us: gained(|follower| follower.disk_us)?,
+        sync_us: gained(|follower| follower.sync_us)?,
+        apply_us: gained(|follower| follower.apply_us)?,
     };
     Ok(Follower {
         node: after.node.get(),
@@ -50,7 +51,7 @@ fn follower<'a>(before: Option<&FollowerStatus<'a>>, after: &FollowerStatus<'a>)
         lag_us,
         // The histogram has no values from a follower that acknowledges nothing, though this follower may be
         // furthest behind. So the maximum also considers the entries that the follower lacks at the end.
-        entries_behind_max: (gained(|its| its.lag_entries)?.max as u64).max(after.entries_behind),
+        entries_behind_max: (gained(|follower| follower.lag_entries)?.max as u64).max(after.entries_behind),
         bytes_behind_max: after.bytes_behind,
         visible_us: None,
         probes_failed: 0,

@@ -241,7 +241,7 @@ pub(super) async fn statuses(
 ) -> BTreeMap<u8, NodeStatus> {
     let ask = |client: Client| smol::spawn(async move { client.status(histograms).await });
     let asking: Vec<_> =
-        clients.iter().map(|(node, its)| (*node, ask(its.with_deadline(time_max)))).collect();
+        clients.iter().map(|(node, client)| (*node, ask(client.with_deadline(time_max)))).collect();
     let mut statuses = BTreeMap::new();
     for (node, answer) in asking {
         statuses.extend(answer.await.ok().map(|status| (node, status)));

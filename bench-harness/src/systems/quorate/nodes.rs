@@ -58,7 +58,7 @@ impl Nodes {
     pub(super) async fn leader_status(&mut self, time_max: Duration) -> Option<NodeStatus> {
         // Asking all nodes would wait for those that are down.
         let known = self.clients[&self.leader].with_deadline(time_max).status(false).await;
-        if let Some(status) = known.ok().filter(|its| its.view().role == Role::Leader) {
+        if let Some(status) = known.ok().filter(|status| status.view().role == Role::Leader) {
             return Some(status);
         }
         let mut all = statuses(&self.clients, time_max, false).await;

@@ -50,8 +50,8 @@ impl Sharded {
         let mut started = Vec::new();
         for shard in 1..=case.started_shards() {
             let directory = directory.join(format!("shard-{shard}"));
-            let its = Started::start(case, shard, &directory, seed, access).await;
-            started.push(its.with_context(|| format!("shard {shard}"))?);
+            let outcome = Started::start(case, shard, &directory, seed, access).await;
+            started.push(outcome.with_context(|| format!("shard {shard}"))?);
         }
         // Moves are forced, so that a shard gets its slots even if the load makes it slow.
         let shards = started[0].nodes.served.client_of_all()?.shards().force(true);
@@ -85,12 +85,12 @@ impl Sharded {
             let (members, reserved) =
                 (started.nodes.members.clone(), leader.keys.saturating_sub(report.keys));
             let (bytes_max, check) = (self.case.load.value_bytes.max, &mut || started.check_running());
-            let its = verify_shard(&members, record, &owned, reserved, bytes_max, check).await;
-            let its = its.with_context(|| format!("shard {shard}"))?;
+            let verified = verify_shard(&members, record, &owned, reserved, bytes_max, check).await;
+            let of_shard = verified.with_context(|| format!("shard {shard}"))?;
             let number = |node| number(&self.case, shard, node);
-            (all.keys, all.lost) = (all.keys + its.keys, all.lost + its.lost);
-            all.differing.extend(its.differing.into_iter().map(number));
-            all.first = all.first.or(its.first.map(|first| format!("shard {shard}, {first}")));
+            (all.keys, all.lost) = (all.keys + of_shard.keys, all.lost + of_shard.lost);
+            all.differing.extend(of_shard.differing.into_iter().map(number));
+            all.first = all.first.or(of_shard.first.map(|first| format!("shard {shard}, {first}")));
             let (nodes, keys) = (members.ids().map(number).collect(), report.keys);
             self.found.push(Shard {
                 shard,
@@ -153,15 +153,17 @@ impl RunningSystem for Sharded {
     }
 
     fn processes(&self) -> Vec<(u8, u32)> {
-        let of_shard = |(shard, its): (u8, &Started)| {
-            its.processes().into_iter().map(move |(node, id)| (number(&self.case, shard, node), id))
+        let of_shard = |(shard, started): (u8, &Started)| {
+            started.processes().into_iter().map(move |(node, id)| (number(&self.case, shard, node), id))
         };
         (1..).zip(&self.started).flat_map(of_shard).collect()
     }
 
     fn check_running(&mut self) -> anyhow::Result<()> {
         let mut started = (1..).zip(&mut self.started);
-        started.try_for_each(|(shard, its)| its.check_running().with_context(|| format!("shard {shard}")))
+        started.try_for_each(|(shard, started)| {
+            started.check_running().with_context(|| format!("shard {shard}"))
+        })
     }
 
     fn statuses(&self) -> Pin<Box<dyn Future<Output = BTreeMap<u8, NodeStatus>> + '_>> {
@@ -173,7 +175,7 @@ impl RunningSystem for Sharded {
                         .statuses()
                         .await
                         .into_iter()
-                        .map(|(node, its)| (number(&self.case, shard, node), its)),
+                        .map(|(node, status)| (number(&self.case, shard, node), status)),
                 );
             }
             all
@@ -190,7 +192,7 @@ impl RunningSystem for Sharded {
     }
 
     fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {
-        self.started.iter().try_for_each(|its| its.limit(capacity))
+        self.started.iter().try_for_each(|started| started.limit(capacity))
     }
 
     fn add_shard(&mut self, load: Control, since: Instant) -> anyhow::Result<()> {
@@ -219,7 +221,7 @@ impl RunningSystem for Sharded {
     fn describe(&self, run: &mut Run, environment: &Environment) {
         self.started[0].describe(run, environment);
         let leaders =
-            (1..).zip(&self.started).map(|(shard, its)| number(&self.case, shard, its.nodes.leader));
+            (1..).zip(&self.started).map(|(shard, started)| number(&self.case, shard, started.nodes.leader));
         let leaders: Vec<_> = leaders.collect();
         run.nodes.iter_mut().for_each(|node| node.leader = leaders.contains(&node.node));
         run.shards.clone_from(&self.found);
@@ -228,7 +230,7 @@ impl RunningSystem for Sharded {
 
     fn end(self: Box<Self>) -> Pending<'static, ()> {
         let Self { started, .. } = *self;
-        Box::pin(async { started.into_iter().try_for_each(|its| its.cluster.shut_down()) })
+        Box::pin(async { started.into_iter().try_for_each(|started| started.cluster.shut_down()) })
     }
 }
 

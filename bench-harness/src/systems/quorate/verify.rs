@@ -362,7 +362,7 @@ mod tests {
         // The revisions of one key on two nodes, in each reading. Revision 10 was acknowledged.
         let verdict = |readings: &[[Index; 2]]| {
             let is_kept = |_, stored: Option<(Index, &[u8])>| {
-                stored.filter(|its| its.0 >= 10).map(drop).ok_or_else(String::new)
+                stored.filter(|progress| progress.0 >= 10).map(drop).ok_or_else(String::new)
             };
             let mut readings = readings.iter().cycle();
             let verified = smol::block_on(at_one_index(async || {
@@ -373,7 +373,7 @@ mod tests {
                     .collect();
                 Ok(check.reading(sums))
             }));
-            verified.ok().map(|its| (its.lost, its.differing))
+            verified.ok().map(|verified| (verified.lost, verified.differing))
         };
         assert_eq!(verdict(&[[10, 11], [11, 12], [12, 12]]), Some((0, vec![])));
         assert_eq!(verdict(&[[10, 11], [10, 11], [12, 12]]), Some((0, vec![2])));

@@ -81,8 +81,9 @@ impl Resources {
         let harness = harness.map(|(begin, end)| Usage::between(begin, end));
         let mut nodes = BTreeMap::new();
         for (node, last) in end.killed.iter().chain(&end.nodes) {
-            let usage =
-                begin.node(*node).map_or_else(|| Usage::since_start(last), |its| Usage::between(its, last));
+            let usage = begin
+                .node(*node)
+                .map_or_else(|| Usage::since_start(last), |first| Usage::between(first, last));
             add_usage(&mut nodes, *node, usage);
         }
         let machine = begin.machine.as_ref().zip(end.machine.as_ref());

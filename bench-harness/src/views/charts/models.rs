@@ -12,20 +12,27 @@ const PARTS: [(&str, &str); 3] =
 
 pub(super) fn figure(columns: &[Column<'_>]) -> Figure {
     let [(_, write), (_, read), (_, visible)] = PARTS;
-    let group = |its: &Column<'_>| {
-        let times = ALL.map(|at| (its.write_us(at), write)).chain(ALL.map(|at| (its.read_us(at), read)));
+    let group = |column: &Column<'_>| {
+        let times =
+            ALL.map(|at| (column.write_us(at), write)).chain(ALL.map(|at| (column.read_us(at), read)));
         let bar = |(us, class): (Option<f64>, _)| Bar { parts: vec![(us.unwrap_or(0.0), class)] };
-        let shares =
-            [(its.stale_share(), "stale"), (its.lost_share(), "lost"), (its.conflict_share(), "conflicts")];
+        let shares = [
+            (column.stale_share(), "stale"),
+            (column.lost_share(), "lost"),
+            (column.conflict_share(), "conflicts"),
+        ];
         let known = shares.iter().filter(|(share, _)| share.is_some());
         let shares: Vec<_> = known.map(|(share, what)| format!("{} {what}", show_share(*share))).collect();
         Group {
-            text: format!("{}: {}", its.replication.name, shares.join(", ")),
-            bars: times.chain([(its.visible_us(), visible)]).map(bar).collect(),
+            text: format!("{}: {}", column.replication.name, shares.join(", ")),
+            bars: times.chain([(column.visible_us(), visible)]).map(bar).collect(),
         }
     };
-    let groups: Vec<_> =
-        columns.iter().filter(|its| its.replication.name != ReplicationModel::Unshared).map(group).collect();
+    let groups: Vec<_> = columns
+        .iter()
+        .filter(|column| column.replication.name != ReplicationModel::Unshared)
+        .map(group)
+        .collect();
     let chart = BarChart {
         label: "median, with emulated links",
         unit: short_us,

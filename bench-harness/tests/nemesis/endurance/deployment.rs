@@ -88,7 +88,7 @@ impl<'a> Deployment<'a> {
     /// Waits until all nodes follow the first leader, and the proxy listens.
     pub(crate) fn wait_ready(&mut self) -> Result<()> {
         self.change_leader(|_| Ok(()))?;
-        self.wait_until("the proxy listens", |this| this.proxy_address().is_some())
+        self.wait_until("the proxy listens", |deployment| deployment.proxy_address().is_some())
     }
 
     pub(crate) fn proxy_address(&self) -> Option<String> {
@@ -119,14 +119,15 @@ impl<'a> Deployment<'a> {
 
     /// The status of the leader, if all nodes that run have followed it at the last look.
     pub(crate) fn leader(&self) -> Option<Status<'_>> {
-        let leader = self.statuses.values().map(NodeStatus::view).find(|its| its.role == Role::Leader)?;
-        let follows = |its: Status<'_>| its.term == leader.term && its.leader.is_some();
+        let leader =
+            self.statuses.values().map(NodeStatus::view).find(|status| status.role == Role::Leader)?;
+        let follows = |status: Status<'_>| status.term == leader.term && status.leader.is_some();
         self.probes.keys().all(|node| self.status(*node).is_some_and(follows)).then_some(leader)
     }
 
     /// Waits for a leader, and reads something from its status.
     pub(crate) fn ask_leader<T>(&mut self, read: impl Fn(Status<'_>) -> T) -> Result<T> {
-        self.wait_for("all nodes follow one leader", |this| this.leader().map(&read))
+        self.wait_for("all nodes follow one leader", |deployment| deployment.leader().map(&read))
     }
 
     fn wait_for<T>(&mut self, what: &str, mut ask: impl FnMut(&Self) -> Option<T>) -> Result<T> {
@@ -142,7 +143,7 @@ impl<'a> Deployment<'a> {
     }
 
     pub(crate) fn wait_until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<()> {
-        self.wait_for(what, |this| holds(this).then_some(()))
+        self.wait_for(what, |deployment| holds(deployment).then_some(()))
     }
 
     /// Lets the applications work for this time.

@@ -147,7 +147,12 @@ impl Shared {
                 let is_explained = is_of_the_moment(&error)
                     || matches!(error, Error::Refused(Refusal::BadRequest(_)) | Error::HelloRefused { .. });
                 assert!(is_explained, "no fault explains this answer to {action:?}: {error:?}");
-                let reason = error.to_string().chars().filter(|its| !its.is_ascii_digit()).take(70).collect();
+                let reason = error
+                    .to_string()
+                    .chars()
+                    .filter(|character| !character.is_ascii_digit())
+                    .take(70)
+                    .collect();
                 *self.counts.lock().unwrap().refused.entry(reason).or_default() += 1;
                 Timer::after(PAUSE).await;
                 return;

@@ -82,8 +82,10 @@ fn regions_whose_leaders_are_killed_end_equal_and_lose_no_write_against_an_earli
     let mut held = wait_for("all nodes of all regions hold the same", || scene.settled());
     for (key, writes) in &keys {
         let value = held.remove(key_name(*key).as_bytes()).map(|bytes| value_of(&bytes).unwrap());
-        let latest = writes.iter().filter(|its| its.returned_ms.is_some()).map(|its| its.called_ms).max();
-        let may_win = |its: &Write| its.value == value && its.returned_ms.is_none_or(|ms| Some(ms) >= latest);
+        let latest =
+            writes.iter().filter(|write| write.returned_ms.is_some()).map(|write| write.called_ms).max();
+        let may_win =
+            |write: &Write| write.value == value && write.returned_ms.is_none_or(|ms| Some(ms) >= latest);
         let is_untouched = value.is_none() && latest.is_none();
         assert!(is_untouched || writes.iter().any(may_win), "key {key} has {value:?} after {writes:#?}");
     }

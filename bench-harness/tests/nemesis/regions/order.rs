@@ -74,8 +74,8 @@ fn place_absent_reads(calls: &mut [Call]) {
         calls.iter().filter_map(|call| Some((call.called, index(call).or(seen(call))?))).collect();
     let mut highest_until: BTreeMap<Tick, _> =
         calls.iter().filter_map(|call| Some((call.returned, index(call)?))).collect();
-    let end = highest_until.values_mut().fold(0, |before, its| keep(its, before, Index::max)) + 2;
-    lowest_from.values_mut().rev().fold(end, |after, its| keep(its, after, Index::min));
+    let end = highest_until.values_mut().fold(0, |before, highest| keep(highest, before, Index::max)) + 2;
+    lowest_from.values_mut().rev().fold(end, |after, lowest| keep(lowest, after, Index::min));
 
     let deletes = calls.iter().filter(|call| call.action == Action::Delete);
     let mut absent: BTreeSet<_> = deletes.filter_map(index).chain([0]).collect();

@@ -198,7 +198,7 @@ impl Scene {
     pub(super) fn states(&self) -> Option<Vec<State>> {
         let reports = block_on(self.client(1).regions().reports()).ok()?;
         assert_eq!(reports.len(), REGIONS.len(), "{reports:?}");
-        reports.into_iter().map(|its| its.report.ok()?.state).collect()
+        reports.into_iter().map(|region| region.report.ok()?.state).collect()
     }
 
     /// What the regions hold, if each of their nodes holds the same and no tombstone is left.
@@ -224,5 +224,5 @@ fn carry_out(what: &str, change: impl Future<Output = Result<(), Error>>) {
 fn scan(client: &Client) -> Option<Held> {
     let mut scan = client.scan(starting_with(PREFIX)).items_per_page(1000);
     let found = std::iter::from_fn(|| block_on(scan.next()));
-    found.map(|its| its.ok().map(|its| (its.key.to_vec(), its.value.to_vec()))).collect()
+    found.map(|entry| entry.ok().map(|found| (found.key.to_vec(), found.value.to_vec()))).collect()
 }

@@ -85,9 +85,14 @@ impl fmt::Display for Tally {
         let Self { kills, moved, aborted, given_up, outages } = self;
         writeln!(f, "moves: {moved} done, {aborted} aborted; the mover gave up {given_up} times")?;
         for victim in [Victim::SourceLeader, Victim::TargetLeader, Victim::Mover] {
-            let its = kills.iter().filter(|((its, _), _)| *its == victim);
-            let its: BTreeMap<_, _> = its.map(|((_, phase), count)| (phase, count)).collect();
-            writeln!(f, "kills of {victim:?}: {} {its:?}", its.values().copied().sum::<u64>())?;
+            let of_victim = kills.iter().filter(|((killed, _), _)| *killed == victim);
+            let count_by_phase: BTreeMap<_, _> =
+                of_victim.map(|((_, phase), count)| (phase, count)).collect();
+            writeln!(
+                f,
+                "kills of {victim:?}: {} {count_by_phase:?}",
+                count_by_phase.values().copied().sum::<u64>()
+            )?;
         }
         let longest = outages.iter().max().copied().unwrap_or_default();
         write!(
@@ -232,7 +237,8 @@ impl Nemesis {
         while !mover.has_ended() && began.elapsed() < TASK_MAX {
             scene.check_up();
             let Ok(pause) = steps.recv_timeout(Duration::from_millis(5)) else { continue };
-            if let Some(phase) = self.look(scene).filter(|phase| wanted.is_none_or(|its| its == *phase)) {
+            if let Some(phase) = self.look(scene).filter(|phase| wanted.is_none_or(|wanted| wanted == *phase))
+            {
                 return Some((phase, pause));
             }
         }
@@ -242,9 +248,11 @@ impl Nemesis {
     /// The present phase; none if a shard does not answer.
     fn look(&mut self, scene: &Scene) -> Option<Phase> {
         let reports = scene.reports().ok()?;
-        let outgoing = |report: &Report| report.moving().filter(|its| its.id.from == report.shard).cloned();
+        let outgoing =
+            |report: &Report| report.moving().filter(|moving| moving.id.from == report.shard).cloned();
         let Some(moving) = reports.values().find_map(outgoing) else {
-            let is_sweeping = reports.values().flat_map(|its| &its.state).any(|state| state.is_sweeping);
+            let is_sweeping =
+                reports.values().flat_map(|report| &report.state).any(|state| state.is_sweeping);
             return Some(if is_sweeping { Phase::Sweeping } else { Phase::Idle });
         };
         self.moving = Some((moving.id, moving.to));
@@ -252,7 +260,8 @@ impl Nemesis {
             return Some(Phase::Released);
         }
         let target = reports.get(&moving.to)?;
-        let pages = target.moving().filter(|its| its.id == moving.id).map_or(0, |its| its.pages);
+        let pages =
+            target.moving().filter(|incoming| incoming.id == moving.id).map_or(0, |incoming| incoming.pages);
         if pages == 0 {
             return Some(Phase::Begun);
         }

@@ -74,7 +74,8 @@ impl Shard {
     fn leader(&self) -> u8 {
         let leader = |status: NodeStatus| {
             let status = status.view();
-            let followers = status.followers.iter().filter(|its| its.reachable && its.voting).count();
+            let followers =
+                status.followers.iter().filter(|follower| follower.reachable && follower.voting).count();
             (status.role == Role::Leader && followers == 2).then(|| status.node.get())
         };
         wait_for("a leader with two followers", || self.statuses().find_map(leader))
@@ -122,7 +123,7 @@ impl Scene {
         first.leader();
         let (probe, recorder) = (connect(&first), Arc::new(Recorder::default()));
         let untouched = fill(&probe.with_deadline(WAIT_MAX), untouched);
-        let mut untouched_slots: Vec<_> = untouched.iter().filter_map(|its| slot_of(&its.key)).collect();
+        let mut untouched_slots: Vec<_> = untouched.iter().filter_map(|entry| slot_of(&entry.key)).collect();
         untouched_slots.sort_unstable();
         let watcher = Watcher::start(connect(&first), Arc::clone(&recorder));
         let keys = KEYS;
@@ -170,8 +171,8 @@ impl Scene {
 
     /// Gives the mover the addresses of another shard than this one.
     pub(super) fn avoid(&mut self, shard: ShardId) {
-        let (other, its) = self.running.iter().find(|(other, _)| **other != shard).unwrap();
-        self.entrance = (*other, connect(its));
+        let (other, running) = self.running.iter().find(|(other, _)| **other != shard).unwrap();
+        self.entrance = (*other, connect(running));
     }
 
     /// Checks that a removed shard is empty, and stops its nodes.
@@ -185,16 +186,16 @@ impl Scene {
     /// Kills a shard's leader with SIGKILL, and returns it.
     pub(super) fn kill_leader(&mut self, shard: ShardId) -> u8 {
         self.check_up();
-        let its = self.running.get_mut(&shard).unwrap();
-        let leader = its.leader();
-        its.cluster.kill(leader).unwrap();
+        let running = self.running.get_mut(&shard).unwrap();
+        let leader = running.leader();
+        running.cluster.kill(leader).unwrap();
         leader
     }
 
     pub(super) fn restart(&mut self, shard: ShardId, node: u8) {
-        let its = self.running.get_mut(&shard).unwrap();
-        its.cluster.restart(node).unwrap();
-        its.leader();
+        let running = self.running.get_mut(&shard).unwrap();
+        running.cluster.restart(node).unwrap();
+        running.leader();
     }
 
     pub(super) fn reports(&self) -> Result<BTreeMap<ShardId, Report>, Error> {
@@ -204,14 +205,14 @@ impl Scene {
 
     /// The number of untouched keys in these slots.
     pub(super) fn untouched_in(&self, slots: &Slots) -> u64 {
-        let below = |slot| self.untouched_slots.partition_point(|its| *its < slot) as u64;
+        let below = |slot| self.untouched_slots.partition_point(|untouched| *untouched < slot) as u64;
         slots.ranges().map(|range| below(range.end) - below(range.start)).sum()
     }
 
     /// Checks that no node has ended by itself, and that no client got an answer that no fault explains.
     pub(super) fn check_up(&mut self) {
-        for (shard, its) in &mut self.running {
-            its.cluster.check_running().unwrap_or_else(|error| panic!("shard {shard}: {error:#}"));
+        for (shard, running) in &mut self.running {
+            running.cluster.check_running().unwrap_or_else(|error| panic!("shard {shard}: {error:#}"));
         }
         let trouble = self.clients.as_ref().and_then(Clients::trouble).or_else(|| self.watcher.trouble());
         assert_eq!(trouble, None, "a client met what no fault explains");
@@ -226,7 +227,7 @@ impl Scene {
         written.unwrap_or_else(|error| panic!("{when}: {error}\n{:#?}", self.reports()));
         wait_for(&format!("all clients get answers {when}"), || {
             self.check_up();
-            self.clients.as_ref().is_none_or(|its| its.shortest_streak() >= STREAK).then_some(())
+            self.clients.as_ref().is_none_or(|clients| clients.shortest_streak() >= STREAK).then_some(())
         });
         began.elapsed()
     }
@@ -247,7 +248,9 @@ impl Scene {
                 if answered == Ok(true) {
                     return Ok(());
                 }
-                if began.elapsed() > WAIT_MAX || answered.as_ref().is_err_and(|its| !is_of_the_moment(its)) {
+                if began.elapsed() > WAIT_MAX
+                    || answered.as_ref().is_err_and(|error| !is_of_the_moment(error))
+                {
                     return Err(format!("key {key} takes no write: {answered:?}"));
                 }
                 Timer::after(Duration::from_millis(5)).await;
@@ -264,15 +267,18 @@ impl Scene {
         // A new leader may report an old state, until it has applied its log.
         let owned = wait_for("shards without moves and sweeps", || {
             let settled = |(shard, report): (ShardId, Report)| {
-                Some((shard, report.state.filter(|its| its.moving.is_none() && !its.is_sweeping)?.owned))
+                Some((
+                    shard,
+                    report.state.filter(|state| state.moving.is_none() && !state.is_sweeping)?.owned,
+                ))
             };
             self.reports().ok()?.into_iter().map(settled).collect::<Option<BTreeMap<_, _>>>()
         });
         assert!(owned.len() == count && owned.keys().eq(self.running.keys()), "{owned:?}");
-        let all = owned.values().fold(Slots::default(), |all, its| {
-            assert!(all.common(its).is_empty(), "slots have two owners: {owned:?}");
-            assert!(its.len().abs_diff(usize::from(SLOTS) / count) <= 1, "slots are uneven: {owned:?}");
-            all.with(its)
+        let all = owned.values().fold(Slots::default(), |all, slots| {
+            assert!(all.common(slots).is_empty(), "slots have two owners: {owned:?}");
+            assert!(slots.len().abs_diff(usize::from(SLOTS) / count) <= 1, "slots are uneven: {owned:?}");
+            all.with(slots)
         });
         assert_eq!(all, Slots::all(), "slots have no owner: {owned:?}");
         owned
@@ -296,7 +302,7 @@ impl Scene {
 
         let stored = scan(&self.probe.with_deadline(WAIT_MAX), "");
         let (written, untouched) =
-            stored.split_at(stored.partition_point(|its| *its.key < *UNTOUCHED.as_bytes()));
+            stored.split_at(stored.partition_point(|entry| *entry.key < *UNTOUCHED.as_bytes()));
         let differs = untouched.iter().zip(&self.untouched).find(|(now, before)| now != before);
         assert_eq!(
             (untouched.len(), differs),
@@ -304,13 +310,13 @@ impl Scene {
             "the untouched keys have changed"
         );
         for (shard, slots) in owned {
-            let keys = stored.iter().filter(|its| slots.has_key(&its.key)).count();
+            let keys = stored.iter().filter(|entry| slots.has_key(&entry.key)).count();
             self.running[&shard].wait_for_keys(shard, keys as u64);
         }
 
         let increments = std::mem::take(&mut *self.recorder.increments.lock().unwrap());
         let counted = (0..COUNTERS).map(|counter| {
-            let end = written.iter().find(|its| its.key == counter_name(counter).as_bytes()).unwrap();
+            let end = written.iter().find(|entry| entry.key == counter_name(counter).as_bytes()).unwrap();
             increments::check(&increments, counter, str::from_utf8(&end.value).unwrap().parse().unwrap())
         });
         let counted = counted.sum::<Result<u64, _>>().unwrap_or_else(|violation| panic!("{violation}"));

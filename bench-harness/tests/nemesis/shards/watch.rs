@@ -65,8 +65,10 @@ impl Watcher {
             let seen = self.seen.lock().unwrap();
             assert_eq!(seen.trouble, None);
             let Run { began, changes } = seen.runs.last()?;
-            let last = |key| changes.get(key).and_then(|its| its.last()).map_or(0, |(revision, _)| *revision);
-            (*began > since || keys.iter().all(|its| last(&its.key) >= its.revision)).then_some(())
+            let last = |key| {
+                changes.get(key).and_then(|history| history.last()).map_or(0, |(revision, _)| *revision)
+            };
+            (*began > since || keys.iter().all(|entry| last(&entry.key) >= entry.revision)).then_some(())
         });
     }
 
@@ -111,7 +113,7 @@ async fn follow(client: &Client, recorder: &Recorder, seen: &Mutex<Seen>) -> Err
                 // Bytes that are neither count as a value that was never written.
                 let sum = |bytes: &[u8]| str::from_utf8(bytes).ok()?.parse().ok();
                 let value =
-                    change.value.map(|its| value_of(&its).or_else(|| sum(&its)).unwrap_or(Value::MAX));
+                    change.value.map(|bytes| value_of(&bytes).or_else(|| sum(&bytes)).unwrap_or(Value::MAX));
                 let runs = &mut seen.lock().unwrap().runs;
                 runs.last_mut().unwrap().changes.entry(change.key).or_default().push((change.index, value));
             }

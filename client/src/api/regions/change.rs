@@ -112,8 +112,8 @@ impl<'a> Change<'a> {
             ));
         }
         let mut seats: Vec<_> = home.roster.regions().collect();
-        seats.sort_by_key(|(region_id, _)| *region_id != home.own);
-        let leaving = seats.iter().take_while(|(region_id, _)| *region_id != leaving).count();
+        seats.sort_by_key(|(occupant, _)| *occupant != home.own);
+        let leaving = seats.iter().take_while(|(occupant, _)| *occupant != leaving).count();
         let clusters: Vec<_> =
             seats.iter().map(|(_, region)| (region.name.clone(), region.addresses.clone())).collect();
         // If this region has missed its removal, its addresses may lead to its successor.

@@ -192,7 +192,7 @@ impl Regions {
                 let others = roster.regions().filter(move |(other, _)| other != own);
                 let name = roster
                     .regions()
-                    .find(|(region_id, _)| region_id == own)
+                    .find(|(occupant, _)| occupant == own)
                     .map_or("", |(_, region)| &region.name);
                 others.map(move |(_, region)| self.send(name, region))
             });

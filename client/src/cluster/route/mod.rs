@@ -539,14 +539,13 @@ impl Route {
     /// Returns the position of a node in the list. Adds the node if it is new or seems to have moved, and
     /// there is room.
     fn find(&mut self, node: &NodeAddress) -> Option<usize> {
-        let is_it = |server: &Server| server.node == Some(node.node);
+        let is_same_node = |server: &Server| server.node == Some(node.node);
         let is_there = |server: &Server| *server.address == *node.address;
-        let known = (0..).zip(&self.servers).filter(|(_, server)| is_it(server) || is_there(server));
+        let known = (0..).zip(&self.servers).filter(|(_, server)| is_same_node(server) || is_there(server));
         // Of several equally good servers, take the first one, because the caller may have named it.
-        let best =
-            known.min_by_key(
-                |(_, server)| if is_it(server) && server.lost.is_none() { 0 } else { 1 + server.failures },
-            );
+        let best = known.min_by_key(|(_, server)| {
+            if is_same_node(server) && server.lost.is_none() { 0 } else { 1 + server.failures }
+        });
         if let Some((at, server)) = best
             && (server.failures < FAILURES_TO_MOVE || self.servers.iter().any(is_there))
         {
@@ -558,7 +557,7 @@ impl Route {
             return Some(at);
         }
         let moved = Server::new(node.address.as_str().into(), Some(node.node));
-        if let Some(at) = self.servers.iter().position(|server| is_it(server) && !server.is_named) {
+        if let Some(at) = self.servers.iter().position(|server| is_same_node(server) && !server.is_named) {
             self.servers[at] = moved;
             return Some(at);
         }

@@ -87,7 +87,7 @@ fn a_real_library_keeps_a_session_a_counter_and_a_lock_in_both_versions_of_the_p
             "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('DEL', KEYS[1]) or 0",
         );
         assert_eq!(
-            ["you", "me"].map(|who| release.key(key("lock")).arg(who).invoke(&mut library)),
+            ["you", "me"].map(|holder| release.key(key("lock")).arg(holder).invoke(&mut library)),
             [Ok(0), Ok(1)]
         );
     }

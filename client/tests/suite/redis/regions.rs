@@ -12,7 +12,8 @@ use crate::shards::{builder, connect};
 fn regions() -> ([TestCluster; 2], [Client; 2]) {
     let clusters = [(); 2].map(|()| builder(1).start().unwrap());
     let clients = clusters.each_ref().map(connect);
-    let named = ["eu", "us"].iter().zip(&clusters).map(|(name, its)| (name.to_string(), its.addresses()));
+    let named =
+        ["eu", "us"].iter().zip(&clusters).map(|(name, cluster)| (name.to_string(), cluster.addresses()));
     smol::block_on(clients[0].regions().add(named.collect(), Some(b"s/"))).unwrap();
     (clusters, clients)
 }

@@ -128,7 +128,8 @@ fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
     assert_eq!(said, "quorate: only the first 4096 of its 5000 bytes are kept\n");
     drop(replicators);
     wait_for("each region lists as many as it counts", || {
-        let here = [eu, us].map(|its| run(its, "regions conflicts --here --format json").lines().count());
+        let here =
+            [eu, us].map(|cluster| run(cluster, "regions conflicts --here --format json").lines().count());
         let shown = json(eu, "regions");
         (0..2).all(|at| shown["regions"][at]["conflicts"] == here[at]).then_some(())
     });
@@ -136,7 +137,7 @@ fn a_conflict_is_shown_once_as_harmless_text_and_its_value_can_be_got_back() {
 
 #[test]
 fn a_mistaken_address_renames_no_region_and_changes_no_other_regions() {
-    let ((_ours, [eu, us]), (_theirs, [ap])) = (&regions(["eu", "us"]), &regions(["ap"]));
+    let ((_clusters, [eu, us]), (_other_clusters, [ap])) = (&regions(["eu", "us"]), &regions(["ap"]));
     for (named, why) in [
         (format!("new={us}"), "the addresses of new lead to region us"),
         (format!("eu={us}"), "the addresses of eu lead to region us"),
@@ -251,12 +252,12 @@ fn new_regions_join_those_of_the_servers_and_never_form_a_second_group() {
     assert!(run(ap, "regions").contains("no region"));
 
     _ = ["set s/a 1", &add].map(|line| run(eu, line));
-    assert_eq!([ap, sa].map(|its| run(its, "get s/a")), ["1\n"; 2]);
+    assert_eq!([ap, sa].map(|cluster| run(cluster, "get s/a")), ["1\n"; 2]);
 }
 
 #[test]
 fn no_command_is_about_whichever_cluster_answers_first() {
-    let ((_ours, [eu, us]), (_theirs, [other])) = (&regions(["eu", "us"]), &regions(["us"]));
+    let ((_clusters, [eu, us]), (_other_clusters, [other])) = (&regions(["eu", "us"]), &regions(["us"]));
     for (second, line, code) in [
         (other, "regions remove us", 1),
         (other, "regions", 2),
@@ -269,7 +270,7 @@ fn no_command_is_about_whichever_cluster_answers_first() {
             assert_eq!(command(&servers, line).ended().status.code(), Some(code), "{line}");
         }
     }
-    _ = [us, other].map(|its| run(its, "regions conflicts"));
+    _ = [us, other].map(|cluster| run(cluster, "regions conflicts"));
 }
 
 #[test]

@@ -65,7 +65,7 @@ fn a_value_from_before_a_forgotten_delete_is_refused() {
 #[test]
 fn a_write_that_fewer_than_w_members_hold_is_unknown() {
     let (mut clusters, members) = regions::<3>();
-    clusters[1..].iter_mut().for_each(|its| its.stop(node()).unwrap());
+    clusters[1..].iter_mut().for_each(|cluster| cluster.stop(node()).unwrap());
     let store = store(&members, Mode::OneRound).with_deadline(Duration::from_secs(3));
     assert!(matches!(block_on(store.set("shared/a", "1")), Err(Error::OutcomeUnknown(_))));
     assert!(block_on(store.get("shared/a")).is_err());

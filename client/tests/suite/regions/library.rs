@@ -38,7 +38,7 @@ fn shared_keys_reach_all_regions_and_other_keys_stay() {
     set(&us, "shared/a", "3");
     arrives(&eu, "shared/a", Some("3"));
     assert_eq!(eu.ttl("shared/a").wait(), Ok(Ttl::Forever));
-    assert!(states(&eu).iter().all(|its| its.conflicts == 0), "each write has known the one before it");
+    assert!(states(&eu).iter().all(|state| state.conflicts == 0), "each write has known the one before it");
 }
 
 #[test]
@@ -48,12 +48,12 @@ fn of_two_writes_during_a_cut_one_wins_everywhere_and_the_other_can_be_looked_at
     set(&us, "shared/a", "us");
     let _replicators = [&eu, &us].map(replicate);
     let winner = wait_for("they agree", || {
-        text_of(&eu, "shared/a").filter(|its| text_of(&us, "shared/a").as_ref() == Some(its))
+        text_of(&eu, "shared/a").filter(|text| text_of(&us, "shared/a").as_ref() == Some(text))
     });
 
     let conflicts: Vec<_> =
-        [&eu, &us].iter().flat_map(|its| block_on(its.regions().conflicts()).unwrap()).collect();
-    assert!(!conflicts.is_empty() && states(&eu).iter().any(|its| its.conflicts == 1));
+        [&eu, &us].iter().flat_map(|client| block_on(client.regions().conflicts()).unwrap()).collect();
+    assert!(!conflicts.is_empty() && states(&eu).iter().any(|state| state.conflicts == 1));
     for conflict in conflicts {
         assert_eq!(conflict.lost.key, b"shared/a");
         assert_eq!(conflict.lost.content.unwrap().value, if winner == "eu" { b"us" } else { b"eu" });
@@ -75,7 +75,7 @@ fn a_tombstone_stays_while_a_region_is_away_and_goes_once_all_have_it() {
     arrives(&asia, "shared/a", None);
     arrives(&eu, "shared/brief", None);
     tombstones_go(&eu);
-    assert!([&eu, &us, &asia].iter().all(|its| keys(its).is_empty()));
+    assert!([&eu, &us, &asia].iter().all(|client| keys(client).is_empty()));
     set(&asia, "shared/a", "2");
     arrives(&eu, "shared/a", Some("2"));
 }
@@ -134,7 +134,7 @@ fn a_new_region_gets_all_keys_and_only_the_first_may_bring_some() {
     set(&us, "shared/0000", "new");
     block_on(eu.regions().add(vec![("asia".into(), third.addresses())], None)).unwrap();
     assert_eq!((keys(&asia).len(), text_of(&asia, "shared/0000").as_deref()), (1500, Some("new")));
-    assert!(states(&asia).iter().all(|its| its.conflicts == 0));
+    assert!(states(&asia).iter().all(|state| state.conflicts == 0));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn a_removed_region_hands_over_its_writes_and_is_an_ordinary_cluster() {
     let (_clusters, [eu, us, asia]) = regions();
     set(&asia, "shared/a", "1");
     block_on(eu.regions().remove("asia", false)).unwrap();
-    assert_eq!([&eu, &us, &asia].map(|its| text_of(its, "shared/a").unwrap()), ["1"; 3]);
+    assert_eq!([&eu, &us, &asia].map(|client| text_of(client, "shared/a").unwrap()), ["1"; 3]);
     assert_eq!(states(&us).len(), 2);
     assert_eq!(asia.increment("shared/a", 1).wait().unwrap(), 2);
     is_refused(block_on(asia.regions().exchange()), "is no region");
@@ -155,14 +155,14 @@ fn a_restored_region_is_an_ordinary_cluster() {
     set(&eu, "shared/a", "1");
     let backup = tempfile::tempdir().unwrap();
     offline::backup(&RealDisk, &first.directory().join("node-1"), backup.path()).unwrap();
-    let restored = builder(1).start_with(|its| {
+    let restored = builder(1).start_with(|settings| {
         offline::restore(
-            &its.disk,
+            &settings.disk,
             backup.path(),
-            &its.data,
-            &its.identity,
+            &settings.data,
+            &settings.identity,
             Incarnation(7),
-            its.segment_bytes,
+            settings.segment_bytes,
         )
         .unwrap();
     });

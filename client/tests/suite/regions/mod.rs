@@ -35,7 +35,7 @@ fn clusters<const N: usize>() -> ([TestCluster; N], [Client; N]) {
 
 /// Makes the clusters regions that share `shared/`, and remove their tombstones as soon as they may.
 fn add(clusters: &[&TestCluster]) -> Result<(), Error> {
-    let named = NAMES.iter().zip(clusters).map(|(name, its)| (name.to_string(), its.addresses()));
+    let named = NAMES.iter().zip(clusters).map(|(name, cluster)| (name.to_string(), cluster.addresses()));
     let regions = connect(clusters[0]).regions().keep_tombstones(Duration::ZERO);
     block_on(regions.add(named.collect(), Some(b"shared/")))
 }
@@ -64,11 +64,13 @@ fn arrives(client: &Client, key: &str, value: Option<&str>) {
 /// The states of all regions, in the order of their seats.
 fn states(client: &Client) -> Vec<State> {
     let reports = block_on(client.regions().reports()).unwrap();
-    reports.into_iter().map(|its| its.report.unwrap().state.unwrap()).collect()
+    reports.into_iter().map(|region| region.report.unwrap().state.unwrap()).collect()
 }
 
 fn tombstones_go(client: &Client) {
-    wait_for("no tombstone is left", || states(client).iter().all(|its| its.tombstones == 0).then_some(()));
+    wait_for("no tombstone is left", || {
+        states(client).iter().all(|state| state.tombstones == 0).then_some(())
+    });
 }
 
 #[track_caller]

@@ -69,7 +69,7 @@ fn undo(cluster: &mut TestCluster, happens: impl FnOnce()) {
 fn three_regions_that_have_each_filled_with_tombstones_recover_without_waiting_for_their_time() {
     let clusters = [(); 3].map(|()| small());
     let clients = clusters.each_ref().map(connect);
-    let named = NAMES.iter().zip(&clusters).map(|(name, its)| (name.to_string(), its.addresses()));
+    let named = NAMES.iter().zip(&clusters).map(|(name, cluster)| (name.to_string(), cluster.addresses()));
     block_on(clients[0].regions().add(named.collect(), Some(b"shared/"))).unwrap();
     let value = "x".repeat(200 << 10);
     for (name, client) in NAMES.iter().zip(&clients) {

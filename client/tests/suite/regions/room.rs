@@ -11,7 +11,8 @@ use crate::programs::wait_for;
 use crate::shards::{builder, connect};
 
 fn cluster(memory_mib: u64) -> (TestCluster, Client) {
-    let cluster = builder(1).settings(move |its| its.memory_bytes_max = memory_mib << 20).start().unwrap();
+    let cluster =
+        builder(1).settings(move |settings| settings.memory_bytes_max = memory_mib << 20).start().unwrap();
     let client = connect(&cluster);
     (cluster, client)
 }
@@ -34,7 +35,7 @@ fn a_cluster_without_room_for_the_stamps_or_the_copy_is_refused_before_anything_
             "{error}"
         );
         is_refused(Err::<(), _>(error), "needs about 2 MiB");
-        assert_eq!([eu, us].map(|its| block_on(its.regions().roster()).unwrap()), [None, None]);
+        assert_eq!([eu, us].map(|client| block_on(client.regions().roster()).unwrap()), [None, None]);
     }
 }
 

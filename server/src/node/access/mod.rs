@@ -99,8 +99,8 @@ impl Access {
     /// Whether all requests with these credentials are refused for lack of a user. `user` is the one that they
     /// have in this node's data.
     fn lack(&self, credentials: &Credentials, user: Option<&User>) -> bool {
-        let lacks_it = |log: &UsersInLog| !log.users.is_empty() && credentials.find(&log.users).is_none();
-        !self.users.is_empty() && user.is_none() || self.in_log.as_ref().is_some_and(lacks_it)
+        let lacks_user = |log: &UsersInLog| !log.users.is_empty() && credentials.find(&log.users).is_none();
+        !self.users.is_empty() && user.is_none() || self.in_log.as_ref().is_some_and(lacks_user)
     }
 
     /// Drops a client that has disconnected.

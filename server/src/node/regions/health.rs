@@ -13,7 +13,7 @@ use crate::store::{Region, Store};
 pub(crate) fn problems(store: &Store, bytes_max: u64, now: Timestamp) -> Vec<Problem> {
     let Some(own) = store.region() else { return Vec::new() };
     let state = &own.state();
-    let Some((_, own_region)) = state.roster.regions().find(|(region_id, _)| *region_id == state.own) else {
+    let Some((_, own_region)) = state.roster.regions().find(|(occupant, _)| *occupant == state.own) else {
         return Vec::new();
     };
     let judge =

@@ -28,8 +28,8 @@ pub(super) fn make(cluster: &str, replicas: u8, directory: &Path) -> anyhow::Res
     let authority = Authority::new(cluster, validity)?;
     let nodes = (1..=replicas).map(|node| (Identity::Node(node), of_node(directory, node)));
     let clients = (Identity::Client("bench".to_owned()), of_clients(directory));
-    for (whose, directory) in nodes.chain([clients]) {
-        save(&authority.issue(&whose, validity)?, &directory)?;
+    for (identity, directory) in nodes.chain([clients]) {
+        save(&authority.issue(&identity, validity)?, &directory)?;
     }
     Ok(())
 }

@@ -55,7 +55,8 @@ impl ClusterInfo {
 
     async fn find(addresses: &[String], access: &Access) -> anyhow::Result<Self> {
         let mut nodes = find_nodes(addresses, access).await?;
-        let statuses: BTreeMap<_, _> = nodes.iter().map(|(node, its)| (*node, its.status.clone())).collect();
+        let statuses: BTreeMap<_, _> =
+            nodes.iter().map(|(node, found)| (*node, found.status.clone())).collect();
         let leader = leader_of(&statuses).with_context(|| {
             format!(
                 "no node that the harness reaches from {} leads: name all nodes, or wait for an election",
@@ -70,11 +71,11 @@ impl ClusterInfo {
             let own = map.shards().find(|(_, location)| Some(location.cluster) == client.known_nodes().0);
             own.map(|(shard, _)| map.slots_of(shard)).unwrap_or_default()
         });
-        let addresses = nodes.iter().map(|(node, its)| (*node, its.address.clone()));
+        let addresses = nodes.iter().map(|(node, found)| (*node, found.address.clone()));
         Ok(Self {
             members: Members::new(view.cluster.to_owned(), addresses.collect()).with_access(access),
             absent: followers().filter(|node| !nodes.contains_key(node)).collect(),
-            statuses: nodes.into_iter().map(|(node, its)| (node, its.status)).collect(),
+            statuses: nodes.into_iter().map(|(node, found)| (node, found.status)).collect(),
             leader,
             quorums: view.quorums,
             durability: view.durability,
@@ -120,7 +121,7 @@ async fn find_nodes(addresses: &[String], access: &Access) -> anyhow::Result<BTr
     }
     let mut asked: BTreeSet<_> = addresses.iter().cloned().collect();
     loop {
-        let known = nodes.values().flat_map(|its| its.client.known_nodes().1);
+        let known = nodes.values().flat_map(|found| found.client.known_nodes().1);
         let further =
             known.filter(|(node, address)| !nodes.contains_key(&node.get()) && asked.insert(address.clone()));
         let further: Vec<_> = further.map(|(_, address)| address).collect();

@@ -120,8 +120,11 @@ impl Connected {
             self.nodes.quorum == Some(now),
             "the harness has stopped, as somebody else has set n to {now}"
         );
-        let away =
-            status.followers.iter().filter(|its| its.voting && !its.reachable).map(|its| its.node.get());
+        let away = status
+            .followers
+            .iter()
+            .filter(|follower| follower.voting && !follower.reachable)
+            .map(|follower| follower.node.get());
         let away: Vec<_> = away.collect();
         match quorum.filter(|quorum| *quorum > self.found.quorums.quorum()) {
             Some(raised) if usize::from(raised) + away.len() > status.quorums.replicas().into() => bail!(
@@ -179,8 +182,8 @@ fn prefix(slots: Option<&Slots>) -> anyhow::Result<KeyPrefix> {
         None => format!("bench-{:012x}-", fastrand::u64(..1 << 48)),
         Some(_) => format!("bench-{{{:010x}}}-", fastrand::u64(..1 << 40)),
     };
-    let prefix =
-        std::iter::repeat_with(draw).find(|prefix| slots.is_none_or(|its| its.has_key(prefix.as_bytes())));
+    let prefix = std::iter::repeat_with(draw)
+        .find(|prefix| slots.is_none_or(|slots| slots.has_key(prefix.as_bytes())));
     Ok(KeyPrefix::new(&prefix.expect("the draws do not end"))?)
 }
 

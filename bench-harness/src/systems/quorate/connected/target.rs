@@ -39,7 +39,9 @@ impl Receipts {
     pub(super) fn new(found: &ClusterInfo) -> Self {
         let followers = found.statuses[&found.leader].view().followers;
         let is_down = |node: u8| found.absent.contains(&node);
-        let up = followers.iter().filter(|its| its.voting && (its.reachable || !is_down(its.node.get())));
+        let up = followers
+            .iter()
+            .filter(|follower| follower.voting && (follower.reachable || !is_down(follower.node.get())));
         Self {
             leader: found.leader,
             is_configured: found.configured.is_some(),
@@ -135,7 +137,9 @@ impl Connection for GuestConnection {
     async fn write_due(&self, key: &[u8], value: &[u8], due: Instant) -> Result<Option<u64>, CallError> {
         let revision = match self.shared.receipts {
             Some(_) => self.write_with_receipts(key.to_vec(), value.to_vec(), due).await,
-            None => self.shared.keys.set(self.plain.writer(), key, value).await.map(|its| its.revision()),
+            None => {
+                self.shared.keys.set(self.plain.writer(), key, value).await.map(|written| written.revision())
+            }
         };
         revision.map(Some).map_err(|error| {
             let is_full =

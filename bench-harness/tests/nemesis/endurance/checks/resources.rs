@@ -166,8 +166,8 @@ fn descriptors(process: u32) -> u64 {
     let names: Vec<_> =
         open.flat_map(|link| fs::read_link(link.path())).map(|name| name.into_os_string()).collect();
     let is_segment = |path: &Path| {
-        path.parent().is_some_and(|its| its.ends_with("log"))
-            && path.extension().is_some_and(|its| its == "log" || its == "tmp")
+        path.parent().is_some_and(|parent| parent.ends_with("log"))
+            && path.extension().is_some_and(|extension| extension == "log" || extension == "tmp")
     };
     let segments: BTreeSet<_> = names.iter().filter(|name| is_segment(Path::new(name))).collect();
     (names.len() - segments.len()) as u64

@@ -46,7 +46,7 @@ impl<'a> Operator<'a> {
         drop(client);
         shell.site.observe()?;
         let printed = shell.succeed(line("users add", "root --admin"))?.printed;
-        shell.site.token = printed.lines().find(|its| its.starts_with("root.")).context("no token")?.into();
+        shell.site.token = printed.lines().find(|line| line.starts_with("root.")).context("no token")?.into();
         shell.succeed(line("users remove", "anonymous"))?;
         shell.succeed(line("users add", "user-0 --write=k"))?;
         shell.succeed(line("shards add", &addresses[1]))?;
@@ -79,7 +79,7 @@ impl<'a> Operator<'a> {
     /// Does away with some of the clusters that are no shards, and forgets the others.
     pub(super) fn tidy_up(&mut self) -> Result<()> {
         let (site, rng) = (&mut self.shell.site, &mut self.rng);
-        site.all(|its| !site.is_current(its))
+        site.all(|cluster| !site.is_current(cluster))
             .into_iter()
             .filter(|_| rng.bool())
             .for_each(|at| site.destroy(at));
@@ -170,7 +170,8 @@ impl<'a> Operator<'a> {
     fn stand_in(&mut self, at: usize) -> Result<usize> {
         let site = &mut self.shell.site;
         let shard = site.clusters[at].view.shard;
-        let mut backups = Vec::from_iter(site.backups.iter().filter(|its| its.view.shard == shard).cloned());
+        let mut backups =
+            Vec::from_iter(site.backups.iter().filter(|backup| backup.view.shard == shard).cloned());
         let backup = match self.rng.u8(..8) {
             0 => None,
             1 | 2 => self.rng.choice(backups),
@@ -194,7 +195,9 @@ impl<'a> Operator<'a> {
     }
 
     fn start_an_old_cluster(&mut self) -> Result<()> {
-        let Some(at) = self.rng.choice(self.shell.site.all(|its| !its.runs())) else { return self.work() };
+        let Some(at) = self.rng.choice(self.shell.site.all(|cluster| !cluster.runs())) else {
+            return self.work();
+        };
         self.shell.site.start(at)?;
         self.look(self.shell.site.addresses(&[at]))
     }
@@ -211,7 +214,7 @@ impl<'a> Operator<'a> {
     fn write(&mut self, servers: Vec<String>) -> Result<()> {
         let arguments = format!("{} value-{}", KEYS[self.rng.usize(..KEYS.len())], self.shell.commands);
         // A move may hold a write back until after the view, and the next command would get the blame.
-        if self.shell.site.all(|its| its.runs() && its.view.is_moving()).is_empty() {
+        if self.shell.site.all(|cluster| cluster.runs() && cluster.view.is_moving()).is_empty() {
             self.shell.run(Line { timeout: WRITE_TIMEOUT, ..Line::new(servers, "set", &arguments) })?;
         }
         Ok(())
@@ -249,7 +252,8 @@ impl<'a> Operator<'a> {
     /// A change of slots or users.
     fn change(&mut self, servers: Vec<String>) -> Line {
         let (shard, site) = (self.number(), &self.shell.site);
-        let users = site.clusters.iter().filter(|its| its.runs()).flat_map(|its| &its.view.users);
+        let users =
+            site.clusters.iter().filter(|cluster| cluster.runs()).flat_map(|cluster| &cluster.view.users);
         let user = self.rng.choice(BTreeSet::from_iter(users.filter(|name| name.starts_with("user-"))));
         let (verb, arguments) = match (self.rng.u8(..12), user) {
             (0..3, _) => {
@@ -288,7 +292,7 @@ impl<'a> Operator<'a> {
     fn servers(&mut self) -> Vec<String> {
         let site = &self.shell.site;
         let (shards, running) = (site.shards(), site.all(Cluster::runs));
-        let silent = [site.addresses(&site.all(|its| !its.runs())), site.stale.clone()].concat();
+        let silent = [site.addresses(&site.all(|cluster| !cluster.runs())), site.stale.clone()].concat();
         let clusters = match self.rng.u8(..6) {
             0 => Vec::from_iter(self.rng.choice(running)),
             2.. if !shards.is_empty() => self.some(shards),

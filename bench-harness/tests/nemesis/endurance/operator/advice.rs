@@ -34,7 +34,7 @@ pub(super) fn follow(shell: &mut Shell<'_>) -> Result<()> {
         }
         let printed = shell.run(look.with("--format=json"))?.printed;
         let judgement = printed.lines().find_map(|line| serde_json::from_str::<Judgement>(line).ok());
-        match judgement.and_then(|its| its.problems.into_iter().next()) {
+        match judgement.and_then(|judgement| judgement.problems.into_iter().next()) {
             Some(problem) => mend(shell, problem)?,
             None if repair_by_the_manual(shell)? => return Ok(()),
             None => {}
@@ -45,19 +45,19 @@ pub(super) fn follow(shell: &mut Shell<'_>) -> Result<()> {
 
 /// Gives up the copies, unless nothing else is left. No message can make that choice.
 fn keep_one_world(site: &mut Site<'_>) -> Result<()> {
-    let shards = site.all(|its| site.is_current(its));
+    let shards = site.all(|cluster| site.is_current(cluster));
     if let Some(at) = shards.into_iter().min_by_key(|at| site.clusters[*at].world) {
         let home = site.clusters[at].world.context("a shard has no world")?;
         if std::mem::replace(&mut site.home, home) != home {
             site.backups.clear();
         }
-        site.all(|its| its.world.is_some_and(|world| world != home))
+        site.all(|cluster| cluster.world.is_some_and(|world| world != home))
             .into_iter()
             .for_each(|at| site.destroy(at));
         if site.shards().is_empty() {
             site.start(at)?;
         }
-    } else if site.all(|its| its.runs() && its.view.state.is_some()).is_empty() {
+    } else if site.all(|cluster| cluster.runs() && cluster.view.state.is_some()).is_empty() {
         site.restore(site.backups.last().context("no backup is left")?.clone(), true)?;
     }
     Ok(())
@@ -79,8 +79,10 @@ fn mend(shell: &mut Shell<'_>, Problem { kind, shard, servers, command }: Proble
             };
             insist(shell, Line::new(servers.split(',').map(str::to_owned).collect(), verb, &rest.join(" ")))
         }
-        ("copy" | "retired" | "foreign", ..) => give_up(site, site.all(|its| its.is_at(&servers))),
-        ("apart", ..) => give_up(site, site.all(|its| its.view.is_shard() && !site.is_current(its))),
+        ("copy" | "retired" | "foreign", ..) => give_up(site, site.all(|cluster| cluster.is_at(&servers))),
+        ("apart", ..) => {
+            give_up(site, site.all(|cluster| cluster.view.is_shard() && !site.is_current(cluster)))
+        }
         ("not-reached", Some(shard), _) => {
             bring_back(site, shard)?;
             repair(shell)
@@ -92,9 +94,11 @@ fn mend(shell: &mut Shell<'_>, Problem { kind, shard, servers, command }: Proble
 /// Release 0.1.2 lists no problems, and takes the addresses of several shards for one. Returns whether all is well.
 fn repair_by_the_manual(shell: &mut Shell<'_>) -> Result<bool> {
     let site = &mut shell.site;
-    site.all(|its| !its.runs() && site.is_current(its)).into_iter().try_for_each(|at| site.start(at))?;
+    site.all(|cluster| !cluster.runs() && site.is_current(cluster))
+        .into_iter()
+        .try_for_each(|at| site.start(at))?;
     let numbers = Vec::from_iter(site.shards().into_iter().map(|at| site.clusters[at].view.shard));
-    let surplus = site.all(|its| !site.is_current(its) && numbers.contains(&its.view.shard));
+    let surplus = site.all(|cluster| !site.is_current(cluster) && numbers.contains(&cluster.view.shard));
     surplus.into_iter().for_each(|at| site.destroy(at));
     let addresses = site.addresses(&site.all(Cluster::runs)).join(" ");
     let line = with_all(site, "shards repair").with(&addresses);
@@ -122,13 +126,13 @@ fn insist(shell: &mut Shell<'_>, line: Line) -> Result<()> {
     } else if says("--accept-empty") && !line.has("--accept-empty") {
         insist(shell, line.with("--accept-empty"))
     } else if let Some(address) = word_after("before the cluster at ").or(word_after("quorate: both ")) {
-        give_up(site, site.all(|its| its.is_at(&[address.to_owned()])))
+        give_up(site, site.all(|cluster| cluster.is_at(&[address.to_owned()])))
     } else if let Some(shard) = number_after("calls itself shard ").or(number_after("has no shard ")) {
-        give_up(site, site.all(|its| its.view.shard == shard && its.world.is_none()))
+        give_up(site, site.all(|cluster| cluster.view.shard == shard && cluster.world.is_none()))
     } else if says("restore an earlier backup") || says("restore another backup") {
         // The earliest of all is an empty cluster.
         site.backups.clear();
-        give_up(site, site.all(|its| its.world.is_none()))
+        give_up(site, site.all(|cluster| cluster.world.is_none()))
     } else if let Some(shard) =
         number_after("shard ").filter(|_| says("start its nodes") || says("is not among"))
     {
@@ -144,8 +148,9 @@ fn insist(shell: &mut Shell<'_>, line: Line) -> Result<()> {
 
 /// Starts a shard that is down, or else a cluster in its place. Returns false if there is one already.
 fn bring_back(site: &mut Site<'_>, shard: ShardId) -> Result<bool> {
-    let fitting = site.all(|its| its.view.shard == shard && (its.world.is_none() || site.is_current(its)));
-    let backup = site.backups.iter().rfind(|its| its.view.shard == shard).cloned();
+    let fitting = site
+        .all(|cluster| cluster.view.shard == shard && (cluster.world.is_none() || site.is_current(cluster)));
+    let backup = site.backups.iter().rfind(|backup| backup.view.shard == shard).cloned();
     match (fitting.iter().find(|at| !site.clusters[**at].runs()), backup) {
         (Some(at), _) => site.start(*at)?,
         _ if !fitting.is_empty() => return Ok(false),
@@ -166,5 +171,5 @@ fn give_up(site: &mut Site<'_>, clusters: Vec<usize>) -> Result<()> {
 
 /// A command with the addresses of all running clusters that are shards, or have been.
 fn with_all(site: &Site<'_>, verb: &'static str) -> Line {
-    Line::new(site.addresses(&site.all(|its| its.runs() && its.view.state.is_some())), verb, "")
+    Line::new(site.addresses(&site.all(|cluster| cluster.runs() && cluster.view.state.is_some())), verb, "")
 }

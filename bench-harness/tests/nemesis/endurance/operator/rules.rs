@@ -15,13 +15,14 @@ use super::view::View;
 
 /// The running clusters that a command names, and those to which their maps lead. A restored map leads nowhere.
 pub(super) fn in_sight(site: &Site<'_>, line: &Line) -> Vec<usize> {
-    let leads_to = |by: &View, its: &Cluster| {
-        by.names(&its.view) && by.location(its.view.shard).is_some_and(|place| its.is_at(&place.addresses))
+    let leads_to = |by: &View, cluster: &Cluster| {
+        by.names(&cluster.view)
+            && by.location(cluster.view.shard).is_some_and(|place| cluster.is_at(&place.addresses))
     };
     let mut sight = Vec::<usize>::new();
     loop {
-        let is_found = |its: &Cluster| sight.iter().any(|by| leads_to(&site.clusters[*by].view, its));
-        let wider = site.all(|its| line.names(its) || its.runs() && is_found(its));
+        let is_found = |cluster: &Cluster| sight.iter().any(|by| leads_to(&site.clusters[*by].view, cluster));
+        let wider = site.all(|cluster| line.names(cluster) || cluster.runs() && is_found(cluster));
         if wider == sight {
             return sight;
         }
@@ -42,12 +43,12 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) fn record(&mut self, site: &mut Site<'_>, before: &[View], commands: &[Ended]) {
-        for Ended { line, code, .. } in commands.iter().filter(|its| !its.line.has("--dry-run")) {
+        for Ended { line, code, .. } in commands.iter().filter(|command| !command.line.has("--dry-run")) {
             let name = line.arguments.first().cloned();
             if line.verb == "users add" && *code == Some(0) {
                 self.added.extend(name);
             } else if line.verb == "users remove" {
-                self.added.retain(|its| !line.has(its));
+                self.added.retain(|added| !line.has(added));
                 self.removed.extend(name.filter(|_| matches!(code, Some(0 | 5))));
             }
         }
@@ -82,7 +83,7 @@ impl Step<'_> {
                 ("users", self.users_never_get_older(at)),
             ]);
         }
-        results.extend(self.commands.iter().map(|its| ("answer", self.the_answer_is_true(its))));
+        results.extend(self.commands.iter().map(|command| ("answer", self.the_answer_is_true(command))));
         results.into_iter().filter_map(|(rule, result)| Some(format!("{rule}: {}", result.err()?))).collect()
     }
 
@@ -98,8 +99,8 @@ impl Step<'_> {
 
     fn only_what_was_meant_changes(&self, at: usize) -> Result<()> {
         let (cluster, before) = (&self.site.clusters[at], &self.before[at]);
-        let is_seen = self.commands.iter().any(|its| its.sight.contains(&at));
-        let named = self.site.all(|by| self.commands.iter().any(|its| its.line.names(by)));
+        let is_seen = self.commands.iter().any(|command| command.sight.contains(&at));
+        let named = self.site.all(|by| self.commands.iter().any(|command| command.line.names(by)));
         let is_meant = before.joined().is_none() || named.iter().any(|by| self.share_a_world(*by, at));
         ensure!(is_seen && is_meant, "the command was sent elsewhere, but {}", self.change(at));
         // The operator starts a second node for the cluster whose members are to change.
@@ -107,7 +108,9 @@ impl Step<'_> {
         if before.is_shard() && cluster.view.is_idle {
             let knew_an_heir = |by: usize| {
                 self.share_a_world(by, at)
-                    && self.before[by].location(before.shard).is_some_and(|its| its.cluster != before.id)
+                    && self.before[by]
+                        .location(before.shard)
+                        .is_some_and(|location| location.cluster != before.id)
             };
             ensure!((0..self.before.len()).any(knew_an_heir), "c{at} was not replaced, and no longer serves");
         }
@@ -116,9 +119,9 @@ impl Step<'_> {
 
     fn no_slot_gets_a_second_owner(&self, at: usize) -> Result<()> {
         let (before, after) = (&self.before[at], self.after(at));
-        for other in self.site.all(|its| its.view.id != after.id) {
+        for other in self.site.all(|cluster| cluster.view.id != after.id) {
             let both = after.slots().common(&self.after(other).slots());
-            let is_seen = self.commands.iter().all(|its| its.sight.contains(&other));
+            let is_seen = self.commands.iter().all(|command| command.sight.contains(&other));
             let are_peers = after.names(self.after(other)) && self.after(other).names(after);
             let is_exempt = !are_peers && (!is_seen || before.slots().covers(&both));
             ensure!(both.is_empty() || is_exempt, "c{at} and c{other} both serve the slots {both}");
@@ -173,7 +176,8 @@ impl Step<'_> {
     fn users_never_get_older(&self, at: usize) -> Result<()> {
         let (before, after) = (&self.before[at], self.after(at));
         let earlier = if before.is_shard() { before.users.clone() } else { BTreeSet::new() };
-        for peer in self.site.all(|its| its.runs() && after.is_shard() && after.names(&its.view)) {
+        for peer in self.site.all(|cluster| cluster.runs() && after.is_shard() && after.names(&cluster.view))
+        {
             let back = &(&after.users - &earlier) & &self.site.clusters[peer].removals;
             ensure!(back.is_empty(), "c{at} lets {back:?} in again, whom c{peer} has removed");
             let is_opened = after.users.is_empty() && !self.before[peer].users.is_empty();
@@ -219,8 +223,8 @@ impl Step<'_> {
             moving = view
                 .joined()
                 .iter()
-                .flat_map(|its| &its.moving)
-                .fold(moving, |all, its| all.with(&its.slots));
+                .flat_map(|state| &state.moving)
+                .fold(moving, |all, moving| all.with(&moving.slots));
             for &peer in sight.iter().filter(|by| view.is_shard() && self.after(**by).is_shard()) {
                 let other = self.after(peer);
                 let differ = view.names(other) && other.names(view) && view.users != other.users;
@@ -238,7 +242,7 @@ impl Step<'_> {
     }
 
     fn has(&self, argument: &str) -> bool {
-        self.commands.iter().any(|its| its.line.has(argument))
+        self.commands.iter().any(|command| command.line.has(argument))
     }
 
     /// Whether a restored or an empty cluster has become a shard. The first cluster is neither.

@@ -35,7 +35,7 @@ impl Line {
     }
 
     pub(super) fn has(&self, argument: &str) -> bool {
-        self.arguments.iter().any(|its| its == argument)
+        self.arguments.iter().any(|given| given == argument)
     }
 
     pub(super) fn names(&self, cluster: &Cluster) -> bool {
@@ -115,7 +115,7 @@ impl<'a> Shell<'a> {
         let addresses = self.site.addresses(&in_sight(&self.site, &line));
         let probes = addresses.iter().map(|address| Probe::connect(address, &self.site.token));
         let mut probes = probes.collect::<Result<Vec<_>>>()?;
-        let mut written = || probes.iter_mut().map(|its| Ok(its.status()?.last)).sum::<Result<u64>>();
+        let mut written = || probes.iter_mut().map(|probe| Ok(probe.status()?.last)).sum::<Result<u64>>();
         let limit = written()? + entries;
         self.execute(vec![line], || !written().is_ok_and(|written| written < limit)).map(drop)
     }
@@ -127,7 +127,9 @@ impl<'a> Shell<'a> {
             line.servers.reverse();
             let other = self.run(line)?;
             // Other messages may name whichever address has failed last.
-            let plan = |its: &Ended| (its.is_done() && its.line.has("--dry-run")).then(|| its.message());
+            let plan = |command: &Ended| {
+                (command.is_done() && command.line.has("--dry-run")).then(|| command.message())
+            };
             if (one.code, one.says_well(), plan(&one)) != (other.code, other.says_well(), plan(&other)) {
                 self.violation("order: the same addresses in another order give another answer".into());
             }

@@ -107,18 +107,22 @@ impl<'a> Site<'a> {
 
     /// Those of the clusters that are not lost for which a condition holds.
     pub(super) fn all(&self, holds: impl Fn(&Cluster) -> bool) -> Vec<usize> {
-        let chosen = self.clusters.iter().enumerate().filter(|(_, its)| !its.nodes.is_empty() && holds(its));
+        let chosen = self
+            .clusters
+            .iter()
+            .enumerate()
+            .filter(|(_, cluster)| !cluster.nodes.is_empty() && holds(cluster));
         chosen.map(|(at, _)| at).collect()
     }
 
     /// The present shards of the operator's world that run.
     pub(super) fn shards(&self) -> Vec<usize> {
-        self.all(|its| its.runs() && its.world == Some(self.home) && self.is_current(its))
+        self.all(|cluster| cluster.runs() && cluster.world == Some(self.home) && self.is_current(cluster))
     }
 
     /// Whether a cluster is a shard that its world has neither removed nor replaced.
     pub(super) fn is_current(&self, cluster: &Cluster) -> bool {
-        let version = |by: &Cluster| by.view.location(cluster.view.shard).map(|its| its.version);
+        let version = |by: &Cluster| by.view.location(cluster.view.shard).map(|location| location.version);
         let knows_better = |by: &Cluster| {
             by.world == cluster.world && version(by) >= version(cluster) && !by.view.names(&cluster.view)
         };
@@ -136,7 +140,7 @@ impl<'a> Site<'a> {
     }
 
     pub(super) fn unused_number(&self) -> ShardId {
-        self.clusters.iter().map(|its| its.view.shard).fold(2, ShardId::max) + 1
+        self.clusters.iter().map(|cluster| cluster.view.shard).fold(2, ShardId::max) + 1
     }
 
     /// Starts an empty cluster that is unlike the others. It cannot be started again.
@@ -144,7 +148,7 @@ impl<'a> Site<'a> {
         let mut nodes =
             Vec::from_iter((1..=difference.nodes()).map(|id| Node { id, ..self.node(shard, None) }));
         let mut options = format!("--shard={shard} --quorum={} {OPTIONS}", nodes.len().min(2));
-        options.extend(nodes.iter().map(|its| format!(" --replica={}={}", its.id, its.peer_address)));
+        options.extend(nodes.iter().map(|node| format!(" --replica={}={}", node.id, node.peer_address)));
         if difference == Difference::AdvertisesClosedPort {
             options += &format!(" --advertise={}", self.new_address());
         }
@@ -156,7 +160,7 @@ impl<'a> Site<'a> {
         }
         if difference == Difference::DeadNode {
             self.view(&nodes)?;
-            let follower = nodes.iter().position(|its| View::take(&its.address, &self.token).is_err());
+            let follower = nodes.iter().position(|node| View::take(&node.address, &self.token).is_err());
             nodes.remove(follower.context("all nodes lead")?);
         }
         self.enter(nodes, Some(difference), &format!("an empty shard {shard} that differs: {difference:?}"))
@@ -222,20 +226,21 @@ impl<'a> Site<'a> {
 
     /// Takes new views, and returns the earlier ones.
     pub(super) fn observe(&mut self) -> Result<Vec<View>> {
-        let before = Vec::from_iter(self.clusters.iter().map(|its| its.view.clone()));
+        let before = Vec::from_iter(self.clusters.iter().map(|cluster| cluster.view.clone()));
         for at in self.all(Cluster::runs) {
             if !self.clusters[at].seal.is_intact() {
                 (self.clusters[at].view, self.clusters[at].seal) = self.view(&self.clusters[at].nodes)?;
             }
         }
-        for at in self.all(|its| its.world.is_none() && its.view.joined().is_some()) {
-            let peers = self.clusters.iter().filter(|its| self.clusters[at].view.names(&its.view));
-            self.clusters[at].world = peers.filter_map(|its| its.world).min().or(Some(at));
+        for at in self.all(|cluster| cluster.world.is_none() && cluster.view.joined().is_some()) {
+            let peers = self.clusters.iter().filter(|cluster| self.clusters[at].view.names(&cluster.view));
+            self.clusters[at].world = peers.filter_map(|cluster| cluster.world).min().or(Some(at));
         }
         // A removed shard belongs to whichever world adds it again.
-        for at in self.all(|its| its.view.is_shard()).into_iter().filter(|at| !before[*at].is_shard()) {
+        for at in self.all(|cluster| cluster.view.is_shard()).into_iter().filter(|at| !before[*at].is_shard())
+        {
             let view = &self.clusters[at].view;
-            if let Some(peer) = before.iter().position(|its| its.is_shard() && view.names(its)) {
+            if let Some(peer) = before.iter().position(|earlier| earlier.is_shard() && view.names(earlier)) {
                 self.clusters[at].world = self.clusters[peer].world;
             }
         }

@@ -42,7 +42,9 @@ impl View {
         let users = probe.users()?;
         for key in KEYS {
             match probe.ask(Operation::Get { consistency: Consistency::Local, key: key.as_bytes() })? {
-                Outcome::Value { value, .. } => drop(keys.insert(key, value.map(|its| text(its.value)))),
+                Outcome::Value { value, .. } => {
+                    drop(keys.insert(key, value.map(|versioned| text(versioned.value))))
+                }
                 Outcome::Refused(refusal) if refusal.reason() == Reason::Moved => {}
                 Outcome::Refused(Refusal::NotReady(_)) => is_idle = true,
                 other => bail!("{address} answers a read with {other:?}"),
@@ -75,7 +77,7 @@ impl View {
     /// Whether it takes the other for a shard of its cluster.
     pub(super) fn names(&self, other: &Self) -> bool {
         self.location(other.shard)
-            .is_some_and(|its| its.cluster == other.id && its.standing != Standing::Removed)
+            .is_some_and(|location| location.cluster == other.id && location.standing != Standing::Removed)
     }
 
     /// Whether it takes itself for one.
@@ -129,7 +131,7 @@ impl Probe {
         let (consistency, items_max) = (Consistency::Linearizable, user::USERS_MAX as u32);
         match self.ask(Operation::Scan { consistency, range: user::USERS_RANGE, items_max })? {
             Outcome::Page { items, more: false, .. } => {
-                Ok(items.iter().filter_map(|its| user::name_of(its.key)).map(str::to_owned).collect())
+                Ok(items.iter().filter_map(|item| user::name_of(item.key)).map(str::to_owned).collect())
             }
             other => bail!("no users: {other:?}"),
         }

@@ -583,7 +583,7 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
         parsed => {
-            let has = |flag: &[u8]| arguments.iter().any(|its| its.as_bytes().starts_with(flag));
+            let has = |flag: &[u8]| arguments.iter().any(|argument| argument.as_bytes().starts_with(flag));
             Ok(Arguments {
                 has_timeout: has(b"--timeout"),
                 has_servers: has(b"--servers") || std::env::var_os("QUORATE_SERVERS").is_some(),

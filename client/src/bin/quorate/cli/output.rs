@@ -202,7 +202,7 @@ pub(super) fn exported(out: &mut impl Write, format: Format, entry: &Entry) -> i
 
 fn entry_json(entry: &Entry, with_value: bool) -> Json {
     let mut json: Map<_, _> =
-        Attributes::of(entry).fields().map(|(name, it)| (name.into(), it.into())).collect();
+        Attributes::of(entry).fields().map(|(name, value)| (name.into(), value.into())).collect();
     insert_bytes(&mut json, "key", Some(&entry.key));
     if with_value {
         insert_bytes(&mut json, "value", Some(&entry.value));

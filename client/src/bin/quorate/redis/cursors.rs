@@ -36,8 +36,10 @@ impl Cursors {
     pub(super) fn find(&self, cursor: u64) -> Result<Vec<u8>, Reply> {
         let mut places = self.0.borrow_mut();
         let unknown = "ERR invalid cursor: it is too old, or from another proxy, so begin again with 0";
-        let (after, before) =
-            places.get(&cursor).map(|its| (its.after.clone(), its.before)).ok_or(Reply::error(unknown))?;
+        let (after, before) = places
+            .get(&cursor)
+            .map(|place| (place.after.clone(), place.before))
+            .ok_or(Reply::error(unknown))?;
         places.remove(&before);
         Ok(after)
     }

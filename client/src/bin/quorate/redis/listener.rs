@@ -87,8 +87,8 @@ impl Listener {
         let (proxy, stream) = (&self.proxy, async_net::TcpStream::from(stream));
         // The state of TLS is on the heap, so that the tasks of other connections need no room for it.
         match &self.certificate {
-            Some(its) => {
-                let stream = Box::pin(its.accept(stream)).await.map(Box::new)?;
+            Some(certificate) => {
+                let stream = Box::pin(certificate.accept(stream)).await.map(Box::new)?;
                 connection::serve(proxy, stream, peer).await;
             }
             None => connection::serve(proxy, stream, peer).await,

@@ -98,15 +98,17 @@ fn metrics(listener: &Listener) -> String {
         ("protocol_errors_total", counts.protocol_errors.get(), "Requests that broke the protocol"),
         ("held_bytes", counts.bytes_held.get(), "Size of the commands and answers that wait"),
     ];
-    if let Some(its) = &listener.certificate {
+    if let Some(certificate) = &listener.certificate {
         all.push((
             "failed_handshakes_total",
-            its.failed_handshakes.get(),
+            certificate.failed_handshakes.get(),
             "Connections on which TLS did not begin",
         ));
         let name = "certificate_expiry_timestamp_seconds";
         all.extend(
-            its.expiry().map(|expiry| (name, expiry, "When the certificate for Redis clients expires")),
+            certificate
+                .expiry()
+                .map(|expiry| (name, expiry, "When the certificate for Redis clients expires")),
         );
     }
     let lines = |(name, value, help): (&str, u64, &str)| {

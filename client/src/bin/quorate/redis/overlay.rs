@@ -156,8 +156,11 @@ impl<'a> Overlay<'a> {
 
     /// Notes that a command will use a value that the read may have left out.
     pub(super) fn need_value(&mut self, key: &Bytes) {
-        let is_read =
-            self.snapshot.keys.get(key).is_some_and(|its| its.iter().all(|its| its.value.is_some()));
+        let is_read = self
+            .snapshot
+            .keys
+            .get(key)
+            .is_some_and(|stored| stored.iter().all(|found| found.value.is_some()));
         if !is_read && self.slots.get(key).is_none_or(|slot| slot.change != KeyChange::Value) {
             self.note_missed_key(key, true);
         }
@@ -169,11 +172,11 @@ impl<'a> Overlay<'a> {
                 self.note_missed_key(key, false);
                 &None
             });
-            let item = stored.as_ref().map(|its| Item {
-                value: Value::new(its.kind, its.value.clone().unwrap_or_default()),
-                expiry: its.expiry,
+            let item = stored.as_ref().map(|stored| Item {
+                value: Value::new(stored.kind, stored.value.clone().unwrap_or_default()),
+                expiry: stored.expiry,
             });
-            let condition = Some(condition(stored.as_ref().map(|its| its.revision)));
+            let condition = Some(condition(stored.as_ref().map(|stored| stored.revision)));
             self.slots.insert_full(key.clone(), Slot { condition, item, ..Slot::default() }).0
         });
         // A read finds no key that is due, but a command may have written one.
@@ -261,7 +264,7 @@ impl<'a> Overlay<'a> {
         {
             slot.searches += 1;
             let mut found = None;
-            hash::visit(stored, |its, value| found = (its == name).then_some(value).or(found))
+            hash::visit(stored, |field, value| found = (field == name).then_some(value).or(found))
                 .ok_or(WRONG_TYPE)?;
             // The field is copied, as a slice would keep the whole hash in memory outside any budget.
             return Ok(found.map(Bytes::copy_from_slice));

@@ -159,7 +159,7 @@ impl Refusals {
 
     /// Counts a refusal that no client sees.
     pub(super) fn count(&self, label: &str) {
-        let at = REASONS.iter().position(|its| its.label == label).expect("it is listed");
+        let at = REASONS.iter().position(|reason| reason.label == label).expect("it is listed");
         self.counts[at].update(|count| count + 1);
         self.log(at, "");
     }
@@ -185,7 +185,7 @@ fn reason_of(error: &str) -> Option<usize> {
         let (start, later) = pattern.split_once('*').unwrap_or((pattern, ""));
         error.strip_prefix(start).is_some_and(|rest| rest.contains(later))
     };
-    REASONS.iter().position(|its| its.starts.iter().any(fits))
+    REASONS.iter().position(|reason| reason.starts.iter().any(fits))
 }
 
 /// Returns a word if it looks like a command, and else nothing.

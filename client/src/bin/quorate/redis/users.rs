@@ -101,7 +101,7 @@ impl Users {
     fn new_user(&self, token: &str) -> Result<Rc<User>, Error> {
         let (user, others) = (User::new(&self.common, (self.builder)(Some(token)))?, self.of_tokens.borrow());
         if let Some(map) =
-            [&self.own].into_iter().chain(others.values()).find_map(|its| router(&its.client).map())
+            [&self.own].into_iter().chain(others.values()).find_map(|user| router(&user.client).map())
         {
             router(&user.client).learn(&map);
         }

@@ -65,7 +65,7 @@ fn absence(shell: &mut Shell<'_>, at: usize) -> Result<()> {
     shell.site.kill(at, &NODES)?;
     shell.site.regions[other_than(at)].writer.goes_on()?;
     let problems = shell.problems(other_than(at), "--timeout=2s");
-    ensure!(!problems.is_ok_and(|its| its.is_empty()), "all is said to be well");
+    ensure!(!problems.is_ok_and(|problems| problems.is_empty()), "all is said to be well");
     shell.site.start_nodes(at)
 }
 
@@ -117,7 +117,7 @@ fn earlier_copy(shell: &mut Shell<'_>, at: usize) -> Result<()> {
     fs::remove_dir_all(&data).and_then(|()| fs::rename(snapshot, &data))?;
     start_with_new_clients(shell, at)?;
     wait_until("the earlier copy is named", || {
-        Ok(shell.problems(other_than(at), "")?.iter().any(|its| its.contains("earlier copy")))
+        Ok(shell.problems(other_than(at), "")?.iter().any(|problem| problem.contains("earlier copy")))
     })
 }
 
@@ -138,7 +138,7 @@ fn restore(shell: &mut Shell<'_>, at: usize) -> Result<()> {
 fn lose(Shell { site, .. }: &mut Shell<'_>, at: usize) -> Result<()> {
     site.compare()?;
     let others = site.regions.iter().enumerate().filter(|(other, _)| *other != at);
-    others.for_each(|(_, its)| its.writer.resume(&its.application));
+    others.for_each(|(_, region)| region.writer.resume(&region.application));
     site.kill(at, &NODES)
 }
 

@@ -62,7 +62,7 @@ fn work(shell: &mut Shell<'_>, commands: u64) -> Result<()> {
         let victim = shell.rng.usize(..site::NAMES.len());
         shell.schedule.push(format!("{name}: {}", site::NAMES[victim]));
         shell.journal.begin_event(name);
-        shell.site.regions.iter().for_each(|its| its.writer.resume(&its.application));
+        shell.site.regions.iter().for_each(|region| region.writer.resume(&region.application));
         acts::make_mistakes(shell)?;
         act(shell, victim).context(name)?;
         shell.follow_advice()?;

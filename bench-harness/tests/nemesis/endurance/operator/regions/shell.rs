@@ -83,7 +83,7 @@ impl Shell<'_> {
 
     fn says_well(&self) -> Result<bool> {
         let shown = (0..NAMES.len()).map(|at| self.site.quorate(at, "status").output());
-        Ok(shown.collect::<Result<Vec<_>, _>>()?.iter().all(|its| its.stdout.starts_with(b"well")))
+        Ok(shown.collect::<Result<Vec<_>, _>>()?.iter().all(|output| output.stdout.starts_with(b"well")))
     }
 
     /// Runs the commands that a problem asks for. One that only offers a choice passes by itself.
@@ -113,7 +113,7 @@ impl Shell<'_> {
         self.schedule.push(format!("  => {code:?}: {}", process.printed().replace('\n', " ")));
         self.journal.count("commands", super::super::shell::outcome(code));
         ensure!(code.is_none_or(|code| code <= 5), "it has crashed");
-        let groups = BTreeSet::from_iter(self.site.rosters()?.into_iter().flatten().map(|its| its.id));
+        let groups = BTreeSet::from_iter(self.site.rosters()?.into_iter().flatten().map(|roster| roster.id));
         ensure!(groups.len() == 1, "there are {} groups of regions", groups.len());
         Ok(code)
     }

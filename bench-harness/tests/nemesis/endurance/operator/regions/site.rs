@@ -127,7 +127,10 @@ impl<'a> Site<'a> {
     /// Starts each replicator that does not run, as a supervisor would.
     pub(super) fn start_replicators(&mut self) -> Result<()> {
         for (at, name) in NAMES.into_iter().enumerate() {
-            if !matches!(self.replicators[at].as_mut().map(|its| its.child.try_wait()), Some(Ok(None))) {
+            if !matches!(
+                self.replicators[at].as_mut().map(|replicator| replicator.child.try_wait()),
+                Some(Ok(None))
+            ) {
                 self.replicators[at] =
                     Some(self.spawn(self.quorate(at, "regions exchange"), &format!("{name}-exchange"))?);
             }
@@ -139,7 +142,7 @@ impl<'a> Site<'a> {
     pub(super) fn rosters(&self) -> Result<Vec<Option<Roster>>> {
         let running =
             self.regions.iter().zip(&self.nodes).filter(|(_, nodes)| nodes.iter().any(Option::is_some));
-        running.map(|(its, _)| Ok(its.application.regions().roster().wait()?)).collect()
+        running.map(|(region, _)| Ok(region.application.regions().roster().wait()?)).collect()
     }
 
     /// Pauses all writers, and waits until each region has exactly their keys.

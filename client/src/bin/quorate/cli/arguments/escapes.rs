@@ -26,7 +26,7 @@ impl Arguments {
         };
         for key in self.command.keys() {
             self.looks_escaped |=
-                !is_escaped && decoded(key.as_bytes()).is_ok_and(|its| its != key.as_bytes());
+                !is_escaped && decoded(key.as_bytes()).is_ok_and(|bytes| bytes != key.as_bytes());
             decode(key)?;
         }
         if let Command::Set { conditions, .. } | Command::Delete { conditions, .. } = &mut self.command {

@@ -35,11 +35,11 @@ impl MissingFeatures {
             let command = name.split('|').next()?;
             // Of the subcommands that the proxy lacks, only this one changes what an application reads.
             let is_lacking = name == "client|tracking"
-                || !is_known(command) && OPERATOR_COMMANDS.split(' ').all(|its| its != command);
+                || !is_known(command) && OPERATOR_COMMANDS.split(' ').all(|listed| listed != command);
             is_lacking.then(|| (escaped(name.to_uppercase().replace('|', " ").as_bytes()), calls))
         };
         let is_replica =
-            source.info(&[b"replication"]).await?.is_some_and(|its| its.contains_key("master_host"));
+            source.info(&[b"replication"]).await?.is_some_and(|fields| fields.contains_key("master_host"));
         let statistics =
             source.info(&[b"commandstats"]).await?.filter(|fields| !fields.is_empty() && !is_replica);
         // Without a limit, Redis evicts nothing, whatever its policy.
@@ -60,7 +60,7 @@ impl MissingFeatures {
         Ok(Self {
             commands,
             has_sentinel,
-            eviction: policy.filter(|its| its != "noeviction").map(|its| escaped(its.as_bytes())),
+            eviction: policy.filter(|policy| policy != "noeviction").map(|policy| escaped(policy.as_bytes())),
         })
     }
 

@@ -252,7 +252,9 @@ impl Copier {
         let command = |key: &Key| if key.is_hash { "HGETALL" } else { "GET" };
         for key in keys {
             // The key may be written in between, so the earlier of two expiries counts.
-            ["PTTL", command(key), "PTTL"].iter().for_each(|it| self.source.ask(&[it.as_bytes(), &key.name]));
+            ["PTTL", command(key), "PTTL"]
+                .iter()
+                .for_each(|verb| self.source.ask(&[verb.as_bytes(), &key.name]));
         }
         let (mut pairs, mut hashes) = (Vec::new(), Vec::new());
         for key in keys {

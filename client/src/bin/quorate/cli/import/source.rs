@@ -96,7 +96,7 @@ impl Source {
                 other => return Err(source.refusal("SELECT", &other)),
             }
         }
-        if chosen.is_none() && Database::new(database.into()).is_some_and(|its| its != target) {
+        if chosen.is_none() && Database::new(database.into()).is_some_and(|database| database != target) {
             say(format_args!(
                 "the keys go into database 0: for a library that selects database {database}, add --database {database}"
             ));
@@ -109,13 +109,13 @@ impl Source {
             say("Redis refuses INFO: check yourself that no keys are in other databases, or on other nodes");
             return Ok(());
         };
-        if fields.get("cluster_enabled").is_some_and(|its| its == "1") && !allows_node {
+        if fields.get("cluster_enabled").is_some_and(|enabled| enabled == "1") && !allows_node {
             return Err(self.refused(
                 "is a node of a Redis Cluster, and holds only the keys of its own slots: import from each primary, \
                  with --redis-cluster-node",
             ));
         }
-        if fields.get("master_link_status").is_some_and(|its| its == "down") {
+        if fields.get("master_link_status").is_some_and(|status| status == "down") {
             let why = "is a replica without a link to its primary, so keys may be missing or old: wait for the link, \
                        import from the primary, or end the replication with REPLICAOF NO ONE";
             return Err(Failure { exit: Exit::Later, ..self.refused(why) });
@@ -232,7 +232,7 @@ fn parse(url: &str) -> Result<(String, u32), String> {
             let database = if database.is_empty() { Some(0) } else { database.parse().ok() };
             database
                 .filter(|_| internal::checked_address(&address).is_ok())
-                .map(|its| (address, its))
+                .map(|database| (address, database))
                 .ok_or(form.into())
         }
         _ => Err(form.into()),
@@ -241,7 +241,9 @@ fn parse(url: &str) -> Result<(String, u32), String> {
 
 fn password(options: &RedisSource) -> Result<Option<Vec<u8>>, Failure> {
     let Some(path) = &options.redis_password_file else {
-        return Ok(env::var_os("REDISCLI_AUTH").map(OsStringExt::into_vec).filter(|its| !its.is_empty()));
+        return Ok(env::var_os("REDISCLI_AUTH")
+            .map(OsStringExt::into_vec)
+            .filter(|password| !password.is_empty()));
     };
     // The message leaves out the path, which may be the password itself.
     let text = text::read(path, TEXT_BYTES_MAX as u64)

@@ -69,9 +69,9 @@ impl Signals {
     }
 
     pub(super) fn take(&mut self) -> impl Iterator<Item = Stop> + use<> {
-        self.0.pending().filter(|its| its.si_signo != SIGCHLD).map(|its| Stop {
-            signal: its.si_signo,
-            is_ctrl_c: (its.si_signo, its.si_code) == (SIGINT, SI_KERNEL),
+        self.0.pending().filter(|info| info.si_signo != SIGCHLD).map(|info| Stop {
+            signal: info.si_signo,
+            is_ctrl_c: (info.si_signo, info.si_code) == (SIGINT, SI_KERNEL),
         })
     }
 }

@@ -110,8 +110,9 @@ async fn remove_one(client: &Client, node: NodeId) -> Result<Members, Failure> {
             matches!(removed, Err(Error::Refused(Refusal::BadRequest(_)) | Error::OutcomeUnknown(_)));
         // If no node can say which one leads, return the outcome of the removal instead of the error of
         // `leader`. The node may have been removed already.
-        let leads_again =
-            may_lead && tries < TRIES_MAX && matches!(leader(client).await, Ok(Some(its)) if its == node);
+        let leads_again = may_lead
+            && tries < TRIES_MAX
+            && matches!(leader(client).await, Ok(Some(leading)) if leading == node);
         if !leads_again {
             return removed.map_err(failure);
         }
@@ -184,11 +185,11 @@ pub(super) fn check_new(
     learner: bool,
 ) -> Result<(), Failure> {
     let MemberAddress { node, address } = new;
-    let follower = |node: NodeId| status.followers.iter().find(|its| its.node == node);
+    let follower = |node: NodeId| status.followers.iter().find(|follower| follower.node == node);
     // The address of a member that does not answer may belong to the new node by now.
-    let is_up = |node: NodeId| follower(node).is_none_or(|its| its.reachable);
-    let mut others = configuration.members().iter().filter(|its| its.node != *node);
-    if let Some(other) = others.find(|its| its.address == *address && is_up(its.node)) {
+    let is_up = |node: NodeId| follower(node).is_none_or(|follower| follower.reachable);
+    let mut others = configuration.members().iter().filter(|member| member.node != *node);
+    if let Some(other) = others.find(|member| member.address == *address && is_up(member.node)) {
         return refused(format!(
             "{address} is the address of node {}: give node {node} another address",
             other.node
@@ -203,7 +204,7 @@ pub(super) fn check_new(
              {node}={address}`",
             member.address
         )),
-        Some(_) if follower(*node).is_some_and(|its| !its.voting) => refused(format!(
+        Some(_) if follower(*node).is_some_and(|follower| !follower.voting) => refused(format!(
             "node {node} is a member, but its data directory is new: to let it vote, use `quorate members \
              replace {node}={address}`"
         )),

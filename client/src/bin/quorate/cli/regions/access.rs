@@ -29,14 +29,15 @@ impl Access {
     pub(super) fn new(arguments: &Arguments, token: Option<&str>) -> Result<Self, Failure> {
         let (directory, tls) = (arguments.regions.credentials.clone(), arguments.tls.clone());
         let access = Self { directory, token: token.map(Into::into), tls, timeout: arguments.timeout };
-        for its in access.directories()? {
-            let [token, authority, servers] = [TOKEN, AUTHORITY, SERVERS].map(|name| file(&its, name));
+        for directory in access.directories()? {
+            let [token, authority, servers] = [TOKEN, AUTHORITY, SERVERS].map(|name| file(&directory, name));
             if (&token, &authority, &servers) == (&None, &None, &None) {
-                let message = format!("{} has no {TOKEN} or {AUTHORITY} that can be read", its.display());
+                let message =
+                    format!("{} has no {TOKEN} or {AUTHORITY} that can be read", directory.display());
                 return Err(Failure::new(Exit::WrongUse, message));
             }
             token.map(|file| token::find(Some(&file))).transpose()?;
-            authority.map(|_| check_tls(&its)).transpose()?;
+            authority.map(|_| check_tls(&directory)).transpose()?;
         }
         Ok(access)
     }
@@ -49,21 +50,22 @@ impl Access {
             let message = format!("--credentials: cannot read {}: {error}", directory.display());
             token::hidden_if_token(directory, Failure::new(Exit::WrongUse, message))
         })?;
-        let shown = entries.iter().filter(|its| !its.file_name().as_encoded_bytes().starts_with(b"."));
+        let shown = entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
         Ok(shown.map(fs::DirEntry::path).filter(|path| path.is_dir()).collect())
     }
 
     /// Returns a client of a region. Its files are read now, so a replicator takes new ones when it tries again.
     pub(super) fn region(&self, name: &str, addresses: &[String]) -> Result<Client, Error> {
         let all = self.directories().map_err(|failure| internal::bad_request(&failure.message))?;
-        self.client(all.iter().find(|its| its.file_name() == Some(name.as_ref())), addresses)
+        self.client(all.iter().find(|directory| directory.file_name() == Some(name.as_ref())), addresses)
     }
 
     /// Returns a client that uses the token and certificates in a region's directory, if there are any.
     pub(super) fn client(&self, directory: Option<&PathBuf>, addresses: &[String]) -> Result<Client, Error> {
-        let token = directory.and_then(|its| file(its, TOKEN)).map(|file| token::read(&file)).transpose();
+        let token =
+            directory.and_then(|directory| file(directory, TOKEN)).map(|file| token::read(&file)).transpose();
         let token = token.map_err(|failure| internal::bad_request(&failure.message))?.or(self.token.clone());
-        let tls = directory.filter(|its| file(its, AUTHORITY).is_some()).or(self.tls.as_ref());
+        let tls = directory.filter(|directory| file(directory, AUTHORITY).is_some()).or(self.tls.as_ref());
         let builder = Client::builder().servers(addresses).deadline(self.timeout).exactly_once(false);
         let builder = tls.into_iter().fold(builder, |builder, directory| builder.tls(directory));
         token.into_iter().fold(builder, |builder, token| builder.token(token)).connect()

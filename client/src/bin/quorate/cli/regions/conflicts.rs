@@ -43,18 +43,20 @@ pub(super) async fn run(
         None => vec![regions.conflicts().await],
     };
     let (mut found, mut seen): (Vec<_>, _) = (answers.iter().flatten().flatten().collect(), BTreeSet::new());
-    found.sort_by_key(|its| its.found_at);
+    found.sort_by_key(|conflict| conflict.found_at);
     // Several regions may have recorded the same conflict.
-    found.retain(|its| {
-        key.is_none_or(|key| key == its.lost.key) && seen.insert((&its.lost.key, its.lost.rank()))
+    found.retain(|conflict| {
+        key.is_none_or(|key| key == conflict.lost.key)
+            && seen.insert((&conflict.lost.key, conflict.lost.rank()))
     });
     let complete = answers.iter().find_map(|answer| answer.as_ref().err()).map_or(Ok(()), |error: &Error| {
         Err(Failure { message: format!("{error}; its conflicts are missing"), ..error.clone().into() })
     });
     match format {
-        Format::Json => found.iter().try_for_each(|its| writeln!(out, "{}", json(its, &roster)))?,
+        Format::Json => found.iter().try_for_each(|conflict| writeln!(out, "{}", json(conflict, &roster)))?,
         Format::Text if is_raw => {
-            let Some((value, bytes)) = found.iter().rev().find_map(|its| Some((value(its)?, its.lost_bytes)))
+            let Some((value, bytes)) =
+                found.iter().rev().find_map(|conflict| Some((value(conflict)?, conflict.lost_bytes)))
             else {
                 return complete.and(Err(Failure::new(Exit::Absent, "no lost value of this key is kept")));
             };
@@ -66,35 +68,41 @@ pub(super) async fn run(
         Format::Text if found.is_empty() => writeln!(out, "no conflict is kept")?,
         Format::Text => {
             let mut table = table(["found", "key", "won", "lost", "lost value"]);
-            writeln!(out, "{}", table.add_rows(found.iter().map(|its| row(its, &roster))))?;
+            writeln!(out, "{}", table.add_rows(found.iter().map(|conflict| row(conflict, &roster))))?;
         }
     }
     complete
 }
 
-fn row(its: &Conflict, roster: &Roster) -> [String; 5] {
+fn row(conflict: &Conflict, roster: &Roster) -> [String; 5] {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let ago = duration::text(Duration::from_secs(now.saturating_sub(its.found_at / 1000)));
-    let lost = value(its).map_or("(a delete)".into(), |value| match value.len() > SHOWN_BYTES {
-        true => format!("{}… ({})", escaped(&value[..SHOWN_BYTES]), size(its.lost_bytes.into())),
+    let ago = duration::text(Duration::from_secs(now.saturating_sub(conflict.found_at / 1000)));
+    let lost = value(conflict).map_or("(a delete)".into(), |value| match value.len() > SHOWN_BYTES {
+        true => format!("{}… ({})", escaped(&value[..SHOWN_BYTES]), size(conflict.lost_bytes.into())),
         false => escaped(value),
     });
     let name = |stamp: &Stamp| match writer(stamp, roster) {
         None if stamp.seat().is_none() => "(a client)".into(),
         name => name.unwrap_or("(removed)").into(),
     };
-    [ago + " ago", database::shown(&its.lost.key), name(&its.winner), name(&its.lost.stamp), lost]
+    [
+        ago + " ago",
+        database::shown(&conflict.lost.key),
+        name(&conflict.winner),
+        name(&conflict.lost.stamp),
+        lost,
+    ]
 }
 
-fn json(its: &Conflict, roster: &Roster) -> Json {
+fn json(conflict: &Conflict, roster: &Roster) -> Json {
     let mut json = Map::from_iter([
-        ("found_at_ms".into(), its.found_at.into()),
-        ("won".into(), writer(&its.winner, roster).into()),
-        ("lost".into(), writer(&its.lost.stamp, roster).into()),
-        ("value_bytes".into(), its.lost_bytes.into()),
+        ("found_at_ms".into(), conflict.found_at.into()),
+        ("won".into(), writer(&conflict.winner, roster).into()),
+        ("lost".into(), writer(&conflict.lost.stamp, roster).into()),
+        ("value_bytes".into(), conflict.lost_bytes.into()),
     ]);
-    insert_bytes(&mut json, "key", Some(&its.lost.key));
-    insert_bytes(&mut json, "value", value(its));
+    insert_bytes(&mut json, "key", Some(&conflict.lost.key));
+    insert_bytes(&mut json, "value", value(conflict));
     json.into()
 }
 
@@ -103,5 +111,8 @@ fn value(conflict: &Conflict) -> Option<&[u8]> {
 }
 
 fn writer<'a>(stamp: &Stamp, roster: &'a Roster) -> Option<&'a str> {
-    roster.regions().find(|(its, _)| Some(its.seat) == stamp.seat()).map(|(_, region)| &*region.name)
+    roster
+        .regions()
+        .find(|(occupant, _)| Some(occupant.seat) == stamp.seat())
+        .map(|(_, region)| &*region.name)
 }

@@ -101,11 +101,12 @@ pub(in crate::cli) async fn run(
 /// Returns a client of each member, once `needed` members know no newer roster. The given `roster` may be stale.
 async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<Vec<Client>, Error> {
     loop {
-        let members = roster.regions().map(|(_, its)| access.region(&its.name, &its.addresses));
+        let members = roster.regions().map(|(_, region)| access.region(&region.name, &region.addresses));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         let (answered, answers) = smol::channel::bounded(REGIONS_MAX);
         let ask = async |member: &Client| {
-            _ = answered.try_send(member.regions().roster().await.and_then(|its| its.ok_or_else(no_region)));
+            _ = answered
+                .try_send(member.regions().roster().await.and_then(|roster| roster.ok_or_else(no_region)));
         };
         let asks = async {
             join_all(members.iter().map(ask).collect()).await;
@@ -116,7 +117,7 @@ async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<V
             let (mut lacking, mut failure) = (needed, None);
             while lacking > 0 {
                 match answers.recv().await {
-                    Ok(Ok(its)) if roster.merge(&its) => return Ok(false),
+                    Ok(Ok(received)) if roster.merge(&received) => return Ok(false),
                     Ok(Ok(_)) => lacking -= 1,
                     Ok(Err(error)) => _ = failure.get_or_insert(error),
                     Err(_) => return failure.map_or(Ok(true), Err),
@@ -133,12 +134,12 @@ async fn members(access: &Access, mut roster: Roster, needed: usize) -> Result<V
 /// Asks all addresses at once who the members are. They belong to several clusters, and any of those may be down.
 async fn roster(access: &Access, servers: &[String]) -> Result<Roster, Failure> {
     let mut clients: Vec<_> = servers.chunks(1).map(|server| access.client(None, server)).collect();
-    for its in access.directories()? {
-        let Some(file) = file(&its, SERVERS) else { continue };
+    for directory in access.directories()? {
+        let Some(file) = file(&directory, SERVERS) else { continue };
         let servers = text::read(&file, SERVERS_BYTES_MAX);
         let servers =
             servers.map_err(|why| Failure::new(Exit::WrongUse, format!("{}: {why}", file.display())))?;
-        clients.push(Ok(access.client(Some(&its), &[servers])?));
+        clients.push(Ok(access.client(Some(&directory), &[servers])?));
     }
     let (found, first) = smol::channel::bounded(1);
     let ask = async |client: Result<Client, Error>| {

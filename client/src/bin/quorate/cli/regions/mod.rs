@@ -37,9 +37,10 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     quorate_command_line::parent::end_with_parent();
     let (access, format) = (Access::new(arguments, token)?, arguments.format);
-    let (its, shown_at) = (access.clone(), Mutex::new(Instant::now()));
+    let (shared_access, shown_at) = (access.clone(), Mutex::new(Instant::now()));
     let client = &starting_client(arguments, client, &access).await?;
-    let regions = client.regions().connect_with(move |name, addresses| its.region(name, addresses).map(Some));
+    let regions =
+        client.regions().connect_with(move |name, addresses| shared_access.region(name, addresses).map(Some));
     let regions = regions.on_progress(move |Exchanged { from, to, merged, .. }| {
         let changes = count(merged.unwrap_or_default(), "change");
         say_progress(&format!("copying from {from} to {to}: {changes}"), &mut lock(&shown_at));
@@ -97,7 +98,8 @@ async fn check_one_cluster(client: &Client) -> Result<(), Failure> {
 /// Like [`check_one_cluster`], but lets regions pass that share keys with each other.
 async fn check_one_group(client: &Client) -> Result<(), Failure> {
     let clusters = clusters_at(client).await?;
-    let id = async |its: &Client| its.regions().roster().await.map(|roster| roster.map(|its| its.id));
+    let id =
+        async |client: &Client| client.regions().roster().await.map(|roster| roster.map(|roster| roster.id));
     if clusters.len() > 1
         && BTreeSet::from_iter(join_all(clusters.iter().map(id).collect()).await.into_iter().flatten()).len()
             > 1
@@ -132,7 +134,7 @@ async fn replicate(client: &Client, regions: Regions) -> Result<(), Failure> {
             check_permission(client).await?;
             check_one_cluster(client).await
         };
-        checked.await.or_else(|its| if its.exit == Exit::Later { Ok(()) } else { Err(its) })?;
+        checked.await.or_else(|failure| if failure.exit == Exit::Later { Ok(()) } else { Err(failure) })?;
         match regions.exchange().await? {}
     };
     let mut stop = StopSignals::new()?;

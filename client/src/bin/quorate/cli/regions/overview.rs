@@ -25,19 +25,19 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         return Ok(writeln!(out, "{}", if format == Format::Json { r#"{"regions":[]}"# } else { text })?);
     };
     let reports = regions.reports().await?;
-    let state = |its: &RegionReport| state(its, &reports, roster.id);
+    let state = |listed: &RegionReport| state(listed, &reports, roster.id);
     // Problems with a region's state are listed first, as they cause lag.
-    let mut problems: Vec<_> = reports.iter().filter_map(|its| state(its).1).collect();
-    problems.extend(reports.iter().filter_map(|its| older_replicator(its, &reports)));
+    let mut problems: Vec<_> = reports.iter().filter_map(|listed| state(listed).1).collect();
+    problems.extend(reports.iter().filter_map(|listed| older_replicator(listed, &reports)));
     let (mut judged, mut notes) = (Vec::new(), Vec::new());
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
-    let row = |its: &RegionReport| {
-        let (name, (state, _)) = (&its.region.name, state(its));
-        let mut json = json!({ "region": name, "servers": its.region.addresses, "state": state,
+    let row = |listed: &RegionReport| {
+        let (name, (state, _)) = (&listed.region.name, state(listed));
+        let mut json = json!({ "region": name, "servers": listed.region.addresses, "state": state,
             "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null,
             "upgraded": null, "conditions": null, "stamps_ahead_ms": null });
         let mut cells = vec![name.clone(), state.into()];
-        if let Some(survey @ Survey { report, .. }) = &its.survey
+        if let Some(survey @ Survey { report, .. }) = &listed.survey
             && let Some(own) = report.state.as_ref().filter(|own| own.stage != Stage::Left)
         {
             let mut lags = Vec::new();
@@ -65,7 +65,7 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 (survey.is_upgraded.into(), survey.stamps_ahead_ms.into());
             json["conditions"] =
                 if survey.conditions == Conditions::Local { "local" } else { "refused" }.into();
-            let asked_at = its.asked_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+            let asked_at = listed.asked_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let ahead_ms = report.now as i64 - asked_at.as_millis() as i64;
             if ahead_ms.unsigned_abs() > AHEAD_MAX / 1000 {
                 problems
@@ -91,7 +91,10 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
         insert_bytes(&mut json, "prefix", Some(&roster.prefix));
         return Ok(writeln!(out, "{}", Json::Object(json))?);
     }
-    if reports.iter().all(|its| its.report.iter().flat_map(|its| &its.state).any(|own| own.last == 0)) {
+    if reports
+        .iter()
+        .all(|listed| listed.report.iter().flat_map(|report| &report.state).any(|own| own.last == 0))
+    {
         notes.push(
             "no such key was written yet: check the prefix and the Redis database of your applications"
                 .into(),
@@ -108,9 +111,10 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
 
 /// Returns a warning if the replicator of `sender` runs an older release, although both of its ends are upgraded.
 fn older_replicator(sender: &RegionReport, all: &[RegionReport]) -> Option<String> {
-    let mut upgraded = all.iter().filter_map(|its| its.survey.as_ref()).filter(|its| its.is_upgraded);
+    let mut upgraded =
+        all.iter().filter_map(|listed| listed.survey.as_ref()).filter(|survey| survey.is_upgraded);
     let is_older = sender.survey.as_ref()?.is_upgraded
-        && upgraded.any(|its| its.gets_pages[usize::from(sender.occupant.seat)]);
+        && upgraded.any(|survey| survey.gets_pages[usize::from(sender.occupant.seat)]);
     let name = &sender.region.name;
     is_older.then(|| {
         format!("the replicator of {name} compares neither data nor clocks: restart it with this release")
@@ -136,9 +140,9 @@ fn notes_on(name: &str, survey: &Survey) -> impl Iterator<Item = String> {
 }
 
 /// The state of a region, and what is wrong with it.
-fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static str, Option<String>) {
-    let (name, servers) = (&its.region.name, its.region.addresses.join(","));
-    let report = match &its.report {
+fn state(listed: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static str, Option<String>) {
+    let (name, servers) = (&listed.region.name, listed.region.addresses.join(","));
+    let report = match &listed.report {
         Ok(report) => report,
         Err(error) if error.kind() == quorate_client::ErrorKind::Refused => {
             return ("refuses", Some(format!("{name} refuses: {error}; see --credentials")));
@@ -147,18 +151,19 @@ fn state(its: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static 
     };
     let rosters = all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
     let mut rosters = rosters.filter(|roster| roster.id == roster_id);
-    let is_out = rosters.any(|roster| roster.turns()[usize::from(its.occupant.seat)] > its.occupant.turn);
+    let is_out =
+        rosters.any(|roster| roster.turns()[usize::from(listed.occupant.seat)] > listed.occupant.turn);
     // A cluster that shares keys with other regions by now has left these.
     let stage =
         report.state.as_ref().map(|own| if own.roster.id == roster_id { own.stage } else { Stage::Left });
-    let mut problems = its.survey.iter().flat_map(|survey| &survey.problems);
+    let mut problems = listed.survey.iter().flat_map(|survey| &survey.problems);
     let (state, what, command) = match stage {
-        _ if report.cluster.0 != its.region.cluster => {
+        _ if report.cluster.0 != listed.region.cluster => {
             let problem =
                 format!("another cluster is in the place of {name}: run `quorate regions remove {name}`");
             return ("replaced", Some(problem));
         }
-        Some(Stage::Closed) if problems.any(|its| its.kind == ProblemKind::RegionEarlierCopy) => {
+        Some(Stage::Closed) if problems.any(|problem| problem.kind == ProblemKind::RegionEarlierCopy) => {
             return (EARLIER_COPY, None);
         }
         Some(Stage::Serving) if !is_out => return ("serving", None),
@@ -185,7 +190,7 @@ fn mixed_conditions(all: &[RegionReport]) -> Option<String> {
             survey.conditions == conditions
                 && survey.report.state.as_ref().is_some_and(|own| own.stage == Stage::Serving)
         };
-        all.iter().find(|its| its.survey.as_ref().is_some_and(has)).map(|its| &its.region)
+        all.iter().find(|listed| listed.survey.as_ref().is_some_and(has)).map(|listed| &listed.region)
     };
     let (local, refusing) = (&with(Conditions::Local)?.name, with(Conditions::Refused)?);
     let (name, servers) = (&refusing.name, refusing.addresses.join(","));

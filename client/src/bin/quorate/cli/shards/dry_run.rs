@@ -27,14 +27,17 @@ pub(super) fn task(command: &ShardsCommand) -> Option<(Task, &[String], bool)> {
 /// Returns the plan as text and as JSON.
 pub(super) fn describe(task: &Task, survey: &Survey, plan: &Plan) -> (String, Json) {
     let steps = steps(task, survey, plan);
-    let moves = plan.moves.iter().map(|its| format!("move {}", move_words(its.from, its.to, &its.slots)));
+    let moves = plan
+        .moves
+        .iter()
+        .map(|planned| format!("move {}", move_words(planned.from, planned.to, &planned.slots)));
     let lines: Vec<_> = moves.chain(steps.clone()).map(|step| format!("would {step}")).collect();
     let text = match task {
         _ if !lines.is_empty() => lines.join("\n"),
         Task::Repair { .. } => "nothing has to be repaired".into(),
         _ => "no slot has to move".into(),
     };
-    let mut json = json!({ "moves": Json::from_iter(plan.moves.iter().map(|its| move_json(its.from, its.to, &its.slots))) });
+    let mut json = json!({ "moves": Json::from_iter(plan.moves.iter().map(|planned| move_json(planned.from, planned.to, &planned.slots))) });
     if !steps.is_empty() {
         json["steps"] = steps.into();
     }
@@ -43,23 +46,24 @@ pub(super) fn describe(task: &Task, survey: &Survey, plan: &Plan) -> (String, Js
 
 /// Describes all steps of the plan except its new moves.
 fn steps(task: &Task, survey: &Survey, plan: &Plan) -> Vec<String> {
-    let at = |shard| plan.map.location(shard).map(|its| its.addresses.join(",")).unwrap_or_default();
+    let at =
+        |shard| plan.map.location(shard).map(|location| location.addresses.join(",")).unwrap_or_default();
     let mut steps = Vec::new();
-    for (its, _) in survey.news() {
-        let is_replaced = !plan.map.names(its.shard(), its.report.cluster);
+    for (seen, _) in survey.news() {
+        let is_replaced = !plan.map.names(seen.shard(), seen.report.cluster);
         let what = if is_replaced {
             "to stop serving, as it was replaced"
         } else {
             "where the shards and slots are"
         };
-        steps.push(format!("tell shard {} at {} {what}", its.shard(), its.address()));
+        steps.push(format!("tell shard {} at {} {what}", seen.shard(), seen.address()));
     }
     match (plan.added, &plan.hindrance) {
         (Some(shard), _) => steps.push(format!("let the cluster at {} be shard {shard}", at(shard))),
         (_, Some(error)) => steps.push(format!("then fail: {error}")),
-        _ => steps.extend(survey.moves().map(|its| {
-            let verb = if plan.calls_off(its) { "call off" } else { "complete" };
-            format!("{verb} the open move of {}", move_words(its.id.from, its.to, &its.slots))
+        _ => steps.extend(survey.moves().map(|moving| {
+            let verb = if plan.calls_off(moving) { "call off" } else { "complete" };
+            format!("{verb} the open move of {}", move_words(moving.id.from, moving.to, &moving.slots))
         })),
     }
     let from = plan.users_from.and_then(|id| Some(survey.cluster(id)?.shard()));

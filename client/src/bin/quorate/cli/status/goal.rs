@@ -74,8 +74,8 @@ struct ClusterView<'a> {
 
 impl<'a> ClusterView<'a> {
     fn member(&self, id: NodeId) -> Result<&'a Row<'a>, Failure> {
-        self.members.iter().find(|its| its.0 == id).map(|its| its.1).ok_or_else(|| {
-            let all = nodes(self.members.iter().map(|its| its.0));
+        self.members.iter().find(|member| member.0 == id).map(|member| member.1).ok_or_else(|| {
+            let all = nodes(self.members.iter().map(|member| member.0));
             Failure::new(Exit::Refused, format!("node {id} is not a member: this cluster has {all}"))
         })
     }
@@ -153,13 +153,13 @@ impl<'a> ClusterView<'a> {
         let around = |(_, head): (NodeId, &Row<'_>)| {
             let linked =
                 able().filter(|(_, row)| !row.lacks_link_with(head) && !row.has_slow_link_with(head));
-            NodeSet::from_iter(linked.map(|its| its.0))
+            NodeSet::from_iter(linked.map(|member| member.0))
         };
         let heads = able().filter(|(head, _)| [id, *head].contains(&self.leader.node));
         heads.map(around).find(|rest| rest.len() >= needed.into()).ok_or_else(|| {
             let flaws = others().filter_map(|(other, row)| Some(format!("node {other}: {}", flaw(row)?)));
             let why = flaws.reduce(|all, next| format!("{all}; {next}")).unwrap_or_else(|| {
-                format!("links between {} are missing or slow", nodes(able().map(|its| its.0)))
+                format!("links between {} are missing or slow", nodes(able().map(|member| member.0)))
             });
             later(format!(
                 "without node {id}, the cluster needs {} ({why})",

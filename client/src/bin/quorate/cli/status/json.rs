@@ -18,7 +18,7 @@ pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json
             let problems = answer.health.as_ref().map(|health| health.problems.iter().map(problem_json));
             status["problems"] = problems.map_or(Json::Null, Json::from_iter);
             status["timings"] = answer.timings.as_ref().map_or(Json::Null, timings_json);
-            status["disk_space"] = json!(answer.timings.as_ref().map(|its| its.space));
+            status["disk_space"] = json!(answer.timings.as_ref().map(|timings| timings.space));
             status
         }
         Err(error) => json!({ "server": server, "reached": false, "error": error.to_string() }),

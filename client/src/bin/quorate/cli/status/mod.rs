@@ -91,7 +91,8 @@ impl Answer {
             true => Some(health.incarnation),
             false => Some(health.reached.iter().find(|member| member.node == node)?.incarnation),
         });
-        let is_same = known.zip(other.health.as_ref()).is_none_or(|(known, its)| known == its.incarnation);
+        let is_same =
+            known.zip(other.health.as_ref()).is_none_or(|(known, health)| known == health.incarnation);
         other.status.view().node == node && is_same
     }
 }
@@ -167,11 +168,12 @@ async fn survey(
         let cluster = summary::answers(&nodes).find_map(|answer| answer.cluster);
         for (node, asking) in others.collect::<Vec<_>>() {
             let QueriedServer { server, answer, .. } = asking.await.0;
-            let answer =
-                answer.and_then(|its| match (its.status.view().node, its.cluster) == (node, cluster) {
-                    true => Ok(its),
+            let answer = answer.and_then(|answer| {
+                match (answer.status.view().node, answer.cluster) == (node, cluster) {
+                    true => Ok(answer),
                     false => Err(NoAnswer::OtherNode(node)),
-                });
+                }
+            });
             nodes.push(QueriedServer { server, is_named: false, answer });
         }
     }

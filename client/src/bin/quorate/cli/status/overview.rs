@@ -71,14 +71,15 @@ impl Overview {
         token: Option<&str>,
         nodes: &[QueriedServer],
     ) -> Option<Self> {
-        answers(nodes).find(|its| its.health.is_some() && its.cluster.is_some())?;
+        answers(nodes).find(|answer| answer.health.is_some() && answer.cluster.is_some())?;
         // A follower would send the question to its leader, which has just failed to answer.
         let can_tell =
             |status: quorate_client::Status<'_>| status.role == Role::Leader || status.leader.is_none();
-        if arguments.format == Format::Text && !answers(nodes).any(|its| can_tell(its.status.view())) {
+        if arguments.format == Format::Text && !answers(nodes).any(|answer| can_tell(answer.status.view())) {
             return None;
         }
-        let up = nodes.iter().filter(|node| node.answer.as_ref().is_ok_and(|its| its.cluster.is_some()));
+        let up =
+            nodes.iter().filter(|node| node.answer.as_ref().is_ok_and(|answer| answer.cluster.is_some()));
         let client = builder(arguments, token).servers(up.map(|node| &node.server)).connect().ok()?;
         // A cluster without shards is spared the other questions.
         internal::survey(&client, Depth::Named).await.ok()?.map?;
@@ -88,15 +89,17 @@ impl Overview {
 
     /// Asks the nodes of each shard.
     async fn ask(arguments: &Arguments, token: Option<&str>, found: Survey) -> Self {
-        let named = found.seen.iter().filter(|its| !its.named.is_empty()).map(Seen::shard);
+        let named = found.seen.iter().filter(|seen| !seen.named.is_empty()).map(Seen::shard);
         let ids =
             found.shards().map(|(id, _)| id).chain(named.filter(|id| found.cluster_of_shard(*id).is_some()));
         let mut shards: Vec<_> =
             BTreeSet::from_iter(ids).into_iter().filter_map(|id| Shard::new(&found, id)).collect();
         for some in shards.chunks_mut(SHARDS_AT_ONCE) {
             let ask = async |shard: &mut Shard| {
-                let named =
-                    found.cluster_of_shard(shard.id).map(|its| &its.named).filter(|its| !its.is_empty());
+                let named = found
+                    .cluster_of_shard(shard.id)
+                    .map(|seen| &seen.named)
+                    .filter(|addresses| !addresses.is_empty());
                 shard.nodes =
                     survey(arguments, token, named.unwrap_or(&shard.location.addresses), Format::Text)
                         .await
@@ -108,7 +111,7 @@ impl Overview {
     }
 
     pub(super) fn shard_of(&self, cluster: Option<ClusterId>) -> Option<ShardId> {
-        self.survey.seen.iter().find(|its| Some(its.report.cluster) == cluster).map(Seen::shard)
+        self.survey.seen.iter().find(|seen| Some(seen.report.cluster) == cluster).map(Seen::shard)
     }
 
     fn worst_flaw(&self) -> Option<FlawKind> {
@@ -154,7 +157,7 @@ impl Overview {
                 "sweeping": shard.state().map(|state| state.is_sweeping),
             })
         };
-        let moves = self.survey.moves().map(|its| move_json(its.id.from, its.to, &its.slots));
+        let moves = self.survey.moves().map(|moving| move_json(moving.id.from, moving.to, &moving.slots));
         let problem = |Flaw { kind, shard, servers, text, command, .. }: &Flaw| json!({ "kind": kind.name(), "shard": shard, "servers": servers, "text": text, "command": command });
         let mut json = json!({
             "shards": Json::from_iter(self.shards.iter().map(shard)),
@@ -207,7 +210,8 @@ impl Overview {
             .set_header(["shard", "slots", "keys", "memory", "n", "nodes up", "servers"]);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
         for shard @ Shard { id, location, slots, report, .. } in &self.shards {
-            let health = Some(shard.health().0).filter(|its| *its != WELL).map(|its| format!("\n{its}"));
+            let health =
+                Some(shard.health().0).filter(|health| *health != WELL).map(|health| format!("\n{health}"));
             table.add_row([
                 id.to_string(),
                 slots.len().to_string(),
@@ -215,7 +219,7 @@ impl Overview {
                 shard.memory_bytes().map_or("?".into(), size),
                 answers(&shard.nodes)
                     .next()
-                    .map_or("?".into(), |its| its.status.view().quorums.quorum().to_string()),
+                    .map_or("?".into(), |answer| answer.status.view().quorums.quorum().to_string()),
                 format!("{} of {}{}", shard.nodes_up(), location.addresses.len(), health.unwrap_or_default()),
                 location.addresses.join("\n"),
             ]);
@@ -240,7 +244,7 @@ impl Overview {
                 (Standing::Removed, _) => "is removed: put the nodes of another shard into --servers".into(),
                 (Standing::Leaving, _) => format!(
                     "is being removed: if that command has ended, run `quorate shards remove {id}` again{}",
-                    self.survey.way_back(|its, _| its == *id)
+                    self.survey.way_back(|leaving, _| leaving == *id)
                 ),
                 (_, Some(state)) if state.is_restored || state.moving.is_some() => continue,
                 (_, Some(state)) if state.is_sweeping => {
@@ -283,19 +287,19 @@ impl Shard {
     }
 
     fn nodes_up(&self) -> usize {
-        let members = answers(&self.nodes).filter(|its| !its.is_outside);
-        BTreeSet::from_iter(members.map(|its| its.status.view().node)).len()
+        let members = answers(&self.nodes).filter(|answer| !answer.is_outside);
+        BTreeSet::from_iter(members.map(|answer| answer.status.view().node)).len()
     }
 
     /// The highest memory use among the shard's nodes.
     fn memory_bytes(&self) -> Option<u64> {
-        answers(&self.nodes).map(|its| its.status.view().memory_bytes).max()
+        answers(&self.nodes).map(|answer| answer.status.view().memory_bytes).max()
     }
 
     /// Returns the shard's health in a few words, and a sentence if something is wrong with its nodes.
     fn health(&self) -> (&'static str, Option<String>) {
-        let is_replaced =
-            answers(&self.nodes).any(|its| its.cluster.is_some_and(|its| its != self.location.cluster));
+        let is_replaced = answers(&self.nodes)
+            .any(|answer| answer.cluster.is_some_and(|cluster| cluster != self.location.cluster));
         let health = match (&self.report, self.state()) {
             (_, Some(state)) if state.is_restored => "restored",
             (Ok(_), None) => "not added",

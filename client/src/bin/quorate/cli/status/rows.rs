@@ -75,8 +75,8 @@ pub(super) fn rows<'a>(servers: &[&'a QueriedServer], leader: Option<&'a Answer>
         Some(_) => followers.iter().map(|follower| follower.node).collect(),
         None => answers()
             .filter(|answer| !answer.is_outside)
-            .flat_map(|its| &its.nodes)
-            .map(|its| its.0)
+            .flat_map(|answer| &answer.nodes)
+            .map(|node| node.0)
             .collect(),
     };
     let has_row = |row: &&Row<'_>| !row.is_outside || leader.is_none();
@@ -161,7 +161,9 @@ impl Row<'_> {
 
     fn problems_about(&self, about: &Row<'_>) -> impl Iterator<Item = ProblemKind> {
         let problems = self.health.iter().flat_map(|health| &health.problems);
-        problems.filter(|its| about.id.is_some_and(|id| its.nodes.contains(id))).map(|its| its.kind)
+        problems
+            .filter(|problem| about.id.is_some_and(|id| problem.nodes.contains(id)))
+            .map(|problem| problem.kind)
     }
 
     pub(super) fn role(&self) -> &'static str {
@@ -251,7 +253,10 @@ impl Row<'_> {
             _ if has(ProblemKind::DiskLow) => "low on disk",
             _ if has(ProblemKind::CheckpointFails) => "checkpoint fails",
             _ if has(ProblemKind::ClockDiffers) => "clock differs",
-            _ if self.health.is_some_and(|its| its.problems.iter().any(|its| its.kind.is_of_region())) => {
+            _ if self
+                .health
+                .is_some_and(|health| health.problems.iter().any(|problem| problem.kind.is_of_region())) =>
+            {
                 "see below"
             }
             _ if has(ProblemKind::Other) => "see below",

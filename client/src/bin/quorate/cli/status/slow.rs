@@ -24,7 +24,7 @@ impl Slow {
     pub(super) fn among(rows: &[Row<'_>]) -> Self {
         let members = || rows.iter().filter(|row| !row.is_outside);
         let are_writes_late = members().any(|row| row.problem(ProblemKind::SlowWrites).is_some());
-        let sync = |row: &Row<'_>| row.timings.map(|its| its.sync).filter(|sync| !sync.is_zero());
+        let sync = |row: &Row<'_>| row.timings.map(|timings| timings.sync).filter(|sync| !sync.is_zero());
         let fastest = members().filter_map(sync).min().unwrap_or_default();
         let has_slow_disk = |row: &Row<'_>| {
             row.problem(ProblemKind::SlowDisk).is_some()

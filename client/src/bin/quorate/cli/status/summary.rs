@@ -90,8 +90,8 @@ fn clusters(asked: &[QueriedServer]) -> Vec<Vec<&QueriedServer>> {
     }
     let cluster = |of: &QueriedServer| {
         let own = of.answer.as_ref().ok().and_then(|answer| answer.cluster);
-        let knows_it = |answer: &&Answer| answer.nodes.iter().any(|(_, address)| **address == *of.server);
-        own.or_else(|| answers(asked).find(knows_it)?.cluster).unwrap_or(ids[0])
+        let knows_server = |answer: &&Answer| answer.nodes.iter().any(|(_, address)| **address == *of.server);
+        own.or_else(|| answers(asked).find(knows_server)?.cluster).unwrap_or(ids[0])
     };
     ids.iter().map(|id| asked.iter().filter(|asked| cluster(asked) == *id).collect()).collect()
 }
@@ -203,7 +203,9 @@ impl<'a> Cluster<'a> {
         let lacks_room = |other: &Row<'_>| row.timings.is_some() && other.room().own == Lack::Checkpoint;
         let blocked =
             self.nodes(|other| !other.is_outside && (other.obstacle().is_some() || lacks_room(other)));
-        let stores = |its: &&FollowerStatus<'_>| its.reachable && its.voting && !blocked.contains(its.node);
+        let stores = |follower: &&FollowerStatus<'_>| {
+            follower.reachable && follower.voting && !blocked.contains(follower.node)
+        };
         let (there, needed) = (1 + leader.followers.iter().filter(stores).count(), leader.quorums.quorum());
         if there < needed.into() {
             let words =

@@ -62,9 +62,10 @@ async fn check_goal_once(
 ) -> Result<(String, Index), Failure> {
     let (asked, refusal) = survey(arguments, token, &arguments.servers, Format::Text).await;
     if answers(&asked).next().is_none() {
-        return Err(
-            refusal.map_or_else(|| later(no_answer(&asked)), |its| Failure::new(Exit::Refused, its.message))
-        );
+        return Err(refusal.map_or_else(
+            || later(no_answer(&asked)),
+            |failure| Failure::new(Exit::Refused, failure.message),
+        ));
     }
     if let Some(message) = different_clusters(&asked) {
         return Err(Failure::new(Exit::WrongUse, format!("{message}, or choose a shard with --shard N")));

@@ -114,7 +114,7 @@ async fn add(
     let user = User { tokens: token.iter().map(|token| hash(token)).collect(), rights: permissions };
     for _ in 0..TRIES_MAX {
         let users = all(client).await?;
-        if users.iter().any(|its| its.name == name) {
+        if users.iter().any(|user| user.name == name) {
             return refused(format!(
                 "there is a user \"{name}\" already: change it with 'quorate users allow' or 'new-token'"
             ));
@@ -228,7 +228,7 @@ fn allow(user: &mut User, permissions: &[Right]) -> Result<(), Failure> {
 
 fn deny(name: &str, user: &mut User, permissions: &[Right]) -> Result<(), Failure> {
     for right in permissions {
-        let Some(at) = user.rights.iter().position(|its| its == right) else {
+        let Some(at) = user.rights.iter().position(|granted| granted == right) else {
             return refused(format!(
                 "user \"{name}\" does not have exactly this permission: 'quorate users' shows its permissions"
             ));

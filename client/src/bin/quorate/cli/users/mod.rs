@@ -39,7 +39,9 @@ pub(super) async fn run(
     };
     let first = shards.as_ref().map(Shards::first).transpose()?;
     let make = async || match change {
-        UsersChange::Remove { name, .. } if shards.as_ref().is_some_and(|its| its.is_left_over(name)) => {
+        UsersChange::Remove { name, .. }
+            if shards.as_ref().is_some_and(|shards| shards.is_left_over(name)) =>
+        {
             Ok(Changed::Removed(name.clone()))
         }
         _ => {

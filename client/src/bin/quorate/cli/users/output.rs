@@ -70,8 +70,8 @@ fn permissions(user: &User) -> String {
     };
     let permissions = user.rights.iter().map(|right| match right {
         Right::Administer => "do everything".into(),
-        Right::Read(its) => format!("read {}", prefix(its)),
-        Right::Write(its) => format!("write {}", prefix(its)),
+        Right::Read(bytes) => format!("read {}", prefix(bytes)),
+        Right::Write(bytes) => format!("write {}", prefix(bytes)),
     });
     match user.rights.is_empty() {
         true => "nothing".into(),

@@ -41,7 +41,7 @@ impl<'a> Shards<'a> {
             .for_each(|flaw| say(&flaw.text));
         internal::client_at(
             self.client,
-            self.survey.newest_users().map_or(&self.survey.seen[0], |(its, _)| its),
+            self.survey.newest_users().map_or(&self.survey.seen[0], |(seen, _)| seen),
         )
     }
 
@@ -61,13 +61,18 @@ impl<'a> Shards<'a> {
     pub(super) fn is_left_over(&self, name: &str) -> bool {
         let key = key_of(name);
         self.survey.newest_users().is_some_and(|(_, newest)| !newest.records.contains_key(&key))
-            && self.survey.members().flat_map(|its| &its.users).any(|its| its.records.contains_key(&key))
+            && self
+                .survey
+                .members()
+                .flat_map(|seen| &seen.users)
+                .any(|users| users.records.contains_key(&key))
     }
 
     /// Says for a dry run which shards a change would reach.
     pub(super) fn steps(&self) -> impl Iterator<Item = String> {
-        let is_reached = |shard: &ShardId| self.survey.member(*shard).is_some_and(|its| its.users.is_ok());
-        let (reached, missed): (Vec<_>, Vec<_>) = self.survey.shards().map(|its| its.0).partition(is_reached);
+        let is_reached = |shard: &ShardId| self.survey.member(*shard).is_some_and(|seen| seen.users.is_ok());
+        let (reached, missed): (Vec<_>, Vec<_>) =
+            self.survey.shards().map(|shard| shard.0).partition(is_reached);
         let steps =
             [("do so in", reached), ("miss", missed)].into_iter().filter(|(_, shards)| !shards.is_empty());
         steps.map(|(what, shards)| format!("{what} {}", numbered("shard", shards)))
@@ -82,7 +87,7 @@ impl<'a> Shards<'a> {
         let missed = internal::spread_users(self.client, first).await;
         let missed = missed.map_err(|error| failure("the other shards".into(), &error))?;
         match missed.first() {
-            Some((_, error)) => Err(failure(numbered("shard", missed.iter().map(|its| its.0)), error)),
+            Some((_, error)) => Err(failure(numbered("shard", missed.iter().map(|shard| shard.0)), error)),
             None => Ok(()),
         }
     }

@@ -93,7 +93,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         }
         ("config", "get", patterns @ [_, ..]) => {
             let is_named = |name: &str, text: &Bytes| {
-                Pattern::new(&text.to_ascii_lowercase()).and_then(|its| its.matches(name.as_bytes()))
+                Pattern::new(&text.to_ascii_lowercase()).and_then(|pattern| pattern.matches(name.as_bytes()))
                     == Ok(true)
             };
             let named =

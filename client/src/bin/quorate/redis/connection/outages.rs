@@ -32,13 +32,13 @@ impl Outages {
     /// The error of a command that must not be tried.
     pub(super) fn error_at(&self, destination: Destination, writes: bool, order: Order) -> Option<Error> {
         self.known.iter().find_map(|(failed, error)| {
-            let needs_it = [destination.shard(), Some(HOME)].contains(&failed.shard());
+            let needs_failed_shard = [destination.shard(), Some(HOME)].contains(&failed.shard());
             if error.kind() == ErrorKind::Retryable {
-                return needs_it.then(|| error.clone());
+                return needs_failed_shard.then(|| error.clone());
             }
             let would_overtake = [destination, *failed].contains(&Destination::Anywhere)
                 || writes && order == Order::Connection;
-            (needs_it || would_overtake).then_some(Error::Deadline)
+            (needs_failed_shard || would_overtake).then_some(Error::Deadline)
         })
     }
 }

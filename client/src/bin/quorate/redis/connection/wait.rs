@@ -57,7 +57,7 @@ impl Copies {
                 None => client
                     .status(false)
                     .await
-                    .map(|its| (its.view().quorums.replicas().into(), its.view().durability))?,
+                    .map(|status| (status.view().quorums.replicas().into(), status.view().durability))?,
             };
         match (is_on_disks, durability) {
             (false, _) => Ok((copies - 1).into()),

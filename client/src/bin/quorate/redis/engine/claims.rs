@@ -40,7 +40,7 @@ impl Claims {
     /// Records a claim on the slots that `value` lists, or removes the claim if there is no value.
     pub(super) fn note(&self, id: Digits, value: Option<&[u8]>, lasts: Duration) {
         let (mut all, now) = (self.all.borrow_mut(), Instant::now());
-        all.retain(|its| its.id != id && its.until > now);
+        all.retain(|claim| claim.id != id && claim.until > now);
         let slots = value.and_then(|value| str::from_utf8(value).ok()?.parse().ok());
         all.extend(slots.map(|slots| Claim { id, slots, until: now + lasts }));
         all.truncate(CLAIMS_MAX);
@@ -49,8 +49,8 @@ impl Claims {
 
     pub(super) fn cover_any<'a>(&self, mut keys: impl Iterator<Item = &'a Bytes>) -> bool {
         let mut all = self.all.borrow_mut();
-        all.retain(|its| its.until > Instant::now());
-        !all.is_empty() && keys.any(|key| all.iter().any(|its| its.slots.has_key(key)))
+        all.retain(|claim| claim.until > Instant::now());
+        !all.is_empty() && keys.any(|key| all.iter().any(|claim| claim.slots.has_key(key)))
     }
 
     /// Waits for the present claims on any of these slots, or only for those before the caller's `own`.
@@ -59,9 +59,9 @@ impl Claims {
             self.changed.listen().await;
         }
         let earlier: Vec<_> = (self.all.borrow().iter())
-            .take_while(|its| Some(its.id) != own)
-            .filter(|its| !its.slots.common(slots).is_empty())
-            .map(|its| (its.id, its.until))
+            .take_while(|claim| Some(claim.id) != own)
+            .filter(|claim| !claim.slots.common(slots).is_empty())
+            .map(|claim| (claim.id, claim.until))
             .collect();
         for (id, until) in earlier {
             while self.has(id) && within(Timer::at(until), self.changed.listen()).await.is_some() {}
@@ -69,7 +69,7 @@ impl Claims {
     }
 
     fn has(&self, id: Digits) -> bool {
-        self.all.borrow().iter().any(|its| its.id == id)
+        self.all.borrow().iter().any(|claim| claim.id == id)
     }
 }
 

@@ -107,7 +107,7 @@ async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
                 let slots = slots().with(&slots_of([key]));
                 claim = Box::pin(user.tickets.claim(&user, key, &slots))
                     .await
-                    .map(|its| (its, slots, Instant::now()));
+                    .map(|ticket| (ticket, slots, Instant::now()));
             }
             _ if user.tickets.claims().cover_any(lane.keys.borrow().iter()) => {
                 Box::pin(user.tickets.claims().give_way(&slots(), None)).await

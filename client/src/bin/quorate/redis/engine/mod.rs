@@ -110,7 +110,7 @@ impl Job {
 
     /// Defers all units from the first one that uses `key`. The job always keeps its very first unit.
     fn cut_at(&mut self, key: &Bytes) {
-        if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|its| its == key)) {
+        if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|used| used == key)) {
             self.units.drain(at.max(1)..).rev().for_each(|unit| self.deferred.push_front(unit));
         }
     }

@@ -27,7 +27,7 @@ pub(super) async fn read(
     if valued.is_empty() || valued.len() == keys.len() {
         return read(&keys, !valued.is_empty()).await;
     }
-    let revision = |stored: &Option<Stored>| stored.as_ref().map(|its| its.revision);
+    let revision = |stored: &Option<Stored>| stored.as_ref().map(|stored| stored.revision);
     let until = Instant::now() + client.deadline();
     while Instant::now() < until {
         if let (Some(mut all), Some(some)) = try_zip(read(&keys, false), read(&valued, true)).await?

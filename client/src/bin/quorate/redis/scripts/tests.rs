@@ -273,8 +273,9 @@ fn the_scripts_that_were_used_least_recently_are_dropped() {
         };
         let digests: Vec<_> = (0..count).map(load).collect();
         let run = |digest: &str| {
-            let (Ok(reply) | Err(reply)) =
-                scripts.source(digest.as_bytes()).and_then(|its| scripts.run(&its, [&[], &[]], 0, &mut fake));
+            let (Ok(reply) | Err(reply)) = scripts
+                .source(digest.as_bytes())
+                .and_then(|source| scripts.run(&source, [&[], &[]], 0, &mut fake));
             shown(&reply)
         };
         assert_eq!(run(&digests[0].to_uppercase()), ":0");

@@ -95,7 +95,7 @@ fn lost(node: u8, entries_behind: u64, lag_now_us: u64) -> FollowerStatus<'stati
 fn answered(status: Status<'_>) -> QueriedServer {
     let (server, mut bytes) = (address(status.node.get()), Vec::new());
     let member = |node: NodeId| Member { node, incarnation: Incarnation(node.get().into()) };
-    let reached = status.followers.iter().map(|its| member(its.node)).collect();
+    let reached = status.followers.iter().map(|follower| member(follower.node)).collect();
     let health = Health::new(member(status.node).incarnation, reached, Vec::new());
     frame::encode(&Response { id: 0, outcome: Outcome::Status(Box::new(status)) }, &mut bytes);
     let status = internal::node_status(&bytes[frame::HEADER_BYTES..]);
@@ -125,7 +125,9 @@ fn silent(node: u8) -> QueriedServer {
 fn reported(status: Status<'_>, problems: &[(ProblemKind, u8, &str)]) -> QueriedServer {
     let own = status.node.get();
     let is_down = |node| {
-        problems.iter().any(|its| its.1 == node && its.0.is_of_link() && its.0 != ProblemKind::NotHeard)
+        problems
+            .iter()
+            .any(|problem| problem.1 == node && problem.0.is_of_link() && problem.0 != ProblemKind::NotHeard)
     };
     let reached = (1..=3).filter(|node| *node != own && !is_down(*node));
     let reached = reached.map(|node| Member { node: id(node), incarnation: Incarnation(node.into()) });
