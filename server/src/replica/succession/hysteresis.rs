@@ -1,6 +1,6 @@
-//! Rank hysteresis lets a leader stay although another node ranks higher. A leader need not do better than the one that it
-//! has replaced, or than it did when an operator chose it (R45). Otherwise the leadership would pass from node to node
-//! whenever idle nodes only seem better.
+//! Rank hysteresis lets a leader stay although another node ranks higher. A leader need not do better than the one that
+//! it has replaced, or than it did when an operator chose it (R45). Otherwise the leadership would pass from node to
+//! node whenever idle nodes only seem better.
 
 use quorate_protocol::NodeId;
 use quorate_protocol::vitals::Rank;

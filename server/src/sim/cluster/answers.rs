@@ -143,7 +143,7 @@ impl Cluster {
         };
         assert!(is_asked, "entry {index} is acknowledged, but is another write: {}", shown_payload(&parsed));
         assert_eq!(receipt.term, entry.term, "the term of the receipt of entry {index}");
-        assert_eq!(EntryResult::To(result), entry.came, "what entry {index} did");
+        assert_eq!(EntryResult::Written(result), entry.result, "what entry {index} did");
         for holder in receipt.holders.iter() {
             let held = self.machines[host_of(holder)].has_ever_held(index, self.oracle.mark(index));
             assert!(held, "node {holder} is said to hold entry {index}");

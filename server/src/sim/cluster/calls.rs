@@ -225,7 +225,7 @@ impl Cluster {
             entry::Entry::parse(&committed.bytes).unwrap().any_write().expect("the entry is a write");
         let logged: Write<'_> = parse(logged).unwrap();
         assert!(logged.steps().eq(write.steps()), "entry {index} is {logged:?}, and not {write:?}");
-        assert_eq!(EntryResult::To(result), committed.came, "what a call returns for entry {index}");
+        assert_eq!(EntryResult::Written(result), committed.result, "what a call returns for entry {index}");
         if let Some(operation) = operation_of(write) {
             self.counters
                 .told(operation, matches!(result, WriteResult::Applied { .. } | WriteResult::Counted(_)));

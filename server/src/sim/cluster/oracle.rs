@@ -49,7 +49,7 @@ pub(super) struct Committed {
     pub(super) bytes: Bytes,
     checksum: u32,
     /// The entry's result according to the model.
-    pub(super) came: EntryResult,
+    pub(super) result: EntryResult,
     /// The digest of the model's sessions after this entry.
     sessions: u32,
     /// The time at which the first node applied the entry.
@@ -60,9 +60,9 @@ pub(super) struct Committed {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EntryResult {
     /// The result of a client's write.
-    To(WriteResult),
+    Written(WriteResult),
     /// The entry has no effect, because no client asked for it or its session does not allow it.
-    ToNothing,
+    NoEffect,
 }
 
 /// The facts about the whole cluster.
@@ -181,9 +181,17 @@ impl Oracle {
         }
         assert_eq!(index, self.last() + 1, "an entry is applied before the one before it");
         assert!(term >= self.term(index - 1), "entry {index} is of an older term than the one before it");
-        let came = self.apply(entry, at);
+        let result = self.apply(entry, at);
         let (bytes, sessions) = (Bytes::copy_from_slice(bytes), self.sessions.digest());
-        self.committed.push(Committed { term, by, checksum: checksum_of(&bytes), bytes, came, sessions, at });
+        self.committed.push(Committed {
+            term,
+            by,
+            checksum: checksum_of(&bytes),
+            bytes,
+            result,
+            sessions,
+            at,
+        });
         true
     }
 
@@ -191,36 +199,36 @@ impl Oracle {
         let index = entry.index;
         if let Some((now, session, write)) = entry.any_write() {
             return match session {
-                None => EntryResult::To(self.execute(index, now, write)),
+                None => EntryResult::Written(self.execute(index, now, write)),
                 Some(host) => self.apply_in_session(index, now, host, write),
             };
         }
         if let Some(Ok(extension::Payload::Expire { now, keys })) = entry.extension() {
             keys.0.iter().for_each(|key| self.keys.expire(index, now, key));
-            return EntryResult::ToNothing;
+            return EntryResult::NoEffect;
         }
         match entry.payload().expect("an entry that is applied can be read") {
-            Payload::Noop => EntryResult::ToNothing,
+            Payload::Noop => EntryResult::NoEffect,
             Payload::Admit(member) => {
                 self.configurations.admit(index, member);
-                EntryResult::ToNothing
+                EntryResult::NoEffect
             }
             Payload::Configure(configuration) => {
                 self.configurations.configure(index, &configuration);
-                EntryResult::ToNothing
+                EntryResult::NoEffect
             }
             Payload::Settle => {
                 self.configurations.settle(index);
-                EntryResult::ToNothing
+                EntryResult::NoEffect
             }
             Payload::Write { .. } => unreachable!("writes are handled above"),
             Payload::OpenSession => {
                 self.sessions.open(index);
-                EntryResult::To(WriteResult::Applied { existed: 0 })
+                EntryResult::Written(WriteResult::Applied { existed: 0 })
             }
             Payload::EndSessions(ended) => {
                 self.check_expiry(&ended, at);
-                EntryResult::To(WriteResult::Applied { existed: self.sessions.end(&ended) })
+                EntryResult::Written(WriteResult::Applied { existed: self.sessions.end(&ended) })
             }
         }
     }
@@ -233,14 +241,14 @@ impl Oracle {
         write: &[u8],
     ) -> EntryResult {
         if self.sessions.judge(index, host, write) != Verdict::Do {
-            return EntryResult::ToNothing;
+            return EntryResult::NoEffect;
         }
         let SessionSequence { session, sequence, .. } = host;
         let first = self.firsts.insert((session, sequence), index);
         assert_eq!(first, None, "number {sequence} of session {session} is done for the second time");
         let result = self.execute(index, now, write);
         self.sessions.done(host, First { index, write: write.to_vec(), result });
-        EntryResult::To(result)
+        EntryResult::Written(result)
     }
 
     /// Checks that a leader only ends sessions that were unused for the timeout. The leader's clock may run a

@@ -1,4 +1,5 @@
-//! [`KeyspaceStats`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all names.
+//! [`KeyspaceStats`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all
+//! names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -19,7 +19,7 @@
 //! - A signal drops the future that the import is waiting for. No function here may lose track of a batch if
 //!   that happens at one of its `await` points.
 
-mod lacks;
+mod missing_features;
 mod pace;
 pub(super) mod redis;
 mod source;

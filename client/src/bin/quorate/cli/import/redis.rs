@@ -18,7 +18,7 @@ use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::{Value as Json, json};
 
-use super::lacks::MissingFeatures;
+use super::missing_features::MissingFeatures;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
@@ -110,7 +110,7 @@ impl Copier {
     /// Says whether applications can switch from the source to the proxy. This needs no cluster.
     async fn report_compatibility(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
         let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
-        let lacks = MissingFeatures::ask(&mut self.source, is_known).await?;
+        let missing = MissingFeatures::ask(&mut self.source, is_known).await?;
         let mut keys = 0;
         let mut bytes = 0;
         let tally = async |pair: Pair| {
@@ -119,14 +119,14 @@ impl Copier {
         };
         self.all(tally).await?;
         say_for_now("");
-        if lacks.has_sentinel {
+        if missing.has_sentinel {
             say("PUBLISH and SUBSCRIBE are ignored: only Sentinel's channel is in use");
         }
         self.skipped.remove(GONE);
-        let (obstacles, skipped) = (lacks.text(), self.skipped());
+        let (obstacles, skipped) = (missing.text(), self.skipped());
         let fits = obstacles.is_empty() && skipped == 0;
         if format == Format::Json {
-            let json = json!({ "fits": fits, "commands": lacks.commands, "eviction": lacks.eviction, "keys": keys,
+            let json = json!({ "fits": fits, "commands": missing.commands, "eviction": missing.eviction, "keys": keys,
                 "bytes": bytes, "skipped": skipped, "reasons": self.reasons() });
             return Ok(writeln!(out, "{json}")?);
         }

@@ -32,20 +32,20 @@ impl Goal {
         // Two addresses may lead to one node.
         members.sort_by_key(|(id, row)| (*id, row.own.is_none()));
         members.dedup_by_key(|(id, _)| *id);
-        let look = ClusterView { leader, members, slow: Slow::among(&cluster.rows), applied_min };
+        let view = ClusterView { leader, members, slow: Slow::among(&cluster.rows), applied_min };
         match self {
             Self::MayStop(id) => {
-                let row = look.member(id)?;
-                Ok(format!("node {id} at {} may be stopped: {}", row.server, look.may_stop(id, row)?))
+                let row = view.member(id)?;
+                Ok(format!("node {id} at {} may be stopped: {}", row.server, view.may_stop(id, row)?))
             }
             Self::Up(id) => {
-                let row = look.member(id)?;
+                let row = view.member(id)?;
                 // A node without room for more data must not hold up the restarts of others that have none either.
-                look.check_up(id, row, Lack::Growth)
+                view.check_up(id, row, Lack::Growth)
                     .map(|()| format!("node {id} at {} is up, and has caught up", row.server))
             }
             Self::AllUp => {
-                look.members.iter().try_for_each(|(id, row)| look.check_up(*id, row, Lack::Nothing))?;
+                view.members.iter().try_for_each(|(id, row)| view.check_up(*id, row, Lack::Nothing))?;
                 Ok("all nodes are up, and have caught up".into())
             }
         }
