@@ -371,6 +371,7 @@ pub(crate) fn unknown(shard: ShardId) -> Error {
 #[cfg(test)]
 mod tests {
     use quorate_protocol::ClusterId;
+    use quorate_protocol::request::Token;
     use quorate_protocol::shard::{Location, State};
 
     use super::*;

@@ -238,10 +238,11 @@ impl Regions {
     /// Continues the region's background work, such as removing tombstones, one entry at a time.
     pub(super) fn tick(&mut self, context: &mut Context<'_>, writes: &mut Writes, effects: &impl Effects) {
         let Some(own) = context.base.storage.store.region() else {
-            return self.ripening = None;
+            self.ripening = None;
             self.purging = None;
             self.is_full = false;
             self.time = 0;
+            return;
         };
         self.time = context.base.members.clocks.time(context.now, effects);
         let term = context.replica.term();

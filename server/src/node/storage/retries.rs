@@ -17,7 +17,7 @@ pub(super) struct Retries {
 impl Retries {
     pub(super) fn failed(&mut self, now: Time, why: String) {
         self.pause = (2 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-        self.failures = self.failures + 1;
+        self.failures += 1;
         self.why = Some(why);
         self.next = now + self.pause;
     }

@@ -320,7 +320,8 @@ proptest! {
                         other => panic!("{other:?}"),
                     };
                     prop_assert_eq!(said, model.write(log.index, place, value));
-                    let known = known.map(|known| known.map_or_else(Response::Refused, |done| Response::Before(done.index)));
+                    let known =
+                        known.map(|known| known.map_or_else(Response::Refused, |done| Response::Before(done.index)));
                     // An answer that was known before the write is also the answer of the log entry. There is
                     // one exception: the entry itself says that the client no longer waits for this write.
                     // The write is then refused.

@@ -37,7 +37,8 @@ pub(super) fn describe(task: &Task, survey: &Survey, plan: &Plan) -> (String, Js
         Task::Repair { .. } => "nothing has to be repaired".into(),
         _ => "no slot has to move".into(),
     };
-    let mut json = json!({ "moves": Json::from_iter(plan.moves.iter().map(|planned| move_json(planned.from, planned.to, &planned.slots))) });
+    let moves_json = plan.moves.iter().map(|planned| move_json(planned.from, planned.to, &planned.slots));
+    let mut json = json!({ "moves": Json::from_iter(moves_json) });
     if !steps.is_empty() {
         json["steps"] = steps.into();
     }
