@@ -9,6 +9,8 @@
 //!
 //! The [`rows`] are for programs, and have only this build of Quorate. The [`groups`] are for people.
 
+use std::time::Duration;
+
 use serde::Serialize;
 
 use super::costs::Cost;
@@ -194,9 +196,9 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
     for row in rows {
         let found = quorums.iter().find(|quorum| quorum.settings == without_load(row.case)).zip(usual);
         let kind = |case: &Case| (case.load.saturates(), case.faults.is_empty());
-        if found
-            .is_some_and(|(its, usual)| kind(row.case) != kind(usual) && its.with_usual_load(usual).is_some())
-        {
+        if found.is_some_and(|(candidate, usual)| {
+            kind(row.case) != kind(usual) && candidate.with_usual_load(usual).is_some()
+        }) {
             continue;
         }
         let highest = found.and_then(|(quorum, usual)| quorum.highest(usual));
@@ -302,9 +304,14 @@ fn quorums(report: &Report) -> Vec<Quorum<'_>> {
 /// Cases that differ only in these fields then compare equal, and can be grouped.
 fn without_load(case: &Case) -> Case {
     let mut settings = case.clone();
-    (settings.load.clients, settings.load.in_flight, settings.load.arrivals) = (0, 0, Arrivals::Closed);
-    (settings.load.duration, settings.load.warmup, settings.load.deadline) = Default::default();
-    (settings.faults, settings.probes_per_second) = Default::default();
+    settings.load.clients = 0;
+    settings.load.in_flight = 0;
+    settings.load.arrivals = Arrivals::Closed;
+    settings.load.duration = Duration::ZERO;
+    settings.load.warmup = Duration::ZERO;
+    settings.load.deadline = Duration::ZERO;
+    settings.faults = Vec::new();
+    settings.probes_per_second = 0;
     settings
 }
 
@@ -388,8 +395,10 @@ impl<'a> Quorum<'a> {
     fn stop(&self, is_pause: bool) -> Option<Stop> {
         let (mut seconds, mut has_ended) = (Vec::new(), true);
         for run in self.rows.iter().flat_map(|row| &row.runs) {
-            for effect in
-                run.effects.iter().filter(|its| its.hit_leader && its.what.starts_with("pause") == is_pause)
+            for effect in run
+                .effects
+                .iter()
+                .filter(|effect| effect.hit_leader && effect.what.starts_with("pause") == is_pause)
             {
                 // Before release 0.1.4, an effect had the time of the probes, which notice a silent leader sooner.
                 let of_load = run.stop_max_s().filter(|_| is_pause && run.stops.is_none());

@@ -19,7 +19,9 @@ pub(crate) fn lines(report: &Report) -> Vec<Line<'_>> {
     let size = |case: &Case| (case.shards, case.replicas);
     let is_of_size = |(at, case): (usize, &Case)| {
         let differs_in_size = |other: &Case| {
-            let (shards, replicas, quorum) = (case.shards, case.replicas, case.quorum);
+            let shards = case.shards;
+            let replicas = case.replicas;
+            let quorum = case.quorum;
             size(other) != size(case) && Case { shards, replicas, quorum, ..other.clone() } == *case
         };
         let mut earlier = cases[..at].iter().filter(|other| other.is_compared_with(case));
@@ -59,7 +61,7 @@ impl Line<'_> {
     /// The ratio of the rates in the two runs of each repeat.
     pub(crate) fn ratios(&self) -> Vec<f64> {
         let runs = self.row.runs.iter().zip(&self.first.runs);
-        let ratios = runs.map(|(its, first)| its.calls().per_second / first.calls().per_second);
+        let ratios = runs.map(|(run, first)| run.calls().per_second / first.calls().per_second);
         ratios.filter(|ratio| ratio.is_finite()).collect()
     }
 

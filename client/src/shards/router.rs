@@ -189,8 +189,10 @@ impl Router {
             // A refusal may come from a follower that does not know yet what its shard has taken.
             let (epoch, parts) =
                 self.plan_read(&left, if refusals == 0 { consistency } else { Consistency::Linearizable });
-            let attempts =
-                parts.iter().map(|(shard, slots, its)| attempt(*shard, slots.clone(), *its)).collect();
+            let attempts = parts
+                .iter()
+                .map(|(shard, slots, position)| attempt(*shard, slots.clone(), *position))
+                .collect();
             let results = limit.run(|| join_all(attempts)).await;
             let mut refused = Vec::new();
             for (result, (shard, slots, consistency)) in results.into_iter().zip(parts) {
@@ -237,7 +239,7 @@ impl Router {
             Timer::after(pause.min(left().ok_or_else(no_owner)?)).await;
         }
         // Usually the first of many refused calls has brought the map up to date.
-        if self.split(slots).iter().all(|(owner, its)| (*owner, its) != (shard, slots)) {
+        if self.split(slots).iter().all(|(owner, owned)| (*owner, owned) != (shard, slots)) {
             return left().map(drop).ok_or_else(no_owner);
         }
         let (other_is_done, now) = (self.followed.listen(), runtime::now());
@@ -310,7 +312,7 @@ impl Router {
         let map = self.map();
         match map.as_ref().and_then(|map| map.location(shard)) {
             None if shard != HOME => Err(unknown(shard)),
-            location => self.network.ask(location.map(|its| (shard, its)), request, within).await,
+            location => self.network.ask(location.map(|location| (shard, location)), request, within).await,
         }
     }
 
@@ -369,6 +371,7 @@ pub(crate) fn unknown(shard: ShardId) -> Error {
 #[cfg(test)]
 mod tests {
     use quorate_protocol::ClusterId;
+    use quorate_protocol::request::Token;
     use quorate_protocol::shard::{Location, State};
 
     use super::*;
@@ -427,17 +430,16 @@ mod tests {
                 last_move: 0,
                 moving: None,
             };
-            let (name, addresses, token, keys, batches_across_slots) = Default::default();
             let (cluster, state) = (ClusterId([cluster; 16]), Some(state));
             router
                 .map_in(&Report {
                     cluster,
-                    name,
-                    addresses,
+                    name: String::new(),
+                    addresses: Vec::new(),
                     shard: 2,
-                    token,
-                    keys,
-                    batches_across_slots,
+                    token: Token::default(),
+                    keys: 0,
+                    batches_across_slots: 0,
                     state,
                 })
                 .is_some()
@@ -452,7 +454,9 @@ mod tests {
     #[test]
     fn a_session_read_goes_to_the_leader_after_a_slow_call_was_served_by_a_shard_that_had_lost_the_slot() {
         for is_write in [true, false] {
-            let (router, slots, until) = (Router::new(Arc::new(Unused)), Slots::from(0..1), Instant::now());
+            let router = Router::new(Arc::new(Unused));
+            let slots = Slots::from(0..1);
+            let until = Instant::now();
             let map =
                 Map::new([1, 2].map(|id| Location::new(ClusterId([id; 16]), vec!["a:1".into()])).into());
             router.learn(&map);

@@ -34,7 +34,9 @@ fn reports(client: &Client) -> Vec<Report> {
 
 /// Moves the slot of a key to shard 2, and drops the mover once the reports show that it is far enough.
 fn interrupt_move(first: &TestCluster, key: &str, is_far_enough: impl Fn(&[Report]) -> bool) {
-    let (observer, mover, slots) = (connect(first), connect(first).shards().force(true), slot(key));
+    let observer = connect(first);
+    let mover = connect(first).shards().force(true);
+    let slots = slot(key);
     loop {
         let mut moving = pin!(mover.move_slots(&slots, 2));
         let is_caught = poll_fn(|cx| match is_far_enough(&reports(&observer)) {
@@ -80,7 +82,9 @@ fn current_then_changes_misses_no_key_that_is_written_behind_an_empty_page() {
     interrupt_move(&first, "x", |reports| reports[1].keys == 17_000 && reports[1].moving().is_some());
     assert_eq!(block_on(client.delete_prefix("{x}")), Ok(17_000));
     for polls in 1..8 {
-        let (mut events, mut copy, mut left) = (client.watch(..).with_current(), BTreeMap::new(), polls);
+        let mut events = client.watch(..).with_current();
+        let mut copy = BTreeMap::new();
+        let mut left = polls;
         block_on(poll_fn(|cx| {
             left -= 1;
             if left == 0 { Poll::Ready(()) } else { events.poll_next(cx).map(drop) }
@@ -221,7 +225,8 @@ fn two_commands_that_remove_the_last_two_shards_end_and_leave_one_that_takes_slo
     assert!(removed.0.is_err() || removed.1.is_err());
     reports(&client);
     let map = block_on(client.shards().map()).unwrap().unwrap();
-    let (stays, _) = map.shards().find(|(_, its)| its.standing == Standing::Member).expect("a shard stays");
+    let (stays, _) =
+        map.shards().find(|(_, location)| location.standing == Standing::Member).expect("a shard stays");
     block_on(client.shards().remove(3 - stays)).unwrap();
     assert_eq!(block_on(client.get("a")).unwrap().value.unwrap().value, b"kept");
 }
@@ -257,8 +262,8 @@ fn a_token_of_a_removed_shard_holds_up_session_reads_only_if_its_number_is_used_
         let client = connect(&shards[0]);
         (0..200).for_each(|_| _ = block_on(client.set("a", "raises the revisions")).unwrap());
         let token = block_on(client.set("a", "")).unwrap().token();
-        let its = block_on(client.shards().map()).unwrap().unwrap().slots_of(3);
-        block_on(client.shards().move_slots(&its, 1)).unwrap();
+        let slots = block_on(client.shards().map()).unwrap().unwrap().slots_of(3);
+        block_on(client.shards().move_slots(&slots, 1)).unwrap();
         block_on(client.shards().remove(3)).unwrap();
         shards[2] = builder(1).shard(number).start().unwrap();
         block_on(client.shards().add(shards[2].addresses())).unwrap();

@@ -20,7 +20,9 @@ fn steps() -> Write<'static> {
 
 pub(crate) fn goldens() -> Vec<Golden> {
     let (consistency, range) = (Consistency::Linearizable, Range { start: b"a", end: RangeEnd::Open });
-    let (keys, token, now) = (Keys(vec![b"a", b"key"]), TOKEN, NOW);
+    let keys = Keys(vec![b"a", b"key"]);
+    let token = TOKEN;
+    let now = NOW;
     let operations = [
         ("Write", Operation::Write { options: WriteOptions::default(), write: steps() }),
         ("GetMany", Operation::GetMany { consistency, keys: keys.clone(), values: true }),
@@ -71,10 +73,13 @@ pub(crate) fn goldens() -> Vec<Golden> {
         ("Expired", Event::Expired),
     ];
     let mut goldens = Vec::new();
-    goldens.extend(all("extension::Request", operations.map(|(name, its)| (name, Request::new(its))).into()));
+    goldens.extend(all(
+        "extension::Request",
+        operations.map(|(name, operation)| (name, Request::new(operation))).into(),
+    ));
     goldens.extend(all(
         "extension::Response",
-        outcomes.map(|(name, its)| (name, Response::new(300, its))).into(),
+        outcomes.map(|(name, outcome)| (name, Response::new(300, outcome))).into(),
     ));
     goldens.extend(all("extension::Condition", conditions));
     goldens.extend(all("extension::Action", actions));

@@ -66,7 +66,9 @@ impl Loaded {
             roots.add(authority.clone()).or_else(|_| wrong(&path, DAMAGED))?;
         }
         let roots = Arc::new(roots);
-        let (mut own, mut validity, mut warning) = (None, None, None);
+        let mut own = None;
+        let mut validity = None;
+        let mut warning = None;
         if let Some(files) = &files.own {
             let path = directory.join(CERTIFICATE);
             let mut chain = files::certificates(&path, &files.certificate)?;
@@ -222,8 +224,8 @@ fn check_names(
         (Owner::Node(node), Some(Identity::Node(named))) => {
             format!("is the certificate of node {named}, and this is node {node}: correct --id, or {renewal}")
         }
-        (Owner::Node(node), Some(whose)) => {
-            format!("is the certificate of {whose}, and this is node {node}: {renewal}")
+        (Owner::Node(node), Some(identity)) => {
+            format!("is the certificate of {identity}, and this is node {node}: {renewal}")
         }
         (_, None) if Identity::find(&small, &domain.to_ascii_lowercase()).is_some() => format!(
             "names {}, and {AUTHORITY} \"{domain}\", but only a client's own name may have capitals: get \
@@ -333,7 +335,7 @@ fn intermediates_in_use(
         None,
         None,
     );
-    Some(path.ok()?.intermediate_certificates().map(|its| its.der().into_owned()).collect())
+    Some(path.ok()?.intermediate_certificates().map(|certificate| certificate.der().into_owned()).collect())
 }
 
 /// When one certificate is valid, in seconds since 1970.
@@ -395,9 +397,9 @@ fn certified(
 #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    provider.cipher_suites.retain(|its| *its != aes_128());
+    provider.cipher_suites.retain(|suite| *suite != aes_128());
     provider.cipher_suites.insert(0, aes_128());
-    provider.kx_groups.retain(|its| its.name() != NamedGroup::secp384r1);
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
     Arc::new(provider)
 }
 

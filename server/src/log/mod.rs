@@ -189,7 +189,7 @@ pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
 pub(crate) use recovery::recover;
 pub use scan::TornTail;
-pub(crate) use size::Allowance;
+pub(crate) use size::LogQuota;
 pub(crate) use survey::Survey;
 pub use thread::{LogThread, LogThreadSettings, Stopped};
 pub use worker::{LogCounters, LogEvent, LogWorker};
@@ -292,7 +292,7 @@ impl Active {
             tail: *tail,
             is_torn: false,
             direct: None,
-            written: if layout.stamp().is_some_and(|its| its.generation > 0) {
+            written: if layout.stamp().is_some_and(|stamp| stamp.generation > 0) {
                 tail.size
             } else {
                 tail.offset
@@ -547,7 +547,7 @@ impl Log {
         let is_outdated = layout == Layout::Packed
             && !is_torn
             && self.begins_stamped()
-            && self.shared.lock().allowance.keeps_spares;
+            && self.shared.lock().quota.keeps_spares;
         if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 
@@ -615,8 +615,8 @@ impl Log {
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
         let is_direct = are_all_synced && *layout != Layout::Packed && end <= *size;
         let open = || self.disk.open_direct(path).ok();
-        if is_direct && let Some(its) = direct.get_or_insert_with(open) {
-            match its.write_all_at(bytes, *offset) {
+        if is_direct && let Some(direct_file) = direct.get_or_insert_with(open) {
+            match direct_file.write_all_at(bytes, *offset) {
                 // The usual way tells a write without space, which may be repeated, from a failed sync.
                 Err(error) if direct::is_declined(&error) => *direct = Some(None),
                 done => return done.map_err(LogError::io("write and sync", path)),

@@ -65,7 +65,9 @@ impl Sites {
         seed: u64,
     ) -> anyhow::Result<Self> {
         let is_one = replication.name == ReplicationModel::Leader;
-        let (mut clusters, mut nodes, mut addresses) = (Vec::new(), Vec::new(), Vec::new());
+        let mut clusters = Vec::new();
+        let mut nodes = Vec::new();
+        let mut addresses = Vec::new();
         for site in 1..=if is_one { 1 } else { SITES } {
             clusters.push(Cluster::start(Settings {
                 program: Program::harness(launcher::harness()?).with_front(true),
@@ -183,9 +185,13 @@ impl Sites {
                 (2..=SITES).filter(|node| all[usize::from(*node) - 1] != all[0]).collect();
             if differing.is_empty() || Instant::now() >= deadline {
                 for node in &self.nodes {
-                    let losers =
-                        node.regions().conflicts().await?.into_iter().filter_map(|its| its.lost.content);
-                    lock(&self.history).conflicts.extend(losers.map(|its| write_id(&its.value)));
+                    let losers = node
+                        .regions()
+                        .conflicts()
+                        .await?
+                        .into_iter()
+                        .filter_map(|conflict| conflict.lost.content);
+                    lock(&self.history).conflicts.extend(losers.map(|content| write_id(&content.value)));
                 }
                 return Ok(Some((all.swap_remove(0), differing)));
             }
@@ -197,12 +203,15 @@ impl Sites {
 
 impl RunningSystem for Sites {
     fn generator(&self, load: &Load) -> anyhow::Result<Generator> {
-        let (replication, routes, history) = (self.replication, self.routes.clone(), self.history.clone());
+        let replication = self.replication;
+        let routes = self.routes.clone();
+        let history = self.history.clone();
         Generator::start(Clients { replication, routes, deadline: load.deadline, history }, PREFIX)
     }
 
     fn processes(&self) -> Vec<(u8, u32)> {
-        let ids = self.clusters.iter().flat_map(|its| (1..=SITES).filter_map(|node| its.process_id(node)));
+        let ids =
+            self.clusters.iter().flat_map(|cluster| (1..=SITES).filter_map(|node| cluster.process_id(node)));
         (1..).zip(ids).collect()
     }
 

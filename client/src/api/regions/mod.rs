@@ -104,8 +104,8 @@ impl Regions {
     }
 
     /// Sets how long tombstones stay after all regions have them; 10 minutes by default. It cannot change once the
-    /// first regions are added. It should be longer than the calls of leaderless clients take, and than their
-    /// clocks are late.
+    /// first regions are added. It should be longer than both the timeout and the clock skew of any
+    /// leaderless client.
     pub fn keep_tombstones(self, keep: Duration) -> Self {
         Self { keep: Some(keep), ..self }
     }
@@ -190,7 +190,10 @@ impl Regions {
             let changed = self.next_roster(known.as_ref());
             let sends = known.iter().flat_map(|(own, roster): &(Occupant, Roster)| {
                 let others = roster.regions().filter(move |(other, _)| other != own);
-                let name = roster.regions().find(|(its, _)| its == own).map_or("", |(_, its)| &its.name);
+                let name = roster
+                    .regions()
+                    .find(|(occupant, _)| occupant == own)
+                    .map_or("", |(_, region)| &region.name);
                 others.map(move |(_, region)| self.send(name, region))
             });
             let sends: Vec<_> = sends.collect();

@@ -17,7 +17,9 @@ fn feed<T, E>(
     mut piece: impl FnMut() -> usize,
     mut next: impl FnMut(&mut &[u8]) -> Result<Option<T>, E>,
 ) -> Found<T, E> {
-    let (mut buffer, mut found, mut left_max) = (Vec::new(), Vec::new(), 0);
+    let mut buffer = Vec::new();
+    let mut found = Vec::new();
+    let mut left_max = 0;
     while !bytes.is_empty() {
         buffer.extend_from_slice(bytes.split_off(..piece().min(bytes.len())).unwrap());
         let mut input = &buffer[..];
@@ -118,7 +120,9 @@ fn a_command_is_an_array_of_its_words() {
 fn commands_are_found_as_they_were_sent_unless_they_are_too_large() {
     for seed in 0..SEEDS {
         let mut random = Rng::with_seed(seed);
-        let (mut bytes, mut expected, bytes_max) = (Vec::new(), Vec::new(), random.usize(..300));
+        let mut bytes = Vec::new();
+        let mut expected = Vec::new();
+        let bytes_max = random.usize(..300);
         for _ in 0..5 {
             let words: Vec<_> = (0..random.usize(1..6)).map(|_| noise(&mut random, 40)).collect();
             let words: Vec<_> = words.iter().map(Vec::as_slice).collect();
@@ -140,10 +144,10 @@ fn any_split_of_any_bytes_gives_the_same_requests() {
         let set = sent(&[b"SET", &noise(&mut random, 9), &noise(&mut random, 90)]);
         let mut bytes = [&set[..], b"GET \"a b\" 'c'\r\n", &set, b"PING\n"].concat();
         damage(&mut random, &mut bytes);
-        let (expected, its_error, _) = requests(&bytes, 160, whole);
+        let (expected, expected_error, _) = requests(&bytes, 160, whole);
         for piece_max in [1, 20] {
             let (found, error, _) = requests(&bytes, 160, || random.usize(1..=piece_max));
-            assert_eq!((&found, &error), (&expected, &its_error), "seed {seed}");
+            assert_eq!((&found, &error), (&expected, &expected_error), "seed {seed}");
         }
     }
 }
@@ -258,10 +262,10 @@ fn any_split_of_any_bytes_gives_the_same_replies() {
         let mut random = Rng::with_seed(seed);
         let mut bytes = encoded(&[any_reply(&mut random, 3), any_reply(&mut random, 3)], Version::Three);
         damage(&mut random, &mut bytes);
-        let (expected, its_error, _) = replies(&bytes, [20, 400], whole);
+        let (expected, expected_error, _) = replies(&bytes, [20, 400], whole);
         for piece_max in [1, 20] {
             let (found, error, _) = replies(&bytes, [20, 400], || random.usize(1..=piece_max));
-            assert_eq!((&found, error), (&expected, its_error), "seed {seed}");
+            assert_eq!((&found, error), (&expected, expected_error), "seed {seed}");
         }
     }
 }

@@ -199,7 +199,9 @@ impl<'a> Link<'a> {
         merged: &(dyn Fn(Position) + Send + Sync),
     ) -> Result<Option<Position>, Error> {
         let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
-        let (mut stored, mut end_due, mut digest_due) = (sent, self.network.now(), self.network.now());
+        let mut stored = sent;
+        let mut end_due = self.network.now();
+        let mut digest_due = self.network.now();
         let (mut bytes_under_way, mut window) = (0, 0);
         let (mut clock, mut clock_due) = (self.clock().await?, self.network.now() + CHECK_EVERY);
         loop {
@@ -312,7 +314,8 @@ impl<'a> Link<'a> {
     /// Whether the receiver has had all changes, if it has answered a page with this position.
     async fn has_caught_up(&self, page: &Sent, position: Position) -> Result<bool, Error> {
         // Another replicator may always be ahead, so that no last page of this one is merged.
-        let has_had_end = |its: State| its.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
+        let has_had_end =
+            |state: State| state.peer(self.sender).is_some_and(|peer| peer.caught_up_at.is_some());
         // A parcel does not count as the last one after another that was read later.
         let has_counted = position == page.through && !self.has_parcels;
         Ok(page.is_end && (has_counted || has_had_end(state(self.network, self.to).await?)))
@@ -322,7 +325,9 @@ impl<'a> Link<'a> {
 impl Sent {
     fn of(page: &Page) -> Self {
         let sizes = page.versions.iter().map(|version| {
-            VERSION_BYTES + version.key.len() + version.content.as_ref().map_or(0, |its| its.value.len())
+            VERSION_BYTES
+                + version.key.len()
+                + version.content.as_ref().map_or(0, |content| content.value.len())
         });
         Self { through: page.through, is_end: page.end.is_some(), bytes: sizes.sum() }
     }

@@ -86,7 +86,7 @@ impl Supervisor<'_> {
     async fn start(&mut self, is_new: bool) -> Result<String, Failure> {
         self.clusters
             .iter_mut()
-            .flat_map(|its| &mut its.nodes)
+            .flat_map(|cluster| &mut cluster.nodes)
             .try_for_each(|node| node.process.start().map(drop))?;
         let (began, mut has_told) = (Instant::now(), false);
         loop {
@@ -172,7 +172,8 @@ impl Supervisor<'_> {
     }
 
     fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
-        let nodes = self.clusters.iter_mut().flat_map(|its| &mut its.nodes).map(|node| &mut node.process);
+        let nodes =
+            self.clusters.iter_mut().flat_map(|cluster| &mut cluster.nodes).map(|node| &mut node.process);
         nodes.chain(self.regions.iter_mut().flat_map(|regions| &mut regions.replicators))
     }
 
@@ -263,7 +264,9 @@ impl Cluster {
             format!("{:<6}{:<17}{pid:<9}{}\n", node.id.get(), node.address(), node.process.log.display())
         };
         let rows: String = self.nodes.iter().map(row).collect();
-        let (leader, n, m) = (self.told, self.quorums.quorum(), self.quorums.replicas());
+        let leader = self.told;
+        let n = self.quorums.quorum();
+        let m = self.quorums.replicas();
         format!(
             "Node {leader} leads. A write is acknowledged when {n} of {m} nodes hold it.\n\n\
              node  clients          process  log\n\

@@ -50,7 +50,10 @@ pub(super) fn run(recover: &Recover, disk: &Arc<dyn Disk>) -> Result<ExitCode, O
         None => Survivor::find(&**disk, &data, recover.output.as_deref())?,
     };
     let name = &found.identity.cluster;
-    if recover.in_place && recover.confirm.iter().all(|its| its == name) && found.has_taken_over(&**disk) {
+    if recover.in_place
+        && recover.confirm.iter().all(|confirmed| confirmed == name)
+        && found.has_taken_over(&**disk)
+    {
         return report("This node has taken over already: start it.\n", ExitCode::SUCCESS);
     }
     if let (Some(damage), false) = (&found.damage, recover.despite_damage) {
@@ -155,7 +158,9 @@ fn describe_survivor(found: &Survivor, in_place: bool) -> String {
 }
 
 fn describe_recovered(data: &Path, restored: &Restored) -> String {
-    let (keys, last, origin) = (restored.checkpoint.keys, restored.manifest.last, restored.checkpoint.index);
+    let keys = restored.checkpoint.keys;
+    let last = restored.manifest.last;
+    let origin = restored.checkpoint.index;
     format!(
         "recovered {}, which has {keys} keys and the log entries up to {last}\n\
          New revisions and fencing tokens are above {origin}, beyond those of the old cluster.\n\

@@ -53,20 +53,20 @@ pub(crate) struct Checksum {
     recent: VecDeque<u64>,
     /// The checksum at some earlier indexes, and where it begins. The oldest are forgotten after
     /// 67 million entries.
-    marks: BTreeMap<Index, u64>,
+    checksum_by_index: BTreeMap<Index, u64>,
 }
 
 impl Checksum {
     /// Begins a checksum of the entries after `index`.
     pub(crate) fn after(index: Index) -> Self {
-        Self { last: index, sum: 0, recent: VecDeque::new(), marks: [(index, 0)].into() }
+        Self { last: index, sum: 0, recent: VecDeque::new(), checksum_by_index: [(index, 0)].into() }
     }
 
-    /// Continues a checksum after `index`, if its stored `marks` have that index. Otherwise begins a new one.
-    pub(crate) fn resume(index: Index, mut marks: BTreeMap<Index, u64>) -> Self {
-        marks.retain(|marked, _| *marked <= index);
-        match marks.get(&index) {
-            Some(&sum) => Self { sum, marks, ..Self::after(index) },
+    /// Continues a checksum after `index`, if `checksum_by_index` has that index. Otherwise begins a new one.
+    pub(crate) fn resume(index: Index, mut checksum_by_index: BTreeMap<Index, u64>) -> Self {
+        checksum_by_index.retain(|marked, _| *marked <= index);
+        match checksum_by_index.get(&index) {
+            Some(&sum) => Self { sum, checksum_by_index, ..Self::after(index) },
             None => Self::after(index),
         }
     }
@@ -84,39 +84,41 @@ impl Checksum {
         }
     }
 
-    /// Remembers the present checksum for long, as another replica may begin its own here. Returns all marks.
+    /// Remembers the present checksum for long, as another replica may begin its own here. Returns all that are
+    /// remembered.
     pub(crate) fn mark(&mut self) -> &BTreeMap<Index, u64> {
-        self.marks.insert(self.last, self.sum);
-        if self.marks.len() > MARKS_MAX {
-            self.marks.pop_first();
+        self.checksum_by_index.insert(self.last, self.sum);
+        if self.checksum_by_index.len() > MARKS_MAX {
+            self.checksum_by_index.pop_first();
         }
-        &self.marks
+        &self.checksum_by_index
     }
 
     fn at(&self, index: Index) -> Option<u64> {
         let back = usize::try_from(self.last.checked_sub(index)?).ok()?;
         let recent = self.recent.iter().chain([&self.sum]).nth_back(back);
-        recent.or_else(|| self.marks.get(&index)).copied()
+        recent.or_else(|| self.checksum_by_index.get(&index)).copied()
     }
 
     /// The index after which entries can be compared.
     pub(crate) fn first(&self) -> Index {
-        self.marks.first_key_value().map_or(self.last, |(index, _)| *index)
+        self.checksum_by_index.first_key_value().map_or(self.last, |(index, _)| *index)
     }
 
-    /// The checksum at the indexes that a replica most likely knows, too. `theirs` is what it has sent last.
-    pub(crate) fn samples(&self, theirs: &[(Index, u64)]) -> Vec<(Index, u64)> {
+    /// The checksum at the indexes that a replica most likely knows, too. `peer_samples` are what it has sent last.
+    pub(crate) fn samples(&self, peer_samples: &[(Index, u64)]) -> Vec<(Index, u64)> {
         let first = self.first();
         let within = |(index, _): &(Index, u64)| (*index).clamp(first, self.last);
-        let (from, to) = (theirs.first().map_or(first, within), theirs.last().map_or(self.last, within));
+        let (from, to) =
+            (peer_samples.first().map_or(first, within), peer_samples.last().map_or(self.last, within));
         let indexes = [first, from, from.next_multiple_of(MARK_EVERY), to - to % MARK_EVERY, to, self.last];
         let known = indexes.into_iter().filter_map(|index| Some((index, self.at(index)?)));
         known.collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
     /// The last of a replica's samples at which this node knows its own checksum; 0 if there is none.
-    pub(crate) fn last_in_common(&self, theirs: &[(Index, u64)]) -> Index {
-        theirs.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
+    pub(crate) fn last_in_common(&self, peer_samples: &[(Index, u64)]) -> Index {
+        peer_samples.iter().map(|(index, _)| *index).rfind(|index| self.at(*index).is_some()).unwrap_or(0)
     }
 
     /// The first of a replica's samples up to which it differs from this node.
@@ -181,8 +183,8 @@ mod tests {
 
     /// Whether each of two nodes finds a difference, once they have heard each other.
     fn differ(one: &Checksum, other: &Checksum) -> [bool; 2] {
-        [(one, other), (other, one)].map(|(it, sender)| {
-            it.first_difference(&Samples::wide(sender.samples(&it.samples(&[])))).is_some()
+        [(one, other), (other, one)].map(|(receiver, sender)| {
+            receiver.first_difference(&Samples::wide(sender.samples(&receiver.samples(&[])))).is_some()
         })
     }
 
@@ -196,9 +198,17 @@ mod tests {
             ((0, 60_000), (70, 30_000), 4097),
             ((0, 60_000), (0, 30_000), 1),
         ] {
-            let ours = checksum(one.0, one.1, None);
-            assert_eq!(differ(&ours, &checksum(other.0, other.1, None)), [false; 2], "{one:?} {other:?}");
-            assert_eq!(differ(&ours, &checksum(other.0, other.1, Some(odd))), [true; 2], "{one:?} {other:?}");
+            let reference = checksum(one.0, one.1, None);
+            assert_eq!(
+                differ(&reference, &checksum(other.0, other.1, None)),
+                [false; 2],
+                "{one:?} {other:?}"
+            );
+            assert_eq!(
+                differ(&reference, &checksum(other.0, other.1, Some(odd))),
+                [true; 2],
+                "{one:?} {other:?}"
+            );
         }
     }
 
@@ -232,7 +242,7 @@ mod tests {
             checksum.last += 1;
             checksum.mark();
         }
-        assert_eq!((checksum.recent.len(), checksum.marks.len()), (RECENT_MAX, MARKS_MAX));
+        assert_eq!((checksum.recent.len(), checksum.checksum_by_index.len()), (RECENT_MAX, MARKS_MAX));
         let samples = checksum.samples(&[(Index::MAX, 0), (0, 0)]);
         assert!(samples.len() <= quorate_protocol::peer::CHECKSUMS_MAX);
     }

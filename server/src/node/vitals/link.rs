@@ -4,7 +4,7 @@
 use quorate_protocol::NodeId;
 use quorate_protocol::vitals::LinkTimings;
 
-use super::ballast::Test;
+use super::bandwidth::BandwidthProbe;
 use crate::node::members::ASK_EVERY;
 use crate::replica::Time;
 
@@ -21,7 +21,7 @@ pub(super) struct Link {
     round_trip: Time,
     /// The shortest round trip.
     pub(super) distance: Option<Time>,
-    pub(super) test: Test,
+    pub(super) probe: BandwidthProbe,
 }
 
 impl Link {
@@ -40,7 +40,7 @@ impl Link {
         }
         self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
         (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
-        self.distance = Some(self.distance.map_or(self.round_trip, |its| its.min(self.round_trip)));
+        self.distance = Some(self.distance.map_or(self.round_trip, |distance| distance.min(self.round_trip)));
     }
 
     /// Roughly when a message that arrives now was sent: after the last answer, and before the next question arrived.

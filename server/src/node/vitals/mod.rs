@@ -1,10 +1,10 @@
 //! Measures this node's disk, links and writes, and exchanges that with the other replicas (R44). The replica makes
 //! ranks of it, and `health` reports it.
 //!
-//! - `link`: round trips. `ballast`: the bandwidth of idle links.
+//! - `link`: round trips. `bandwidth`: the bandwidth of idle links.
 //! - `problems`: what operators are told.
 
-mod ballast;
+mod bandwidth;
 mod link;
 mod problems;
 
@@ -20,7 +20,7 @@ use super::base::{Base, Context};
 use super::effects::Effects;
 use super::writes::Delays;
 use crate::replica::{HardState, Replica, Survey, Time, settling_time, time_limit};
-use ballast::LoadMeter;
+use bandwidth::LoadMeter;
 use link::Link;
 use problems::{REPORT_AFTER, Slowness};
 
@@ -57,7 +57,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Sends a question for the clock, and with it this node's vitals. They do not wait for a question of the
-    /// receiver, whose link may be clogged.
+    /// receiver, whose link may be congested.
     pub(super) fn ask(
         &mut self,
         context: &Context<'_>,
@@ -94,8 +94,8 @@ impl Monitor {
             }
             (Postscript::BallastArrived(sent, arrived), Some(link)) => {
                 let load = replica.survey().load.unwrap_or(u64::MAX);
-                let next = link.test.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
-                send_ballast(context, from, next, effects);
+                let next = link.probe.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
+                send_padding(context, from, next, effects);
             }
             (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
             _ => {}
@@ -112,10 +112,10 @@ impl Monitor {
     pub(super) fn forget(&mut self, node: NodeId, replica: &mut Replica) {
         self.links.remove(&node);
         self.slowness.forget_link(node);
-        let Survey { reports, silent, clogged, .. } = replica.survey();
+        let Survey { reports, silent, congested, .. } = replica.survey();
         reports.remove(&node);
         silent.remove(node);
-        clogged.remove(node);
+        congested.remove(node);
     }
 
     /// Counts an append of the leader. Returns roughly when it was sent, by this node's clock.
@@ -134,17 +134,17 @@ impl Monitor {
         let (leader, quorum) = (context.replica.leader(), context.replica.quorums().quorum());
         let Survey { own, reports, .. } = context.replica.survey();
         // All disks store the same entries, so their times can be compared.
-        let faster = reports.values().filter(|its| its.sync < self.sync / 4).count();
+        let faster = reports.values().filter(|vitals| vitals.sync < self.sync / 4).count();
         let has_slowest_disk = self.sync > if own.is_overloaded { BUSY_SYNC } else { limit }
             && faster >= reports.len().clamp(1, quorum.into());
         // An overload outlasts a change of leader, so a follower keeps track of it.
         let is_overloaded = own.is_overloaded
-            || leader.and_then(|node| reports.get(&node)).is_some_and(|its| its.is_overloaded);
+            || leader.and_then(|node| reports.get(&node)).is_some_and(|vitals| vitals.is_overloaded);
         self.survey_node(context, has_slowest_disk || effects.is_certificate_out_of_date());
         // The leader's link may be too slow to say that it is late.
         if self.slow_since.is_some() || context.replica.late_leader(now).is_some() {
             self.late_until = now + LATENESS_REMEMBERED_FOR;
-            self.test_links(context, effects);
+            self.probe_links(context, effects);
         }
 
         let disk = (self.sync > limit || has_slowest_disk).then(|| problems::slow_disk(self.sync));
@@ -153,7 +153,7 @@ impl Monitor {
         disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
         self.note_slow_links(context);
         context.replica.survey().is_strained =
-            self.slowness.problems().any(|its| its.kind == ProblemKind::SlowWrites);
+            self.slowness.problems().any(|problem| problem.kind == ProblemKind::SlowWrites);
     }
 
     fn note_slow_links(&mut self, Context { now, replica, base }: &Context<'_>) {
@@ -162,7 +162,7 @@ impl Monitor {
         for (&node, link) in &self.links {
             let unheard = replica
                 .follower(node)
-                .and_then(|its| its.heard)
+                .and_then(|progress| progress.heard)
                 .map(|at| now.saturating_sub(at.max(link.first_question)));
             // Such a follower is about to count as unreachable, and must not be blamed for its leader's link.
             if let Some(time) = unheard.filter(|time| *time > timeout * 5 / 6) {
@@ -176,11 +176,13 @@ impl Monitor {
 
     /// Finds out whether this node leads and is overloaded. If so, returns the links on which its messages queue.
     fn survey_writes(&mut self, Context { now, replica, base }: &mut Context<'_>, writes: Delays) -> NodeSet {
-        let (now, leads, survey) = (*now, replica.is_leader(), replica.survey());
+        let now = *now;
+        let leads = replica.is_leader();
+        let survey = replica.survey();
         if writes.longest >= self.commit.0 || now >= self.commit.1 {
             self.commit = (writes.longest, now + SLOW_WRITE_REMEMBERED_FOR);
         }
-        let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |its| its.sync);
+        let sync = |node: &NodeId| survey.reports.get(node).map_or(Time::ZERO, |vitals| vitals.sync);
         if writes.has_refused {
             self.failing_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
@@ -209,20 +211,22 @@ impl Monitor {
         // While the first long append arrives, the last interval says nothing about the link.
         let shows_load = |link: &&Link| link.wait(now) <= limit || Some(self.meter.began) > self.slow_since;
         let survey = replica.survey();
-        survey.clogged = self.links_where(|link| link.wait(now) >= settling_time(timeout));
-        survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.clogged);
+        survey.congested = self.links_where(|link| link.wait(now) >= settling_time(timeout));
+        survey.silent = self.links_where(|link| link.silence(now) > limit).union(survey.congested);
         survey.busy = self.links_where(|link| link.handled() < voted && now < voted + VOTE_TIME_MAX);
         survey.own.slow = self.links_where(|link| link.delay(now) > limit).union(queued);
         survey.own.load = to_leader.filter(shows_load).and(self.meter.load(now));
         let heard = survey.reports.iter().filter(|(node, _)| !survey.silent.contains(**node));
-        survey.load = heard.map(|(_, its)| its.load).fold(survey.own.load, Option::max);
+        survey.load = heard.map(|(_, vitals)| vitals.load).fold(survey.own.load, Option::max);
         survey.own.tested =
-            self.links_where(|link| survey.load.is_some_and(|load| link.test.beats(now, load)));
+            self.links_where(|link| survey.load.is_some_and(|load| link.probe.beats(now, load)));
     }
 
     fn survey_node(&self, Context { replica, base, .. }: &mut Context<'_>, is_handicapped: bool) {
         let Base { storage, settings, is_stopping, .. } = base;
-        let (node, quorums, voters) = (replica.node(), replica.quorums(), replica.voting_nodes());
+        let node = replica.node();
+        let quorums = replica.quorums();
+        let voters = replica.voting_nodes();
         let limit = time_limit(settings.election_timeout);
         let Survey { own, reports, .. } = replica.survey();
         let others = || reports.iter().filter(|(node, _)| voters.contains(**node));
@@ -233,14 +237,14 @@ impl Monitor {
         own.memory_bytes_max = storage.memory.bytes_max();
         own.is_memory_full = storage.memory.is_reached(&storage.store);
         own.data_bytes_max = storage.space.data_bytes_max();
-        let storing = others().filter(|(node, its)| !its.not_storing.contains(**node));
+        let storing = others().filter(|(node, vitals)| !vitals.not_storing.contains(**node));
         let limits = storing.map(|(node, vitals)| (*node, vitals.data_bytes_max));
         storage.space.hear_voters(limits.collect(), voters.contains(node), quorums.quorum());
         own.ceiling = if *is_stopping || !storage.has_keys() {
             Rank::Unable
         } else if is_handicapped
             || storage.space.is_lacking()
-            || lacks_memory(own, others().map(|(_, its)| its), quorums.quorum())
+            || lacks_memory(own, others().map(|(_, vitals)| vitals), quorums.quorum())
         {
             Rank::Handicapped
         } else {
@@ -248,8 +252,8 @@ impl Monitor {
         };
     }
 
-    /// Tests the links to the other voters, except that to the leader.
-    fn test_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
+    /// Probes the links to the other voters, except that to the leader.
+    fn probe_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         let (now, replica) = (context.now, &mut *context.replica);
         let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
         if replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
@@ -258,7 +262,7 @@ impl Monitor {
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
         for (node, link) in &mut self.links {
             if wanted.contains(*node) && context.replica.survey().reports.contains_key(node) {
-                send_ballast(context, *node, link.test.begin(now, load), effects);
+                send_padding(context, *node, link.probe.begin(now, load), effects);
             }
         }
     }
@@ -282,7 +286,7 @@ impl Monitor {
     }
 
     pub(super) fn problems(&self, leads: bool) -> impl Iterator<Item = Problem> {
-        self.slowness.problems().filter(move |its| leads || its.kind != ProblemKind::SlowWrites)
+        self.slowness.problems().filter(move |problem| leads || problem.kind != ProblemKind::SlowWrites)
     }
 
     pub(super) fn timings(&self, now: Time, replica: &Replica, base: &Base) -> Timings {
@@ -295,7 +299,7 @@ impl Monitor {
     }
 }
 
-fn send_ballast(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
+fn send_padding(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects: &mut impl Effects) {
     if let Some(bytes) = bytes {
         context.base.members.tell(to, &Postscript::Ballast(context.now, vec![0; bytes]), effects);
     }
@@ -305,6 +309,7 @@ fn send_ballast(context: &Context<'_>, to: NodeId, bytes: Option<usize>, effects
 /// leader notices that a write does not fit, so its equals must not seem better.
 fn lacks_memory<'a>(own: &Vitals, others: impl Iterator<Item = &'a Vitals> + Clone, quorum: u8) -> bool {
     let exceeds = |one: &Vitals, other: &Vitals| one.memory_bytes_max / 9 > other.memory_bytes_max / 8;
-    let is_reached = own.is_memory_full || others.clone().any(|its| its.is_memory_full && !exceeds(own, its));
-    is_reached && others.filter(|its| exceeds(its, own)).count() >= quorum.into()
+    let is_reached =
+        own.is_memory_full || others.clone().any(|vitals| vitals.is_memory_full && !exceeds(own, vitals));
+    is_reached && others.filter(|vitals| exceeds(vitals, own)).count() >= quorum.into()
 }

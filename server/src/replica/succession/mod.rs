@@ -4,10 +4,10 @@
 //! appends. So nothing but availability depends on it.
 //!
 //! - `rank`: how well a node would lead.
-//! - `excuse`: why a leader stays although another ranks higher.
+//! - `hysteresis`: why a leader stays although another ranks higher.
 //! - `older`: nodes that report no vitals.
 
-mod excuse;
+mod hysteresis;
 mod older;
 mod rank;
 
@@ -20,7 +20,7 @@ use quorate_protocol::{NodeId, NodeSet, Term};
 
 use super::{Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
-use excuse::Excuse;
+use hysteresis::RankHysteresis;
 use older::Poll;
 
 /// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.
@@ -55,7 +55,7 @@ pub(crate) struct Survey {
     /// The connected nodes that do not answer.
     pub(crate) silent: NodeSet,
     /// The silent nodes whose answer has been due for the [`settling_time`].
-    pub(crate) clogged: NodeSet,
+    pub(crate) congested: NodeSet,
     /// The nodes whose clock is wrong, or not compared yet. They are handicapped, whatever they report.
     pub(crate) wrong_clocks: NodeSet,
     /// The bytes per second that the leader gets through to a follower.
@@ -84,7 +84,7 @@ pub(super) struct Succession {
     tried: usize,
     /// The leader whose appends this node drops.
     deserted: Option<(NodeId, Term)>,
-    excuse: Option<Excuse>,
+    hysteresis: Option<RankHysteresis>,
     poll: Poll,
 }
 
@@ -98,13 +98,15 @@ impl Replica {
         // A pause of this process says nothing about ranks.
         let ticked = std::mem::replace(&mut self.succession.ticked, now);
         let passed = now.saturating_sub(ticked).min(self.settings.election_timeout);
-        self.review_excuse(now, passed);
+        self.review_hysteresis(now, passed);
         if self.is_leader() {
             self.succession.led = Some(now);
             self.give_way_if_outranked(now, passed);
         } else {
-            (self.succession.outranked, self.succession.tried, self.succession.poll) = Default::default();
-            self.desert_if_clogged(now);
+            self.succession.outranked = Time::ZERO;
+            self.succession.tried = 0;
+            self.succession.poll = Poll::default();
+            self.desert_if_congested(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;
             if !busy.common(silent).is_empty() && self.awaits_slow_votes(now) {
@@ -122,13 +124,13 @@ impl Replica {
         }
         let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
         let mut better = if stays { Vec::new() } else { self.successors(now) };
-        better.retain(|(its, _)| *its > rank);
+        better.retain(|(successor_rank, _)| *successor_rank > rank);
         // No follower can catch up from a disk that hangs.
         let is_stuck = self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
             return self.fall_silent(now, "this node's disk does not answer");
         }
-        self.use_excuse(now, passed, &mut better);
+        self.apply_hysteresis(now, passed, &mut better);
         let Succession { outranked, suspect_until, .. } = &mut self.succession;
         match rank {
             Rank::Late if !better.is_empty() => *suspect_until = now + LEADER_CHANGE_MEMORY,
@@ -157,23 +159,25 @@ impl Replica {
         let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
         let is_first = attempts == 0 || rank == Rank::Unable && self.succession.tried == 0;
         if !self.is_handing_over() && (is_first || has_paused(doublings_max.min(attempts - 1))) {
-            let (its_rank, to) = better[self.succession.tried % better.len()];
+            let (successor_rank, to) = better[self.succession.tried % better.len()];
             (self.succession.attempts, self.succession.tried) =
                 ((attempts + 1, now), self.succession.tried + 1);
             self.begin_leadership_transfer(now, Some(to));
             self.note(format!(
-                "transferring leadership to node {to}: it ranks {its_rank}, and this node {rank}"
+                "transferring leadership to node {to}: it ranks {successor_rank}, and this node {rank}"
             ));
         }
     }
 
     /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
-        let able = self.followers().filter(|(_, its)| {
-            its.voting && its.is_reachable(now, self.silence_max()) && its.obstacle.is_none()
+        let able = self.followers().filter(|(_, progress)| {
+            progress.voting && progress.is_reachable(now, self.silence_max()) && progress.obstacle.is_none()
         });
         let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
-        ranked.sort_by_key(|(rank, node)| Reverse((*rank, self.follower(*node).map(|its| its.durable))));
+        ranked.sort_by_key(|(rank, node)| {
+            Reverse((*rank, self.follower(*node).map(|progress| progress.durable)))
+        });
         ranked
     }
 
@@ -183,12 +187,12 @@ impl Replica {
         self.is_elected() && !is_in_vain && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
     }
 
-    fn desert_if_clogged(&mut self, now: Time) {
+    fn desert_if_congested(&mut self, now: Time) {
         let deserted = self.recent_leader().filter(|leader| {
-            self.is_clogged(*leader)
-                && !self.is_excused(now, *leader)
+            self.is_congested(*leader)
+                && !self.is_within_hysteresis(now, *leader)
                 && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
-                && !is_on(Mutant::CloggedLeaderObeyed)
+                && !is_on(Mutant::CongestedLeaderObeyed)
         });
         if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.hard_state.term)) {
             self.note(format!(
@@ -199,11 +203,11 @@ impl Replica {
     }
 
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
-    fn is_clogged(&self, leader: NodeId) -> bool {
-        let Survey { clogged, reports, silent, .. } = &self.succession.survey;
-        let others = reports.iter().filter(|(_, its)| its.clogged_leader == Some(leader));
+    fn is_congested(&self, leader: NodeId) -> bool {
+        let Survey { congested, reports, silent, .. } = &self.succession.survey;
+        let others = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
         let waiting = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
-        clogged.contains(leader)
+        congested.contains(leader)
             && self.voting.lack_of_votes(self.nodes().without(waiting.without(*silent))).is_none()
     }
 

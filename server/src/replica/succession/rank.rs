@@ -32,7 +32,7 @@ impl Replica {
     pub(crate) fn rank(&self, now: Time, node: NodeId) -> Rank {
         let leads = self.recent_leader() == Some(node);
         let mut vitals = self.vitals_of(now, node);
-        if leads && self.is_clogged(node) {
+        if leads && self.is_congested(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Late);
         } else if !leads
             && let Some(leader) = self.late_leader(now)
@@ -77,25 +77,26 @@ impl Replica {
             add(&mut vitals.slow, is_slow);
         };
         // A leader whose memory is full still takes entries.
-        let is_blocked = self.obstacle.is_some_and(|its| its != Obstacle::MemoryFull || !self.is_leader());
+        let is_blocked =
+            self.obstacle.is_some_and(|obstacle| obstacle != Obstacle::MemoryFull || !self.is_leader());
         note(
             own,
             [!self.may_change_hard_state() || self.held.is_some(), is_blocked, survey.own.slow.contains(own)],
         );
-        for (node, its) in &survey.reports {
-            note(*node, [its.not_voting, its.not_storing, its.slow].map(|set| set.contains(*node)));
+        for (node, vitals) in &survey.reports {
+            note(*node, [vitals.not_voting, vitals.not_storing, vitals.slow].map(|set| set.contains(*node)));
         }
-        for (node, its) in self.followers().filter(|(_, its)| its.connected) {
-            note(node, [!its.may_vote(), its.obstacle.is_some(), false]);
+        for (node, progress) in self.followers().filter(|(_, progress)| progress.connected) {
+            note(node, [!progress.may_vote(), progress.obstacle.is_some(), false]);
         }
         vitals
     }
 
     pub(super) fn own_vitals(&self, now: Time) -> Vitals {
-        let (survey, excuse) = (&self.succession.survey, self.succession.excuse);
+        let (survey, hysteresis) = (&self.succession.survey, self.succession.hysteresis);
         let mut vitals = survey.own;
-        vitals.clogged_leader = self.recent_leader().filter(|leader| survey.clogged.contains(*leader));
-        vitals.excuse = excuse.map(|its| (its.rank, its.load));
+        vitals.clogged_leader = self.recent_leader().filter(|leader| survey.congested.contains(*leader));
+        vitals.excuse = hysteresis.map(|hysteresis| (hysteresis.rank, hysteresis.load));
         let may_lead = match self.is_leader() {
             true => !(self.is_removed_leader() && self.members.is_settled(self.commit)),
             false => self.may_campaign() && self.held.is_none() && self.standing().counts(),

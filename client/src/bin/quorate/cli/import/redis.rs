@@ -18,7 +18,7 @@ use quorate_protocol::limits::{DEADLINE_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use quorate_protocol::user::is_reserved;
 use serde_json::{Value as Json, json};
 
-use super::lacks::Lacks;
+use super::missing_features::MissingFeatures;
 use super::source::{Source, is_error};
 use super::{Import, may_concern_one_line};
 use crate::cli::arguments::{Format, RedisSource};
@@ -110,21 +110,23 @@ impl Copier {
     /// Says whether applications can switch from the source to the proxy. This needs no cluster.
     async fn report_compatibility(mut self, format: Format, out: &mut impl Write) -> Result<(), Failure> {
         let is_known = IS_COMMAND.ok_or_else(without_proxy)?;
-        let (lacks, mut keys, mut bytes) = (Lacks::ask(&mut self.source, is_known).await?, 0, 0);
+        let missing = MissingFeatures::ask(&mut self.source, is_known).await?;
+        let mut keys = 0;
+        let mut bytes = 0;
         let tally = async |pair: Pair| {
             (keys, bytes) = (keys + 1, bytes + (pair.key.len() + pair.value.len()) as u64);
             true
         };
         self.all(tally).await?;
         say_for_now("");
-        if lacks.has_sentinel {
+        if missing.has_sentinel {
             say("PUBLISH and SUBSCRIBE are ignored: only Sentinel's channel is in use");
         }
         self.skipped.remove(GONE);
-        let (obstacles, skipped) = (lacks.text(), self.skipped());
+        let (obstacles, skipped) = (missing.text(), self.skipped());
         let fits = obstacles.is_empty() && skipped == 0;
         if format == Format::Json {
-            let json = json!({ "fits": fits, "commands": lacks.commands, "eviction": lacks.eviction, "keys": keys,
+            let json = json!({ "fits": fits, "commands": missing.commands, "eviction": missing.eviction, "keys": keys,
                 "bytes": bytes, "skipped": skipped, "reasons": self.reasons() });
             return Ok(writeln!(out, "{json}")?);
         }
@@ -146,7 +148,9 @@ impl Copier {
 
     /// Reads all keys, until `take` returns false.
     async fn all(&mut self, mut take: impl AsyncFnMut(Pair) -> bool) -> Result<(), Failure> {
-        let (mut cursor, mut read, mut shown_at) = (Bytes::from("0"), 0, Instant::now());
+        let mut cursor = Bytes::from("0");
+        let mut read = 0;
+        let mut shown_at = Instant::now();
         loop {
             let names = self.scan(&mut cursor).await?;
             let keys = self.keep_strings_and_hashes(names).await?;
@@ -248,7 +252,9 @@ impl Copier {
         let command = |key: &Key| if key.is_hash { "HGETALL" } else { "GET" };
         for key in keys {
             // The key may be written in between, so the earlier of two expiries counts.
-            ["PTTL", command(key), "PTTL"].iter().for_each(|it| self.source.ask(&[it.as_bytes(), &key.name]));
+            ["PTTL", command(key), "PTTL"]
+                .iter()
+                .for_each(|verb| self.source.ask(&[verb.as_bytes(), &key.name]));
         }
         let (mut pairs, mut hashes) = (Vec::new(), Vec::new());
         for key in keys {

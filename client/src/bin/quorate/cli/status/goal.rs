@@ -32,20 +32,20 @@ impl Goal {
         // Two addresses may lead to one node.
         members.sort_by_key(|(id, row)| (*id, row.own.is_none()));
         members.dedup_by_key(|(id, _)| *id);
-        let look = Look { leader, members, slow: Slow::among(&cluster.rows), applied_min };
+        let view = ClusterView { leader, members, slow: Slow::among(&cluster.rows), applied_min };
         match self {
             Self::MayStop(id) => {
-                let row = look.member(id)?;
-                Ok(format!("node {id} at {} may be stopped: {}", row.server, look.may_stop(id, row)?))
+                let row = view.member(id)?;
+                Ok(format!("node {id} at {} may be stopped: {}", row.server, view.may_stop(id, row)?))
             }
             Self::Up(id) => {
-                let row = look.member(id)?;
+                let row = view.member(id)?;
                 // A node without room for more data must not hold up the restarts of others that have none either.
-                look.check_up(id, row, Lack::Growth)
+                view.check_up(id, row, Lack::Growth)
                     .map(|()| format!("node {id} at {} is up, and has caught up", row.server))
             }
             Self::AllUp => {
-                look.members.iter().try_for_each(|(id, row)| look.check_up(*id, row, Lack::Nothing))?;
+                view.members.iter().try_for_each(|(id, row)| view.check_up(*id, row, Lack::Nothing))?;
                 Ok("all nodes are up, and have caught up".into())
             }
         }
@@ -65,17 +65,17 @@ fn why_no_room(row: &Row<'_>, lack_max: Lack) -> Option<&'static str> {
 }
 
 /// A cluster with a leader, at one moment.
-struct Look<'a> {
+struct ClusterView<'a> {
     leader: &'a Status<'a>,
     members: Vec<(NodeId, &'a Row<'a>)>,
     slow: Slow,
     applied_min: Index,
 }
 
-impl<'a> Look<'a> {
+impl<'a> ClusterView<'a> {
     fn member(&self, id: NodeId) -> Result<&'a Row<'a>, Failure> {
-        self.members.iter().find(|its| its.0 == id).map(|its| its.1).ok_or_else(|| {
-            let all = nodes(self.members.iter().map(|its| its.0));
+        self.members.iter().find(|member| member.0 == id).map(|member| member.1).ok_or_else(|| {
+            let all = nodes(self.members.iter().map(|member| member.0));
             Failure::new(Exit::Refused, format!("node {id} is not a member: this cluster has {all}"))
         })
     }
@@ -153,13 +153,13 @@ impl<'a> Look<'a> {
         let around = |(_, head): (NodeId, &Row<'_>)| {
             let linked =
                 able().filter(|(_, row)| !row.lacks_link_with(head) && !row.has_slow_link_with(head));
-            NodeSet::from_iter(linked.map(|its| its.0))
+            NodeSet::from_iter(linked.map(|member| member.0))
         };
         let heads = able().filter(|(head, _)| [id, *head].contains(&self.leader.node));
         heads.map(around).find(|rest| rest.len() >= needed.into()).ok_or_else(|| {
             let flaws = others().filter_map(|(other, row)| Some(format!("node {other}: {}", flaw(row)?)));
             let why = flaws.reduce(|all, next| format!("{all}; {next}")).unwrap_or_else(|| {
-                format!("links between {} are missing or slow", nodes(able().map(|its| its.0)))
+                format!("links between {} are missing or slow", nodes(able().map(|member| member.0)))
             });
             later(format!(
                 "without node {id}, the cluster needs {} ({why})",

@@ -93,7 +93,7 @@ pub(super) fn answer(session: &mut Session<'_>, command: &Command) -> Answer {
         }
         ("config", "get", patterns @ [_, ..]) => {
             let is_named = |name: &str, text: &Bytes| {
-                Pattern::new(&text.to_ascii_lowercase()).and_then(|its| its.matches(name.as_bytes()))
+                Pattern::new(&text.to_ascii_lowercase()).and_then(|pattern| pattern.matches(name.as_bytes()))
                     == Ok(true)
             };
             let named =
@@ -152,15 +152,17 @@ pub(super) async fn info_with_keys(
 ) -> Result<Reply, Failure> {
     let asks_for = |names| wanted.iter().any(|word| one_of(word, names).is_some());
     let key_space = match wanted {
-        [only] if is(only, "keyspace") => Some(user.census.count(&user.client).await?),
-        _ if asks_for(&["keyspace", "all", "everything"]) => user.census.count(&user.client).await.ok(),
-        _ if wanted.is_empty() || asks_for(&["default"]) => user.census.glance(&user.client).await,
+        [only] if is(only, "keyspace") => Some(user.keyspace_stats.count(&user.client).await?),
+        _ if asks_for(&["keyspace", "all", "everything"]) => {
+            user.keyspace_stats.count(&user.client).await.ok()
+        }
+        _ if wanted.is_empty() || asks_for(&["default"]) => user.keyspace_stats.glance(&user.client).await,
         _ => None,
     };
     let memory = match wanted {
         [only] if is(only, "memory") => internal::memory(&user.client).await.ok(),
         _ if wanted.is_empty() || asks_for(&["memory", "default", "all", "everything"]) => {
-            user.census.memory(&user.client).await
+            user.keyspace_stats.memory(&user.client).await
         }
         _ => None,
     };
@@ -214,8 +216,10 @@ pub(super) async fn cluster(client: &Client, peer: Peer, command: &Command) -> R
         client.shards().map().await?.ok_or(Reply::error("ERR This instance has cluster support disabled"))?;
     }
     let name = subcommand(command, &["info", "keyslot", "nodes", "shards", "slots"])?;
-    let (host, port, id, last) =
-        (peer.local.ip().to_canonical(), peer.local.port(), "0".repeat(40), SLOTS - 1);
+    let host = peer.local.ip().to_canonical();
+    let port = peer.local.port();
+    let id = "0".repeat(40);
+    let last = SLOTS - 1;
     let line = format!("{id} {host}:{port}@0 myself,master - 0 0 0 connected 0-{last}\n");
     let (host, port) = (Reply::bulk(host.to_string()), Reply::Integer(port.into()));
     let (id, slots) = (Reply::bulk(id), [0, last].map(|slot| Reply::Integer(slot.into())));

@@ -91,7 +91,9 @@ pub(super) async fn run(user: &Rc<User>, job: Job) -> Job {
 
 /// Runs one group after the other, until no job waits.
 async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
-    let (mut lost, mut losses, mut claim) = (None::<Bytes>, 0, None::<(Ticket<'_>, Slots, Instant)>);
+    let mut lost = None::<Bytes>;
+    let mut losses = 0;
+    let mut claim = None::<(Ticket<'_>, Slots, Instant)>;
     while !lane.waiting.borrow().is_empty() {
         // A claim lasts while the lane loses, as the writes that were under way still come in between. Others
         // heed it only for half of the time until the next, in case it never wins.
@@ -105,7 +107,7 @@ async fn run_lane_until_empty(user: Rc<User>, lane: Rc<Lane>) {
                 let slots = slots().with(&slots_of([key]));
                 claim = Box::pin(user.tickets.claim(&user, key, &slots))
                     .await
-                    .map(|its| (its, slots, Instant::now()));
+                    .map(|ticket| (ticket, slots, Instant::now()));
             }
             _ if user.tickets.claims().cover_any(lane.keys.borrow().iter()) => {
                 Box::pin(user.tickets.claims().give_way(&slots(), None)).await

@@ -56,14 +56,13 @@ pub(super) struct Job {
 
 impl Job {
     pub(super) fn new(user: &User, layout: Layout, destination: Destination) -> Self {
-        let (units, replies, written, failure) = Default::default();
         Self {
             destination,
-            units,
+            units: VecDeque::new(),
             deferred: VecDeque::new(),
-            replies,
-            written,
-            failure,
+            replies: Vec::new(),
+            written: Vec::new(),
+            failure: None,
             is_too_large: false,
             conflicts: 0,
             layout,
@@ -111,7 +110,7 @@ impl Job {
 
     /// Defers all units from the first one that uses `key`. The job always keeps its very first unit.
     fn cut_at(&mut self, key: &Bytes) {
-        if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|its| its == key)) {
+        if let Some(at) = self.units.iter().position(|unit| unit.keys().any(|used| used == key)) {
             self.units.drain(at.max(1)..).rev().for_each(|unit| self.deferred.push_front(unit));
         }
     }

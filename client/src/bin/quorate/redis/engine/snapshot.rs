@@ -27,7 +27,7 @@ pub(super) async fn read(
     if valued.is_empty() || valued.len() == keys.len() {
         return read(&keys, !valued.is_empty()).await;
     }
-    let revision = |stored: &Option<Stored>| stored.as_ref().map(|its| its.revision);
+    let revision = |stored: &Option<Stored>| stored.as_ref().map(|stored| stored.revision);
     let until = Instant::now() + client.deadline();
     while Instant::now() < until {
         if let (Some(mut all), Some(some)) = try_zip(read(&keys, false), read(&valued, true)).await?
@@ -53,7 +53,9 @@ async fn read_alike(
     may_split: bool,
 ) -> Result<Option<Snapshot>, Error> {
     let wanted: Vec<Data<'_>> = keys.iter().copied().map(Data::from).collect();
-    let (mut found, mut piece, mut bytes) = (Vec::new(), wanted.len(), 0);
+    let mut found = Vec::new();
+    let mut piece = wanted.len();
+    let mut bytes = 0;
     let mut held = user.common.counts.hold();
     let now = loop {
         piece = piece.min(wanted.len() - found.len());

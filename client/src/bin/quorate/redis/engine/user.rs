@@ -16,10 +16,10 @@ use super::lanes::Lanes;
 use super::layout::Layout;
 use super::pools::Pools;
 use super::tickets::Tickets;
-use crate::redis::census::Census;
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_unauthenticated;
+use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
 
 /// How long a login waits for the first shard before it also asks the others.
@@ -48,7 +48,7 @@ pub(in crate::redis) struct User {
     /// None if scripts are switched off.
     pub(in crate::redis) scripts: Option<Scripts>,
     pub(in crate::redis) cursors: Cursors,
-    pub(in crate::redis) census: Census,
+    pub(in crate::redis) keyspace_stats: KeyspaceStats,
     pub(super) common: Common,
     pub(super) lanes: Lanes,
     pub(super) pools: Pools,
@@ -65,20 +65,19 @@ impl User {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Scripts::default);
-        let (cursors, census, lanes, pools, tickets, met_shards, met_old_nodes, refused) = Default::default();
         let common = common.clone();
         Ok(Rc::new(Self {
             client,
             scripts,
-            cursors,
-            census,
+            cursors: Cursors::default(),
+            keyspace_stats: KeyspaceStats::default(),
             common,
-            lanes,
-            pools,
-            tickets,
-            met_shards,
-            met_old_nodes,
-            refused,
+            lanes: Lanes::default(),
+            pools: Pools::default(),
+            tickets: Tickets::default(),
+            met_shards: Cell::default(),
+            met_old_nodes: Cell::default(),
+            refused: Cell::default(),
         }))
     }
 

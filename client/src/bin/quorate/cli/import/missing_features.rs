@@ -1,4 +1,4 @@
-//! [`Lacks`]: the commands and the eviction of a Redis that the proxy does not have.
+//! [`MissingFeatures`]: the commands and the eviction of a Redis that the proxy does not have.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const OPERATOR_COMMANDS: &str = "acl bgrewriteaof bgsave debug failover hpttl la
 const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
 const SENTINEL_COMMANDS: [&str; 2] = ["PUBLISH", "SUBSCRIBE"];
 
-pub(super) struct Lacks {
+pub(super) struct MissingFeatures {
     /// The commands that the proxy lacks, each with its number of calls; none if Redis does not report them.
     pub(super) commands: Option<BTreeMap<String, u64>>,
     /// The `maxmemory-policy` of Redis, if that policy evicts keys.
@@ -26,7 +26,7 @@ pub(super) struct Lacks {
     pub(super) has_sentinel: bool,
 }
 
-impl Lacks {
+impl MissingFeatures {
     pub(super) async fn ask(source: &mut Source, is_known: fn(&str) -> bool) -> Result<Self, Failure> {
         let lacking = |(field, value): (String, String)| {
             let name = field.strip_prefix("cmdstat_")?;
@@ -35,11 +35,11 @@ impl Lacks {
             let command = name.split('|').next()?;
             // Of the subcommands that the proxy lacks, only this one changes what an application reads.
             let is_lacking = name == "client|tracking"
-                || !is_known(command) && OPERATOR_COMMANDS.split(' ').all(|its| its != command);
+                || !is_known(command) && OPERATOR_COMMANDS.split(' ').all(|listed| listed != command);
             is_lacking.then(|| (escaped(name.to_uppercase().replace('|', " ").as_bytes()), calls))
         };
         let is_replica =
-            source.info(&[b"replication"]).await?.is_some_and(|its| its.contains_key("master_host"));
+            source.info(&[b"replication"]).await?.is_some_and(|fields| fields.contains_key("master_host"));
         let statistics =
             source.info(&[b"commandstats"]).await?.filter(|fields| !fields.is_empty() && !is_replica);
         // Without a limit, Redis evicts nothing, whatever its policy.
@@ -60,7 +60,7 @@ impl Lacks {
         Ok(Self {
             commands,
             has_sentinel,
-            eviction: policy.filter(|its| its != "noeviction").map(|its| escaped(its.as_bytes())),
+            eviction: policy.filter(|policy| policy != "noeviction").map(|policy| escaped(policy.as_bytes())),
         })
     }
 

@@ -1,4 +1,5 @@
-//! [`Census`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all names.
+//! [`KeyspaceStats`]: what `INFO` says about the keys. The cluster counts no keys by their prefix, so this reads all
+//! names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ const GLANCE_PAUSE: Duration = Duration::from_secs(10);
 
 /// The cached key counts and memory use for one user.
 #[derive(Default)]
-pub(super) struct Census {
+pub(super) struct KeyspaceStats {
     lines: RefCell<Option<String>>,
     began: Cell<Option<Instant>>,
     memory: Cell<Option<(u64, u64)>>,
@@ -29,7 +30,7 @@ struct Tally {
     ttl_ms_sum: u128,
 }
 
-impl Census {
+impl KeyspaceStats {
     pub(super) async fn count(&self, client: &Client) -> Result<String, Error> {
         Ok(self.recount_keys(client, usize::MAX).await?.unwrap_or_default())
     }
@@ -62,7 +63,9 @@ impl Census {
 /// Counts the keys, and returns a line of `INFO keyspace` for each database; none if there are too many keys.
 async fn keyspace_lines(client: &Client, keys_max: usize) -> Result<Option<String>, Error> {
     let mut all = client.scan(..).keys_only().items_per_page(SCAN_ITEMS_MAX).entries();
-    let (mut tallies, mut seen, now) = (BTreeMap::<_, Tally>::new(), 0, SystemTime::now());
+    let mut tallies = BTreeMap::<_, Tally>::new();
+    let mut seen = 0;
+    let now = SystemTime::now();
     while let Some(page) = all.next_page().await.transpose()? {
         seen += page.entries.len();
         if page.more && seen >= keys_max {
