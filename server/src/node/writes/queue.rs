@@ -291,10 +291,8 @@ impl WriteQueue {
             self.delays.has_refused |= requester.timeout() > usual_delay;
             self.waiting.note_refusal(context.now, requester.client);
         }
-
-        let why = "the cluster is overloaded, and could not commit the write within its timeout: write less, \
-                   or try again later";
-        Refusal::Overloaded(why.into())
+        // The text is short, because refusals share the leader's link with its entries.
+        Refusal::Overloaded("the cluster is overloaded: write less".into())
     }
 
     /// The delays since the last call, with those of the writes that are under way.
