@@ -20,8 +20,8 @@ use super::{Cluster, cluster};
 use crate::sim::world::seed::{MILLISECOND, Moment, count, micros, note, now};
 use crate::sim::world::tasks::within;
 
-/// How long after its timeout a call may end. The client waits a little for the node's own answer to the timeout.
-const LATE_MAX: Moment = 500 * MILLISECOND;
+/// How long after its timeout a call may end. The client checks its deadlines only at intervals.
+const LATE_MAX: Moment = 100 * MILLISECOND;
 
 /// The beginning of a call.
 #[derive(Clone, Copy)]

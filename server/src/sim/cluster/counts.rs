@@ -28,6 +28,7 @@ happened!(
     LogDrops,
     LogReads,
     Installs,
+    InstallsOverThinLinks,
     Terms,
     LeaderChanges,
     StepDowns,

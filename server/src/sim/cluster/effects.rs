@@ -11,7 +11,7 @@ use crate::log::{Durable, LogCommand, LogEvent};
 use crate::node::{Event, TransferEvent};
 use crate::sim::effects::{Effect, Stored};
 use crate::sim::history::checksum_of;
-use crate::sim::world::network::Host;
+use crate::sim::world::network::{Host, network};
 use crate::sim::world::seed::{count, count_if, now};
 
 impl Cluster {
@@ -109,6 +109,9 @@ impl Cluster {
             machine.model.applied = machine.model.installed;
             let index = machine.model.installed;
             count(Happened::Installs);
+            let bottleneck =
+                self.leader().and_then(|leader| network(|network| network.bottleneck(leader, host)));
+            count_if(bottleneck.is_some(), Happened::InstallsOverThinLinks);
             self.count_if_expiring(index, Happened::InstallsWithExpiries);
             self.node_note(host, || format!("goes on after checkpoint {index}"));
         }

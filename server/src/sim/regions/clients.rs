@@ -66,14 +66,19 @@ pub(super) async fn check_service(mut client: Client, home: ClusterNumber) {
 
 async fn write(client: &Client) -> Result<(), Error> {
     let number = among(PLAIN_KEYS.end);
-    let set = client.set(key(number), some_value());
+    let value = some_value();
+    let set = client.set(key(number), value.clone());
     let write = match below(8) {
         0..3 => set,
         3..5 => client.delete(key(number)),
         5 => client.batch_of([set, client.delete(key((number + 1) % PLAIN_KEYS.end))]),
         _ => set.ttl(Duration::from_millis(1 + below(400))),
     };
-    write.await.map(drop)
+    let result = write.await.map(drop);
+    if result.as_ref().is_err_and(|error| error.kind() != ErrorKind::OutcomeUnknown) {
+        world(|world| world.oracle.refused(number, value));
+    }
+    result
 }
 
 /// Creates, renews and deletes sessions in one region until `end`. Each has a new key, and soon leaves a tombstone.
@@ -121,9 +126,9 @@ pub(super) async fn call_members(machine: Host, mode: Mode, end: Moment) {
         pause().await;
     }
     recovery().await;
+    succeed("a leaderless read", async || caller.read(some_key()).await).await;
     // Members refuse the stamps of a clock that is further ahead.
     if world(|world| world.habits.skew_ms) * MILLISECOND < AHEAD_MAX {
-        succeed("a leaderless read", async || caller.read(some_key()).await).await;
         succeed("a leaderless write", async || caller.write(some_key()).await).await;
     }
 }

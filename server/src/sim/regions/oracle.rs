@@ -73,6 +73,8 @@ struct History {
     forgotten: Option<Rank>,
     /// The highest write that several members have acknowledged. It outlives a disk.
     acknowledged: Option<Rank>,
+    /// The values of plain writes that were refused.
+    refused: BTreeSet<Vec<u8>>,
     register: Register,
 }
 
@@ -437,6 +439,10 @@ impl Oracle {
         history.acknowledged = history.acknowledged.max((w > 1).then_some(rank));
     }
 
+    pub(super) fn refused(&mut self, number: usize, value: Vec<u8>) {
+        self.keys[number].refused.insert(value);
+    }
+
     pub(super) fn check_leaderless_writes(&self) {
         for History { writes, register, .. } in &self.keys {
             let mut stored_by_client = BTreeMap::<_, Vec<_>>::new();
@@ -508,6 +514,12 @@ impl Oracle {
     /// Checks regions that [have merged all](Self::is_replicated).
     pub(super) fn check_end(&self) {
         for (number, history) in self.keys.iter().enumerate() {
+            for content in history.writes.values().filter_map(|write| write.content.as_ref()) {
+                assert!(
+                    !history.refused.contains(&content.value[..]),
+                    "a refused write of key {number} has happened"
+                );
+            }
             let highest = self.highest(number);
             assert!(
                 highest >= history.acknowledged,

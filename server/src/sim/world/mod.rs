@@ -25,7 +25,7 @@ pub(super) mod event_loop;
 pub(super) mod faults;
 pub(super) mod machine;
 pub(super) mod network;
-mod peers;
+pub(crate) mod peers;
 pub(super) mod plan;
 pub(super) mod runtime;
 pub(super) mod seed;

@@ -185,7 +185,7 @@ impl Network {
     }
 
     /// The lowest limit on the way, in bytes per second.
-    pub(super) fn bottleneck(&mut self, from: Host, to: Host) -> Option<u64> {
+    pub(crate) fn bottleneck(&mut self, from: Host, to: Host) -> Option<u64> {
         let limits =
             [self.interfaces[from].outgoing, self.link(from, to).bandwidth, self.interfaces[to].incoming];
         limits.iter().filter_map(|limit| limit.bytes_per_second).min()

@@ -33,6 +33,7 @@ const COPIES: &str = "late copies of messages";
 const REORDERINGS: &str = "messages that overtake others";
 const STRAY_HELLOS: &str = "hellos at another node than the wanted one";
 const THIN_CHECKPOINTS: &str = "chunks of checkpoints over a thin link";
+pub(crate) const LONG_THIN_CHECKPOINTS: &str = "later chunks of checkpoints over a thin link";
 
 #[derive(Default)]
 pub(super) struct Peers {
@@ -249,8 +250,10 @@ impl<S: Scenario> World<S> {
         self.node_note(host, || format!("→ {to} {}", shown_peer_message(&message)));
         let (from, to) = (self.machines[host].member(), stream.remote());
         if network(|network| network.bottleneck(host, to)).is_some() {
-            let is_chunk = matches!(PeerMessage::parse(&message), Ok((PeerMessage::CheckpointChunk(_), _)));
-            count_if(is_chunk, THIN_CHECKPOINTS);
+            if let Ok((PeerMessage::CheckpointChunk(chunk), _)) = PeerMessage::parse(&message) {
+                count_if(!chunk.bytes.is_empty(), THIN_CHECKPOINTS);
+                count_if(!chunk.bytes.is_empty() && chunk.offset > 0, LONG_THIN_CHECKPOINTS);
+            }
         } else if self.is_faulty && network(|network| network.carries(host, to)) {
             let latency = || network(|network| network.latency(host, to));
             if below(1000) < self.plan.network.copied_in_1000 {

@@ -1,7 +1,7 @@
 //! An application uses most of the capacity. For a while, it calls much more, or a part becomes much slower.
 //!
 //! - A burst does not fail if the capacity suffices for it within the timeout.
-//! - During a surge, most of the capacity goes to calls that succeed, unless refusals need the same bandwidth.
+//! - During a surge, most of the capacity goes to calls that succeed.
 //! - All calls succeed that begin 5 s after the overload.
 
 use std::rc::Rc;
@@ -16,10 +16,14 @@ use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, below, count, note, now, one_in, one_of};
 use crate::sim::world::tasks::sleep;
 
-/// The capacity. It is low, as each call costs real time.
-const CALLS_PER_SECOND: u64 = 40;
+/// The capacity is low, as each call costs real time. But a thinner link would be full of heartbeats.
+const CALLS_PER_SECOND_MIN: u64 = 40;
+const BYTES_PER_SECOND_MIN: u64 = 40_000;
 
-const USUAL_CALLS_PER_SECOND: u64 = CALLS_PER_SECOND * 7 / 10;
+/// What the manual says that a refusal takes of the leader's link.
+const REFUSAL_BYTES: u64 = 50;
+
+const USUAL_LOAD_PERCENT: u64 = 70;
 const GOODPUT_PERCENT_MIN: u64 = 80;
 const RECOVERY_MAX: Moment = 5 * SECOND;
 
@@ -51,11 +55,13 @@ fn run(length: Moment) {
     };
     let profile = Profile {
         clients: one_of(&[1, 2, 4, 8]),
-        value_bytes: one_of(&[1000, 3000, 6000]),
+        value_bytes: if one_in(16) { one_of(&[256, 32 << 10]) } else { one_of(&[1000, 3000, 6000]) },
         reads_in_100: if bottleneck == Bottleneck::ClientLink && one_in(3) { 100 } else { 0 },
         timeout: one_of(&[TIMEOUT / 2, TIMEOUT, TIMEOUT, 2 * TIMEOUT]),
     };
-    let capacity = CALLS_PER_SECOND * (profile.value_bytes + OVERHEAD_BYTES);
+    let call_bytes = profile.value_bytes + OVERHEAD_BYTES;
+    let calls_per_second = CALLS_PER_SECOND_MIN.max(BYTES_PER_SECOND_MIN / call_bytes);
+    let capacity = calls_per_second * call_bytes;
     note(|| format!("PLAN: n = {quorum}, {bottleneck:?} of {capacity} B/s, {profile:?}"));
     super::run(super::healthy_plan(Quorums::new(3, quorum).unwrap()), async move {
         let machine = ClientMachine::new(1, 0);
@@ -68,12 +74,15 @@ fn run(length: Moment) {
             } else {
                 profile.timeout
             };
-            burst(&application, time).await;
+            burst(&application, calls_per_second * time / SECOND).await;
         }
-        let load = application.offer(USUAL_CALLS_PER_SECOND);
+        let load = application.offer(calls_per_second * USUAL_LOAD_PERCENT / 100);
         sleep(SECOND).await;
         if one_in(2) {
-            surge(&application, bottleneck, length).await;
+            // The leader's interface carries a write twice, and a refusal once.
+            let refusal_percent =
+                if bottleneck == Bottleneck::Interfaces { 100 * REFUSAL_BYTES / (2 * call_bytes) } else { 0 };
+            surge(&application, calls_per_second, refusal_percent, length).await;
         } else {
             slow_down(machine, capacity / (2 + below(19)));
             sleep(SECOND + below(length)).await;
@@ -88,27 +97,27 @@ fn run(length: Moment) {
     });
 }
 
-/// Begins so many calls at once that they need a good part of this time.
-async fn burst(application: &Rc<Application>, time: Moment) {
+/// Begins a good part of the calls that fit into their time, all at once.
+async fn burst(application: &Rc<Application>, calls_max: u64) {
     count(BURSTS);
     let percent = 40 + below(41);
-    (0..CALLS_PER_SECOND * time * percent / 100 / SECOND).for_each(|_| application.begin_call());
+    (0..calls_max * percent / 100).for_each(|_| application.begin_call());
     application.drain().await;
     application.check_served_since(0, &format!("a burst fails that needs {percent} % of its time"));
 }
 
-async fn surge(application: &Rc<Application>, bottleneck: Bottleneck, length: Moment) {
+/// A refusal takes `refusal_percent` of the capacity that a success takes.
+async fn surge(application: &Rc<Application>, calls_per_second: u64, refusal_percent: u64, length: Moment) {
     count(SURGES);
     let multiple = one_of(&[2, 2, 3, 5]);
     note(|| format!("FAULT: {multiple} times the capacity"));
-    let _surge = application.offer(multiple * CALLS_PER_SECOND - USUAL_CALLS_PER_SECOND);
+    let _surge = application.offer(multiple * calls_per_second - calls_per_second * USUAL_LOAD_PERCENT / 100);
     sleep(WARMUP).await;
     let before = application.successes();
     sleep(length).await;
-    let percent = 100 * (application.successes() - before) * SECOND / (CALLS_PER_SECOND * length);
-    // The leader's interface also carries the refusals, which grow with the load and have no limit.
-    let percent_min = if bottleneck == Bottleneck::Interfaces { 120 / multiple } else { GOODPUT_PERCENT_MIN };
-    assert!(percent >= percent_min, "goodput is {percent} % at {multiple} times the capacity");
+    let percent = 100 * (application.successes() - before) * SECOND / (calls_per_second * length);
+    let used_percent = percent + (multiple - 1) * refusal_percent;
+    assert!(used_percent >= GOODPUT_PERCENT_MIN, "goodput is {percent} % at {multiple} times the capacity");
 }
 
 fn slow_down(client: ClientMachine, bytes_per_second: u64) {

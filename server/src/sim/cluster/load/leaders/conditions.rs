@@ -109,11 +109,12 @@ impl<'a> Conditions<'a> {
     /// The time after which writes must succeed; none if no node could be elected and commit in time.
     pub(super) fn bound(&self, leader: Option<Host>) -> Option<Moment> {
         // A lossy leader gets most of the load through, and a successor must carry 2.5 times that (R44).
-        if self.plan.headroom < 3 && self.of.iter().any(|condition| condition.loss_percent > 0) {
+        let are_several = self.plan.has_several_faults();
+        let mut leaders = (0..self.plan.m).filter(|node| are_several || leader == Some(*node));
+        if self.plan.headroom < 3 && leaders.any(|node| self.of[node].loss_percent > 0) {
             return None;
         }
         let drains = (0..self.plan.m).filter_map(|node| self.could_lead(node, leader == Some(node)));
-        let are_several = self.plan.has_several_faults();
         drains.min().map(|drain| drain + if are_several { RECOVERY_OF_SEVERAL_MAX } else { RECOVERY_MAX })
     }
 

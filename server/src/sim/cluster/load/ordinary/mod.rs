@@ -1,7 +1,7 @@
 //! Ordinary days, on which a load that fits must not fail.
 //!
 //! Each seed draws a `day`: a bottleneck, some lasting conditions, and some kinds of incidents. No call of the
-//! application or of a bulk writer may fail, a lock must be kept, and a watch must get every change.
+//! application or of a bulk writer may fail, a lock must be kept, and a watch must have no gap.
 
 mod day;
 
@@ -16,6 +16,7 @@ use crate::sim::cluster::{Cluster, cluster, locks, watchers};
 use crate::sim::world::campaign::Campaign;
 use crate::sim::world::faults::some_kept;
 use crate::sim::world::network::network;
+use crate::sim::world::peers::LONG_THIN_CHECKPOINTS;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, SECOND, among, below, count, note, now, one_in, one_of};
 use crate::sim::world::tasks::{sleep, spawn};
@@ -34,7 +35,7 @@ const CAMPAIGN: Campaign = Campaign {
     seconds: 7,
     common_events: &["Writes", "Reads", "Checkpoints"],
     events: || {
-        let effects = ["HandOvers", "Installs", "chunks of checkpoints over a thin link", "WatchedChanges"];
+        let effects = ["HandOvers", "InstallsOverThinLinks", LONG_THIN_CHECKPOINTS, "WatchedChanges"];
         [&CONDITIONS[..], &Incident::COUNTED, &Bottleneck::COUNTED, &effects].concat()
     },
     mutants: &[],
@@ -52,6 +53,10 @@ fn run(length: Moment) {
         let bulk_writer =
             Application::start(machine, Profile { timeout: 4 * profile.timeout, ..large }).await;
         let flood = Application::start(machine, large).await;
+        // With these values, a checkpoint needs several chunks. On slow disks, it would leave no room for the load.
+        if day.bottleneck != Bottleneck::Disks && !day.incidents.is_empty() && one_in(2) {
+            Application::start(machine, Profile::writes(128 << 10)).await;
+        }
         let guard = if day.has(LOCK) { Some(take_lock(machine, profile.timeout).await) } else { None };
         if day.has(WATCH) {
             machine.spawn(watchers::run()).detach();
@@ -65,8 +70,16 @@ fn run(length: Moment) {
         sleep(below(SECOND)).await;
         tasks.extend(day.has(BULK_WRITER).then(|| bulk_writer.keep_open(2 + among(11))));
         tasks.extend(day.has(FLOOD).then(|| flood.offer(2 * LARGE_WRITES_PER_SECOND)));
-        tasks.push(spawn(cause_incidents(day.clone())));
-        sleep(length).await;
+        tasks.push(spawn(cause_incidents(day.clone(), profile.timeout)));
+        // Most days are long enough for a lock to expire, and for a bulk writer to starve.
+        let timeouts = if day.has(BULK_WRITER) {
+            5
+        } else if day.has(LOCK) {
+            3
+        } else {
+            0
+        };
+        sleep(length.max(timeouts * profile.timeout).min(3 * length)).await;
         drop(tasks);
 
         application.drain().await;
@@ -92,11 +105,11 @@ async fn vary_round_trip(day: Rc<Day>, machine: ClientMachine) {
     }
 }
 
-async fn cause_incidents(day: Rc<Day>) {
+async fn cause_incidents(day: Rc<Day>, timeout: Moment) {
     while !day.incidents.is_empty() {
         sleep(below(2 * SECOND)).await;
         if cluster(|cluster| cluster.is_whole()) {
-            cluster(|cluster| cluster.cause_incident(one_of(&day.incidents)));
+            cluster(|cluster| cluster.cause_incident(one_of(&day.incidents), timeout));
             sleep(3 * SECOND).await;
         }
     }
@@ -125,7 +138,7 @@ impl Cluster {
         })
     }
 
-    fn cause_incident(&mut self, incident: Incident) {
+    fn cause_incident(&mut self, incident: Incident, timeout: Moment) {
         let Some(leader) = self.leader() else { return };
         let host = if one_in(2) { leader } else { among(self.machines.len()) };
         count(Incident::COUNTED[incident as usize]);
@@ -137,7 +150,7 @@ impl Cluster {
             Incident::Restart => self.stop(host),
             Incident::Kill => self.crash(host, None),
             Incident::PowerCut => self.crash(host, Some(some_kept())),
-            Incident::DiskStall => self.machines[host].drive.stalled_until = now() + 2 * self.fault_length(),
+            Incident::DiskStall => self.machines[host].drive.stalled_until = now() + below(2 * timeout),
         }
     }
 }
