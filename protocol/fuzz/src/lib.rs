@@ -19,8 +19,8 @@ pub fn in_pieces<T, E>(
     mut next: impl FnMut(&mut &[u8]) -> Result<Option<T>, E>,
 ) -> (Vec<T>, Option<E>) {
     let mut found = Vec::new();
-let mut start = 0;
-let mut end = 0;
+    let mut start = 0;
+    let mut end = 0;
     loop {
         let mut input = &bytes[start..end];
         let result = next(&mut input);
