@@ -1,8 +1,9 @@
 //! Serves the connections of clients.
 //!
 //! Each connection has a task that runs [`serve`]: it answers the client's hello, and then reads requests.
-//! [`handle_request`] parses each one and passes it to the node, where it arrives in `node/running/requests.rs`.
-//! The task does not wait for the answer, so a client can have many requests in flight.
+//! [`handle_request`] parses each one and passes it to the node as an [`Event::Request`]. It goes through
+//! `Node::handle` and `Running::handle` to `node/running/requests.rs`. The task does not wait for the answer, so a
+//! client can have many requests in flight. The answers are sent from `effects.rs`.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,9 +22,9 @@ use crate::net::{OUTPUT_BYTES_SOFT, UNAUTHENTICATED_IN_FLIGHT_MAX, tls};
 use crate::node::{ClientId, Credentials, Event, Operation, Request};
 use crate::replica::Time;
 
-/// The largest number of requests that the node takes from one connection in one iteration of the
-/// event loop. A client that sends many requests gets them processed in batches: the node reads one batch
-/// while the previous one is synced.
+/// After taking this many requests from one read, a connection's task yields, so that an iteration can run. A
+/// client that sends many requests thus gets them processed in batches: the node reads one batch while the previous
+/// one is synced.
 const ITERATION_REQUESTS_MAX: usize = 128;
 
 /// After reading this number of request bytes from a connection, the event loop stops reading it for one iteration.
@@ -204,7 +205,8 @@ async fn receive_requests(
             error = Some(frame_error.to_string());
         }
 
-        // New entries and answers leave when the event loop finishes an iteration.
+        // New entries and answers are only buffered so far. This wakes the task that runs `EventLoop::iterate`,
+        // which sends them.
         event_loop.inbox.wake();
 
         if let Some(reason) = error {

@@ -16,8 +16,9 @@
 //!
 //! Only the node's metrics know that entries are held back. To the rest, the disk and the network seem slower.
 //!
-//! [`Gathering::begin_iteration`] decides whether to wait. From [`Gathering::release`], the entries go to
-//! `log/thread.rs`.
+//! [`Gathering::begin_iteration`] decides whether to wait. Commands for the log wait here, and go from
+//! [`Gathering::release`] to `log/thread.rs`. Messages to followers wait in the output buffers of their
+//! connections, which `effects.rs` does not flush meanwhile.
 
 use std::time::Duration;
 use std::vec::Drain;
@@ -66,7 +67,7 @@ pub(super) struct Gathering {
     held_bytes: usize,
     wait: Option<Wait>,
     held_since: Option<Time>,
-    /// The last entry that was passed on to the log thread, and when.
+    /// The last entry that was passed on to the log thread.
     released: Index,
     released_at: Time,
     /// When the disk became idle; `None` while the entries that were passed on are not stored.
@@ -95,12 +96,15 @@ impl Gathering {
         self.wait.is_some()
     }
 
-    /// Decides whether the iteration that begins holds its entries back. `backlog` is `None` unless this node leads.
+    /// Decides whether this iteration holds its entries back. It runs after the node has handled the new requests,
+    /// so that it can count them, and before their entries are passed on. `backlog` is `None` unless this node
+    /// leads.
     pub(super) fn begin_iteration(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
 
-        // Once the last batch is stored, the disk is idle. The time that this batch took bounds the wait.
+        // The disk counts as idle once the last batch is durable here, or committed by faster followers. The time
+        // that this took bounds the wait, because a longer wait would cost more than the sync that it saves.
         if self.stored_at.is_none() && stored >= self.released() {
             self.stored_at = Some(now);
             self.sync = now.saturating_sub(self.released_at);

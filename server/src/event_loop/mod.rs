@@ -2,9 +2,10 @@
 //! out what the node asks for through [`Effects`].
 //!
 //! One thread runs the whole loop. Each connection has a task, which passes every message to the node as soon
-//! as it has read it. Then the loop runs an iteration: the node processes all new requests together, with one write
-//! to the log and one message to each follower. Other threads write the log and checkpoints and read files.
-//! They report through the [`Inbox`], which wakes the loop once for any number of reports.
+//! as it has read it. The node checks a write at once, and adds it to a batch in memory. Then
+//! [`EventLoop::iterate`] ends the *iteration*, which includes all events since its last call. So their entries
+//! share one write to the log and one message to each follower. Other threads write the log and checkpoints and
+//! read files. They report through the [`Inbox`], which wakes the loop once for any number of reports.
 //!
 //! - `clients`: connections of clients, with requests and answers.
 //! - `in_flight`: counts the unanswered requests of a connection.
@@ -176,6 +177,8 @@ impl EventLoop {
         effects.now = now;
         let backlog = self.node.borrow().backlog(effects.gathering.released());
         self.note_held_back(&mut effects); // An urgent message may have ended the wait.
+        // Whether to wait for more writes is decided first, because the node's outputs would otherwise leave at
+        // once.
         effects.gathering.begin_iteration(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();

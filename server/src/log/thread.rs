@@ -4,8 +4,10 @@
 //! queued commands at once, and passes them to the [worker](LogWorker). So each batch contains the appends
 //! that arrived during the previous sync, and they share one write and one sync (group commit).
 //!
-//! The thread's loop is `LogLoop::work`. It reports each sync to the event loop, from where the news reaches
-//! `Replica::synced`. Only then does this node's copy of an entry count (R12, R13).
+//! The thread's loop is `LogLoop::work`, and [`Log::append`] does the write and the sync. Each
+//! [`LogEvent::Durable`] goes through the event loop's inbox and `Running::handle` to `Replica::synced`. Only then
+//! does this node's copy of an entry count (R12, R13). With the durability `os`, a batch is reported without a sync
+//! (R30).
 //!
 //! After a failure, the thread reports the error once and accepts no more commands, and the node stops. A
 //! lack of space is no failure: the thread tries again every [`NO_SPACE_RETRY_PAUSE`] until there is space.

@@ -131,8 +131,8 @@ impl Node {
         self
     }
 
-    /// Handles an event. Refusals and answers to reads are sent at once. All other effects follow in
-    /// [`finish_iteration`](Self::finish_iteration).
+    /// Handles an event. An answer that need not wait, such as most refusals, goes to `effects` at once. New
+    /// entries are passed on only in [`finish_iteration`](Self::finish_iteration), so that they form one batch.
     pub fn handle(&mut self, now: Time, event: Event<'_>, effects: &mut impl Effects) {
         if let Some(calls) = effects.calls() {
             calls.begin_event(now);

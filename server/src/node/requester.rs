@@ -101,6 +101,8 @@ impl Requester {
         found: Option<&[u8]>,
         effects: &mut impl Effects,
     ) {
+        // The answer must have the format of the request, because an older client knows no other. `released`
+        // converts the result to the format that all releases know.
         match result.released() {
             _ if self.is_extension => self.tell_extension(
                 Some(entry),

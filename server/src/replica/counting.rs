@@ -4,7 +4,8 @@
 //! The leader's copy counts like any other (R3). The quorum stays the same however few replicas answer (R29).
 //!
 //! At the end of each iteration, [`Replica::advance`] raises the commit index to
-//! [`Replica::committed_by_counting`]. The committed entries then go to `node/running/outputs.rs`, to be applied.
+//! [`Replica::committed_by_counting`], or to [`Replica::applied_by_a_follower`] if that is higher (R14). The
+//! committed entries then go to `node/running/outputs.rs`, to be applied.
 
 use quorate_protocol::{Index, Quorums, limits};
 use smallvec::SmallVec;
@@ -19,8 +20,8 @@ impl Replica {
     /// The highest index that n replicas (the quorum) hold durably; 0 if its entry is from an earlier term
     /// (R13, R14).
     pub(super) fn committed_by_counting(&self, leader: &Leader) -> Index {
-        // A fixed leader's own disk must have every committed entry. The same holds for a node that needs no
-        // election to lead again after a restart.
+        // A leader that needs no election after a restart goes on with its own log, so its own disk must have every
+        // committed entry (R13). That is a fixed leader (`!is_elected()`), or one whose vote every election needs.
         let needs_own_disk = !self.is_elected() || self.may_need_every_vote();
         let bound = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
             true => self.durable,

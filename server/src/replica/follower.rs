@@ -2,7 +2,8 @@
 //!
 //! 1. [`Replica::receive_append`] adds the leader's entries to this iteration's batch, which then goes to the log.
 //! 2. [`Replica::synced`] learns that the entries are durable.
-//! 3. [`Replica::acknowledge`] tells the leader, which [counts](super::counting) the copies.
+//! 3. [`Replica::acknowledge`] tells the leader, which notes the copy in [`Replica::receive_ack`], and
+//!    [counts](super::counting) the copies at the end of its iteration.
 //!
 //! The follower applies the entries once an append says that they are committed.
 
@@ -309,8 +310,8 @@ impl Replica {
         self.outputs.push(Output::Log(LogCommand::Truncate { generation: self.generation, after }));
     }
 
-    /// Records that the log has made the entries up to `index` durable. A follower then owes its leader an
-    /// acknowledgement.
+    /// Records that the log has made the entries up to `index` durable. This runs in every role: a leader may then
+    /// count its own copy (R13), and a follower owes its leader an acknowledgement.
     pub(super) fn synced(&mut self, Durable { generation, index, disk, sync, .. }: Durable) {
         if generation != self.generation && !is_on(Mutant::StaleSyncCounted) {
             return; // The log was truncated since, so the sync may cover removed entries (R12).

@@ -1,20 +1,23 @@
 //! The replication core: every decision about terms, votes, appends, acknowledgements, commit and reads.
 //!
 //! [`Replica`] is a state machine. Inputs come in through [`Replica::step`] and [`Replica::propose`].
-//! [`Replica::finish_iteration`] returns the actions to take as [`Output`]s, which the caller carries out in
-//! order. Time is an argument. The core uses no socket, file, clock, randomness or thread. So tests, models
-//! and simulators run exactly the code that production runs.
+//! `take_outputs` returns the actions to take as [`Output`]s, which the caller carries out in order. Tests call it
+//! through [`Replica::finish_iteration`]. Time is an argument. The core uses no socket, file, clock, randomness or
+//! thread. So tests, models and simulators run exactly the code that production runs.
 //!
 //! Numbers such as R16 are the rules in `docs/internals/replication.md`.
 //!
 //! # A write
 //!
-//! 1. [`Replica::propose`] adds an entry to the leader's batch, in memory.
+//! 1. [`Replica::propose`] adds an entry to the leader's batch, in memory. Once the cluster has used a newer
+//!    feature such as a TTL, every write needs the leader's time, and takes [`Replica::propose_extension`] instead.
 //! 2. When the iteration ends, `take_outputs` asks the caller (`node/running/outputs.rs`) to send the batch to the
-//!    followers, and to write it to the log.
-//! 3. Each follower stores the entry, and acknowledges it (`follower.rs`). The leader gets the acknowledgements and
-//!    the report of its own sync through [`Replica::step`].
+//!    followers (`feed_followers` in `leader.rs`), and to write it to the log.
+//! 3. Each follower stores the entry, and acknowledges it (`follower.rs`). At the leader, [`Replica::step`] passes
+//!    the acknowledgements to `receive_ack` in `leader.rs`, and the report of its own sync to `synced` in
+//!    `follower.rs`.
 //! 4. Once n replicas hold the entry (`counting.rs`), `advance` commits it, and the caller gets [`Output::Apply`].
+//!    The number n is the write quorum, which is a setting and need not be a majority (R1).
 //!
 //! # Invariants
 //!
@@ -379,7 +382,10 @@ impl Replica {
         self.applied_through(self.applied);
     }
 
-    /// Like [`finish_iteration`](Self::finish_iteration), but the caller may apply fewer entries than it gets,
+    /// Raises the commit index, and moves this iteration's actions into the empty `outputs`, in the order in which
+    /// they must be taken.
+    ///
+    /// Unlike with [`finish_iteration`](Self::finish_iteration), the caller may apply fewer entries than it gets,
     /// because only the caller knows what they cost. It gets no entries unless `can_apply` is true. Afterwards it
     /// must call [`applied_through`](Self::applied_through).
     pub(crate) fn take_outputs(&mut self, now: Time, can_apply: bool, outputs: &mut Vec<Output>) {

@@ -1,8 +1,8 @@
 //! The store in memory: every key with its value, revision and expiry, in order.
 //!
-//! Entries take effect only in [`Store::apply_entry`], in a running node as well as in recovery and in a
-//! restore. Applying is deterministic: the same entries give the same store and the same results on every
-//! replica. The module `mutation` says what each kind of write does.
+//! Entries take effect in [`Store::apply_decoded`], in a running node as well as in recovery and in a restore.
+//! Applying is deterministic: the same entries give the same store and the same results on every replica. The
+//! module `mutation` says what each kind of write does.
 //!
 //! The module `map` holds each key once, in a compact record, and finds it by its hash, its order or its expiry.
 //!

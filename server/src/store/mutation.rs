@@ -1,14 +1,16 @@
 //! What each kind of write reads, writes, costs and changes.
 //!
-//! The server sees every write as [`Step`]s, and no other module names the variants of [`Action`] and
-//! [`Condition`]. These enums can grow, so each `match` needs a wildcard. The lint below forbids that it covers a
-//! variant. So a new kind of write has to be handled in every `match`.
+//! The server sees every write as [`Step`]s, each with an [`Action`] and perhaps a [`Condition`]. These enums can
+//! grow, so each `match` needs a wildcard. The lint below forbids that it covers a variant. So a new kind of write
+//! has to be handled in every `match` of this module. The code for regions also tells actions apart, outside the
+//! lint's reach: see `store/region/merge.rs` and `node/writes/placement.rs`.
 //!
 //! The free functions are for a leader before it appends a write, when it does not know yet which state the
 //! write will find. The methods of [`Store`] run when the write is applied. They must give the same result on
 //! every replica, so they depend only on the entry and the store.
 //!
-//! A committed write enters at [`Store::execute`]. Its result goes to the client in `node/writes/acknowledge.rs`.
+//! A committed write comes to [`Store::execute`] from [`Store::apply_decoded`], which first asks its session, so
+//! that no retry is executed twice (R24). The result goes to the client in `node/writes/acknowledge.rs`.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -4,8 +4,11 @@
 //! its entry to the followers (`replica/follower.rs`), and [`Output::Log`] to this node's disk (`log/thread.rs`).
 //! The event loop may delay both to fill the batch (`event_loop/gathering.rs`).
 //!
-//! Once the entry is committed, it comes back in [`Output::Apply`]. The store then executes the write
-//! (`store/mutation.rs`), and the client gets its answer (`node/writes/acknowledge.rs`).
+//! Once the entry is committed, it comes back in [`Output::Apply`]. In [`Running::apply_entries`], the store then
+//! executes the write (`store/mutation.rs`), and the client gets its answer (`node/writes/acknowledge.rs`).
+//!
+//! The node acts through [`Effects`], so that simulations can run it. A real server's implementation is in
+//! `event_loop/effects.rs`.
 
 use std::fmt::Display;
 

@@ -1,8 +1,11 @@
 //! Hands each request of a client to the part that carries it out.
 //!
-//! A new request enters at [`Running::request`]. A write that has waited enters again at [`Running::resume`], and
-//! passes the same checks, because leadership or permissions may have changed. [`serve_write`] has the steps of
-//! a write.
+//! A new request enters at [`Running::request`]. [`Running::dispatch_operation`] checks its permission, and passes
+//! a write to [`serve_write`], which has its steps in order.
+//!
+//! A write that has waited for room in the log, or for a move of its slot, enters again at [`Running::resume`]. It
+//! passes the same checks, because leadership or permissions may have changed. A retry that has waited for the
+//! entry of an earlier try skips them: see [`Writes::answer_retries`].
 
 use quorate_protocol::extension;
 use quorate_protocol::health::Health;
@@ -45,7 +48,8 @@ impl Running {
         }
     }
 
-    /// Takes up the writes that have waited for their entries, or for room in the log.
+    /// Resumes the retries whose earlier tries are now applied, and the writes that have waited for room in the
+    /// log.
     #[cold]
     pub(super) fn resume_queued(&mut self, base: &mut Base, now: Time, effects: &mut impl Effects) {
         // The writes that were held for a move have arrived before the queued ones.

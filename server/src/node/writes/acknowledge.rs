@@ -16,17 +16,20 @@
 //! - If the client asked for progress, it gets a message whenever more replicas hold the write. The final
 //!   answer comes when all replicas hold it.
 //!
-//! The usual write enters by [`Acknowledgements::wait`], and its way ends in [`Acknowledgements::answer`]. A tracked
-//! write enters by [`Acknowledgements::track`], and ends in [`Acknowledgements::answer_tracked`].
+//! The usual write enters by [`Acknowledgements::wait`], and leaves by [`Acknowledgements::answer`]. A tracked
+//! write enters by [`Acknowledgements::track`], and leaves by [`Acknowledgements::answer_tracked`]. The
+//! [`Requester`] then puts the receipt into the connection's output buffer. `IoEffects::flush` in
+//! `event_loop/effects.rs` sends it at the end of the iteration, so that the answers to one connection share a
+//! send.
 //!
 //! # Invariants
 //!
 //! - A client is told that a replica holds its write only if that replica has acknowledged the entry in this
 //!   leader's term. This node itself counts once it has synced the entry.
 //! - A client is told that its write is committed only when the entry is applied.
-//! - Every write gets exactly one final answer: when it has its copies, when its deadline passes, when its
-//!   client cancels it, or when its entry is truncated. At a deadline, and after a cancellation, the answer
-//!   contains what is known by then.
+//! - Every write gets exactly one final answer: when it has its copies, when its deadline passes, or when its entry
+//!   is truncated. A tracked write also ends when its client cancels it. At a deadline, and after a cancellation,
+//!   the answer contains what is known by then.
 //! - A committed write gets its final answer at the latest [`TRACKED_FOR`] after the request. It comes
 //!   earlier if all voting members hold the write, or if this node stops leading or shuts down, because it
 //!   then learns of no further copies.
@@ -339,8 +342,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Sends the messages that are due to clients that wait for copies of their writes. `tracks_copies` says whether this
-    /// node will learn of further copies.
+    /// Sends the messages that are due to clients that wait for copies of their writes. `tracks_copies` says
+    /// whether this node will learn of further copies.
     pub(crate) fn answer_tracked(
         &mut self,
         replica: &Replica,

@@ -205,6 +205,7 @@ impl Writes {
         write: &Write<'_>,
         effects: &mut impl Effects,
     ) -> Result<(), Refusal> {
+        // A mutant is a deliberate bug that a test switches on (`mutant.rs`). Outside of tests, `is_on` is false.
         if is_on(Mutant::OwnershipBeforeSession) && !context.base.storage.store.owns_all(write) {
             return Err(quorate_protocol::shard::moved());
         }
@@ -253,8 +254,8 @@ impl Writes {
         Ok(())
     }
 
-    /// Appends a write to the log. Refuses it if this node does not lead, has no room for it, or cannot
-    /// promise the acknowledgement that the client wants.
+    /// Appends a write to the log, at first only in memory. Refuses it if this node does not lead, has no room for
+    /// it, or cannot promise the acknowledgement that the client wants.
     fn append(
         &mut self,
         context: &mut Context<'_>,
@@ -280,6 +281,8 @@ impl Writes {
         context.base.check_disk(context.now, context.replica)?;
         let is_in_session = options.session.is_some();
         self.begin_to_lead(context.replica); // The node may have been elected in this iteration.
+        // A write to another shard's slot passes this check. It is refused only when it is applied, so that its
+        // session remembers the refusal (R33).
         let intake = self.placement.check(context, requester, write, ack_level)?;
         let storage = &mut context.base.storage;
         check_renewals(&storage.store, write)?;
