@@ -120,8 +120,8 @@ pub async fn is_one_cluster(client: &Client) -> bool {
     let is_named =
         |address| met.iter().flat_map(|(_, nodes)| nodes).any(|(_, node_address)| node_address == address);
     cluster.is_some()
-        && met.iter().zip(servers(client)).all(|((met_cluster, _), address)| {
-            *met_cluster == cluster || met_cluster.is_none() && is_named(address)
+        && met.iter().zip(servers(client)).all(|((reported_id, _), address)| {
+            *reported_id == cluster || reported_id.is_none() && is_named(address)
         })
 }
 

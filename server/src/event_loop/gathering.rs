@@ -16,7 +16,7 @@
 //!
 //! Only the node's metrics know that entries are held back. To the rest, the disk and the network seem slower.
 //!
-//! [`Gathering::begin_iteration`] decides whether to wait. Commands for the log wait here, and go from
+//! [`Gathering::decide`] decides whether to wait. Commands for the log wait here, and go from
 //! [`Gathering::release`] to `log/thread.rs`. Messages to followers wait in the output buffers of their
 //! connections, which `effects.rs` does not flush meanwhile.
 
@@ -99,7 +99,7 @@ impl Gathering {
     /// Decides whether this iteration holds its entries back. It runs after the node has handled the new requests,
     /// so that it can count them, and before their entries are passed on. `backlog` is `None` unless this node
     /// leads.
-    pub(super) fn begin_iteration(&mut self, now: Time, backlog: Option<Backlog>) {
+    pub(super) fn decide(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
 

@@ -179,7 +179,7 @@ impl EventLoop {
         self.note_held_back(&mut effects); // An urgent message may have ended the wait.
         // Whether to wait for more writes is decided first, because the node's outputs would otherwise leave at
         // once.
-        effects.gathering.begin_iteration(now, backlog);
+        effects.gathering.decide(now, backlog);
         let finished = self.node.borrow_mut().finish_iteration(now, &mut *effects);
         effects.flush();
         if !effects.unsent.is_empty() {

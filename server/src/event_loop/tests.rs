@@ -154,7 +154,7 @@ fn a_node_that_stops_writes_the_entries_that_it_has_held_back() {
     event_loop.iterate(&mut Vec::new()).unwrap();
     write(&event_loop, Write::One(Mutation::Set { key: b"key", value: b"held" }));
     let mut effects = event_loop.effects.borrow_mut();
-    effects.gathering.begin_iteration(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
+    effects.gathering.decide(Time::ZERO, Some(node::Backlog { stored: 0, unanswered: 2, new: 1 }));
     event_loop.node.borrow_mut().finish_iteration(Time::ZERO, &mut *effects).unwrap();
     assert_eq!(effects.gathering.released(), 1);
     assert_eq!(effects.end_threads(), Stopped::Finished);

@@ -57,7 +57,7 @@ fn measure(load: Load, sync: Duration, gathers: bool) -> Measured {
         last += Index::from(arrived.is_some());
         let backlog =
             Backlog { stored, unanswered: unanswered.len(), new: (last - gathering.released()) as usize };
-        gathering.begin_iteration(now, gathers.then_some(backlog));
+        gathering.decide(now, gathers.then_some(backlog));
         if arrived.is_some() {
             gathering.push(append(last, b"entry"));
         }
@@ -103,8 +103,8 @@ fn clients_that_take_longer_than_a_sync_to_come_back_are_not_waited_for() {
 fn a_leader_that_has_waited_in_vain_still_waits_briefly_for_nearly_half_of_a_crowd() {
     for (now, new, holds) in [(10 * STEP, 28, true), (10 * STEP, 29, false), (CROWD_WAIT_MAX, 1, false)] {
         let mut gathering = holding();
-        gathering.begin_iteration(2 * STEP, Some(Backlog { stored: 1, unanswered: 64, new: 1 }));
-        gathering.begin_iteration(now, Some(Backlog { stored: 1, unanswered: new, new }));
+        gathering.decide(2 * STEP, Some(Backlog { stored: 1, unanswered: 64, new: 1 }));
+        gathering.decide(now, Some(Backlog { stored: 1, unanswered: new, new }));
         assert_eq!(gathering.is_holding(), holds, "{new} at {now:?}");
         assert_eq!(gathering.take_alarm(), holds.then_some(CROWD_WAIT_MAX));
     }
@@ -131,7 +131,7 @@ fn holding() -> Gathering {
     let mut gathering = Gathering::default();
     gathering.push(append(1, b"entry"));
     assert!(gathering.release(Time::ZERO).is_some());
-    gathering.begin_iteration(STEP, Some(Backlog { stored: 0, unanswered: 2, new: 1 }));
+    gathering.decide(STEP, Some(Backlog { stored: 0, unanswered: 2, new: 1 }));
     gathering.push(append(2, b"entry"));
     assert!(gathering.release(STEP).is_none());
     gathering
@@ -142,9 +142,9 @@ fn the_disk_rests_as_long_as_its_last_sync_took_but_not_longer_than_the_limit() 
     let backlog = Some(Backlog { stored: 1, unanswered: 1, new: 1 });
     for (sync, rest) in [(DISK_IDLE_MAX / 4, DISK_IDLE_MAX / 4), (100 * DISK_IDLE_MAX, DISK_IDLE_MAX)] {
         let mut gathering = holding();
-        gathering.begin_iteration(sync, backlog);
+        gathering.decide(sync, backlog);
         assert_eq!([gathering.take_alarm(), gathering.take_alarm()], [Some(sync + rest), None]);
-        gathering.begin_iteration(sync + rest, backlog);
+        gathering.decide(sync + rest, backlog);
         assert_eq!(gathering.release(sync + rest).unwrap().count(), 1);
     }
 }
@@ -160,7 +160,7 @@ fn another_command_takes_the_held_entries_along_in_their_order() {
 #[test]
 fn a_node_that_no_longer_leads_holds_nothing_back() {
     let mut gathering = holding();
-    gathering.begin_iteration(2 * STEP, None);
+    gathering.decide(2 * STEP, None);
     assert_eq!(gathering.release(2 * STEP).unwrap().count(), 1);
 }
 
@@ -175,11 +175,11 @@ fn large_entries_are_not_held_back() {
 fn a_wait_has_not_paid_if_its_last_write_came_after_the_deadline() {
     for (came, waits_again) in [(3 * STEP, true), (5 * STEP, false)] {
         let mut gathering = holding();
-        gathering.begin_iteration(2 * STEP, Some(Backlog { stored: 1, unanswered: 1, new: 1 }));
-        gathering.begin_iteration(came, Some(Backlog { stored: 1, unanswered: 2, new: 2 }));
+        gathering.decide(2 * STEP, Some(Backlog { stored: 1, unanswered: 1, new: 1 }));
+        gathering.decide(came, Some(Backlog { stored: 1, unanswered: 2, new: 2 }));
         gathering.push(append(3, b"entry"));
         assert_eq!(gathering.release(came).unwrap().count(), 2);
-        gathering.begin_iteration(6 * STEP, Some(Backlog { stored: 1, unanswered: 3, new: 1 }));
+        gathering.decide(6 * STEP, Some(Backlog { stored: 1, unanswered: 3, new: 1 }));
         assert_eq!(gathering.is_holding(), waits_again);
     }
 }

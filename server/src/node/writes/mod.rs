@@ -133,7 +133,7 @@ impl Writes {
     #[inline(always)]
     fn must_wait(&mut self, context: &Context<'_>, requester: &Requester, operation: &Operation<'_>) -> bool {
         operation.carries_keys()
-            && !self.queue.has_room(context, requester)
+            && !self.queue.admit_at_once(context, requester)
             && self.needs_room(context, operation)
     }
 

@@ -5,7 +5,7 @@
 //!
 //! A retry whose entry is in the log waits here, too. Once that entry is applied, its session has the answer.
 //!
-//! Without an overload, a write only passes [`WriteQueue::has_room`]. Otherwise it enters by [`WriteQueue::keep`],
+//! Without an overload, a write only passes [`WriteQueue::admit_at_once`]. Otherwise it enters by [`WriteQueue::keep`],
 //! and leaves by [`WriteQueue::next`] at the end of an iteration, or by [`WriteQueue::take_too_late_writes`]. It
 //! then passes the checks in `node/running/requests.rs` again, on its way to
 //! [`Writes::write`](super::Writes::write).
@@ -84,7 +84,7 @@ impl WriteQueue {
     /// Admits a new write if it may be appended at once, and returns whether it may. The write counts as one byte,
     /// because its entry is not encoded yet. So the last admitted write may overfill the window.
     #[inline]
-    pub(super) fn has_room(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
+    pub(super) fn admit_at_once(&mut self, context: &Context<'_>, requester: &Requester) -> bool {
         // A new write must not overtake those that wait for their turn.
         if !self.waiting.is_empty() {
             return false;

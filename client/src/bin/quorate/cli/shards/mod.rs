@@ -96,8 +96,8 @@ async fn carry_out(
         }
     };
     let moved = progress.moved();
-    let slots = count(moved.iter().map(|planned| planned.slots.len() as u64).sum(), "slot");
-    let moves = moved.iter().map(|planned| move_json(planned.from, planned.to, &planned.slots));
+    let slots = count(moved.iter().map(|finished| finished.slots.len() as u64).sum(), "slot");
+    let moves = moved.iter().map(|finished| move_json(finished.from, finished.to, &finished.slots));
     Ok((format!("{result}; {slots} moved"), json!({ "moves": Json::from_iter(moves) })))
 }
 
