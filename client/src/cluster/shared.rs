@@ -395,6 +395,11 @@ impl Shared {
                 self.note(link, Route::not_ready).unwrap_or(true)
             }
             Refusal::Stopping => {
+                // A removed node says this for as long as it runs. An address that is not its own, such as that of a load
+                // balancer, may lead to a member by now.
+                if self.note(link, |route, at| route.has_reported_address(at)) == Some(false) {
+                    link.connect_again();
+                }
                 self.mark(link, Route::avoid);
                 true
             }

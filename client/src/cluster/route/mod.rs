@@ -341,6 +341,11 @@ impl Route {
         self.servers[at].is_unformed
     }
 
+    /// Whether the cluster itself has reported a server's node at the address that the client uses.
+    pub(crate) fn has_reported_address(&self, at: usize) -> bool {
+        self.servers[at].has_reported_address()
+    }
+
     /// Notes that a server has just shown that it leads.
     pub(crate) fn leads(&mut self, at: usize) {
         self.leader = Some(at);

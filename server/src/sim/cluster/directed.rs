@@ -6,6 +6,7 @@ use quorate_protocol::Quorums;
 use super::oracle::value_of;
 use super::plan::Workload;
 use super::{Cluster, cluster};
+use crate::sim::world::network::network;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{self, MILLISECOND, SECOND, now};
@@ -62,5 +63,25 @@ fn a_follower_drops_the_log_that_it_has_written_only_after_its_checkpoints() {
         }
         sleep(2 * SECOND).await;
         assert!(cluster(|cluster| cluster.keeps_only_needed_files()));
+    });
+}
+
+#[test]
+fn a_client_leaves_a_removed_node_once_its_address_leads_to_a_member() {
+    play(Plan::new(vec![Quorums::new(2, 1).unwrap()]), async {
+        let operator = cluster(|cluster| cluster.client(1)).connect().unwrap();
+        operator.set("key", "0").await.unwrap();
+        let leader = cluster(|cluster| cluster.leader().unwrap());
+        let follower = 1 - leader;
+        let node = cluster(|cluster| cluster.machines[follower].id);
+        operator.configure(ConfigurationChange::Remove { node }).await.unwrap();
+        sleep(3 * SECOND).await;
+
+        let address = cluster(|cluster| cluster.machines[leader].client_address());
+        network(|network| network.addresses.insert(address, follower));
+        let client = cluster(|cluster| cluster.client(1)).connect().unwrap();
+        client.get("key").await.unwrap_err();
+        network(|network| network.addresses.insert(address, leader));
+        client.get("key").await.unwrap();
     });
 }
