@@ -407,6 +407,23 @@ impl Shared {
         }
     }
 
+    /// Notes the welcome on a new connection to a link's address. Fails if the client must not use that connection.
+    pub(super) fn note_welcome(
+        self: &Arc<Self>,
+        link: &Arc<Link>,
+        welcome: &Welcome,
+    ) -> Result<(), ConnectError> {
+        // If the link is connected, this is a brief connection beside it. A load balancer may have led that to another
+        // node, so it does not show which node gets the calls.
+        let is_connected = link.why_unreachable().is_none();
+        let accept = |route: &mut Route, at| match welcome.cluster_id {
+            None if route.is_bound() => Err(ConnectError::Unformed),
+            _ if is_connected => route.note_reported_nodes(welcome).map(drop).map_err(ConnectError::Refused),
+            _ => route.welcomed(at, welcome).map_err(ConnectError::Refused),
+        };
+        self.note(link, accept).unwrap_or(Ok(()))
+    }
+
     /// Notes that a node has reported its status. If it does not lead, calls for the leader now go to the
     /// node that it names, or to another server that may know the leader.
     pub(crate) fn note_status(self: &Arc<Self>, link: &Arc<Link>, status: &NodeStatus) {
@@ -466,12 +483,8 @@ impl link::Listener for Listener {
     }
 
     fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError> {
-        let accept = |route: &mut Route, at| match welcome.cluster_id {
-            None if route.is_bound() => Err(ConnectError::Unformed),
-            _ => route.welcomed(at, welcome).map_err(ConnectError::Refused),
-        };
         let searched = self.shared.leader_link();
-        self.shared.note(&self.link, accept).unwrap_or(Ok(()))?;
+        self.shared.note_welcome(&self.link, welcome)?;
         // Calls may have left a distant leader before its handshake has ended.
         if !Arc::ptr_eq(&searched, &self.link) && Arc::ptr_eq(&self.shared.leader_link(), &self.link) {
             searched.release_unconnected_calls();

@@ -1,5 +1,5 @@
 use futures_lite::future::{block_on, poll_once};
-use quorate_protocol::handshake::{Limits, Welcome};
+use quorate_protocol::handshake::{Limits, NodeAddress, Welcome};
 use quorate_protocol::request::{Operation, Range, RangeEnd, Request};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{VERSION, frame};
@@ -8,6 +8,7 @@ use super::liveness::{Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::*;
 use crate::cluster::deadline::TIMEOUT_MAX;
 use crate::cluster::retry::TryFailure;
+use crate::cluster::shared::Shared;
 use crate::runtime::simulation::Simulation;
 
 /// Returns a link that accepts calls, but has no driver. The clock stands still.
@@ -169,4 +170,20 @@ fn a_lack_of_room_is_blamed_on_the_client_unless_the_server_is_overloaded() {
     assert!(matches!(link.why_no_room(), TryFailure::Full));
     link.note_overload(&Refusal::Overloaded("write less".into()));
     assert!(matches!(link.why_no_room(), TryFailure::Refused(Refusal::Overloaded(_))));
+}
+
+#[test]
+fn a_connection_to_a_follower_is_given_up_although_a_brief_one_has_met_the_leader_at_its_address() {
+    Simulation::start();
+    let (handle, _driver) = Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
+    let link = handle.shared.leader_link();
+    let leader = NodeAddress { node: welcome().node, address: "a:1".into() };
+    let of_leader = Welcome { leader: Some(leader.clone()), nodes: vec![leader.clone()], ..welcome() };
+    let of_follower = Welcome { node: 2.try_into().unwrap(), ..of_leader.clone() };
+
+    assert!(handle.shared.note_welcome(&link, &of_follower).is_ok());
+    lock(&link.state).open(Duration::ZERO);
+    assert!(handle.shared.note_welcome(&link, &of_leader).is_ok());
+    handle.shared.note_refusal(&link, &Refusal::NotLeader { leader: Some(leader) });
+    assert!(lock(&link.state).is_given_up);
 }
