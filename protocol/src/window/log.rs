@@ -51,6 +51,7 @@ impl LogWindow {
 
     /// Must be called regularly with the time that a sync takes now.
     pub fn tick(&mut self, now: Duration, sync: Duration) {
+        let timeout = self.timeout();
         let Self { window, .. } = self;
         window.sync = sync.as_secs_f64();
         let mut queue = QUEUE_SYNCS * sync;
@@ -58,6 +59,11 @@ impl LogWindow {
             // The distance is out of date if all writes are large.
             queue = queue.min((QUEUE_DISTANCES_MAX * window.distance()).max(window.latency()));
         }
+        // A write may wait for one target before the log, and for another in it. So unless the syncs themselves need
+        // more, the whole target stays within a third of the timeout.
+        let affordable = (timeout / 3).saturating_sub(2 * window.latency());
+        let needed = (QUEUE_SYNCS * window.distance()).max(window.latency());
+        queue = queue.min(affordable.max(needed));
         window.queue_delay_max = queue.max(QUEUE_DELAY).as_secs_f64().min(super::QUEUE_DELAY_MAX);
         if now >= self.period_ends && self.timeouts[0] < Duration::MAX {
             self.timeouts = [Duration::MAX, self.timeouts[0]];

@@ -293,3 +293,24 @@ fn disks_that_finish_their_batches_in_turn_show_neither_a_higher_latency_nor_a_h
     log.finish(ms(700), 4);
     assert!(log.window.rate < 110_000.0, "{}", log.window.rate);
 }
+
+/// The target of a full log whose batches take 400 ms, by the times of a small write and of a usual one.
+fn target_of_full_log(distance: Seconds, latency: Seconds) -> Seconds {
+    let mut log = LogWindow::default();
+    log.window.distance = distance;
+    log.window.latency = latency;
+    log.window.note_full(Duration::ZERO);
+    log.note_timeout(TIMEOUT);
+    log.tick(Duration::ZERO, Duration::from_millis(400));
+    log.window.target(TIMEOUT)
+}
+
+#[test]
+fn large_batches_leave_a_write_the_time_to_wait_before_the_log_and_in_it() {
+    assert!(target_of_full_log(0.04, 0.14) < 0.34 * TIMEOUT.as_secs_f64());
+}
+
+#[test]
+fn a_disk_on_which_each_sync_is_slow_keeps_room_for_two_batches() {
+    assert!(target_of_full_log(0.4, 0.4) > 2.0 * 0.4 / FULL_TARGETS - 0.01);
+}
