@@ -8,6 +8,8 @@
 //! - Whatever the clocks show, a healed cluster has a leader, removes due keys, and reports a difference. A clock
 //!   that differs from a majority does not stay the leader's. The reports end when the clocks are set.
 
+use quorate_protocol::vitals::Rank;
+
 use super::counts::Happened;
 use super::healing::wait;
 use super::plan::StepPlan;
@@ -83,6 +85,16 @@ impl Cluster {
         self.machines[host].life.as_ref().is_some_and(|life| life.process.node.clock_problem().is_some())
     }
 
+    /// A leader that an operator has named stays until its rank gets worse.
+    fn was_chosen_with_handicap(&self, host: Host) -> bool {
+        let machine = &self.machines[host];
+        let vitals = machine
+            .replica()
+            .zip(machine.life.as_ref())
+            .map(|(replica, life)| replica.vitals_of(life.time(), machine.id));
+        matches!(vitals.and_then(|vitals| vitals.excuse), Some((Rank::Handicapped, _)))
+    }
+
     /// Sets a clock so that it is about this many hours ahead of the true time.
     pub(super) fn set_clock(&mut self, host: Host, hours: i64) {
         let skew_max = self.workload.steps.map_or(0, |plan| plan.skew_ms_max);
@@ -114,8 +126,10 @@ pub(super) async fn check_clocks() {
     {
         // Transfers may have failed during the faults, so the leader may be in its longest pause.
         let bound = cluster(|cluster| cluster.liveness_bound()) + 64 * SECOND;
-        let has_given_way =
-            |cluster: &Cluster| cluster.leader().is_some_and(is_of_majority) || is_set(cluster);
+        let has_given_way = |cluster: &Cluster| {
+            let may_stay = |leader| is_of_majority(leader) || cluster.was_chosen_with_handicap(leader);
+            cluster.leader().is_some_and(may_stay) || is_set(cluster)
+        };
         world::wait(bound, "a leader with a wrong clock does not give way", has_given_way).await;
     }
     let shown = errors.iter().map(|error| began.saturating_add_signed(*error));

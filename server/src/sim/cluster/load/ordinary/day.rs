@@ -77,10 +77,14 @@ impl Day {
         let time =
             |condition, ms_max| if conditions.contains(&condition) { below(ms_max * MILLISECOND) } else { 0 };
         let has_incidents = one_in(2);
+        let incidents = Incident::ALL.into_iter().filter(|_| has_incidents && one_in(3)).collect();
+        let bottleneck = one_of(&Bottleneck::ALL);
+        // The manual asks for disks that sync 2 MiB within 0.6 s.
+        let rates: &[u64] = if bottleneck == Bottleneck::Disks { &[4_000_000] } else { &[250_000, 500_000] };
         Self {
-            incidents: Incident::ALL.into_iter().filter(|_| has_incidents && one_in(3)).collect(),
-            bottleneck: one_of(&Bottleneck::ALL),
-            bytes_per_second: one_of(&[250_000, 500_000]),
+            incidents,
+            bottleneck,
+            bytes_per_second: one_of(rates),
             calls_per_second: one_of(&[10, 30, 60]),
             node_distance: time(FAR_NODES, 30),
             client_distance: time(FAR_CLIENT, 100),
@@ -114,15 +118,8 @@ impl Day {
         let share = self.bytes_per_second / (1 + others.into_iter().map(u64::from).sum::<u64>());
         let value_bytes_max = share / 2 / self.calls_per_second - OVERHEAD_BYTES;
         let value_bytes = one_of(&[100, value_bytes_max / 4, value_bytes_max]);
-        let timeout = TIMEOUT.max(4 * self.lone_call_time(value_bytes)).max(3 * self.longest_sync());
+        let timeout = TIMEOUT.max(4 * self.lone_call_time(value_bytes));
         Profile { reads_in_100: one_of(&[0, 0, 50, 80]), timeout, ..Profile::writes(value_bytes) }
-    }
-
-    /// The manual asks for a timeout of three syncs. The first 256 KiB of a flood come before the speed of the disks is
-    /// known, and may get into one sync.
-    fn longest_sync(&self) -> Moment {
-        let bytes = if self.bottleneck == Bottleneck::Disks && self.has(FLOOD) { 256 << 10 } else { 0 };
-        self.sync + bytes * SECOND / self.bytes_per_second
     }
 
     fn lone_call_time(&self, value_bytes: u64) -> Moment {

@@ -13,6 +13,7 @@ use quorate_client::LockGuard;
 use super::application::{Application, Profile, connect};
 use super::bottleneck::Bottleneck;
 use crate::sim::cluster::{Cluster, cluster, locks, watchers};
+use crate::sim::world;
 use crate::sim::world::campaign::Campaign;
 use crate::sim::world::faults::some_kept;
 use crate::sim::world::network::network;
@@ -48,13 +49,17 @@ fn run(length: Moment) {
     day.conditions.iter().copied().for_each(count);
     super::run(day.draw_cluster(), async move {
         let machine = ClientMachine::new(1, 0);
+        // A leader would remember the speed of quicker disks, and a sudden slowdown may fail calls.
+        if day.bottleneck == Bottleneck::Disks {
+            day.bottleneck.limit(machine, day.bytes_per_second);
+        }
         let large = Profile::writes(day.bytes_per_second / LARGE_WRITES_PER_SECOND);
         let application = Application::start(machine, profile).await;
         let bulk_writer =
             Application::start(machine, Profile { timeout: 4 * profile.timeout, ..large }).await;
         let flood = Application::start(machine, large).await;
-        // With these values, a checkpoint needs several chunks. On slow disks, it would leave no room for the load.
-        if day.bottleneck != Bottleneck::Disks && !day.incidents.is_empty() && one_in(2) {
+        // With these values, a checkpoint needs several chunks.
+        if !day.incidents.is_empty() && one_in(2) {
             Application::start(machine, Profile::writes(128 << 10)).await;
         }
         let guard = if day.has(LOCK) { Some(take_lock(machine, profile.timeout).await) } else { None };
@@ -87,6 +92,8 @@ fn run(length: Moment) {
         bulk_writer.drain().await;
         bulk_writer.check_served_since(0, "a bulk writer fails");
         assert!(guard.is_none_or(|guard| guard.is_held()), "the lock is lost");
+        // After its stall, a slow disk has to store all that it has missed.
+        world::wait(8 * length, "a node does not catch up", Cluster::is_whole).await;
     });
 }
 
