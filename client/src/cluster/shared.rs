@@ -374,6 +374,12 @@ impl Shared {
     pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
         match refusal {
             Refusal::NotLeader { leader } => {
+                // The leader's address has led to another node. If that is cut off, it never names a leader.
+                if leader.is_none()
+                    && self.note(link, |route, at| route.only_has_number_of_leader(at)) == Some(true)
+                {
+                    link.connect_again_unless_new();
+                }
                 let elsewhere = self.note(link, |route, at| route.not_leader(at, leader.as_ref()));
                 // Behind a load balancer, the next connection may lead to the leader.
                 let is_balanced = |route: &mut Route, at| {
@@ -395,11 +401,8 @@ impl Shared {
                 self.note(link, Route::not_ready).unwrap_or(true)
             }
             Refusal::Stopping => {
-                // A removed node says this for as long as it runs. An address that is not its own, such as that of a load
-                // balancer, may lead to a member by now.
-                if self.note(link, |route, at| route.has_reported_address(at)) == Some(false) {
-                    link.connect_again();
-                }
+                // A removed node says this for as long as it runs, but the address may lead to a member by now.
+                link.connect_again_unless_new();
                 self.mark(link, Route::avoid);
                 true
             }

@@ -187,3 +187,10 @@ fn a_connection_to_a_follower_is_given_up_although_a_brief_one_has_met_the_leade
     handle.shared.note_refusal(&link, &Refusal::NotLeader { leader: Some(leader) });
     assert!(lock(&link.state).is_given_up);
 }
+
+#[test]
+fn a_new_connection_to_a_node_that_does_not_serve_is_kept() {
+    let link = open_link();
+    link.connect_again_unless_new();
+    assert!(lock(&link.state).is_open);
+}

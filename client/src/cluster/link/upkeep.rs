@@ -105,6 +105,15 @@ impl Link {
         self.disconnect_if(|state| state.slots.open() == 0);
     }
 
+    /// Like [`connect_again`](Self::connect_again), but at most once a second, as the address may keep leading to the
+    /// same node.
+    pub(crate) fn connect_again_unless_new(&self) {
+        let age = lock(&self.state).lanes.time(runtime::now());
+        if age >= Duration::from_secs(1) {
+            self.connect_again();
+        }
+    }
+
     fn disconnect_if(&self, may: impl FnOnce(&ConnectionState) -> bool) {
         let mut state = lock(&self.state);
         if state.is_open && may(&state) {

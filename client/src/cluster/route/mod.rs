@@ -341,11 +341,6 @@ impl Route {
         self.servers[at].is_unformed
     }
 
-    /// Whether the cluster itself has reported a server's node at the address that the client uses.
-    pub(crate) fn has_reported_address(&self, at: usize) -> bool {
-        self.servers[at].has_reported_address()
-    }
-
     /// Notes that a server has just shown that it leads.
     pub(crate) fn leads(&mut self, at: usize) {
         self.leader = Some(at);
@@ -444,7 +439,7 @@ impl Route {
 
     /// Whether this server only seems to be the leader. It has the leader's node number, but its own address
     /// differs from the leader's reported address. So it may be an old machine that was replaced.
-    fn only_has_number_of_leader(&self, at: usize) -> bool {
+    pub(crate) fn only_has_number_of_leader(&self, at: usize) -> bool {
         let reported = &self.servers[at].reported;
         self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
     }

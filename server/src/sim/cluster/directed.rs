@@ -85,3 +85,23 @@ fn a_client_leaves_a_removed_node_once_its_address_leads_to_a_member() {
         client.get("key").await.unwrap();
     });
 }
+
+#[test]
+fn a_client_leaves_a_node_that_is_cut_off_once_its_address_leads_to_the_leader() {
+    play(two_of_three(), async {
+        let connect = || cluster(|cluster| cluster.client(1)).connect().unwrap();
+        connect().set("key", "0").await.unwrap();
+        let leader = cluster(|cluster| cluster.leader().unwrap());
+        let follower = (leader + 1) % 3;
+        let links = cluster(|cluster| cluster.links_across(&[follower]));
+        network(|network| network.cut(&links));
+        sleep(3 * SECOND).await;
+
+        let address = cluster(|cluster| cluster.machines[leader].client_address());
+        network(|network| network.addresses.insert(address, follower));
+        let client = connect();
+        client.get("key").await.unwrap_err();
+        network(|network| network.addresses.insert(address, leader));
+        client.get("key").await.unwrap();
+    });
+}
