@@ -248,7 +248,8 @@ impl Replica {
     pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
         let is_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,
-            _ => self.hard_state.voted_for.is_some() && self.terms.last_term() < self.hard_state.term,
+            // An entry of this term shows that the election has ended, even if the log has lost it since.
+            _ => self.hard_state.voted_for.is_some() && self.position().0 < self.hard_state.term,
         };
         let (absent, busy) =
             (self.vitals_of(now, self.settings.node).not_voting, self.succession.survey.busy);

@@ -6,7 +6,7 @@ use quorate_protocol::entry::{self, MembershipChange, Payload};
 use quorate_protocol::peer::{Append, Inquire, PeerMessage, Position, RequestVote};
 use quorate_protocol::{Incarnation, Index, Leadership, Member, Term};
 
-use super::super::{Input, Message, Output, Recovered, Replica, Settings, Time};
+use super::super::{HardState, Input, Message, Output, Recovered, Replica, Settings, Time};
 use super::cluster::Cluster;
 use super::{ELECTION_TIMEOUT, durable, entries, founders, fresh, iterate, member, settings};
 use crate::mutant::{Mutant, shows};
@@ -65,6 +65,19 @@ fn inquired(output: Output) -> Option<Inquire> {
     match output {
         Output::Send { message: Message::Small(PeerMessage::Inquire(inquire)), .. } => Some(inquire),
         _ => None,
+    }
+}
+
+#[test]
+fn a_damaged_node_waits_for_a_slow_voter_only_if_its_log_never_had_an_entry_of_the_term() {
+    for (term, waits) in [(1, false), (2, true)] {
+        let Damaged { mut replica, now } = Damaged::holding((1, 9));
+        replica.hard_state = HardState { term, voted_for: Some(member(1).node) };
+        for other in [1, 3] {
+            replica.step(now, Input::Connected(member(other)));
+        }
+        replica.survey().busy.insert(member(3).node);
+        assert_eq!(replica.awaits_slow_votes(now), waits, "in term {term}");
     }
 }
 
