@@ -59,9 +59,10 @@ impl LogWindow {
             // The distance is out of date if all writes are large.
             queue = queue.min((QUEUE_DISTANCES_MAX * window.distance()).max(window.latency()));
         }
-        // A write may wait for one target before the log, and for another in it. So unless the syncs themselves need
-        // more, the whole target stays within a third of the timeout.
-        let affordable = (timeout / 3).saturating_sub(2 * window.latency());
+        // A write may wait for one target before the log, and for another in it. So the time that large writes
+        // add to the target is taken from the queue, unless slow syncs need that queue.
+        let time_for_bytes = window.latency().saturating_sub(window.distance());
+        let affordable = (timeout / 3).saturating_sub(2 * time_for_bytes);
         let needed = (QUEUE_SYNCS * window.distance()).max(window.latency());
         queue = queue.min(affordable.max(needed));
         window.queue_delay_max = queue.max(QUEUE_DELAY).as_secs_f64().min(super::QUEUE_DELAY_MAX);

@@ -307,7 +307,7 @@ fn target_of_full_log(distance: Seconds, latency: Seconds) -> Seconds {
 
 #[test]
 fn large_batches_leave_a_write_the_time_to_wait_before_the_log_and_in_it() {
-    assert!(target_of_full_log(0.04, 0.14) < 0.34 * TIMEOUT.as_secs_f64());
+    assert!(target_of_full_log(0.04, 0.14) < 0.34 * TIMEOUT.as_secs_f64() + 2.0 * 0.04);
 }
 
 #[test]
