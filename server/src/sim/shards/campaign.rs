@@ -62,10 +62,10 @@ const EVENTS: &[&str] = &[
 
 const MUTANTS: [(Mutant, Option<u64>); 15] = [
     (Mutant::ReleaseWithoutHold, Some(7)),
-    (Mutant::WriteCheckedOnlyOnArrival, Some(0)),
+    (Mutant::WriteCheckedOnlyOnArrival, Some(2)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(0)),
     (Mutant::MovedNotRemembered, Some(19)),
-    (Mutant::OwnershipBeforeSession, Some(0)),
+    (Mutant::OwnershipBeforeSession, Some(10)),
     (Mutant::OffsetNotRaised, Some(0)),
     (Mutant::PageLoadedOutOfOrder, Some(4)),
     (Mutant::OldMoveExpected, Some(276)),
