@@ -198,9 +198,7 @@ impl Window {
             // Other work may be old because of a stall, which need not recur.
             Some(oldest) if oldest.was_path_full => {
                 let share = self.load.min(oldest.load) as f64 / oldest.load as f64;
-                let delay = share * self.age(now).as_secs_f64().min(LATE_TARGETS * target);
-                // The window shrinks after a longer delay, and only a flood would fill it again at once.
-                if is_flood { delay } else { delay.min(QUEUE_SHARE * timeout.as_secs_f64()) }
+                share * self.age(now).as_secs_f64().min(LATE_TARGETS * target)
             }
             _ => 0.0,
         };

@@ -315,14 +315,3 @@ fn a_disk_on_which_each_sync_is_slow_keeps_room_for_two_batches() {
     assert!(target_of_full_log(0.25, 0.25) > 0.99);
     assert!(target_of_full_log(0.002, 0.3) > 2.0 * 0.3 / FULL_TARGETS);
 }
-
-#[test]
-fn behind_a_late_batch_only_a_flood_is_refused_with_nearly_half_of_its_timeout_left() {
-    let refuses = |left_ms, is_flood| {
-        let mut window = Window::new(InitialWindow::default(), Duration::ZERO);
-        window.note_full(Duration::ZERO);
-        window.enter(Duration::ZERO, 1, Work { size: 1000, timeout: TIMEOUT, is_single: false });
-        window.refuses(TIMEOUT / 2, Duration::from_millis(left_ms), TIMEOUT, is_flood)
-    };
-    assert_eq!([refuses(900, true), refuses(900, false), refuses(600, false)], [true, false, true]);
-}
