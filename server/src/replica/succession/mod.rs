@@ -248,7 +248,7 @@ impl Replica {
     pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
         let is_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,
-            // An entry of this term shows that the election has ended, even if the log has lost it since.
+            // A damaged log may have lost the entries that show the end of the election. Its repair must not wait.
             _ => self.hard_state.voted_for.is_some() && self.position().0 < self.hard_state.term,
         };
         let (absent, busy) =

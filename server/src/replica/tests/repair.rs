@@ -69,7 +69,7 @@ fn inquired(output: Output) -> Option<Inquire> {
 }
 
 #[test]
-fn a_damaged_node_waits_for_a_slow_voter_only_if_its_log_never_had_an_entry_of_the_term() {
+fn a_damaged_node_waits_for_a_slow_voter_only_in_a_term_after_the_damage() {
     for (term, waits) in [(1, false), (2, true)] {
         let Damaged { mut replica, now } = Damaged::holding((1, 9));
         replica.hard_state = HardState { term, voted_for: Some(member(1).node) };
