@@ -278,6 +278,12 @@ impl LogWorker {
         !writes && self.drop_before.is_none() && self.reported_next.is_none()
     }
 
+    /// Whether segments wait to be dropped, which comes before the next write.
+    #[cfg(test)]
+    pub(crate) fn has_to_drop(&self) -> bool {
+        self.drop_before.is_some()
+    }
+
     /// Whether more entries are durable than the log records. [`push_mark`](Self::push_mark) lets the next
     /// step record them.
     pub fn needs_mark(&self) -> bool {

@@ -37,9 +37,7 @@ impl Threads {
 pub(super) async fn write_log<S: Scenario>(host: Host) {
     loop {
         let mut bytes = with(|world: &mut World<S>| world.take_log_commands(host));
-        while let Some(time) =
-            with(|world: &mut World<S>| world.begin_log_step(host, std::mem::take(&mut bytes)))
-        {
+        while let Some(time) = with(|world: &mut World<S>| world.begin_log_step(host, &mut bytes)) {
             sleep(time).await;
             wait_until::<S>(host, |machine| machine.drive.log_stalled_until).await;
             disk_answering::<S>(host).await;
@@ -91,10 +89,12 @@ impl<S: Scenario> World<S> {
     }
 
     /// Returns how long the step takes; none if the log has nothing to do.
-    fn begin_log_step(&mut self, host: Host, bytes: usize) -> Option<Moment> {
+    fn begin_log_step(&mut self, host: Host, unwritten: &mut usize) -> Option<Moment> {
         if self.life(host).process.log.is_idle() {
             return None;
         }
+        // The time for the bytes belongs to the step that writes them, as the node judges its disk by that step.
+        let bytes = if self.life(host).process.log.has_to_drop() { 0 } else { std::mem::take(unwritten) };
         self.life(host).threads.log_step_began = Some(now());
         let drive = &mut self.machines[host].drive;
         let mut time = drive.write_time(bytes);

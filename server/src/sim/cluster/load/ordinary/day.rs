@@ -102,7 +102,10 @@ impl Day {
         let (m, n) = if one_in(5) { (5, 3) } else { (3, 2) };
         let mut plan = healthy_plan(Quorums::new(m, n).unwrap());
         plan.fault_length = 1500 * MILLISECOND;
-        if !self.incidents.is_empty() && one_in(2) {
+        if self.bottleneck == Bottleneck::Disks {
+            // These days write so much that they reach the default interval. A short one would follow each batch.
+            plan.settings.checkpoint_interval_bytes = 0;
+        } else if !self.incidents.is_empty() && one_in(2) {
             // The log is so short that a node needs a checkpoint after some seconds of absence.
             plan.segment_bytes = 64 << 10;
             plan.settings.checkpoint_interval_bytes = 64 << 10;
