@@ -5,7 +5,7 @@
 //! its call ends meanwhile, or if its answer could not come in time.
 //!
 //! Requests may also be late because they wait at the server, which is for the server to handle. A ping tells the two
-//! apart: if its answer is prompt, the requests before it no longer count.
+//! apart: if its answer is prompt, or much quicker than theirs, the requests before it no longer count.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -113,11 +113,15 @@ impl Lanes {
         if at == READ_LANE { bytes.max(self.read_bytes) } else { bytes }
     }
 
-    /// Notes that the connection had no queue at the time `at`. Requests sent by then leave the congestion windows.
-    pub(super) fn note_uncongested_at(&mut self, at: Instant) {
-        let (at, now) = (self.time(at), self.time(runtime::now()));
+    /// Notes the answer to a ping. If it shows that the requests before it wait at the server, they leave their window.
+    pub(super) fn note_ping_answered(&mut self, sent: Instant, is_prompt: bool) {
+        let sent = self.time(sent);
+        let now = self.time(runtime::now());
         for Lane { window, .. } in &mut self.lanes {
-            window.pass(now, window.flights().take_while(|(.., entered)| *entered <= at).count());
+            // No ping is prompt once the round trip has risen. But a queue on the link delays it as much as a request.
+            if is_prompt || window.age(now) > 2 * now.saturating_sub(sent) {
+                window.pass(now, window.flights().take_while(|(.., entered)| *entered <= sent).count());
+            }
         }
     }
 }
@@ -247,6 +251,28 @@ impl ConnectionState {
     pub(super) fn offer_room(&mut self, wakers: &mut Vec<Waker>) {
         if self.lanes.lanes.iter().all(|lane| lane.held_bytes < OUTPUT_BYTES_MAX / 2) {
             self.release_waiting(Awaited::Room, wakers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::Timer;
+    use crate::runtime::simulation::Simulation;
+
+    #[test]
+    fn a_slow_ping_frees_the_window_only_of_requests_that_take_over_twice_as_long() {
+        let sim = Simulation::start();
+        for (ms_before_ping, load) in [(100, 1000), (300, 0)] {
+            let mut lanes = Lanes::new(Duration::ZERO);
+            let work = Work { size: 1000, timeout: Duration::from_secs(2), is_single: true };
+            lanes.lanes[WRITE_LANE].window.enter(Duration::ZERO, 1, work);
+            sim.run(Timer::after(Duration::from_millis(ms_before_ping)));
+            let sent = runtime::now();
+            sim.run(Timer::after(Duration::from_millis(200)));
+            lanes.note_ping_answered(sent, false);
+            assert_eq!(lanes.lanes[WRITE_LANE].window.load(), load);
         }
     }
 }

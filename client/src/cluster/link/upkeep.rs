@@ -233,9 +233,8 @@ impl ConnectionState {
     /// Notes the answer to a ping. The server has received everything before it.
     pub(super) fn note_ping_answered(&mut self, ping: Ping) {
         self.slots.note_frame_answered(ping.start);
-        if self.liveness.is_prompt(runtime::elapsed(ping.sent)) {
-            self.lanes.note_uncongested_at(ping.sent);
-        }
+        let is_prompt = self.liveness.is_prompt(runtime::elapsed(ping.sent));
+        self.lanes.note_ping_answered(ping.sent, is_prompt);
     }
 
     /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
