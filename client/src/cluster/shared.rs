@@ -372,42 +372,13 @@ impl Shared {
 
     /// Notes that a server has refused a call. Returns whether calls now go to another server.
     pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
-        match refusal {
-            Refusal::NotLeader { leader } => {
-                // The leader's address has led to another node. If that is cut off, it never names a leader.
-                if leader.is_none()
-                    && self.note(link, |route, at| route.only_has_number_of_leader(at)) == Some(true)
-                {
-                    link.connect_again_unless_new();
-                }
-                let elsewhere = self.note(link, |route, at| route.not_leader(at, leader.as_ref()));
-                // Behind a load balancer, the next connection may lead to the leader.
-                let is_balanced = |route: &mut Route, at| {
-                    leader.as_ref().is_some_and(|leader| {
-                        route.retry_via_load_balancer(at)
-                            || *link.address == *leader.address && route.met_instead_of(leader).is_some()
-                    })
-                };
-                if self.note(link, is_balanced) == Some(true) {
-                    link.connect_again();
-                }
-                elsewhere.unwrap_or(true)
-            }
-            Refusal::NotReady(_) => {
-                // Only a new welcome tells which cluster the node has joined.
-                if self.note(link, |route, at| route.is_unformed(at)) == Some(true) {
-                    link.connect_again();
-                }
-                self.note(link, Route::not_ready).unwrap_or(true)
-            }
-            Refusal::Stopping => {
-                // A removed node says this for as long as it runs, but the address may lead to a member by now.
-                link.connect_again_unless_new();
-                self.mark(link, Route::avoid);
-                true
-            }
-            _ => false,
+        let Some(detour) = self.note(link, |route, at| route.refused(at, refusal, runtime::now())) else {
+            return true;
+        };
+        if let Some(age) = detour.reconnects_from_age {
+            link.connect_again(age);
         }
+        detour.changes_server
     }
 
     /// Notes the welcome on a new connection to a link's address. Fails if the client must not use that connection.

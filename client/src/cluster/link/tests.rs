@@ -157,10 +157,10 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
     let link = open_link();
     let call = link.clone().exchange_now(&Operation::Ping, Deadline::after(TIMEOUT_MAX), Waker::noop());
-    link.connect_again();
+    link.connect_again(Duration::ZERO);
     assert!(lock(&link.state).is_open);
     drop(call);
-    link.connect_again();
+    link.connect_again(Duration::ZERO);
     assert!(lock(&link.state).is_given_up);
 }
 
@@ -189,8 +189,14 @@ fn a_connection_to_a_follower_is_given_up_although_a_brief_one_has_met_the_leade
 }
 
 #[test]
-fn a_new_connection_to_a_node_that_does_not_serve_is_kept() {
-    let link = open_link();
-    link.connect_again_unless_new();
-    assert!(lock(&link.state).is_open);
+fn a_connection_to_a_node_that_does_not_serve_is_given_up_once_a_second() {
+    let sim = Simulation::start();
+    let (handle, _driver) = Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
+    let link = handle.shared.leader_link();
+    lock(&link.state).open(Duration::ZERO);
+    for is_kept in [true, false] {
+        sim.run(crate::runtime::Timer::after(Duration::from_millis(600)));
+        handle.shared.note_refusal(&link, &Refusal::Stopping);
+        assert_eq!(lock(&link.state).is_open, is_kept);
+    }
 }

@@ -98,20 +98,11 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Gives up the connection, so that the next call makes a new one. Does nothing while a call waits for its
-    /// answer, as the outcome of a write would become unknown. Watches have no deadline, and
-    /// go on by themselves.
-    pub(crate) fn connect_again(&self) {
-        self.disconnect_if(|state| state.slots.open() == 0);
-    }
-
-    /// Like [`connect_again`](Self::connect_again), but at most once a second, as the address may keep leading to the
-    /// same node.
-    pub(crate) fn connect_again_unless_new(&self) {
-        let age = lock(&self.state).lanes.time(runtime::now());
-        if age >= Duration::from_secs(1) {
-            self.connect_again();
-        }
+    /// Gives up a connection of at least this age, so that the next call makes a new one. Does nothing while a call
+    /// waits for its answer, as the outcome of a write would become unknown. Watches have no deadline, and go on by
+    /// themselves.
+    pub(crate) fn connect_again(&self, age_min: Duration) {
+        self.disconnect_if(|state| state.slots.open() == 0 && state.lanes.time(runtime::now()) >= age_min);
     }
 
     fn disconnect_if(&self, may: impl FnOnce(&ConnectionState) -> bool) {

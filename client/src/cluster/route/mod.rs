@@ -23,6 +23,7 @@
 //!   later ones change nothing.
 
 mod nodes;
+mod refusals;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -421,7 +422,7 @@ impl Route {
     /// Called when a server has said that it does not lead. Returns whether the client should connect to it
     /// again, and lets calls for the leader go there if so. An address that the caller has named may be that of
     /// a load balancer, and the only way to a leader that is out of reach.
-    pub(crate) fn retry_via_load_balancer(&mut self, at: usize) -> bool {
+    fn retry_via_load_balancer(&mut self, at: usize) -> bool {
         let server = &self.servers[at];
         let turns_back =
             server.is_named && !server.has_reported_address() && self.leader_out_of_reach().is_some();
@@ -433,13 +434,13 @@ impl Route {
 
     /// Notes that a server is not ready. A leader is ready after a moment, so calls still go there. Another
     /// replica may have no data for a long time, so calls avoid it. Returns whether calls now go elsewhere.
-    pub(crate) fn not_ready(&mut self, at: usize) -> bool {
+    fn not_ready(&mut self, at: usize) -> bool {
         (self.leader != Some(at) || self.only_has_number_of_leader(at)) && self.not_leader(at, None)
     }
 
     /// Whether this server only seems to be the leader. It has the leader's node number, but its own address
     /// differs from the leader's reported address. So it may be an old machine that was replaced.
-    pub(crate) fn only_has_number_of_leader(&self, at: usize) -> bool {
+    fn only_has_number_of_leader(&self, at: usize) -> bool {
         let reported = &self.servers[at].reported;
         self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
     }
