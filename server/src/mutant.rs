@@ -31,6 +31,8 @@ pub(crate) enum Mutant {
     ElectionWithoutMajority,
     /// A read is confirmed by one replica too few.
     ReadConfirmedByTooFew,
+    /// A read is confirmed by a heartbeat round that was already under way when the read arrived.
+    ReadJoinsRunningRound,
     /// A leader answers reads too early: the no-op of its term is not committed yet.
     ReadBeforeNoop,
     /// A replica with a damaged log tells the others where its log ends, although it may have lost later

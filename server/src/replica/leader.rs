@@ -45,6 +45,8 @@ pub(super) struct Leader {
     pub(super) groups: GroupSet,
     /// The number of the current heartbeat round, from 1.
     pub(super) round: u64,
+    /// The last round that the heartbeat interval has begun, and its start time. Reads and probes begin further rounds.
+    periodic_round: u64,
     pub(super) round_began: Option<Time>,
     /// The time of the first tick after this node became leader.
     since: Option<Time>,
@@ -57,6 +59,7 @@ impl Leader {
     pub(super) fn begin_round_if_due(&mut self, now: Time, heartbeat: Duration) {
         if self.round_began.is_none_or(|began| now.saturating_sub(began) >= heartbeat) {
             self.begin_round(now);
+            self.periodic_round = self.round;
             self.round_began = Some(now);
         }
     }
@@ -116,6 +119,7 @@ impl Replica {
             standing: self.standing(),
             groups: GroupSet::default(), // `count_members` sets it below.
             round: 1,
+            periodic_round: 0,
             round_began: None,
             since: None,
             confirmations: Confirmations::default(),
@@ -501,7 +505,8 @@ impl Replica {
         let term = head.term;
         let leadership = head.leadership;
         let round = leader.round;
-        let sender = Sender { now, term, leadership, round, bytes_per_second };
+        let sender =
+            Sender { now, term, leadership, round, periodic_round: leader.periodic_round, bytes_per_second };
         for (to, progress) in leader.followers.iter_mut().filter(|(_, progress)| progress.connected) {
             progress.read_again_if_due(now, read_again);
             if progress.flow == Flow::Checkpoint {

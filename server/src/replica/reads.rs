@@ -2,9 +2,12 @@
 //! still leads (R21).
 //!
 //! A read notes the commit index, and waits for a heartbeat round that begins after the read has arrived.
-//! Only one such round runs at a time, and it serves all reads that arrived before it began. A read quorum
-//! must answer the round. A new leader would need the vote of at least one of these replicas. So if all of
-//! them answer in this term, no other node had been elected when they answered.
+//! A read quorum must answer the round. A new leader would need the vote of at least one of these replicas. So
+//! if all of them answer in this term, no other node had been elected when they answered.
+//!
+//! One round serves all reads that arrived before it began. Among near replicas, the next round therefore waits
+//! until the last one is confirmed. Among distant replicas, that wait would add half a round trip to the average
+//! read, so rounds overlap.
 //!
 //! With leases, a confirmed heartbeat round also serves the reads that arrive for some time after it began.
 //! During that time, the replicas that answered it vote for no other node (R22).
@@ -22,6 +25,13 @@ use super::{Replica, Role, Time};
 /// The maximum number of unconfirmed heartbeat rounds whose start times are remembered. The oldest are
 /// forgotten first, because they would give the shortest leases.
 const ROUNDS_MAX: usize = 256;
+
+/// The shortest time between the starts of overlapping rounds. Near replicas answer sooner.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1);
+
+/// The number of overlapping rounds that begin in one round trip. So rounds become rarer if they queue on a thin link,
+/// or if the followers are silent.
+const ROUNDS_PER_TRIP: u32 = 16;
 
 /// A leader leaves one tenth of its lease unused, because clocks run at different speeds.
 const DRIFT_DIVISOR: u32 = 10;
@@ -67,8 +77,7 @@ pub(super) struct Confirmations {
     pub(super) wanted: bool,
     /// The last heartbeat round that began because reads waited for it.
     pub(super) round: u64,
-    /// The heartbeat rounds that are not confirmed yet, each with its start time, oldest first. Only leases
-    /// need them.
+    /// The heartbeat rounds that are not confirmed yet, each with its start time, oldest first.
     began: VecDeque<(u64, Time)>,
     /// The start time of the last confirmed heartbeat round. A lease runs from this time on.
     leased_from: Option<Time>,
@@ -78,8 +87,9 @@ pub(super) struct Confirmations {
 }
 
 impl Confirmations {
-    /// Records the start time of a heartbeat round.
+    /// Records the start of a heartbeat round, which serves all reads that wait.
     pub(super) fn note_round_start(&mut self, round: u64, now: Time) {
+        self.wanted = false;
         if self.began.len() == ROUNDS_MAX {
             self.began.pop_front();
         }
@@ -91,6 +101,14 @@ impl Confirmations {
     pub(super) fn end_lease(&mut self) {
         self.began.clear();
         self.leased_from = None;
+    }
+
+    /// Whether another round may begin beside the unconfirmed ones.
+    fn may_overlap(&self, now: Time) -> bool {
+        let age = |(_, began): &(u64, Time)| now.saturating_sub(*began);
+        let round_trip = self.began.front().map_or(Duration::ZERO, age);
+        let interval = ROUND_INTERVAL_MIN.max(round_trip / ROUNDS_PER_TRIP);
+        self.began.back().is_none_or(|newest| age(newest) >= interval)
     }
 
     fn note_round_confirmed(&mut self, round: u64) {
@@ -122,7 +140,11 @@ impl Replica {
         let needs_others =
             self.voters().any(|voters| voters.quorums.read_quorum() > u8::from(voters.nodes.contains(own)));
         let needs_round = self.is_elected() && needs_others && !self.has_lease(now);
-        let round = if needs_round { self.next_round() } else { 0 };
+        let round = match &self.role {
+            _ if !needs_round => 0,
+            Role::Leader(leader) if is_on(Mutant::ReadJoinsRunningRound) => self.confirmed_round(leader) + 1,
+            _ => self.next_round(),
+        };
         if let Role::Leader(leader) = &mut self.role {
             leader.confirmations.wanted |= needs_round;
         }
@@ -148,16 +170,15 @@ impl Replica {
         matches!(&self.role, Role::Leader(leader) if leader.confirmations.wanted || self.settings.lease.is_some())
     }
 
-    /// Renews the lease. If reads wait for a heartbeat round, also begins one, unless an earlier round for
-    /// reads is not confirmed yet.
+    /// Renews the lease. If reads wait for a heartbeat round, also begins one when it is due.
     pub(super) fn advance_reads(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
         let confirmed = self.confirmed_round(leader);
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.confirmations.note_round_confirmed(confirmed);
-        if leader.confirmations.wanted && confirmed >= leader.confirmations.round {
+        let confirmations = &mut leader.confirmations;
+        confirmations.note_round_confirmed(confirmed);
+        if confirmations.wanted && (confirmed >= confirmations.round || confirmations.may_overlap(now)) {
             leader.begin_round(now);
-            leader.confirmations.wanted = false;
             leader.confirmations.round = leader.round;
             self.elections.confirmations += 1;
         }

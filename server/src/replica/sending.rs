@@ -44,7 +44,7 @@ pub struct Transfer {
     /// Whether the leader is asking the follower how many bytes it has. `None`: no. `Some(0)`: yes, but the
     /// question was not sent yet. Any other number: the heartbeat round in which the question was first sent.
     asking: Option<u64>,
-    /// Whether the follower has answered since the last heartbeat round began.
+    /// Whether the follower has answered since the last periodic heartbeat.
     is_heard: bool,
     /// The earliest time of the next read. It keeps the transfer within its rate.
     due: Time,
@@ -123,13 +123,15 @@ pub(super) struct Sender {
     pub(super) term: Term,
     pub(super) leadership: u64,
     pub(super) round: u64,
+    pub(super) periodic_round: u64,
     pub(super) bytes_per_second: u64,
 }
 
 impl Sender {
     /// Asks the follower how many bytes of the checkpoint it has, or reads the next bytes to send.
     pub(super) fn feed(&self, to: NodeId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        let is_new_round = progress.round_sent < self.round;
+        // The rounds for reads follow each other too quickly to show that a follower is silent.
+        let is_new_round = progress.round_sent < self.periodic_round;
         let Some(transfer) = &mut progress.transfer else { return };
         let Some(Checkpoint { index, bytes }) = transfer.checkpoint else { return };
         let is_silent = is_new_round && !std::mem::take(&mut transfer.is_heard);

@@ -389,6 +389,7 @@ fn every_script_gives_what_is_written_in_it() {
         Mutant::LeaseEndsWithConnections,
         Mutant::ReadBeforeNoop,
         Mutant::ReadConfirmedByTooFew,
+        Mutant::ReadJoinsRunningRound,
         Mutant::ReconnectionIgnored,
         Mutant::WipedNodeVotes,
     ] {

@@ -37,6 +37,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::OldTermCommitted, None),
     (Mutant::ElectionWithoutMajority, Some(1)),
     (Mutant::ReadConfirmedByTooFew, None),
+    (Mutant::ReadJoinsRunningRound, None),
     (Mutant::ReadBeforeNoop, None),
     (Mutant::CorruptCountedAsAbsent, None),
     (Mutant::DamageCutAsTorn, None),
