@@ -5,7 +5,7 @@
 //! its call ends meanwhile, or if its answer could not come in time.
 //!
 //! Requests may also be late because they wait at the server, which is for the server to handle. A ping tells the two
-//! apart: if its answer is prompt, or much quicker than theirs, the requests before it no longer count.
+//! apart: if its answer is prompt, the requests before it no longer count. Nor do writes that take much longer than it.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -117,9 +117,10 @@ impl Lanes {
     pub(super) fn note_ping_answered(&mut self, sent: Instant, is_prompt: bool) {
         let sent = self.time(sent);
         let now = self.time(runtime::now());
-        for Lane { window, .. } in &mut self.lanes {
-            // No ping is prompt once the round trip has risen. But a queue on the link delays it as much as a request.
-            if is_prompt || window.age(now) > 2 * now.saturating_sub(sent) {
+        for (at, Lane { window, .. }) in self.lanes.iter_mut().enumerate() {
+            // No ping is prompt once the round trip has risen. But a queue on the link delays it as much as a write.
+            // Reads differ: the server holds their answers back while the link is full, and a ping overtakes them.
+            if is_prompt || at == WRITE_LANE && window.age(now) > 2 * now.saturating_sub(sent) {
                 window.pass(now, window.flights().take_while(|(.., entered)| *entered <= sent).count());
             }
         }
@@ -262,17 +263,19 @@ mod tests {
     use crate::runtime::simulation::Simulation;
 
     #[test]
-    fn a_slow_ping_frees_the_window_only_of_requests_that_take_over_twice_as_long() {
+    fn a_slow_ping_frees_the_window_only_of_writes_that_take_over_twice_as_long() {
         let sim = Simulation::start();
-        for (ms_before_ping, load) in [(100, 1000), (300, 0)] {
+        for (lane, ms_before_ping, load) in
+            [(WRITE_LANE, 100, 1000), (WRITE_LANE, 300, 0), (READ_LANE, 300, 1000)]
+        {
             let mut lanes = Lanes::new(Duration::ZERO);
             let work = Work { size: 1000, timeout: Duration::from_secs(2), is_single: true };
-            lanes.lanes[WRITE_LANE].window.enter(Duration::ZERO, 1, work);
+            lanes.lanes[lane].window.enter(Duration::ZERO, 1, work);
             sim.run(Timer::after(Duration::from_millis(ms_before_ping)));
             let sent = runtime::now();
             sim.run(Timer::after(Duration::from_millis(200)));
             lanes.note_ping_answered(sent, false);
-            assert_eq!(lanes.lanes[WRITE_LANE].window.load(), load);
+            assert_eq!(lanes.lanes[lane].window.load(), load);
         }
     }
 }
