@@ -45,8 +45,9 @@ pub(super) struct Leader {
     pub(super) groups: GroupSet,
     /// The number of the current heartbeat round, from 1.
     pub(super) round: u64,
-    /// The last round that the heartbeat interval has begun, and its start time. Reads and probes begin further rounds.
+    /// The last round that the heartbeat interval has begun. Reads and probes begin further rounds.
     periodic_round: u64,
+    /// When that round began.
     pub(super) round_began: Option<Time>,
     /// The time of the first tick after this node became leader.
     since: Option<Time>,
@@ -504,12 +505,13 @@ impl Replica {
         }
         let term = head.term;
         let leadership = head.leadership;
-        let round = leader.round;
-        let sender =
-            Sender { now, term, leadership, round, periodic_round: leader.periodic_round, bytes_per_second };
+        let periodic_round = leader.periodic_round;
         for (to, progress) in leader.followers.iter_mut().filter(|(_, progress)| progress.connected) {
+            let skips_round = progress.round_sent >= periodic_round && progress.skips_read_rounds();
+            let round = if skips_round { progress.round_sent } else { leader.round };
             progress.read_again_if_due(now, read_again);
             if progress.flow == Flow::Checkpoint {
+                let sender = Sender { now, term, leadership, round, periodic_round, bytes_per_second };
                 sender.feed(*to, progress, &mut self.outputs);
             }
             if progress.wants_probe() {

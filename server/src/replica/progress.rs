@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use quorate_protocol::response::Obstacle;
 use quorate_protocol::{Incarnation, Index};
 
+use super::reads::ROUNDS_PER_TRIP;
 use super::voting::GroupSet;
 use super::{Standing, Time, Transfer};
 use crate::mutant::{Mutant, is_on};
@@ -146,6 +147,13 @@ impl Progress {
         let round = if round <= self.round_sent || is_on(Mutant::RoundOfAnotherTerm) { round } else { 0 };
         self.answered = self.answered.max(round);
         round
+    }
+
+    /// Whether the follower answers much later than the read quorum. It then skips the rounds for reads, which would
+    /// only fill its link. A probe needs an answer to the newest round.
+    pub(super) fn skips_read_rounds(&self) -> bool {
+        self.round_sent > self.answered + u64::from(2 * ROUNDS_PER_TRIP)
+            && !matches!(self.flow, Flow::Probing { .. })
     }
 
     pub(super) fn connect(&mut self) {

@@ -26,12 +26,12 @@ use super::{Replica, Role, Time};
 /// forgotten first, because they would give the shortest leases.
 const ROUNDS_MAX: usize = 256;
 
-/// The shortest time between the starts of overlapping rounds. Near replicas answer sooner.
-const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(1);
+/// The shortest time between the starts of overlapping rounds. Near replicas answer sooner, even if they are busy.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(2);
 
-/// The number of overlapping rounds that begin in one round trip. So rounds become rarer if they queue on a thin link,
-/// or if the followers are silent.
-const ROUNDS_PER_TRIP: u32 = 16;
+/// The number of overlapping rounds that begin in one round trip. So rounds become rarer if the links to the read
+/// quorum are congested, or if it is silent.
+pub(super) const ROUNDS_PER_TRIP: u32 = 16;
 
 /// A leader leaves one tenth of its lease unused, because clocks run at different speeds.
 const DRIFT_DIVISOR: u32 = 10;

@@ -4,7 +4,7 @@
 //! acknowledgements by [`CHECKPOINT_WINDOW_BYTES`] at most.
 //!
 //! The leader asks the follower how many bytes it has at the beginning, after a lost connection, and after a
-//! heartbeat round without progress. (It does not ask while it reads the next bytes.) After a question, it
+//! heartbeat interval without progress. (It does not ask while it reads the next bytes.) After a question, it
 //! sends no further pieces until the follower has answered. So the answer is never outdated, and no piece is
 //! sent twice.
 //!

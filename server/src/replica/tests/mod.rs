@@ -17,6 +17,7 @@ mod late_answers;
 mod leadership;
 mod model;
 mod obstacles;
+mod read_rounds;
 mod repair;
 mod scripts;
 mod slow_disks;

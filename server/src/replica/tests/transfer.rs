@@ -405,3 +405,30 @@ fn an_answer_of_another_term_or_checkpoint_moves_nothing() {
     assert_eq!(progress(&cluster).flow, Flow::Checkpoint);
     assert_eq!(progress(&cluster).transfer.map(|now| now.checkpoint), before.map(|then| then.checkpoint));
 }
+
+#[test]
+fn only_periodic_rounds_interrupt_the_transfer_to_a_silent_follower() {
+    let mut cluster = with_a_follower_far_behind();
+    cluster.connect_all();
+    send_half(&mut cluster);
+    cluster.deliver(1, 3);
+    let is_asked = |cluster: &mut Cluster| {
+        let is_question =
+            |message: &Message| matches!(message, Message::Small(PeerMessage::CheckpointChunk(_)));
+        cluster.link(1, 3).queue.iter().any(is_question)
+    };
+    for _ in 0..5 {
+        cluster.work_transfer(1);
+        cluster.iterate(1, |replica, now| {
+            let super::super::Role::Leader(leader) = &mut replica.role else { panic!("node 1 leads") };
+            leader.begin_round(now);
+        });
+    }
+    assert!(!is_asked(&mut cluster));
+    for _ in 0..100 {
+        cluster.work_transfer(1);
+    }
+    cluster.advance(HEARTBEAT);
+    cluster.advance(HEARTBEAT);
+    assert!(is_asked(&mut cluster));
+}

@@ -10,7 +10,7 @@ use crate::sim::world::network::network;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{self, MILLISECOND, SECOND, now};
-use crate::sim::world::tasks::sleep;
+use crate::sim::world::tasks::{sleep, spawn};
 
 fn two_of_three() -> Plan {
     Plan::new(vec![Quorums::new(3, 2).unwrap()])
@@ -103,5 +103,30 @@ fn a_client_leaves_a_node_that_is_cut_off_once_its_address_leads_to_the_leader()
         client.get("key").await.unwrap_err();
         network(|network| network.addresses.insert(address, leader));
         client.get("key").await.unwrap();
+    });
+}
+
+#[test]
+fn a_read_across_sites_takes_one_round_trip_although_others_are_under_way() {
+    const ROUND_TRIP: u64 = 40 * MILLISECOND;
+    play(Plan { tick: 5 * MILLISECOND, ..two_of_three() }, async {
+        let client = cluster(|cluster| cluster.client(1)).connect().unwrap();
+        client.set("key", "0").await.unwrap();
+        let leader = cluster(|cluster| cluster.leader().unwrap());
+        for follower in (0..3).filter(|host| *host != leader) {
+            network(|network| network.interfaces[follower].distance = ROUND_TRIP / 2);
+        }
+        let mut reads = Vec::new();
+        for _ in 0..200 {
+            let client = client.clone();
+            reads.push(spawn(async move {
+                let began = now();
+                client.get("key").await.unwrap();
+                assert!((ROUND_TRIP..ROUND_TRIP * 13 / 10).contains(&(now() - began)));
+            }));
+            sleep(seed::below(6 * MILLISECOND)).await;
+        }
+        sleep(2 * ROUND_TRIP).await;
+        assert!(reads.iter().all(|read| read.has_ended()));
     });
 }

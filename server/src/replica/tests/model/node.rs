@@ -333,6 +333,7 @@ impl Node {
             }
             Event::Propose => return self.replica.propose(self.clock, &set(b"value")).is_ok(),
             Event::Read { floor } => {
+                self.clock += HEARTBEAT; // So the round for this read overlaps with earlier ones.
                 let Ok(ticket) = self.replica.request_read(self.clock) else { return false };
                 self.reads.push(Read { ticket, floor: *floor });
             }

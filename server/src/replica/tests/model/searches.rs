@@ -127,7 +127,9 @@ fn rules_hold_in_the_smallest_clusters_whatever_happens() {
     holds(prompt(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
     holds(prompt(3, 2, 2, 0), &["a second leader commits", "a log is cut"]);
     holds(prompt(3, 2, 1, 0).with_crashes(1), &[]);
+    holds(prompt(3, 2, 1, 0).with_reads(2), &["a read is answered"]);
     if is_exhaustive() {
+        holds(prompt(3, 2, 2, 0).with_reads(2), &["a read is answered", "a second leader commits"]);
         holds(small(3, 2, 1, 1).with_reads(1), &["a client's entry is committed", "a read is answered"]);
         holds(
             prompt(3, 2, 2, 1),
