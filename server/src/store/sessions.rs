@@ -31,12 +31,11 @@
 //!
 //! The sessions are in a tree, ordered by id, so a new session never moves all the others. A snapshot reads
 //! the sessions one after the other, so it costs nothing to begin. If a session changes before the snapshot
-//! has read it, its old state is saved. Saving does not copy the session's results unless they change. A
-//! queue of results doubles when it is full, and shrinks when less than a quarter of it is used.
+//! has read it, its old state is saved. A queue of results doubles when it is full, and shrinks when less
+//! than a quarter of it is used.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::mem::size_of;
-use std::sync::Arc;
 
 use quorate_protocol::entry::EndedSession;
 use quorate_protocol::extension::WriteResult;
@@ -47,9 +46,8 @@ use quorate_protocol::{Index, SequenceNumber, SessionId, limits};
 use super::allocation::{allocation, tree_bytes};
 use crate::mutant::{Mutant, is_on};
 
-/// The memory of a session without results: its place in the tree, its empty queue, and the reference counts.
-const EMPTY_BYTES: u64 = tree_bytes(size_of::<(SessionId, Session)>())
-    + allocation(size_of::<VecDeque<Done>>() + 2 * size_of::<usize>());
+/// The memory of a session without results: its place in the tree.
+const EMPTY_BYTES: u64 = tree_bytes(size_of::<(SessionId, Session)>());
 
 /// The memory of a session whose queue of results has its initial capacity, in bytes.
 pub(super) const SESSION_BYTES: u64 = EMPTY_BYTES + allocation(RESULTS_MIN * size_of::<Done>());
@@ -85,14 +83,14 @@ pub struct Session {
     pub last_used: Index,
     /// The lowest sequence number whose answer the client still waits for.
     pub lowest: SequenceNumber,
-    results: Arc<VecDeque<Done>>,
+    results: VecDeque<Done>,
 }
 
 impl Session {
     /// Creates a session from a checkpoint. The results must be ordered by sequence number, and none may be
     /// below `lowest`.
     pub fn new(last_used: Index, lowest: SequenceNumber, results: impl IntoIterator<Item = Done>) -> Self {
-        Self { last_used, lowest, results: Arc::new(results.into_iter().collect()) }
+        Self { last_used, lowest, results: results.into_iter().collect() }
     }
 
     /// The results, ordered by sequence number.
@@ -155,6 +153,18 @@ pub(super) struct Snapshot {
     /// The old states of sessions that have changed or ended since the snapshot began.
     aside: BTreeMap<SessionId, Session>,
     aside_bytes: u64,
+}
+
+impl Snapshot {
+    /// Saves the state of a session before it changes or ends, if the snapshot has not read the session yet.
+    fn set_aside(&mut self, id: SessionId, state: impl FnOnce() -> Session) {
+        if self.read < id
+            && id <= self.last
+            && let btree_map::Entry::Vacant(place) = self.aside.entry(id)
+        {
+            self.aside_bytes += place.insert(state()).bytes();
+        }
+    }
 }
 
 impl Sessions {
@@ -259,10 +269,12 @@ impl Sessions {
         at: &SessionSequence,
         checksum: u32,
     ) -> Option<Result<Done, SessionError>> {
-        self.set_aside(at.session);
         let Some(session) = self.all.get_mut(&at.session) else {
             return Some(Err(SessionError::Expired));
         };
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.set_aside(at.session, || session.clone());
+        }
         session.last_used = index;
         session.lowest = session.lowest.max(at.lowest_open);
         let answer = session.answer_without_executing(at.sequence, session.lowest, checksum);
@@ -278,7 +290,7 @@ impl Sessions {
     pub(super) fn update_results(&mut self, session: SessionId, done: Option<Done>) {
         let session = self.all.get_mut(&session).expect("it was there a moment before");
         self.bytes -= session.bytes();
-        let results = Arc::make_mut(&mut session.results);
+        let results = &mut session.results;
         self.results -= forget_results_below(results, session.lowest);
         if let Some(done) = done {
             // The results are in the order of their sequence numbers. Usually a new one comes last.
@@ -351,22 +363,11 @@ impl Sessions {
     }
 
     fn remove(&mut self, id: SessionId) {
-        self.set_aside(id);
         let Some(session) = self.all.remove(&id) else { return };
         self.results -= session.results.len() as u64;
         self.bytes -= session.bytes();
-    }
-
-    /// Saves the state of a session before it changes, if the snapshot has not read the session yet.
-    fn set_aside(&mut self, id: SessionId) {
-        if let Some(snapshot) = &mut self.snapshot
-            && snapshot.read < id
-            && id <= snapshot.last
-            && let btree_map::Entry::Vacant(place) = snapshot.aside.entry(id)
-            && let Some(session) = self.all.get(&id)
-        {
-            snapshot.aside_bytes += session.bytes();
-            place.insert(session.clone());
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.set_aside(id, || session);
         }
     }
 
