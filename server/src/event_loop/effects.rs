@@ -38,7 +38,7 @@ pub(super) struct IoEffects {
     pub(super) inbox: Arc<Inbox>,
     members: Rc<MemberAddresses>,
     pub(super) clients: BTreeMap<ClientId, Rc<ClientLink>>,
-    pub(super) touched: Vec<Rc<ClientLink>>,
+    pub(super) touched: Vec<(ClientId, Rc<ClientLink>)>,
     pub(super) unsent: UnsentAnswers,
     /// The connections on which this node sends to other replicas, each with its protocol version.
     pub(super) peers: BTreeMap<NodeId, (Rc<Stream>, u16)>,
@@ -103,9 +103,9 @@ impl IoEffects {
     /// it is done.
     pub(super) fn flush(&mut self) {
         self.submit_to_log();
-        self.touched.iter().for_each(|link| link.stream.encrypt());
+        self.touched.iter().for_each(|(_, link)| link.stream.encrypt());
         let idle_bytes_max = IDLE_BYTES / self.clients.len().max(1);
-        for link in self.touched.drain(..) {
+        for (_, link) in self.touched.drain(..) {
             link.is_touched.set(false);
             link.stream.flush(self.now);
             link.stream.trim(idle_bytes_max);
@@ -124,16 +124,25 @@ impl IoEffects {
 }
 
 impl IoEffects {
+    /// The connection of a client. The answers to a pipeline follow each other, so only the first needs a search.
+    #[inline]
+    fn link(&self, client: ClientId) -> Option<&Rc<ClientLink>> {
+        match self.touched.last() {
+            Some((last, link)) if *last == client => Some(link),
+            _ => self.clients.get(&client),
+        }
+    }
+
     /// Queues an answer for a client. `ended` is the request's id if no more answers to that request follow.
     #[inline]
     fn queue_answer(&mut self, to: ClientId, ended: Option<u64>, encode: impl FnOnce(&mut Vec<u8>)) {
-        let Some(link) = self.clients.get(&to) else { return };
+        let Some(link) = self.link(to) else { return };
         link.stream.push(encode);
         if let Some(request) = ended {
             link.in_flight.answered(request);
         }
         if !link.is_touched.replace(true) {
-            self.touched.push(link.clone());
+            self.touched.push((to, link.clone()));
         }
     }
 }
@@ -190,7 +199,7 @@ impl Effects for IoEffects {
 
     fn has_room(&self, client: ClientId) -> bool {
         let bytes_max = self.answer_bytes_max().unwrap_or(WATCH_OUTPUT_BYTES_MAX);
-        self.clients.get(&client).is_some_and(|link| link.stream.waiting() < bytes_max)
+        self.link(client).is_some_and(|link| link.stream.waiting() < bytes_max)
     }
 
     #[inline]

@@ -49,7 +49,7 @@ impl NodeMetrics {
     pub(crate) fn of(status: &Status<'_>, behind: Option<Duration>) -> Self {
         let mut encoded = Vec::new();
         frame::encode(status, &mut encoded);
-        let calls = crate::node::Calls::new(Duration::ZERO).metrics().clone();
+        let calls = crate::node::Calls::new(Duration::ZERO).metrics();
         let health = Health::new(quorate_protocol::Incarnation(1), Vec::new(), Vec::new());
         Self {
             status: encoded,
@@ -88,7 +88,7 @@ impl EventLoop {
             health: node.health(),
             needed_links: node.needed_links(now),
             timings: node.timings(now),
-            calls: effects.calls.metrics().clone(),
+            calls: effects.calls.metrics(),
             clients: ClientMetrics { connections, connections_max, certificate_expiry },
             expiry: node.expiry_metrics(),
             shard: node.shard_metrics(now),

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use quorate_protocol::response::{Outcome, Refusal, WriteResult};
 use quorate_protocol::{Index, extension};
 
-use super::histograms::{self, micros};
+use super::histograms::{self, EqualTimes};
 use super::slow_calls::{Call, CallKind, SlowCalls};
 use crate::replica::Time;
 
@@ -58,6 +58,9 @@ pub struct Calls {
     /// The time of the current event.
     now: Time,
     metrics: CallMetrics,
+    /// The last latency of writes and of reads, which `metrics` does not have yet.
+    last_writes: EqualTimes,
+    last_reads: EqualTimes,
     /// `None` if slow calls are not logged.
     slow: Option<SlowCalls>,
 }
@@ -95,12 +98,17 @@ impl Calls {
         Self {
             now: Time::ZERO,
             metrics: CallMetrics::new(),
+            last_writes: EqualTimes::default(),
+            last_reads: EqualTimes::default(),
             slow: (!slow.is_zero()).then(|| SlowCalls::new(slow)),
         }
     }
 
-    pub(crate) fn metrics(&self) -> &CallMetrics {
-        &self.metrics
+    pub(crate) fn metrics(&self) -> CallMetrics {
+        let mut metrics = self.metrics.clone();
+        self.last_writes.add_to(&mut metrics.write_us);
+        self.last_reads.add_to(&mut metrics.read_us);
+        metrics
     }
 
     /// Sets the current time. The node calls this before it handles an event.
@@ -159,8 +167,8 @@ impl Calls {
         self.metrics.answers[call.kind.group() as usize][ending as usize] += 1;
         let took = self.now.saturating_sub(call.arrived);
         match call.kind.group() {
-            CallGroup::Writes if was_tried => self.metrics.write_us.saturating_record(micros(took)),
-            CallGroup::Reads if was_tried => self.metrics.read_us.saturating_record(micros(took)),
+            CallGroup::Writes if was_tried => self.last_writes.record(took, &mut self.metrics.write_us),
+            CallGroup::Reads if was_tried => self.last_reads.record(took, &mut self.metrics.read_us),
             _ => {}
         }
         if let Some(slow) = &mut self.slow
@@ -261,5 +269,16 @@ mod tests {
         assert!((metrics.write_us.min()..=metrics.write_us.max()).contains(&20_000));
         assert_eq!(metrics.read_us.len(), 1);
         assert!((metrics.read_us.min()..=metrics.read_us.max()).contains(&30_000));
+    }
+
+    #[test]
+    fn calls_of_equal_latency_are_all_measured_once() {
+        let mut calls = Calls::new(Time::ZERO);
+        for (count, micros) in (1..).zip([7, 7, 7, 9, 7]) {
+            calls.begin_event(Time::from_micros(micros));
+            calls.answered(&read(Consistency::Local), None, &Outcome::Pong);
+            assert_eq!(calls.metrics().read_us.len(), count);
+        }
+        assert_eq!(calls.metrics().read_us.count_at(7), 4);
     }
 }

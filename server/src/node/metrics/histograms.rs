@@ -37,6 +37,32 @@ pub(super) fn micros(duration: Duration) -> u64 {
     duration.as_micros().try_into().unwrap_or(u64::MAX)
 }
 
+/// Consecutive equal times, which go into a histogram together. The calls of a pipeline arrive and end together.
+#[derive(Debug, Default)]
+pub(super) struct EqualTimes {
+    time: Duration,
+    count: u64,
+}
+
+impl EqualTimes {
+    /// Counts a time. If it differs from the earlier ones, those go into `histogram`.
+    #[inline]
+    pub(super) fn record(&mut self, time: Duration, histogram: &mut Histogram<u64>) {
+        if time != self.time {
+            self.add_to(histogram);
+            *self = Self { time, count: 0 };
+        }
+        self.count += 1;
+    }
+
+    pub(super) fn add_to(&self, histogram: &mut Histogram<u64>) {
+        // Even a count of zero would change the histogram's minimum.
+        if self.count > 0 {
+            histogram.saturating_record_n(micros(self.time), self.count);
+        }
+    }
+}
+
 /// Serialises histograms for the answer to a status request, and uses one buffer for all of them.
 pub(super) struct Serialiser(V2Serializer);
 

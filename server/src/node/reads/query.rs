@@ -33,7 +33,8 @@ pub(super) enum OwnedQuery {
         keys: Vec<Box<[u8]>>,
         values: bool,
     },
-    Range(OwnedRange, Paging, Option<Slots>),
+    /// The box keeps all other waiting reads small.
+    Range(Box<(OwnedRange, Option<Slots>)>, Paging),
 }
 
 impl OwnedQuery {
@@ -45,7 +46,7 @@ impl OwnedQuery {
                 Self::Keys { keys: keys.iter().map(|key| Box::from(*key)).collect(), values: *values }
             }
             Query::Range(range, paging, slots) => {
-                Self::Range(range::bounded_copy(range), *paging, slots.clone())
+                Self::Range(Box::new((range::bounded_copy(range), slots.clone())), *paging)
             }
         }
     }
@@ -57,7 +58,10 @@ impl OwnedQuery {
             Self::Keys { keys, values } => {
                 Query::Keys { keys: keys.iter().map(|key| &key[..]).collect(), values: *values }
             }
-            Self::Range(range, paging, slots) => Query::Range(range.borrowed(), *paging, slots.clone()),
+            Self::Range(scope, paging) => {
+                let (range, slots) = &**scope;
+                Query::Range(range.borrowed(), *paging, slots.clone())
+            }
         }
     }
 
@@ -73,7 +77,10 @@ impl OwnedQuery {
             Self::Version(key) => key.len(),
             // A key takes its place in the list, and the allocator adds up to 32 bytes to it.
             Self::Keys { keys, .. } => keys.iter().map(|key| size_of_val(key) + 32 + key.len()).sum(),
-            Self::Range(range, _, slots) => range::bytes(range) + range::slots_bytes(slots.as_ref()),
+            Self::Range(scope, _) => {
+                let (range, slots) = &**scope;
+                size_of_val(&**scope) + range::bytes(range) + range::slots_bytes(slots.as_ref())
+            }
         }
     }
 }

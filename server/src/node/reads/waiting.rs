@@ -41,7 +41,7 @@ const REMOVAL_BYTES: usize = 256 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct WaitingReads {
     /// Reads that are not ready yet.
-    list: Vec<WaitingRead>,
+    batches: Vec<Batch>,
     /// Reads that are ready but held back, because their client has not received earlier answers, or because
     /// this iteration of the event loop has answered enough. A client without such reads has no queue.
     held: BTreeMap<ClientId, VecDeque<WaitingRead>>,
@@ -58,7 +58,7 @@ pub(crate) struct WaitingReads {
 
 impl WaitingReads {
     pub(crate) fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.held.is_empty()
+        self.batches.is_empty() && self.held.is_empty()
     }
 
     /// Whether the next iteration of the event loop can answer more reads, even if no event comes.
@@ -79,17 +79,28 @@ impl WaitingReads {
 
     /// Drops the reads of a client that has disconnected.
     pub(crate) fn forget(&mut self, client: ClientId) {
-        let gone = self.list.extract_if(.., |read| read.requester.client == client);
+        let is_gone = |read: &mut WaitingRead| read.requester.client == client;
+        let gone = self.batches.iter_mut().flat_map(|batch| batch.take_if(is_gone));
         let gone = gone.chain(self.held.remove(&client).unwrap_or_default());
         self.bytes -= gone.map(|read| read.bytes()).sum::<usize>();
+        self.batches.retain(|batch| !batch.reads.is_empty());
     }
 
+    #[inline(always)]
     fn push(&mut self, read: WaitingRead) -> Result<(), Refusal> {
-        if self.bytes + read.bytes() > WAITING_BYTES_MAX {
+        let bytes = self.bytes + read.bytes();
+        if bytes > WAITING_BYTES_MAX {
             return Err(Refusal::Overloaded("too many reads are waiting: try again later".into()));
         }
-        self.bytes += read.bytes();
-        self.list.push(read);
+        self.bytes = bytes;
+        let deadline = read.requester.deadline.unwrap_or(Time::MAX);
+        match self.batches.last_mut() {
+            Some(batch) if batch.condition == read.condition => {
+                batch.deadline = batch.deadline.min(deadline);
+                batch.reads.push(read);
+            }
+            _ => self.batches.push(Batch { condition: read.condition, deadline, reads: vec![read] }),
+        }
         Ok(())
     }
 
@@ -122,7 +133,7 @@ impl WaitingReads {
         let source = Source { context, freshness };
         // The end of the iteration checks once for all reads that wait for the same confirmation.
         let joins_others = matches!(condition, Condition::Confirmed(_))
-            && self.list.last().is_some_and(|last| last.condition == condition);
+            && self.batches.last().is_some_and(|last| last.condition == condition);
         let state = if joins_others { ReadState::Waiting } else { source.check(&condition) };
         let fits = |bytes_max| {
             effects.has_room(requester.client)
@@ -146,6 +157,7 @@ impl WaitingReads {
     }
 
     /// Answers a read whose condition is met, unless it has to wait for the removal of due keys.
+    #[inline(always)]
     fn answer_ready_read(
         &mut self,
         context: &mut Context<'_>,
@@ -180,18 +192,30 @@ impl WaitingReads {
         if self.is_empty() {
             return;
         }
-        // Most reads have the same condition as the one before them, and answering changes no read's state.
-        let mut last = None;
-        let mut state_of = |context: &Context<'_>, read: &WaitingRead| match last {
-            Some((condition, state)) if condition == read.condition => state,
-            _ => last.insert((read.condition, Source { context, freshness }.check(&read.condition))).1,
-        };
+        let mut were_told = self.answer_held(context, freshness, effects);
+        let source = Source { context, freshness };
+        let due: Vec<_> = self.batches.iter_mut().filter_map(|batch| batch.take_due(&source)).collect();
+        self.batches.retain(|batch| !batch.reads.is_empty());
+        for (reads, state) in due {
+            were_told |= self.answer_or_hold(context, freshness, reads, state, effects);
+        }
+        self.go_on |= were_told && !self.held.is_empty();
+        self.answered = 0;
+    }
+
+    /// Answers held reads, as far as their clients and this iteration have room. Returns whether it has answered any.
+    fn answer_held(
+        &mut self,
+        context: &mut Context<'_>,
+        freshness: &Freshness,
+        effects: &mut impl Effects,
+    ) -> bool {
         let mut were_told = false;
         for client in self.held_clients() {
             while self.may_answer_more()
                 && let Some(read) = self.take_held(client, context, effects)
             {
-                let state = state_of(context, &read);
+                let state = Source { context, freshness }.check(&read.condition);
                 self.answer_read(context, freshness, &read, state, effects);
                 // Large answers that wait for memory keep their turn.
                 if effects.answer_bytes_max().is_none() {
@@ -200,37 +224,47 @@ impl WaitingReads {
                 were_told = true;
             }
         }
-        let is_over = |read: &mut WaitingRead| {
-            read.requester.is_overdue(context.now) || state_of(context, read) != ReadState::Waiting
-        };
-        let mut over = self.list.extract_if(.., is_over).collect::<Vec<_>>().into_iter();
-        for at in 0.. {
-            if at % AHEAD == 0 && over.len() > 1 {
-                let next = over.as_slice().iter().take(AHEAD);
-                context.base.storage.store.look_ahead_of_reads(next.filter_map(|read| read.query.key()));
+        were_told
+    }
+
+    /// Answers reads whose wait has ended, or holds them back. Returns whether it has answered any.
+    fn answer_or_hold(
+        &mut self,
+        context: &mut Context<'_>,
+        freshness: &Freshness,
+        reads: Vec<WaitingRead>,
+        state: ReadState,
+        effects: &mut impl Effects,
+    ) -> bool {
+        let mut were_told = false;
+        let mut reads = reads.into_iter();
+        while !reads.as_slice().is_empty() {
+            if reads.len() > 1 {
+                let keys = reads.as_slice().iter().take(AHEAD).filter_map(|read| read.query.key());
+                context.base.storage.store.look_ahead_of_reads(keys);
             }
-            let Some(mut read) = over.next() else { break };
-            let client = read.requester.client;
-            // A small read does not wait behind one that lacks memory, as many callers may share a connection.
-            let is_first = self.held.get(&client).is_none_or(|held| held[0].is_large);
-            let state = state_of(context, &read);
-            if state == ReadState::Ready
-                && !(is_first
-                    && self.may_answer_more()
-                    && has_room(client, effects)
-                    && read.fits(context, effects))
-            {
-                self.held.entry(client).or_default().push_back(read);
-            } else {
-                self.answer_read(context, freshness, &read, state, effects);
-                were_told = true;
+            for mut read in reads.by_ref().take(AHEAD) {
+                if state == ReadState::Ready && !self.may_answer(&mut read, context, effects) {
+                    self.held.entry(read.requester.client).or_default().push_back(read);
+                } else {
+                    self.answer_read(context, freshness, &read, state, effects);
+                    were_told = true;
+                }
             }
         }
-        self.go_on |= were_told && !self.held.is_empty();
-        self.answered = 0;
+        were_told
+    }
+
+    /// Whether a read that has just become ready has its turn, and room for its answer.
+    fn may_answer(&self, read: &mut WaitingRead, context: &Context<'_>, effects: &impl Effects) -> bool {
+        let client = read.requester.client;
+        // A small read does not wait behind one that lacks memory, as many callers may share a connection.
+        let is_first = self.held.get(&client).is_none_or(|held| held[0].is_large);
+        is_first && self.may_answer_more() && has_room(client, effects) && read.fits(context, effects)
     }
 
     /// Answers a read that was waiting.
+    #[inline(always)]
     fn answer_read(
         &mut self,
         context: &mut Context<'_>,
@@ -243,15 +277,9 @@ impl WaitingReads {
         let (WaitingRead { requester, condition, .. }, query) = (read, read.query.borrowed());
         let source = Source { context, freshness };
         let answered = match state {
-            // The user may have lost the right while the read was waiting.
-            ReadState::Ready => context
-                .check_permissions(
-                    requester.client,
-                    &Operation::Read { consistency: Consistency::Local, query: query.clone() },
-                )
-                .and_then(|()| {
-                    self.answer_ready_read(context, freshness, *requester, *condition, &query, effects)
-                }),
+            ReadState::Ready => check_permissions_again(context, requester.client, &query).and_then(|()| {
+                self.answer_ready_read(context, freshness, *requester, *condition, &query, effects)
+            }),
             ReadState::Waiting | ReadState::Lost => Err(source.why_not(condition)),
         };
         if let Err(refusal) = answered {
@@ -277,6 +305,38 @@ impl WaitingReads {
     }
 }
 
+/// Consecutive reads with the same condition. An iteration checks each batch once, not each of its reads.
+#[derive(Debug)]
+struct Batch {
+    condition: Condition,
+    /// No read is overdue before this time.
+    deadline: Time,
+    reads: Vec<WaitingRead>,
+}
+
+impl Batch {
+    /// Removes the reads whose wait has ended, and returns them with their state.
+    fn take_due(&mut self, source: &Source<'_>) -> Option<(Vec<WaitingRead>, ReadState)> {
+        let now = source.context.now;
+        let state = source.check(&self.condition);
+        let due = match state {
+            ReadState::Ready | ReadState::Lost => std::mem::take(&mut self.reads),
+            ReadState::Waiting if now < self.deadline => return None,
+            ReadState::Waiting => self.take_if(|read| read.requester.is_overdue(now)),
+        };
+        Some((due, state))
+    }
+
+    fn take_if(&mut self, is_taken: impl FnMut(&mut WaitingRead) -> bool) -> Vec<WaitingRead> {
+        let taken = self.reads.extract_if(.., is_taken).collect();
+        // The limit of memory counts reads, not the room that they have left behind.
+        self.reads.shrink_to(2 * self.reads.len());
+        self.deadline =
+            self.reads.iter().filter_map(|read| read.requester.deadline).min().unwrap_or(Time::MAX);
+        taken
+    }
+}
+
 /// A waiting read, with its own copy of the key or range.
 #[derive(Debug)]
 struct WaitingRead {
@@ -292,8 +352,10 @@ impl WaitingRead {
         Self { requester, condition, query, is_large: false }
     }
 
+    /// The memory of this read, which may have a batch of its own.
+    #[inline]
     fn bytes(&self) -> usize {
-        size_of::<Self>() + self.query.bytes()
+        size_of::<(Self, Batch)>() + self.query.bytes()
     }
 
     /// Whether the buffers of all clients together have memory for the answer now.
@@ -304,6 +366,20 @@ impl WaitingRead {
         self.is_large = effects.answer_bytes_max().is_some_and(|bytes_max| self.is_large || !fits(bytes_max));
         !self.is_large
     }
+}
+
+/// The user may have lost the right while the read was waiting.
+#[inline]
+fn check_permissions_again(
+    context: &mut Context<'_>,
+    client: ClientId,
+    query: &Query<'_>,
+) -> Result<(), Refusal> {
+    if !context.base.access.has_users() {
+        return Ok(());
+    }
+    context
+        .check_permissions(client, &Operation::Read { consistency: Consistency::Local, query: query.clone() })
 }
 
 fn has_room(client: ClientId, effects: &impl Effects) -> bool {

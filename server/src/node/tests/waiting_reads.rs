@@ -28,6 +28,20 @@ fn nobody_reads_for_a_client_that_has_gone() {
 }
 
 #[test]
+fn reads_that_wait_for_the_same_entry_each_have_their_own_deadline() {
+    let (mut world, seen) = behind();
+    for (id, deadline_ms) in [(1, 300), (2, 100), (3, 200)] {
+        let request = Request { id, deadline_ms, operation: get(seen, "a") };
+        world.event(3, Event::Request { client: 7, request: request.into() });
+    }
+    for id in [2, 3, 1] {
+        world.advance(Duration::from_millis(100));
+        assert_eq!(world.only_answer(3).id(), id);
+    }
+    assert!(!world.machine(3).node.is_busy());
+}
+
+#[test]
 fn reads_that_waited_are_answered_when_their_client_has_taken_what_it_was_told() {
     shows(Mutant::ReadsWithoutBound, || {
         let (mut world, seen) = behind();
