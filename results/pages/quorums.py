@@ -1,0 +1,40 @@
+"""What each n costs in each topology."""
+
+from . import markdown
+from .report import Named, Report, Section, without_brackets
+
+QUORUMS = ("n = 1", "n = 2", "n = 3")
+
+
+def cost(report: Report, quorum: str) -> str:
+    """What a quorum adds to the one before: the topologies with a clear cost, then the others."""
+    places = Named[str]("the topologies of results/pages/quorums.py")
+    places |= {
+        "one machine": "on one machine",
+        "three zones": "across zones",
+        "three regions": "across regions",
+        "one slow disk": "with one slow disk",
+    }
+    added = {places[without_brackets(title)]: rows[quorum]["adds"] for title, rows in report.table().items()}
+    costs = [f"{time} {place}" for place, time in added.items() if time != "within noise"]
+    if unclear := [place for place, time in added.items() if time == "within noise"]:
+        costs.append(f"nothing beyond noise {' or '.join(unclear)}")
+    return markdown.listed(costs)
+
+
+def load(report: Report) -> str:
+    rate = report.find(r"([\d,]+) calls/s")[1]
+    loads = [case["load"] for case in report.data["plan"]["cases"]]
+    in_flight = max(load["clients"] * load["in_flight"] for load in loads)
+    return f"Latency and lag are at {rate} writes/s, and the maximum rate has {in_flight:,} writes in flight."
+
+
+def table(report: Report) -> str:
+    def row(title: str, rows: Section) -> list[str]:
+        latencies = [rows[quorum][figure] for quorum in QUORUMS for figure in ("median write", "write p99")]
+        cells = [title, *latencies, rows["n = 2"]["median lag"], rows["n = 2"]["max writes/s"]]
+        return [without_brackets(cell) for cell in cells]
+
+    heads = [head for quorum in QUORUMS for head in (f"{quorum}: median", "p99")]
+    rows = [row(title, rows) for title, rows in report.table().items()]
+    return markdown.table(["topology", *heads, "lag", "max writes/s"], rows)
