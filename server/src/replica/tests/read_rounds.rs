@@ -45,3 +45,17 @@ fn a_slow_follower_gets_only_periodic_rounds_until_it_has_answered() {
     answer(&mut cluster, 3);
     assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Ready);
 }
+
+#[test]
+fn a_slow_follower_is_probed_at_once_on_a_new_connection() {
+    let mut cluster = Cluster::elected(3, 2, |_| {});
+    for _ in 0..100 {
+        read(&mut cluster);
+        answer(&mut cluster, 2);
+    }
+    let ticket = read(&mut cluster);
+    cluster.disconnect(1, 3);
+    cluster.connect(1, 3);
+    answer(&mut cluster, 3);
+    assert_eq!(cluster.replica(1).read_state(&ticket), ReadState::Ready);
+}

@@ -4,7 +4,7 @@ use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, Pe
 use quorate_protocol::response::Obstacle;
 
 use super::super::{
-    Flow, HardState, Message, PieceCommand, PieceEvent, Progress, ProposeError, Recovered, Tail, Terms,
+    Flow, HardState, Message, PieceCommand, PieceEvent, Progress, ProposeError, Recovered, Role, Tail, Terms,
 };
 use super::cluster::Cluster;
 use super::*;
@@ -417,17 +417,14 @@ fn only_periodic_rounds_interrupt_the_transfer_to_a_silent_follower() {
             |message: &Message| matches!(message, Message::Small(PeerMessage::CheckpointChunk(_)));
         cluster.link(1, 3).queue.iter().any(is_question)
     };
+    while cluster.work_transfer(1) {}
     for _ in 0..5 {
-        cluster.work_transfer(1);
         cluster.iterate(1, |replica, now| {
-            let super::super::Role::Leader(leader) = &mut replica.role else { panic!("node 1 leads") };
+            let Role::Leader(leader) = &mut replica.role else { panic!("node 1 leads") };
             leader.begin_round(now);
         });
     }
     assert!(!is_asked(&mut cluster));
-    for _ in 0..100 {
-        cluster.work_transfer(1);
-    }
     cluster.advance(HEARTBEAT);
     cluster.advance(HEARTBEAT);
     assert!(is_asked(&mut cluster));

@@ -1,6 +1,9 @@
 //! What seeds have found, each as a script that needs no luck.
 
-use quorate_client::{ConfigurationChange, Reason};
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use quorate_client::{Client, ConfigurationChange, Reason};
 use quorate_protocol::Quorums;
 
 use super::oracle::value_of;
@@ -9,7 +12,7 @@ use super::{Cluster, cluster};
 use crate::sim::world::network::network;
 use crate::sim::world::plan::Plan;
 use crate::sim::world::runtime::ClientMachine;
-use crate::sim::world::seed::{self, MILLISECOND, SECOND, now};
+use crate::sim::world::seed::{self, MILLISECOND, Moment, SECOND, now};
 use crate::sim::world::tasks::{sleep, spawn};
 
 fn two_of_three() -> Plan {
@@ -106,27 +109,43 @@ fn a_client_leaves_a_node_that_is_cut_off_once_its_address_leads_to_the_leader()
     });
 }
 
+/// Begins 200 reads, about 300 a second. Returns their latencies in ascending order.
+async fn read_latencies(client: &Client) -> Vec<Moment> {
+    let latencies = Rc::new(RefCell::new(Vec::new()));
+    for _ in 0..200 {
+        let (client, latencies) = (client.clone(), latencies.clone());
+        let read = async move {
+            let began = now();
+            client.get("key").await.unwrap();
+            latencies.borrow_mut().push(now() - began);
+        };
+        spawn(read).detach();
+        sleep(seed::below(6 * MILLISECOND)).await;
+    }
+    while latencies.borrow().len() < 200 {
+        sleep(MILLISECOND).await;
+    }
+    latencies.borrow_mut().sort_unstable();
+    latencies.take()
+}
+
 #[test]
-fn a_read_across_sites_takes_one_round_trip_although_others_are_under_way() {
-    const ROUND_TRIP: u64 = 40 * MILLISECOND;
+fn a_read_takes_one_round_trip_to_the_nearest_follower_that_answers() {
     play(Plan { tick: 5 * MILLISECOND, ..two_of_three() }, async {
         let client = cluster(|cluster| cluster.client(1)).connect().unwrap();
         client.set("key", "0").await.unwrap();
         let leader = cluster(|cluster| cluster.leader().unwrap());
-        for follower in (0..3).filter(|host| *host != leader) {
-            network(|network| network.interfaces[follower].distance = ROUND_TRIP / 2);
+        let round_trips = [((leader + 1) % 3, 40 * MILLISECOND), ((leader + 2) % 3, 200 * MILLISECOND)];
+        for (follower, round_trip) in round_trips {
+            network(|network| network.interfaces[follower].distance = round_trip / 2);
         }
-        let mut reads = Vec::new();
-        for _ in 0..200 {
-            let client = client.clone();
-            reads.push(spawn(async move {
-                let began = now();
-                client.get("key").await.unwrap();
-                assert!((ROUND_TRIP..ROUND_TRIP * 13 / 10).contains(&(now() - began)));
-            }));
-            sleep(seed::below(6 * MILLISECOND)).await;
+        for (follower, round_trip) in round_trips {
+            read_latencies(&client).await; // The pace of rounds adapts meanwhile.
+            let latencies = read_latencies(&client).await;
+            assert!((round_trip..round_trip * 11 / 10).contains(&latencies[100]), "{latencies:?}");
+            assert!(latencies[198] < round_trip * 13 / 10, "{latencies:?}");
+            let links = cluster(|cluster| cluster.links_across(&[follower]));
+            network(|network| network.cut(&links));
         }
-        sleep(2 * ROUND_TRIP).await;
-        assert!(reads.iter().all(|read| read.has_ended()));
     });
 }
