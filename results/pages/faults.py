@@ -30,50 +30,60 @@ def downtime(report: Report) -> str:
     return "the rest of the run" if time == "never" else time
 
 
-def latency_recovery(report: Report) -> str:
+def recovery(report: Report) -> str:
+    """What followed the end of a slowness. The harness cannot always tell when the latency recovered."""
     if "did not recover" in report.summary:
-        return "never"
-    return report.find("Latency recovered within (.*?) of the fault's end")[1]
+        return "the cluster does not recover within the run"
+    if "Calls failed until" in report.summary:
+        return f"calls stop failing after {report.figures()['calls failed until']}"
+    return f"latency recovers within {report.find('Latency recovered within (.*?) of the fault')[1]}"
 
 
 def overload(report: Report) -> str:
     succeeded, offered = goodput(report)
-    time = latency_recovery(report)
-    recovery = "does not recover within the run" if time == "never" else f"recovers within {time} afterwards"
-    return f"Offered {offered} writes/s over narrow links, a cluster acknowledges {succeeded}, and latency {recovery}."
+    value_kib, link_mb = map(number, report.find(r"(\S+)KiB values.*link 2 = (\S+)MB/s").groups())
+    share = number(succeeded) * value_kib * 1024 / (link_mb * 1e6)
+    return (
+        f"Offered {offered} writes/s, a cluster acknowledges {succeeded}, which is "
+        f"{'about all that' if share >= REACHED_SHARE else f'{100 * share:.0f} % of what'} its narrow links carry. "
+        f"Afterwards, {recovery(report)}."
+    )
+
+
+def leader_changes(report: Report) -> str:
+    """In how many runs another node took over during the fault."""
+    changed = [run["effects"][0]["new_leader"] is not None for run in report.runs()]
+    return f"{sum(changed)} of {len(changed)} runs"
 
 
 def row(fault: str, report: Report) -> list[str]:
     figures = report.figures()
     if report.remarks("Goodput"):
-        rate, recovery = " of ".join(goodput(report)), f"latency: {latency_recovery(report)}"
+        rate, after = " of ".join(goodput(report)), recovery(report)
     else:
-        rate, recovery = "–", f"followers: {figures['catch-up']}"
-    cells = [downtime(report), figures["write p99"], rate, figures["failed (share)"], recovery]
+        time = figures["catch-up"]
+        rate, after = "–", "followers stay behind" if time == "never" else f"followers catch up within {time}"
+    cells = [downtime(report), figures["write p99"], rate, figures["failed (share)"]]
     # The long commands would otherwise push a unit into the next line.
-    return [fault, *(cell.replace(" ", "\N{NO-BREAK SPACE}") for cell in cells), report.source]
+    return [fault, *(cell.replace(" ", "\N{NO-BREAK SPACE}") for cell in cells), after, report.source]
 
 
 def table(reports: Mapping[str, Report]) -> str:
-    heads = ["fault", "downtime", "write p99", "goodput/s", "failed in the run", "recovered within", "command"]
+    heads = ["fault", "downtime", "write p99", "goodput/s", "failed in the run", "after the fault", "command"]
     return markdown.table(heads, [row(fault, reports[name]) for name, fault in FAULTS.items()])
 
 
 def surge_outcome(report: Report, store: str) -> str:
-    """A store is overloaded if it falls behind the offered rate, and so far that calls fail."""
+    """Failed calls are those of all runs, as a median would hide a run that had some."""
     succeeded, offered = goodput(report, store)
-    failed = report.figures(store)["failed (share)"]
+    failed = report.find(rf"^Goodput during the fault \({store}\):.*? a second\.( .*? not acknowledged\.)?")[1]
     if number(succeeded) >= REACHED_SHARE * number(offered):
-        verdict = "kept up"
-    elif failed == "0 %":
-        verdict = "fell behind, but was not overloaded enough to fail calls"
+        verdict = "failed calls" if failed else "kept up"
     else:
-        verdict = "was overloaded"
+        verdict = "was overloaded" if failed else "fell behind"
     planned = number(report.find(r"([\d,]+) calls/s")[1]) * number(report.find(r"load at (\S+) times")[1])
-    outcome = (
-        f"- {STORES[store]} {verdict}: its goodput was {succeeded} of {offered} writes/s, "
-        f"and {failed} of the run's calls failed."
-    )
+    outcome = f"- {STORES[store]} {verdict}: its goodput was {succeeded} of {offered} writes/s."
+    outcome += failed or " No call failed in any run."
     if number(offered) < REACHED_SHARE * planned:
         outcome += f" The load generator could not send all {planned:,.0f} a second."
     return outcome

@@ -1,5 +1,6 @@
 """The machine, and what it may have done to the figures."""
 
+from collections import Counter
 from collections.abc import Iterable
 from statistics import median
 from typing import Any
@@ -36,13 +37,11 @@ def syncs(quorums: Report) -> str:
 
 
 def doubts(reports: Iterable[Report]) -> str:
-    """Each doubt once, with the reports that have it."""
-    names: dict[str, list[str]] = {}
-    for report in reports:
-        for line in report.remarks("Doubts: "):
-            for doubt in line.removeprefix("Doubts: ").removesuffix(".").split(", "):
-                names.setdefault(doubt, []).append(f"[{report.name}](../results/reference/{report.name}.md)")
-    return "; ".join(f"{doubt} in {listed(links)}" for doubt, links in names.items()) or "none"
+    """Each doubt once, with the number of reports that have it."""
+    lines = (line for report in reports for line in report.remarks("Doubts: "))
+    counts = Counter(doubt for line in lines for doubt in line.removeprefix("Doubts: ").removesuffix(".").split(", "))
+    phrases = [f'{count} {"says" if count == 1 else "say"} "{doubt}"' for doubt, count in counts.most_common()]
+    return listed(phrases or ["none has any"])
 
 
 def repeats(reports: Iterable[Report]) -> str:

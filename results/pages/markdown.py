@@ -4,8 +4,8 @@ from collections.abc import Iterable, Sequence
 
 
 def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """The first column and a column of commands are aligned left, and figures right."""
-    rule = [":--" if head in (heads[0], "command") else "--:" for head in heads]
+    """The first column and the columns of words are aligned left, and figures right."""
+    rule = [":--" if head in (heads[0], "after the fault", "command") else "--:" for head in heads]
     return "\n".join(f"|{'|'.join(row)}|" for row in (heads, rule, *rows))
 
 

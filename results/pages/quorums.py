@@ -1,5 +1,7 @@
 """What each n costs in each topology."""
 
+import re
+
 from . import markdown
 from .report import Named, Report, Section, without_brackets
 
@@ -7,7 +9,7 @@ QUORUMS = ("n = 1", "n = 2", "n = 3")
 
 
 def cost(report: Report, quorum: str) -> str:
-    """What a quorum adds to the one before: the topologies with a clear cost, then the others."""
+    """How a write compares with one at the n before: the topologies with a clear difference, then the others."""
     places = Named[str]("the topologies of results/pages/quorums.py")
     places |= {
         "one machine": "on one machine",
@@ -16,10 +18,19 @@ def cost(report: Report, quorum: str) -> str:
         "one slow disk": "with one slow disk",
     }
     added = {places[without_brackets(title)]: rows[quorum]["adds"] for title, rows in report.table().items()}
-    costs = [f"{time} {place}" for place, time in added.items() if time != "within noise"]
+    costs = [
+        f"{time.removeprefix('-')} {'faster' if time.startswith('-') else 'slower'} {place}"
+        for place, time in added.items()
+        if time != "within noise"
+    ]
     if unclear := [place for place, time in added.items() if time == "within noise"]:
-        costs.append(f"nothing beyond noise {' or '.join(unclear)}")
+        costs.append(f"the same within noise {' or '.join(unclear)}")
     return markdown.listed(costs)
+
+
+def advice(report: Report) -> str:
+    found = report.find(r"^(Use n = [^:\n]*:) (.*)")
+    return f"**{found[1]}** {found[2]}"
 
 
 def load(report: Report) -> str:
@@ -32,9 +43,9 @@ def load(report: Report) -> str:
 def table(report: Report) -> str:
     def row(title: str, rows: Section) -> list[str]:
         latencies = [rows[quorum][figure] for quorum in QUORUMS for figure in ("median write", "write p99")]
-        cells = [title, *latencies, rows["n = 2"]["median lag"], rows["n = 2"]["max writes/s"]]
-        return [without_brackets(cell) for cell in cells]
+        cells = [*latencies, rows["n = 2"]["median lag"], rows["n = 2"]["max writes/s"]]
+        return [re.sub(r"emulated |; round trip[^)]*", "", title), *map(without_brackets, cells)]
 
     heads = [head for quorum in QUORUMS for head in (f"{quorum}: median", "p99")]
     rows = [row(title, rows) for title, rows in report.table().items()]
-    return markdown.table(["topology", *heads, "lag", "max writes/s"], rows)
+    return markdown.table(["emulated topology", *heads, "median lag", "max writes/s"], rows)

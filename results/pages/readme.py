@@ -22,8 +22,9 @@ def headline(reports: Mapping[str, Report]) -> str:
         "Two of three servers sync each write. Reads are linearizable in Quorate, and from a single server in Redis.",
         f"All servers and the load shared {host['cores']} cores of {host['cpu']} and one disk.",
     ]
-    if disk := [without_brackets(row[stores.RATIO]) for row in stores.disk_losses(redis)]:
-        lines.append(f"Quorate writes up to {max(disk, key=number)} × as many bytes to disk as Redis.")
+    disk = max((without_brackets(row[stores.RATIO]) for row in stores.disk(redis)), key=number, default="1")
+    if number(disk) > 1:
+        lines.append(f"Quorate writes up to {disk} × as many bytes to disk as Redis.")
     killed, silent = (faults.downtime(reports[name]) for name in ("leader-kill", "leader-pause"))
     lines += ["", f"Quorate's writes pause for {killed} after a crash of its leader, and for {silent} after a hang."]
     return "\n".join(lines)

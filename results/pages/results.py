@@ -30,6 +30,7 @@ def page(reports: Mapping[str, Report]) -> str:
     models = ("median write in the slowest site", "visible everywhere", "stale reads", "lost writes", "conflicts")
     text = Template(Path(__file__).with_suffix(".template").read_text(encoding="utf-8")).substitute(
         {f"{report.name}_source": report.source for report in shown},
+        advice=quorums.advice(reports["quorums"]),
         cost_of_2=quorums.cost(reports["quorums"], "n = 2"),
         cost_of_3=quorums.cost(reports["quorums"], "n = 3"),
         downtime_killed=faults.downtime(reports["leader-kill"]),
@@ -44,7 +45,9 @@ def page(reports: Mapping[str, Report]) -> str:
         quorums=quorums.table(reports["quorums"]),
         faults=faults.table(reports),
         backlog=reports["catch-up"].find(r"is (\S+ \S+) behind")[1],
+        leader_changes=faults.leader_changes(reports["slow-leader"]),
         surge=faults.surge(reports["surge"]),
+        margin=f"{100 * stores.MARGIN:.0f} %",
         redis=stores.redis_table(reports["redis"]),
         redis_limits=" ".join(reports["redis"].remarks("The load generator")),
         versus=stores.table(reports["versus"]),

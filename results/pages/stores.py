@@ -14,11 +14,12 @@ STORES = {
 }
 OWN = ("quorate", "proxy")
 RATIO, STANDING = "paired ratio (range)", "Quorate is"
+MARGIN = 0.05
 
 
 def is_loss(figure: str, ratio: float) -> bool:
-    """Whether Quorate ÷ another store is to Quorate's disadvantage."""
-    return ratio < 1 if figure.endswith("/s") else ratio > 1
+    """Whether Quorate ÷ another store is to Quorate's disadvantage by more than the margin."""
+    return ratio < 1 - MARGIN if figure.endswith("/s") else ratio > 1 + MARGIN
 
 
 def loads(redis: Report) -> Iterator[tuple[str, Section]]:
@@ -50,21 +51,21 @@ def speed(redis: Report, figure: str) -> str:
     return markdown.listed(phrases)
 
 
-def disk_losses(redis: Report) -> list[Row]:
-    return [row for row in results(redis, "disk/write") if row[STANDING] == "behind"]
+def disk(redis: Report) -> list[Row]:
+    return [figures["disk/write"] for _, figures in loads(redis) if "disk/write" in figures]
 
 
 def redis_verdict(redis: Report) -> str:
-    clauses = [f"writes {speed(redis, 'writes/s')}", f"reads {speed(redis, 'reads/s')}"]
-    if losses := disk_losses(redis):
-        share = f"{len(losses)} of {len(results(redis, 'disk/write'))} loads"
-        clauses.append(f"sends more bytes to disk at {share} ({span(losses)})")
-    return f"{', '.join(clauses[:-1])}, and {clauses[-1]}"
+    verdict = f"With two synced copies in both stores, Quorate writes {speed(redis, 'writes/s')}."
+    if losses := [row for row in disk(redis) if is_loss("disk/write", number(row[RATIO]))]:
+        share = f"{len(losses)} of {len(disk(redis))} loads"
+        verdict += f" It sends over {100 * MARGIN:.0f} % more bytes to disk at {share} ({span(losses)})."
+    return f"{verdict} Against a single Redis, its cluster reads {speed(redis, 'reads/s')}."
 
 
 def ratio(figures: Section, figure: str) -> str:
     text, standing = without_brackets(figures[figure][RATIO]), figures[figure][STANDING]
-    cell = markdown.bold_if(standing != "equal" and is_loss(figure, number(text)), text)
+    cell = markdown.bold_if(is_loss(figure, number(text)), text)
     return f"{cell} ?" if standing == "unclear" else cell
 
 
@@ -87,13 +88,13 @@ def redis_table(redis: Report) -> str:
 
 
 def table(versus: Report) -> str:
-    """A figure of another maker's store is bold if Quorate's is worse."""
+    """A figure of Quorate or its proxy is bold if it loses to any other store."""
     figures, rows = ("writes/s", "median write", "write p99"), versus.rows()
 
     def cell(store: str, figure: str) -> str:
         text = without_brackets(rows[store][figure])
-        loses = store not in OWN and is_loss(figure, number(rows["quorate"][figure]) / number(text))
-        return markdown.bold_if(loses, text)
+        others = (number(rows[other][figure]) for other in STORES if other not in OWN)
+        return markdown.bold_if(store in OWN and any(is_loss(figure, number(text) / other) for other in others), text)
 
     def name(store: str) -> str:
         return STORES[store] if store in OWN else versus.find(rf"^- ({STORES[store]} \S+):")[1]
