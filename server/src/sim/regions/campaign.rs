@@ -57,13 +57,13 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(2)),
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(3)),
     (Mutant::LatePageMerged, Some(12)),
-    (Mutant::NoFloor, Some(220)),
+    (Mutant::NoFloor, Some(11)),
     (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
-    (Mutant::NoWriterInOrder, Some(3)),
-    (Mutant::NoWriteBack, Some(17)),
+    (Mutant::NoWriterInOrder, Some(13)),
+    (Mutant::NoWriteBack, Some(242)),
     (Mutant::EmptyMemberCounts, Some(43)),
 ];
 
