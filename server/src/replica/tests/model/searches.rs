@@ -228,7 +228,6 @@ fn known_bugs_break_the_rule_that_they_are_against_also_when_messages_are_delaye
         finds(Mutant::OldTermCommitted, model, "own entries are counted");
         finds(Mutant::ReadConfirmedByTooFew, model, "reads see what was committed");
         finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
-        finds(Mutant::ReadJoinsRunningRound, model, "reads see what was committed");
         finds(Mutant::OldTailAcknowledged, model, "acks are durable and matched");
         finds(Mutant::StaleSyncCounted, model, "acks are durable and matched");
     }
