@@ -277,8 +277,12 @@ mod tests {
         for (count, micros) in (1..).zip([7, 7, 7, 9, 7]) {
             calls.begin_event(Time::from_micros(micros));
             calls.answered(&read(Consistency::Local), None, &Outcome::Pong);
-            assert_eq!(calls.metrics().read_us.len(), count);
+            calls.answered(&write(Time::from_micros(2)), None, &Outcome::Pong);
+            let CallMetrics { read_us, write_us, .. } = calls.metrics();
+            assert_eq!((read_us.len(), read_us.min()), (count, 7));
+            assert_eq!((write_us.len(), write_us.min()), (count, 5));
         }
         assert_eq!(calls.metrics().read_us.count_at(7), 4);
+        assert_eq!(calls.metrics().write_us.count_at(5), 4);
     }
 }

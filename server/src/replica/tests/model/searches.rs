@@ -230,6 +230,9 @@ fn known_bugs_break_the_rule_that_they_are_against_also_when_messages_are_delaye
         finds(Mutant::ReadBeforeNoop, model, "reads see what was committed");
         finds(Mutant::OldTailAcknowledged, model, "acks are durable and matched");
         finds(Mutant::StaleSyncCounted, model, "acks are durable and matched");
+        // The late answer to the round of the first read confirms the second read.
+        let two_reads = prompt(3, 2, 2, 0).with_reads(2).with_delays(1);
+        finds(Mutant::ReadJoinsRunningRound, two_reads, "reads see what was committed");
     }
 }
 
