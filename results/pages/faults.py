@@ -44,9 +44,9 @@ def overload(report: Report) -> str:
     value_kib, link_mb = map(number, report.find(r"(\S+)KiB values.*link 2 = (\S+)MB/s").groups())
     share = number(succeeded) * value_kib * 1024 / (link_mb * 1e6)
     return (
-        f"Offered {offered} writes/s, a cluster acknowledges {succeeded}, which is "
-        f"{'about all that' if share >= REACHED_SHARE else f'{100 * share:.0f} % of what'} its narrow links carry. "
-        f"Afterwards, {recovery(report)}."
+        f"Offered {offered} writes/s of {value_kib:g} KiB, a cluster acknowledges {succeeded}, which is "
+        f"{'about all that' if share >= REACHED_SHARE else f'{100 * share:.0f} % of what'} its links of "
+        f"{link_mb:g} MB/s carry, and afterwards {recovery(report)}."
     )
 
 
@@ -76,18 +76,21 @@ def table(reports: Mapping[str, Report]) -> str:
 def surge_outcome(report: Report, store: str) -> str:
     """Failed calls are those of all runs, as a median would hide a run that had some."""
     succeeded, offered = goodput(report, store)
-    failed = report.find(rf"^Goodput during the fault \({store}\):.*? a second\.( .*? not acknowledged\.)?")[1]
+    aftermath = report.find(rf"^Goodput during the fault \({store}\):.*? a second\.(.*)")[1]
+    failed = "not acknowledged" in aftermath
     if number(succeeded) >= REACHED_SHARE * number(offered):
         verdict = "failed calls" if failed else "kept up"
     else:
         verdict = "was overloaded" if failed else "fell behind"
-    planned = number(report.find(r"([\d,]+) calls/s")[1]) * number(report.find(r"load at (\S+) times")[1])
     outcome = f"- {STORES[store]} {verdict}: its goodput was {succeeded} of {offered} writes/s."
-    outcome += failed or " No call failed in any run."
-    if number(offered) < REACHED_SHARE * planned:
-        outcome += f" The load generator could not send all {planned:,.0f} a second."
-    return outcome
+    return outcome + ("" if failed else " No call failed in any run.") + aftermath
 
 
 def surge(report: Report) -> str:
-    return "\n".join(surge_outcome(report, store) for store in report.rows())
+    text = "\n".join(surge_outcome(report, store) for store in report.rows())
+    planned = number(report.find(r"([\d,]+) calls/s")[1]) * number(report.find(r"load at (\S+) times")[1])
+    offered = {STORES[store]: number(goodput(report, store)[1]) for store in report.rows()}
+    if spared := [store for store, rate in offered.items() if rate < REACHED_SHARE * planned]:
+        text += f"\n\nThe load generator sent fewer than {planned:,.0f} writes/s to {markdown.listed(spared)}."
+        text += " So the counts of calls differ between the stores."
+    return text

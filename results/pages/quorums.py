@@ -9,7 +9,7 @@ QUORUMS = ("n = 1", "n = 2", "n = 3")
 
 
 def cost(report: Report, quorum: str) -> str:
-    """How a write compares with one at the n before: the topologies with a clear difference, then the others."""
+    """How a write compares with one at the n before, in the topologies with a clear difference."""
     places = Named[str]("the topologies of results/pages/quorums.py")
     places |= {
         "one machine": "on one machine",
@@ -23,9 +23,7 @@ def cost(report: Report, quorum: str) -> str:
         for place, time in added.items()
         if time != "within noise"
     ]
-    if unclear := [place for place, time in added.items() if time == "within noise"]:
-        costs.append(f"the same within noise {' or '.join(unclear)}")
-    return markdown.listed(costs)
+    return markdown.listed(costs or ["no slower beyond the noise"])
 
 
 def advice(report: Report) -> str:

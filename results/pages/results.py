@@ -58,6 +58,6 @@ def page(reports: Mapping[str, Report]) -> str:
         scale=scale_table(reports["scale"]),
         capacity=reports["scale"].find(r"emulated capacity (\S+),")[1],
         scale_values=reports["scale"].find(r"(\S+) values")[1],
-        scale_limits=" ".join(reports["scale"].remarks("The CPUs")),
+        scale_limits=" ".join(reports["scale"].remarks("The CPUs") + reports["scale"].remarks("Doubts: ")),
     )
     return "".join(f"{line.rstrip()}\n" for line in text.replace("\n\n\n", "\n\n").splitlines())

@@ -40,13 +40,15 @@ def span(rows: list[Row]) -> str:
 
 def speed(redis: Report, figure: str) -> str:
     """Such as `faster (1.39–2.35 × the rate)`, with the number of loads if they do not all agree."""
-    words = {"ahead": "faster", "equal": "as fast", "unclear": "neither clearly faster nor slower", "behind": "slower"}
-    rows, phrases = results(redis, figure), []
+    words = {"ahead": "faster", "equal": "as fast", "behind": "slower", "unclear": "with no clear difference"}
+    rows = results(redis, figure)
+    phrases: list[str] = []
     if not rows:
         raise ReportError(f"the report '{redis.name}' judges '{figure}' at no load")
     for standing, word in words.items():
         if agreeing := [row for row in rows if row[STANDING] == standing]:
-            share = "" if agreeing == rows else f" at {len(agreeing)} of {len(rows)} loads"
+            total = "" if phrases else f" of {len(rows)} loads"
+            share = "" if agreeing == rows else f" at {len(agreeing)}{total}"
             phrases.append(f"{word}{share} ({span(agreeing)} the rate)")
     return markdown.listed(phrases)
 
