@@ -21,10 +21,11 @@ const BOUNDS: [fn() -> Small; 5] = [
 
 /// Models with rarer events: late messages, reads, replaced disks and damaged logs. All other messages arrive
 /// at once or never.
-const RARE: [fn() -> Small; 9] = [
+const RARE: [fn() -> Small; 10] = [
     || prompt(3, 2, 2, 1).with_delays(1),
     || prompt(3, 2, 2, 0).with_crashes(1).with_delays(1),
     || prompt(3, 2, 2, 1).with_crashes(1).with_reads(1),
+    || prompt(3, 2, 2, 0).with_reads(2).with_delays(1),
     || prompt(3, 2, 2, 0).with_wipes(1).with_delays(1),
     || prompt(3, 2, 2, 1).with_wipes(1),
     || prompt(3, 3, 2, 1).with_wipes(1),
