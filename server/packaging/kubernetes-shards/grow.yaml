@@ -27,7 +27,7 @@ spec:
       containers:
         - &quorate
           name: rebalance
-          image: quorate:0.1.5
+          image: quorate:0.1.6
           command: [/usr/bin/quorate, shards]
           args: [rebalance]
           env:
