@@ -16,8 +16,8 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 5] =
-    [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464), ("0.1.4", 464)];
+const RELEASES: [(&str, u64); 6] =
+    [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464), ("0.1.4", 464), ("0.1.5", 474)];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
