@@ -83,7 +83,7 @@ jobs:
         if: ${{ !cancelled() }}
         run: .ci/bench-summary target/criterion >>"$GITHUB_STEP_SUMMARY"
 
-      - name: Comparison with the base of the pull request
+      - name: Criterion compared with the base of the pull request
         if: github.event_name == 'pull_request'
         env:
           BASE: ${{ github.event.pull_request.base.sha }}
@@ -93,9 +93,52 @@ jobs:
 
       - name: A cluster at every quorum
         if: ${{ !cancelled() }}
-        run: cargo run --release -- --replicas 3 --quorum all --duration 5s --warmup 1s --output target/harness
+        timeout-minutes: 20
+        run: |
+          .ci/harness-summary "What each quorum costs" cargo run --release --locked -- \
+            --replicas 3 --quorum all --rate 1k --output target/harness/quorums >>"$GITHUB_STEP_SUMMARY"
 
-      - name: The report of the harness
+      # A browser opens a file that is not archived. The artifact gets the name of the file.
+      - name: The page of the harness
+        id: page
+        if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v7
+        with:
+          archive: false
+          if-no-files-found: error
+          path: target/harness/quorums/report.html
+
+      - name: A link to the page
+        if: ${{ !cancelled() && steps.page.outcome == 'success' }}
+        env:
+          PAGE: ${{ steps.page.outputs.artifact-url }}
+        run: printf '\n[report.html](%s) has the charts.\n' "$PAGE" >>"$GITHUB_STEP_SUMMARY"
+
+      # The base is built in the same directory, so that cargo keeps the crates that the pull request does not affect.
+      - name: The programs of the pull request and of its base
+        if: ${{ !cancelled() && github.event_name == 'pull_request' }}
+        timeout-minutes: 20
+        env:
+          BASE: ${{ github.event.pull_request.base.sha }}
+        run: |
+          cargo build --release --locked
+          cp target/release/bench-harness "$RUNNER_TEMP/pull-request"
+          git checkout --quiet --detach "$BASE"
+          trap 'git checkout --quiet --detach "$GITHUB_SHA"' EXIT
+          cargo build --release --locked
+          cp target/release/bench-harness "$RUNNER_TEMP/base"
+
+      # The summary shows every verdict "worse", but only one beyond the tolerance fails the job. The builds take
+      # turns, so a noisy runner widens the intervals in the table. Fewer metrics get narrower ones.
+      - name: Writes compared with the base of the pull request
+        if: ${{ !cancelled() && github.event_name == 'pull_request' }}
+        timeout-minutes: 10
+        run: |
+          .ci/harness-summary "Writes compared with the base" "$RUNNER_TEMP/pull-request" \
+            compare --against "$RUNNER_TEMP/base" --rate 1k --metric p50,p99,lag-p50,cpu,failed_share \
+            --tolerance 10% --output target/harness/comparison >>"$GITHUB_STEP_SUMMARY"
+
+      - name: The reports of the harness
         if: ${{ !cancelled() }}
         uses: actions/upload-artifact@v7
         with:
