@@ -11,6 +11,7 @@ use crate::support::{PROGRAM, WAIT_MAX, saved, text, wait_for};
 use bench_harness::model::plan::PeerKind;
 use bench_harness::systems::RunningSystem;
 use bench_harness::systems::peers::{PeerCluster, Settings, Unavailable};
+use bench_harness::systems::resources::{Resources, Snapshot};
 use quorate_client::load::{self, Connection, Control, Failed, Target, Workload};
 use quorate_protocol::{Durability, Quorums};
 use rustix::io::Errno;
@@ -80,6 +81,50 @@ fn a_peer_takes_the_load_and_leaves_no_process() {
         assert!(cluster.process_ids().iter().all(|server| processes.contains(server) && exists(*server)));
         cluster.shut_down().unwrap();
         assert!(!processes.into_iter().any(exists), "{kind} left a process");
+    }
+}
+
+/// PostgreSQL does all its work in child processes, and ends one with each connection.
+#[test]
+fn the_usage_of_a_server_includes_its_running_and_ended_children() {
+    const WRITES: u64 = 500;
+    const VALUE: [u8; 1_000] = [b'x'; 1_000];
+    // Behind the proxy, the first node may be a follower that has not got the writes yet.
+    for kind in available(Durability::Fsync).into_iter().filter(|kind| *kind != PeerKind::Proxy) {
+        let directory = tempfile::tempdir().unwrap();
+        let cluster = start(kind, Durability::Fsync, directory.path());
+        let begin = Snapshot::take(cluster.processes());
+        let assert_counted = || {
+            let used = Resources::between(&begin, &Snapshot::take(cluster.processes()));
+            assert_eq!(used.nodes.len(), cluster.process_ids().len(), "{kind}");
+            let first = &used.nodes[&1];
+            assert!(first.cpu_s() > 0.0 && used.others_share.is_some(), "{kind}: {used:?}");
+            // Unlike the bytes for storage, these also count on a file system in memory.
+            assert!(first.write_call_bytes >= Some(WRITES * VALUE.len() as u64), "{kind}: {first:?}");
+        };
+        let before = processes_of(&cluster);
+        let executor = Rc::new(LocalExecutor::new());
+        let mut of_connection = smol::block_on(executor.run(async {
+            let connection = cluster.target(WAIT_MAX).connect(0, &executor).await.unwrap();
+            let cpu_s = || Resources::between(&begin, &Snapshot::take(cluster.processes())).nodes[&1].cpu_s();
+            // A fast machine needs several rounds for one tick of processor time.
+            for round in 0..20 {
+                for key in 0..WRITES {
+                    connection.write(format!("{round}/{key}").as_bytes(), &VALUE).await.unwrap();
+                }
+                if cpu_s() > 0.0 {
+                    break;
+                }
+            }
+            assert_counted();
+            processes_of(&cluster)
+        }));
+        drop(executor);
+        of_connection.retain(|process| !before.contains(process));
+        wait_for("the connection's process ends", || {
+            (!of_connection.iter().copied().any(exists)).then_some(())
+        });
+        assert_counted();
     }
 }
 

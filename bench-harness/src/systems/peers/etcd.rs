@@ -70,6 +70,7 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
         })
         .await?;
     let address = leader.context("no leader was found")?;
+    servers.set_leader(address);
     Ok(StartedPeer {
         servers,
         store: Store::Etcd(Leader { address, runtime: Arc::new(runtime) }),

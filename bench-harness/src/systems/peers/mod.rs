@@ -47,8 +47,8 @@ use quorate_protocol::{Durability, Quorums};
 use super::generator::Generator;
 use super::quorate::cluster::Cluster;
 use super::{Pending, RunningSystem};
-use crate::model::plan::{Case, Load, PeerKind, ReadFrom};
-use crate::model::report::{Environment, PeerDescription, Run};
+use crate::model::plan::{Case, Load, PeerKind, ReadFrom, System};
+use crate::model::report::{Environment, Node, PeerDescription, Run};
 use installed::InstalledPeer;
 use servers::Servers;
 use target::Store;
@@ -256,10 +256,10 @@ impl RunningSystem for PeerCluster {
         Generator::start(self.target(load.deadline), KeyPrefix::DEFAULT)
     }
 
-    /// The servers and their descendants, numbered from 1. Children that have ended are not needed, as the
-    /// kernel adds their processor time to that of their server.
+    /// The servers, numbered from 1. Each is followed by its descendants, which have the same number.
     fn processes(&self) -> Vec<(u8, u32)> {
-        (1..=u8::MAX).zip(self.node_ids().chain(self.servers.ids_with_children())).collect()
+        let trees = self.node_ids().map(|id| vec![id]).chain(self.servers.process_trees());
+        (1..=u8::MAX).zip(trees).flat_map(|(node, ids)| ids.into_iter().map(move |id| (node, id))).collect()
     }
 
     fn check_running(&mut self) -> anyhow::Result<()> {
@@ -281,10 +281,24 @@ impl RunningSystem for PeerCluster {
     fn describe(&self, run: &mut Run, _: &Environment) {
         run.peer = Some(self.description.clone());
         run.case.load.read_from = ReadFrom::Leader;
+        if run.case.system == System::Peer(PeerKind::Postgres) {
+            run.nodes.iter_mut().for_each(drop_inflated_disk_bytes);
+        }
     }
 
     fn end(self: Box<Self>) -> Pending<'static, ()> {
         Box::pin(async { self.shut_down() })
+    }
+}
+
+/// Linux counts a whole folio of the page cache as written when a part of it is overwritten. With large folios,
+/// that can be 30 times what PostgreSQL writes. As it writes whole pages, a true count is close to the bytes of
+/// its write calls.
+fn drop_inflated_disk_bytes(node: &mut Node) {
+    if let Some(usage) = &mut node.usage
+        && usage.storage_write_bytes > usage.write_call_bytes.map(|bytes| 2 * bytes)
+    {
+        (usage.storage_write_bytes, node.disk_bytes_per_write) = (None, None);
     }
 }
 
@@ -307,4 +321,21 @@ async fn start(
         kind => Err(Unavailable::NotBuiltIn(kind).into()),
     };
     Ok((started?, None))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::report::sample;
+
+    #[test]
+    fn disk_bytes_far_above_the_written_pages_are_unknown() {
+        for (counted, is_known) in [(9_000, true), (262_144, false)] {
+            let mut node = sample::run(2).nodes.remove(0);
+            let usage = node.usage.as_mut().unwrap();
+            (usage.storage_write_bytes, usage.write_call_bytes) = (Some(counted), Some(8_192));
+            drop_inflated_disk_bytes(&mut node);
+            assert_eq!(node.disk_bytes_per_write.is_some(), is_known);
+        }
+    }
 }

@@ -12,7 +12,7 @@
 //! [`Servers`] ends all its processes and their children. Servers are ended without a clean shutdown, as
 //! their data is not needed afterwards.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
@@ -237,14 +237,20 @@ impl Servers {
         }
     }
 
-    /// The process ids of the servers, in the order in which they were started.
+    /// Lists the server with this client address first, as reports take the first server for the leader.
+    pub(super) fn set_leader(&mut self, address: SocketAddr) {
+        self.running.sort_by_key(|server| self.reservation.client(server.number) != address);
+    }
+
+    /// The process ids of the servers. The first one takes the writes.
     pub(super) fn ids(&self) -> Vec<u32> {
         self.running.iter().map(|server| server.process.id()).collect()
     }
 
-    /// The process ids of the servers and of all their running descendants.
-    pub(super) fn ids_with_children(&self) -> Vec<u32> {
-        with_descendants(self.ids(), &parents())
+    /// For each server, its process id and those of its descendants. A parent comes before its children.
+    pub(super) fn process_trees(&self) -> Vec<Vec<u32>> {
+        let parents = parents();
+        self.ids().into_iter().map(|server| with_descendants(server, &parents)).collect()
     }
 
     fn ended_words(&self, number: u8, status: ExitStatus) -> String {
@@ -263,7 +269,7 @@ impl Servers {
 
     /// Ends all servers. Fails if a process still runs afterwards, and names it.
     pub(super) fn end(&mut self) -> anyhow::Result<()> {
-        let mut left = self.ids_with_children();
+        let mut left = self.process_trees().concat();
         for server in &mut self.running {
             // If the signal cannot be sent, the server is killed below.
             let _ = server.process.signal(self.process_settings.end);
@@ -312,8 +318,9 @@ fn exists(process: u32) -> bool {
     Path::new(&format!("/proc/{process}")).exists()
 }
 
-/// The parent process of every process on this machine.
-fn parents() -> HashMap<u32, u32> {
+/// The parent process of every process on this machine. They are sorted, so that two lists of the same descendants
+/// are equal.
+fn parents() -> BTreeMap<u32, u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbers = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     numbers.filter_map(|process: u32| Some((process, parent(process)?))).collect()
@@ -327,7 +334,8 @@ fn parent(process: u32) -> Option<u32> {
     after_name.split_whitespace().nth(1)?.parse().ok()
 }
 
-fn with_descendants(mut processes: Vec<u32>, parents: &HashMap<u32, u32>) -> Vec<u32> {
+fn with_descendants(root: u32, parents: &BTreeMap<u32, u32>) -> Vec<u32> {
+    let mut processes = vec![root];
     let mut next = 0;
     while let Some(parent) = processes.get(next).copied() {
         processes.extend(
@@ -344,10 +352,8 @@ mod tests {
 
     #[test]
     fn children_and_their_children_are_found() {
-        let parents = HashMap::from([(2, 1), (10, 2), (11, 10), (12, 10), (13, 12), (20, 2)]);
-        let mut found = with_descendants(vec![10], &parents);
-        found.sort_unstable();
-        assert_eq!(found, [10, 11, 12, 13]);
+        let parents = BTreeMap::from([(2, 1), (10, 2), (11, 10), (12, 10), (13, 12), (20, 2)]);
+        assert_eq!(with_descendants(10, &parents), [10, 11, 12, 13]);
     }
 
     #[test]

@@ -24,6 +24,8 @@ pub struct Snapshot {
     machine: Option<MachineSample>,
     harness: Option<Sample>,
     nodes: Vec<(u8, Sample)>,
+    /// Nodes that run, but whose counters could not all be read.
+    unread: Vec<u8>,
     /// The last counters of nodes that the harness has killed.
     killed: Vec<(u8, Sample)>,
 }
@@ -33,7 +35,8 @@ pub struct Snapshot {
 pub struct Resources {
     /// What the harness used, including its load generator.
     pub harness: Option<Usage>,
-    /// What each node used, in all its processes together. A node that ended by itself is missing.
+    /// What each node used, in all its processes together. A node that ended by itself is missing, as is
+    /// one whose counters could not be read.
     pub nodes: BTreeMap<u8, Usage>,
     /// Use of the whole machine.
     pub machine: Option<MachineUsage>,
@@ -46,14 +49,23 @@ pub struct Resources {
 
 impl Snapshot {
     /// Reads the counters of the machine, of this process, and of the nodes. `nodes` gives the number and
-    /// process id of each node. Nodes that have ended are left out.
+    /// process id of each node. Further processes with the same number are the descendants of the first, each
+    /// after its parent. Nodes that have ended are left out.
     pub fn take(nodes: impl IntoIterator<Item = (u8, u32)>) -> Self {
-        Self {
-            machine: MachineSample::take(),
-            harness: Sample::of(std::process::id()),
-            nodes: nodes.into_iter().filter_map(|(node, id)| Some((node, Sample::of(id)?))).collect(),
-            killed: Vec::new(),
+        let mut trees = BTreeMap::<u8, Vec<u32>>::new();
+        for (node, id) in nodes {
+            trees.entry(node).or_default().push(id);
         }
+        let (machine, harness) = (MachineSample::take(), Sample::of(std::process::id()));
+        let (mut nodes, mut unread) = (Vec::new(), Vec::new());
+        for (node, ids) in trees {
+            match Sample::of_tree(ids[0], &ids[1..]) {
+                Some(sample) => nodes.push((node, sample)),
+                None if Sample::of(ids[0]).is_some() => unread.push(node),
+                None => {}
+            }
+        }
+        Self { machine, harness, nodes, unread, killed: Vec::new() }
     }
 
     /// Adds the last counters of nodes that were killed since an earlier snapshot, in the order of their ends.
@@ -63,7 +75,7 @@ impl Snapshot {
     }
 
     /// Whether this snapshot has counters for every node process in `earlier`. A process can be missing
-    /// because it ended by itself. For example, PostgreSQL ends a process whenever a connection closes.
+    /// because it ended by itself.
     fn has_all_of(&self, earlier: &Self) -> bool {
         let processes = || self.killed.iter().chain(&self.nodes);
         earlier.nodes.iter().all(|(_, first)| processes().any(|(_, last)| first.is_same_process(last)))
@@ -86,9 +98,10 @@ impl Resources {
                 .map_or_else(|| Usage::since_start(last), |first| Usage::between(first, last));
             add_usage(&mut nodes, *node, usage);
         }
+        nodes.retain(|node, _| !begin.unread.contains(node));
         let machine = begin.machine.as_ref().zip(end.machine.as_ref());
         let machine = machine.map(|(begin, end)| MachineUsage::between(begin, end));
-        let known = machine.as_ref().filter(|_| end.has_all_of(begin));
+        let known = machine.as_ref().filter(|_| begin.unread.is_empty() && end.has_all_of(begin));
         let others_share = known.zip(harness.as_ref()).map(|(machine, harness)| {
             let nodes_cpu_s: f64 = nodes.values().map(Usage::cpu_s).sum();
             machine.share_beside(harness.cpu_s() + nodes_cpu_s)
@@ -167,6 +180,22 @@ mod tests {
     }
 
     #[test]
+    fn a_node_has_no_figures_while_a_child_has_ended_and_is_not_reaped() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let processes = [(1, std::process::id()), (1, child.id())];
+        while Sample::of(child.id()).is_some() {
+            std::thread::yield_now();
+        }
+        let unreaped = Snapshot::take(processes);
+        child.wait().unwrap();
+        let reaped = Snapshot::take(processes);
+        for used in [Resources::between(&unreaped, &reaped), Resources::between(&reaped, &unreaped)] {
+            assert_eq!((used.nodes.len(), used.others_share), (0, None));
+        }
+        assert_eq!(Resources::between(&reaped, &reaped).nodes.len(), 1);
+    }
+
+    #[test]
     fn a_node_that_was_started_within_the_window_counts_from_its_start() {
         let begin = Snapshot::take([]);
         let end = Snapshot::take([(3, std::process::id())]);
@@ -179,7 +208,7 @@ mod tests {
         let own = std::process::id();
         let begin = Snapshot::take([(2, own)]);
         process::tests::be_busy_until_counted();
-        let killed = Sample::of(own).unwrap();
+        let killed = Sample::of_tree(own, &[]).unwrap();
         let used = Usage::between(begin.node(2).unwrap(), &killed);
         let end = Snapshot::take([]).with_killed(vec![(2, killed)]);
         assert_eq!(Resources::between(&begin, &end).nodes, [(2, used.clone())].into());

@@ -1,11 +1,19 @@
-//! Resource use of one process, from `/proc/PID`.
+//! Resource use of a process and its descendants, from `/proc/PID`.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use crate::model::report::Usage;
 
 use super::{read, seconds};
+
+/// How long a server gets to reap a child that has ended. Redis does so ten times a second.
+const REAP_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// Pause between two checks whether a child was reaped.
+const REAP_POLL: Duration = Duration::from_millis(1);
 
 /// The counters of a process at one moment. All of them count from the process's start.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,6 +31,9 @@ pub struct Sample {
 struct Stat {
     user_ticks: u64,
     system_ticks: u64,
+    /// The times of children that have ended, and that the process has waited for.
+    reaped_user_ticks: u64,
+    reaped_system_ticks: u64,
     threads: u64,
     /// Time at which the process started. Two samples with the same process id but different start times are
     /// from different processes.
@@ -36,7 +47,7 @@ struct Memory {
     rss_peak_bytes: u64,
 }
 
-/// Values from `/proc/PID/io`, which only the owner of the process may read.
+/// Values from `/proc/PID/io`, which only the owner of the process may read. They include reaped children.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Io {
     storage_write_bytes: u64,
@@ -61,6 +72,54 @@ impl Sample {
             io: read(&format!("/proc/{id}/io")).and_then(|text| Io::parse(&text)),
             switches: switches_by_thread(id),
         })
+    }
+
+    /// Reads the counters of a server together with those of its descendants, including the ones that have ended.
+    /// `descendants` has each parent before its children. None if the server has ended, or if a child has ended
+    /// and is not reaped in time.
+    pub(super) fn of_tree(server: u32, descendants: &[u32]) -> Option<Self> {
+        let deadline = Instant::now() + REAP_TIME_MAX;
+        loop {
+            // The kernel moves a child's counters to its parent when it is reaped. So it counts exactly once if
+            // it was gone before its parent was read, or if it still runs afterwards.
+            let exists = |id: &u32| Path::new(&format!("/proc/{id}")).exists();
+            let unreaped: Vec<_> = descendants.iter().copied().filter(exists).collect();
+            let root = Self::of(server)?;
+            if let Some(running) = unreaped.into_iter().map(Self::of).collect::<Option<Vec<_>>>() {
+                return Some(root.with_descendants(&running, proportional_bytes));
+            }
+            if Instant::now() >= deadline {
+                return None;
+            }
+            thread::sleep(REAP_POLL);
+        }
+    }
+
+    fn with_descendants(&self, descendants: &[Self], proportional_bytes: fn(u32) -> Option<u64>) -> Self {
+        let all = || [self].into_iter().chain(descendants);
+        let sum = |count: fn(&Stat) -> u64| all().map(|process| count(&process.stat)).sum();
+        let stat = Stat {
+            user_ticks: sum(|stat| stat.user_ticks + stat.reaped_user_ticks),
+            system_ticks: sum(|stat| stat.system_ticks + stat.reaped_system_ticks),
+            reaped_user_ticks: 0,
+            reaped_system_ticks: 0,
+            threads: sum(|stat| stat.threads),
+            ..self.stat
+        };
+        // A sum of resident sizes would count PostgreSQL's buffers once for each connection, and Redis's data
+        // twice during a rewrite. A single process is spared the walk through its page tables.
+        let together = match descendants {
+            [] => 0,
+            _ => all().filter_map(|process| proportional_bytes(process.id)).sum(),
+        };
+        let memory = Memory {
+            rss_bytes: all().map(|process| process.memory.rss_bytes).fold(together, u64::max),
+            // This is a lower bound, as the kernel keeps no peak for a group of processes.
+            rss_peak_bytes: all().map(|process| process.memory.rss_peak_bytes).fold(together, u64::max),
+        };
+        let io = descendants.iter().fold(self.io, |sum, process| Some(sum?.plus(process.io?)));
+        let switches = all().flat_map(|process| process.switches.clone()).collect();
+        Self { id: self.id, stat, memory, io, switches }
     }
 
     pub(super) fn is_same_process(&self, other: &Self) -> bool {
@@ -141,6 +200,8 @@ impl Stat {
         let stat = Self {
             user_ticks: field(14)?,
             system_ticks: field(15)?,
+            reaped_user_ticks: field(16)?,
+            reaped_system_ticks: field(17)?,
             threads: field(20)?,
             start_ticks: field(22)?,
         };
@@ -159,6 +220,13 @@ impl Io {
     fn parse(io: &str) -> Option<Self> {
         Some(Self { storage_write_bytes: number(io, "write_bytes")?, write_call_bytes: number(io, "wchar")? })
     }
+
+    fn plus(self, other: Self) -> Self {
+        Self {
+            storage_write_bytes: self.storage_write_bytes + other.storage_write_bytes,
+            write_call_bytes: self.write_call_bytes + other.write_call_bytes,
+        }
+    }
 }
 
 impl Switches {
@@ -168,6 +236,11 @@ impl Switches {
             involuntary: number(status, "nonvoluntary_ctxt_switches")?,
         })
     }
+}
+
+/// The resident memory of a process, with each shared page divided among the processes that share it.
+fn proportional_bytes(id: u32) -> Option<u64> {
+    Some(number(&read(&format!("/proc/{id}/smaps_rollup"))?, "Pss")? * 1024)
 }
 
 fn switches_by_thread(id: u32) -> BTreeMap<u32, Switches> {
@@ -189,11 +262,10 @@ fn number(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 pub(super) mod tests {
     use std::io::Write;
-    use std::time::{Duration, Instant};
 
     use super::*;
 
-    const STAT: &str = "4711 (node (1) R) S 1 4711 4711 0 -1 4194560 5400 0 0 0 250 75 9 9 20 0 3 0 57922 \
+    const STAT: &str = "4711 (node (1) R) S 1 4711 4711 0 -1 4194560 5400 0 0 0 250 75 9 8 20 0 3 0 57922 \
                         313344000 9000 18446744073709551615 1 1 0 0 0 0 0 4096 0 0 0 0 17 1 0 0 0 0 0\n";
     const STATUS: &str = "Name:\tnode\nVmPeak:\t  400 kB\nVmHWM:\t   300 kB\nVmRSS:\t   200 kB\nThreads:\t3\n\
                           voluntary_ctxt_switches:\t150\nnonvoluntary_ctxt_switches:\t545\n";
@@ -224,7 +296,14 @@ pub(super) mod tests {
 
     #[test]
     fn counters_are_read_from_the_kernels_files() {
-        let stat = Stat { user_ticks: 250, system_ticks: 75, threads: 3, start_ticks: 57_922 };
+        let stat = Stat {
+            user_ticks: 250,
+            system_ticks: 75,
+            reaped_user_ticks: 9,
+            reaped_system_ticks: 8,
+            threads: 3,
+            start_ticks: 57_922,
+        };
         assert_eq!(Stat::parse(STAT), Some(stat));
         assert_eq!(Memory::parse(STATUS), Some(Memory { rss_bytes: 200 << 10, rss_peak_bytes: 300 << 10 }));
         assert_eq!(Switches::parse(STATUS), Some(Switches { voluntary: 150, involuntary: 545 }));
@@ -293,6 +372,37 @@ pub(super) mod tests {
         let mut begin = sample(7, 1);
         begin.io = None;
         assert_eq!(Usage::between(&begin, &sample(7, 2)).write_call_bytes, None);
+    }
+
+    #[test]
+    fn a_child_counts_once_whether_it_still_runs_or_was_reaped() {
+        let begin = sample(7, 100).with_descendants(&[sample(8, 40)], |_| None);
+        let child = sample(8, 70);
+        let mut reaper = sample(7, 100);
+        reaper.stat.reaped_user_ticks += child.stat.user_ticks + child.stat.reaped_user_ticks;
+        for (server, children) in [(sample(7, 100), vec![child]), (reaper, vec![])] {
+            let end = server.with_descendants(&children, |_| None);
+            assert_eq!(Usage::between(&begin, &end).cpu_user_s, seconds(30));
+        }
+    }
+
+    #[test]
+    fn memory_that_a_server_shares_with_its_children_counts_once() {
+        let memory = |children: &[Sample], each| sample(7, 0).with_descendants(children, each).memory;
+        let (alone, children) = (sample(7, 0).memory, [sample(8, 0), sample(9, 0)]);
+        let together = Memory { rss_bytes: 330 << 10, rss_peak_bytes: 330 << 10 };
+        assert_eq!(memory(&children, |_| Some(110 << 10)), together);
+        assert_eq!(memory(&children, |_| None), alone, "the largest process is the lower bound");
+        assert_eq!(memory(&[], |_| unreachable!()), alone);
+    }
+
+    #[test]
+    fn the_bytes_of_a_server_are_unknown_if_those_of_a_child_are() {
+        let bytes = |child| {
+            Usage::since_start(&sample(7, 0).with_descendants(&[child], |_| None)).storage_write_bytes
+        };
+        assert_eq!(bytes(sample(8, 0)), Some(16_384));
+        assert_eq!(bytes(Sample { io: None, ..sample(8, 0) }), None);
     }
 
     #[test]
