@@ -13,13 +13,15 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::costs::Cost;
 use super::names::settings_of;
+use super::outages::Outages;
 use super::question::Question;
 use super::receipts;
 use super::rows::{Row, rows as cases};
 use super::waits::{self, Stage, Wait};
-use crate::model::figures::{Better, LAG_P50, LAG_P99, Limit, WRITE_P50, WRITE_P99, WRITES_PER_S};
+use crate::model::figures::{
+    Better, LAG_MAX, LAG_P50, LAG_P99, Limit, WRITE_MAX, WRITE_P50, WRITE_P99, WRITES_PER_S,
+};
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, Plan, System};
 use crate::model::report::Report;
@@ -47,15 +49,15 @@ pub(crate) struct AnswerRow {
     pub(crate) writes_per_second: Option<f64>,
     /// Median latency of writes in microseconds, under the load at which the report compares all quorums.
     pub(crate) p50_us: Option<f64>,
-    /// 99th percentile of the latency of writes in microseconds, under the load at which the report compares
-    /// all quorums.
+    /// The median of the runs' 99th percentiles of the latency of writes in microseconds, under the load at which
+    /// the report compares all quorums.
     pub(crate) p99_us: Option<f64>,
     /// The highest rate of acknowledged writes. None if no load was high enough to show the limit of the
     /// cluster.
     pub(crate) highest_per_second: Option<f64>,
     /// Median lag of the slowest follower, in microseconds.
     pub(crate) lag_p50_us: Option<f64>,
-    /// 99th percentile of the lag of the slowest follower, in microseconds.
+    /// The median of the runs' 99th percentiles of the lag of the slowest follower, in microseconds.
     pub(crate) lag_p99_us: Option<f64>,
     /// Seconds without an acknowledged write after the leader failed. If a run ended before writes went on, the
     /// time until its end counts. Kills come before pauses. None if the leader never failed.
@@ -101,6 +103,26 @@ pub(crate) struct AnswerRow {
     pub(crate) degraded_p50_us: Option<f64>,
     /// Whether the goal is still met then.
     pub(crate) degraded_keeps_goal: Option<bool>,
+    /// The 99th percentile of the writes of all runs, in microseconds.
+    pub(crate) merged_p99_us: Option<f64>,
+    /// The slowest write of all runs, in microseconds.
+    pub(crate) max_us: Option<f64>,
+    /// The 99th percentile of the slowest follower's lag in all runs, in microseconds.
+    pub(crate) merged_lag_p99_us: Option<f64>,
+    /// The greatest lag in any run, in microseconds.
+    pub(crate) lag_max_us: Option<f64>,
+    /// Whether `adds_us` is more than chance explains. None without a baseline, and for receipts.
+    pub(crate) adds_certain: Option<bool>,
+    /// The calls that were due in all runs.
+    pub(crate) calls: Option<u64>,
+    /// Those of `calls` that were not acknowledged.
+    pub(crate) failed: Option<u64>,
+    /// The measured median write without the nearest follower, in microseconds. None if writes stopped.
+    pub(crate) follower_down_p50_us: Option<f64>,
+    /// The longest downtime in seconds after the leader was killed for good. None if writes did not go on.
+    pub(crate) leader_down_s: Option<f64>,
+    /// The most acknowledged writes that a run lost with its disks. None if no disk was destroyed.
+    pub(crate) lost_writes: Option<u64>,
 }
 
 impl AnswerRow {
@@ -115,7 +137,11 @@ impl AnswerRow {
             durability: settings.durability.to_string(),
             section,
             lag_p50_us: row.and_then(|row| row.figure(&LAG_P50)).map(rounded),
-            lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
+            lag_p99_us: row.and_then(|row| row.of_repeats(&LAG_P99)).map(rounded),
+            merged_lag_p99_us: row.and_then(|row| row.figure(&LAG_P99)).map(rounded),
+            lag_max_us: row.and_then(|row| row.figure(&LAG_MAX)).map(rounded),
+            calls: row.map(Row::calls),
+            failed: row.map(Row::failed),
             node_losses: settings.node_losses(quorum),
             disk_losses: quorum.saturating_sub(1),
             leader: run.and_then(|run| Some(run.leader().filter(|_| settings.shards.is_none())?.node)),
@@ -165,11 +191,6 @@ impl Line<'_> {
     pub(crate) fn added_us(&self) -> Option<f64> {
         printed_difference(self.row.figure(&WRITE_P50), self.row.baseline_us)
     }
-
-    /// Whether the confidence interval of what the case adds includes zero.
-    pub(crate) fn is_within_noise(&self) -> bool {
-        self.row.cost.is_some_and(|cost| !cost.p50_us.added.is_shown())
-    }
 }
 
 /// Subtracts two times as a reader does, who sees three digits of each.
@@ -192,6 +213,7 @@ pub(crate) fn groups(report: &Report) -> Vec<Group<'_>> {
     let usual = usual(report, &quorums);
     let mut lines = Vec::new();
     let mut rows = cases(report);
+    rows.retain(|row| row.case.outage.is_none());
     rows.sort_by_key(|row| row.case_number);
     for row in rows {
         let found = quorums.iter().find(|quorum| quorum.settings == without_load(row.case)).zip(usual);
@@ -221,14 +243,6 @@ impl<'a> Group<'a> {
         self.lines.iter().position(|other| other.row.case_number == case_number)
     }
 
-    /// What the last line adds to the first, if that is more than noise although a step between them is not.
-    pub(crate) fn total_added_us(&self, plan: &Plan) -> Option<f64> {
-        let [first, .., last] = &self.lines[..] else { return None };
-        let is_hidden = self.baseline(last, plan) > Some(0) && self.lines.iter().any(Line::is_within_noise);
-        let is_shown = is_hidden && Cost::of(&last.row, &first.row, plan)?.p50_us.added.is_shown();
-        printed_difference(last.row.figure(&WRITE_P50), first.row.figure(&WRITE_P50)).filter(|_| is_shown)
-    }
-
     fn named(title: String, mut lines: Vec<Line<'a>>) -> Self {
         let cases: Vec<_> = lines.iter().map(|line| line.row.case).collect();
         let has_builds = cases.iter().any(|case| matches!(case.system, System::Build(_)));
@@ -251,11 +265,17 @@ impl<'a> Group<'a> {
 pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
     let quorums = quorums(report);
     let Some(usual) = usual(report, &quorums) else { return Vec::new() };
+    let cases = cases(report);
     let mut rows: Vec<_> = match Question::of(report) {
         Question::Receipts => {
-            cases(report).iter().flat_map(|row| receipts::answers(row, report.plan.slo.as_ref())).collect()
+            cases.iter().flat_map(|row| receipts::answers(row, report.plan.slo.as_ref())).collect()
         }
-        _ => quorums.iter().map(|quorum| quorum.answer(usual, &report.plan)).collect(),
+        _ => {
+            let answer = |quorum: &Quorum<'_>| {
+                quorum.answer(usual, &report.plan, &Outages::of(&quorum.settings, &cases))
+            };
+            quorums.iter().map(answer).collect()
+        }
     };
     for section in
         rows.chunk_by_mut(|one, next| one.section == next.section).filter(|section| section.len() > 1)
@@ -287,7 +307,7 @@ struct Quorum<'a> {
 /// Groups all cases of Quorate by their quorum and their settings.
 fn quorums(report: &Report) -> Vec<Quorum<'_>> {
     let is_this_quorate = |row: &Row<'_>| matches!(row.case.system, System::Quorate | System::Connected(_));
-    let rows = cases(report).into_iter().filter(is_this_quorate);
+    let rows = cases(report).into_iter().filter(|row| is_this_quorate(row) && row.case.outage.is_none());
     let groups = group_by(rows, |one, other| without_load(one.case) == without_load(other.case));
     let settings: Vec<_> = groups.iter().map(|rows| without_load(rows[0].case)).collect();
     let sections = settings_of(&Vec::from_iter(&settings));
@@ -346,7 +366,7 @@ impl<'a> Quorum<'a> {
         self.rows.iter().find(|row| is_same_load(row.case, usual))
     }
 
-    fn answer(&self, usual: &Case, plan: &Plan) -> AnswerRow {
+    fn answer(&self, usual: &Case, plan: &Plan, outages: &Outages<'_, '_>) -> AnswerRow {
         let (quorum, row) = (self.settings.quorum, self.with_usual_load(usual));
         let base = AnswerRow::new(&self.settings, quorum, self.section.clone(), row);
         let healthy = row.filter(|row| row.case.faults.is_empty());
@@ -361,7 +381,13 @@ impl<'a> Quorum<'a> {
         AnswerRow {
             writes_per_second: figure(&WRITES_PER_S),
             p50_us: figure(&WRITE_P50),
-            p99_us: figure(&WRITE_P99),
+            p99_us: row.and_then(|row| row.of_repeats(&WRITE_P99)).map(rounded),
+            merged_p99_us: figure(&WRITE_P99),
+            max_us: figure(&WRITE_MAX),
+            adds_certain: difference_us().and(row).map(|row| row.differs_clearly),
+            follower_down_p50_us: outages.follower_down_p50_us().filter(|us| us.is_finite()).map(rounded),
+            leader_down_s: outages.leader_down_s().filter(|seconds| seconds.is_finite()),
+            lost_writes: outages.leader_disk_lost.or(row).and_then(Row::lost_writes),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
             stops,
             writes_stopped_s: stop.map(|stop| stop.seconds),
@@ -548,7 +574,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (28, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (38, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

@@ -8,7 +8,7 @@ use super::pairs::by_repeat;
 use super::rows::Row;
 use crate::model::plan::Plan;
 use crate::model::report::{Percentile, Run};
-use crate::model::statistics::Estimate;
+use crate::model::statistics::{Estimate, PAIRS_MIN, Spread};
 use crate::model::units::rounded;
 
 /// The differences between a case and its baseline.
@@ -58,6 +58,20 @@ impl Cost {
             per_second: difference(|run| Some(run.calls().per_second))?,
         })
     }
+}
+
+/// Whether the ranges of two cases' medians do not overlap.
+///
+/// One or two runs show too little of a range. Their p99 then stands for its upper end, as chance hardly moves a median
+/// that far.
+pub(super) fn are_apart(one: &Row<'_>, other: &Row<'_>) -> bool {
+    let range = |row: &Row<'_>| {
+        let medians = Spread::of(&row.values(|run| run.calls().latency_us.known(Percentile::P50)))?;
+        let tails = Spread::of(&row.values(|run| Some(run.calls().latency_us.p99)))?;
+        let upper = if medians.count < PAIRS_MIN { tails } else { medians };
+        Some(medians.range[0]..upper.range[1])
+    };
+    range(one).zip(range(other)).is_some_and(|(one, other)| one.end < other.start || other.end < one.start)
 }
 
 impl Difference {

@@ -11,10 +11,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use super::names;
 use crate::model::failure::Failure;
 use crate::model::figures::{Limit, WRITE_P99_9};
+use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, Plan};
-use crate::model::report::{Report, Run};
+use crate::model::report::{ConditionVerdict, Report, Run};
 
 /// A condition under which a measurement counts as failed.
 #[derive(Clone, Debug)]
@@ -45,7 +47,7 @@ pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> 
             return Err(Failure::WrongUse(format!(
                 "--fail-if {condition}: {} cannot be measured, as {}",
                 limit.words[0],
-                limit.why_unmeasured()
+                limit.why_unmeasured(case)
             )));
         }
     }
@@ -54,12 +56,14 @@ pub fn check_plan(conditions: &[Condition], plan: &Plan) -> Result<(), Failure> 
 
 /// Checks every case. Fails if a condition is true, or if what it limits was not measured. The error names
 /// the cases. Otherwise returns a line for each limit that a case passes although the report has a value beyond it.
-pub fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, Failure> {
+/// The report gets the verdicts.
+pub fn check(conditions: &[Condition], report: &mut Report) -> Result<Vec<String>, Failure> {
     if conditions.is_empty() {
         return Ok(Vec::new());
     }
     let mut failures = Vec::new();
     let mut notes = Vec::new();
+    let mut verdicts = Vec::new();
     for (number, case) in cases(report)? {
         let name = name(case, &report.plan.cases);
         let runs: Vec<_> = report.repeats_of(number).collect();
@@ -72,9 +76,15 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, F
                 return Err(Failure::WrongUse(format!(
                     "--fail-if {condition}: {} is not known for \"{name}\", as {}",
                     limit.words[0],
-                    limit.why_unmeasured()
+                    limit.why_unmeasured(case)
                 )));
             };
+            verdicts.push(ConditionVerdict {
+                condition: condition.to_string(),
+                case_number: number,
+                value: value.is_finite().then_some(value),
+                failed: condition.is_true(value),
+            });
             if condition.is_true(value) {
                 failures.push(format!("{condition}: {} with {name}", limit.show(value)));
             } else if let Some(reason) = condition.why_passed(&runs) {
@@ -82,7 +92,32 @@ pub fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, F
             }
         }
     }
+    report.conditions = verdicts;
     if failures.is_empty() { Ok(notes) } else { Err(Failure::Condition(failures.join("; "))) }
+}
+
+/// A sentence for each condition of a report, with its verdict and the value of its worst case.
+pub fn verdicts(report: &Report) -> Vec<String> {
+    let sentence = |verdicts: Vec<&ConditionVerdict>| {
+        let condition: Condition = verdicts[0].condition.parse().ok()?;
+        let value = |verdict: &ConditionVerdict| verdict.value.unwrap_or(f64::INFINITY);
+        let worst = verdicts.iter().max_by(|one, other| match condition.bound {
+            Bound::Above => value(one).total_cmp(&value(other)),
+            Bound::Below => value(other).total_cmp(&value(one)),
+        })?;
+        let mut details = vec![condition.limit.show(value(worst))];
+        // The table has the tail of all calls, which can be another number.
+        if condition.limit.figure.is_tail() && report.repeats_of(worst.case_number).count() > 1 {
+            details.push("in the median run".to_owned());
+        }
+        if verdicts.len() > 1 {
+            details.push(format!("(worst: {})", names::of_cases(&report.plan).get(worst.case_number)?));
+        }
+        let verdict = if worst.failed { "FAILED" } else { "passed" };
+        Some(format!("--fail-if '{condition}' {verdict}: {}.", details.join(" ")))
+    };
+    let by_condition = group_by(&report.conditions, |one, other| one.condition == other.condition);
+    by_condition.into_iter().filter_map(sentence).collect()
 }
 
 /// The cases to check, with their positions in the plan. After a search for the highest rate (--slo), these
@@ -180,6 +215,10 @@ mod tests {
     use crate::model::figures;
     use crate::model::plan::Spacing;
     use crate::model::report::{FaultEffect, Goal, sample};
+
+    fn check(conditions: &[Condition], report: &Report) -> Result<Vec<String>, Failure> {
+        super::check(conditions, &mut report.clone())
+    }
 
     /// Checks the conditions against a report of three quorums, after `change` was made to its second run.
     fn checked(conditions: &[&str], change: impl Fn(&mut Run)) -> Result<Vec<String>, Failure> {
@@ -373,5 +412,21 @@ mod tests {
         assert!(failure("goodput<151", None).unwrap().contains(": 150 with"));
         assert!(failure("recovery>1s", Some(2.0)).unwrap().contains(": 2.00 s with"));
         assert!(failure("recovery>1h", None).unwrap().contains(": never with"));
+    }
+
+    #[test]
+    fn each_condition_has_a_verdict_with_the_value_of_its_worst_case() {
+        let mut report = sample::whole();
+        report.runs[1].writes.latency_us.p99 = 1_500_000.0;
+        report.runs[2].writes.per_second = 500.0;
+        super::check(&["p99>1s", "writes/s<100"].map(|text| text.parse().unwrap()), &mut report).unwrap_err();
+        assert_eq!(report.conditions.len(), 6);
+        assert_eq!(
+            verdicts(&report),
+            [
+                "--fail-if 'p99>1s' FAILED: 1.50 s (worst: n = 2).",
+                "--fail-if 'writes/s<100' passed: 500 (worst: n = 3)."
+            ]
+        );
     }
 }

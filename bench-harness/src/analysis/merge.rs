@@ -45,6 +45,7 @@ pub fn merge(mut reports: Vec<Report>) -> Result<Report, Failure> {
         },
         runs: runs?,
         goal: None,
+        conditions: Vec::new(),
     })
 }
 

@@ -9,6 +9,7 @@ pub mod fail_if;
 pub mod merge;
 pub(crate) mod models;
 pub(crate) mod names;
+pub(crate) mod outages;
 pub(crate) mod pairs;
 pub(crate) mod predict;
 pub(crate) mod question;

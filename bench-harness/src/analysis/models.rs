@@ -32,7 +32,7 @@ pub(crate) fn columns(report: &Report) -> Vec<Column<'_>> {
 impl<'a> Column<'a> {
     /// The model with only one of its repeats, for each of them.
     pub(crate) fn repeats(&self) -> impl Iterator<Item = Self> {
-        let only = |row: &Row<'a>, at: usize| Some(Row { runs: vec![row.runs.get(at)?], ..row.clone() });
+        let only = |row: &Row<'a>, at: usize| Some(Row::of(vec![row.runs.get(at)?]));
         (0..).map_while(move |at| {
             let cut = self.cut.as_ref().and_then(|cut| only(cut, at));
             Some(Self { replication: self.replication, row: only(&self.row, at)?, cut })

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::plan::{Arrivals, Case, Distribution, Fault, LeaderSettings, ReadFrom, System};
+use crate::model::plan::{
+    Arrivals, Case, Distribution, Fault, FaultTarget, LeaderSettings, Plan, ReadFrom, System,
+};
 use crate::model::units::{count, counted, format_duration, percent};
 
 /// The default of `--keys`.
@@ -21,12 +23,15 @@ pub(super) fn settings_and_loads(cases: &[&Case]) -> [Vec<String>; 3] {
     [of_each(&setting), of_each(&load), of_each(&[setting, load].concat())]
 }
 
-/// The settings that all cases have, unless they are the usual ones.
-pub(crate) fn common_settings(cases: &[&Case]) -> Vec<String> {
+/// The settings that all cases have: those that every caption names, and the others unless they are the usual ones.
+pub(crate) fn common_settings(cases: &[&Case]) -> [Vec<String>; 2] {
     let mut all = cases.iter().map(|case| aspects(case));
     let mut common = all.next().unwrap_or_default();
     all.for_each(|aspects| common.retain(|aspect| aspects.iter().any(|other| other.text == aspect.text)));
-    common.into_iter().filter(|aspect| !aspect.is_usual).map(|aspect| aspect.text).collect()
+    common.retain(|aspect| !aspect.is_usual);
+    let (basic, others): (Vec<_>, Vec<_>) =
+        common.into_iter().partition(|aspect| aspect.kind != AspectKind::Setting);
+    [basic, others].map(|aspects| aspects.into_iter().map(|aspect| aspect.text).collect())
 }
 
 /// Returns for each case the settings, apart from the quorum, in which it differs from the other cases. The
@@ -35,6 +40,24 @@ pub(crate) fn settings_of(cases: &[&Case]) -> Vec<String> {
     let aspects: Vec<_> = cases.iter().map(|case| aspects(case)).collect();
     let telling = distinguishing_aspects(&aspects);
     aspects.iter().map(|aspects| words(aspects, telling.iter())).collect()
+}
+
+/// A short name for each case of a plan, such as `n = 2, three regions, full load`.
+pub(crate) fn of_cases(plan: &Plan) -> Vec<String> {
+    let name = |(case, settings): (&Case, String)| {
+        let quorum = if case.receipts { "every n".to_owned() } else { format!("n = {}", case.quorum) };
+        let details = match (case.outage, case.faults.first()) {
+            (Some(outage), _) => outage.to_string(),
+            _ if case.place.is_empty() => settings,
+            (None, Some(fault)) => {
+                format!("{}, {}", case.place, fault.action.in_words(FaultTarget::in_words))
+            }
+            (None, None) if case.load.saturates() => format!("{}, full load", case.place),
+            (None, None) => case.place.clone(),
+        };
+        if details.is_empty() { quorum } else { format!("{quorum}, {details}") }
+    };
+    plan.cases.iter().zip(settings_of(&Vec::from_iter(&plan.cases))).map(name).collect()
 }
 
 /// Returns the positions of the properties (aspects), such as the number of clients, that are needed to tell
@@ -68,10 +91,12 @@ fn words<'n>(aspects: &[Aspect], numbers: impl Iterator<Item = &'n usize>) -> St
     told.iter().map(|aspect| &*aspect.text).collect::<Vec<_>>().join(", ")
 }
 
-/// The two kinds of properties in which cases can differ.
+/// The kinds of properties in which cases can differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AspectKind {
-    /// A property of the cluster, or of the kind of load.
+    /// A setting that has no usual value, such as the number of replicas.
+    Basic,
+    /// Any other property of the cluster, or of the kind of load.
     Setting,
     /// The amount of load: rate or number of clients.
     Load,
@@ -125,15 +150,15 @@ fn aspects(case: &Case) -> Vec<Aspect> {
         setting(case.place.is_empty(), case.place.clone()),
         setting(case.system == System::Quorate, system(&case.system)),
         setting(case.shards.is_none(), counted(case.shards.unwrap_or(1).into(), "shard")),
-        setting(false, counted(case.replicas.into(), "replica")),
-        setting(false, case.durability.to_string()),
+        aspect(AspectKind::Basic, false, counted(case.replicas.into(), "replica")),
+        aspect(AspectKind::Basic, false, case.durability.to_string()),
         setting(case.leadership == LeaderSettings::default(), case.leadership.to_string()),
         setting(case.busy_poll.is_none(), busy_poll),
         setting(!case.tls, tls.to_owned()),
         aspect(AspectKind::Load, is_closed, arrivals),
         aspect(AspectKind::Load, !is_closed, clients),
         setting(load.reads <= 0.0, reads),
-        setting(false, format!("{} values", load.value_bytes)),
+        aspect(AspectKind::Basic, false, format!("{} values", load.value_bytes)),
         setting(has_usual_keys, format!("{} ({})", counted(load.keys, "key"), load.distribution)),
         listed(case.links.iter().map(ToString::to_string).collect(), "no slow links"),
         listed(

@@ -3,7 +3,7 @@
 //! A pair is the two runs of one repeat, which follow each other. Most of the machine's drift cancels in the ratio of
 //! a pair. So the median of these ratios need not be the ratio of the two medians.
 
-use crate::model::figures::{Better, Figure};
+use crate::model::figures::{Better, Figure, Tails};
 use crate::model::report::Run;
 use crate::model::statistics::Spread;
 
@@ -39,6 +39,16 @@ impl Pairs {
             other: spread(&other)?,
             ratio: Spread::of(&ratios)?,
             ratios,
+        })
+    }
+
+    /// Our figure and the other's as a table shows them: a tail is that of the calls of all `runs`. Verdicts need only
+    /// the ratios, and so decode no histogram.
+    pub(crate) fn shown(&self, runs: &[[&Run; 2]]) -> [Spread; 2] {
+        [(0, self.ours), (1, self.other)].map(|(side, spread)| {
+            let tail = || Tails::of(runs.iter().map(|pair| pair[side]).collect()).at(&self.figure);
+            let tail = (self.figure.is_tail() && spread.median.is_finite()).then(tail).flatten();
+            Spread { median: tail.unwrap_or(spread.median), ..spread }
         })
     }
 

@@ -31,7 +31,11 @@ pub(crate) fn answers(row: &Row<'_>, goal: Option<&Slo>) -> Vec<AnswerRow> {
                 .median(|run| Some(run.writes.per_second))
                 .filter(|_| shows(row, quorum) && (sustained || quorum == row.case.quorum)),
             p50_us,
-            p99_us: known(quorum, Percentile::P99),
+            p99_us: median(&of_runs_us(row, quorum, Percentile::P99))
+                .filter(|us| us.is_finite())
+                .map(rounded),
+            merged_p99_us: known(quorum, Percentile::P99),
+            max_us: known(quorum, Percentile::Max),
             adds_us: p50_us
                 .zip(known(quorum - 1, Percentile::P50))
                 .map(|(median, before)| rounded(median - before)),
@@ -50,9 +54,15 @@ pub(crate) fn shows(row: &Row<'_>, quorum: u8) -> bool {
     row.runs.iter().all(|run| run.kept_its_leader() && (quorum >= row.case.quorum || run.keeps_up()))
 }
 
-/// The time to this number of copies. None if there were too few writes for the percentile.
+/// The time to this number of copies. A tail is that of the writes of all runs. None if there were too few.
 pub(crate) fn known_us(row: &Row<'_>, copies: u8, percentile: Percentile) -> Option<f64> {
-    median(&of_runs_us(row, copies, percentile))
+    if !percentile.is_tail() {
+        return median(&of_runs_us(row, copies, percentile));
+    }
+    let merged = Distribution::of_all(row.runs.iter().filter_map(|run| times(run, copies))).ok()?;
+    let due = row.runs.iter().map(|run| run.due(&run.writes)).sum();
+    (shows(row, copies) && due >= percentile.values_needed())
+        .then(|| merged.of_due(percentile, merged.count, due))
 }
 
 /// The time to this number of copies, in each run that has enough writes for the percentile.

@@ -3,12 +3,14 @@
 //! A row is named after its quorum and the settings in which it differs from other rows. Interrupted runs
 //! count only if a case has no complete run.
 
-use super::costs::Cost;
+use std::rc::Rc;
+
+use super::costs::{Cost, are_apart};
 use super::names::settings_and_loads;
-use crate::model::figures::{Figure, Limit, WRITE_P50};
+use crate::model::figures::{Figure, Limit, Tails, WRITE_P50};
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case};
-use crate::model::report::{Percentile, Report, Run};
+use crate::model::report::{Report, Run};
 use crate::model::statistics::median;
 use crate::model::units::{NOT_MEASURED, show_count};
 
@@ -33,6 +35,9 @@ pub(crate) struct Row<'a> {
     pub(crate) baseline_us: Option<f64>,
     /// What the case costs. None if it has no baseline, or too few pairs of measurements.
     pub(crate) cost: Option<Cost>,
+    /// Whether the median write differs from that of the baseline by more than chance explains.
+    pub(crate) differs_clearly: bool,
+    tails: Rc<Tails<'a>>,
 }
 
 /// Returns all rows in the order of the plan, but keeps rows together that differ only in their quorum.
@@ -48,7 +53,10 @@ pub(crate) fn rows(report: &Report) -> Vec<Row<'_>> {
         let baseline = report.plan.baseline(row.case_number);
         let baseline = rows.iter().find(|other| Some(other.case_number) == baseline);
         let baseline_us = baseline.and_then(|baseline| baseline.figure(&WRITE_P50));
-        rows[position].cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
+        let cost = baseline.and_then(|baseline| Cost::of(row, baseline, &report.plan));
+        rows[position].differs_clearly = cost.is_some_and(|cost| cost.p50_us.added.is_shown())
+            || baseline.is_some_and(|baseline| are_apart(row, baseline));
+        rows[position].cost = cost;
         rows[position].baseline_us = baseline_us;
     }
     assign_names(&mut rows);
@@ -84,14 +92,16 @@ fn assign_names(rows: &mut [Row<'_>]) {
 }
 
 impl<'a> Row<'a> {
-    fn of(mut runs: Vec<&'a Run>) -> Self {
+    pub(super) fn of(mut runs: Vec<&'a Run>) -> Self {
         if runs.iter().any(|run| !run.interrupted) {
             runs.retain(|run| !run.interrupted);
         }
         Self {
             case: &runs[0].case,
             case_number: runs[0].case_number,
+            tails: Rc::new(Tails::of(runs.clone())),
             runs,
+            differs_clearly: false,
             section: String::new(),
             name: String::new(),
             curve: String::new(),
@@ -120,13 +130,34 @@ impl<'a> Row<'a> {
         limit.figure.of_repeats(&self.values(|run| limit.measured(run)))
     }
 
-    /// Returns a figure over all runs in which it is known. A maximum is the greatest of any run.
+    /// Returns a figure as tables and charts show it. A tail is that of the calls of all runs.
     pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
-        let values = self.values(|run| figure.known(run));
-        match figure.percentile() {
-            Some(Percentile::Max) => values.into_iter().reduce(f64::max),
-            _ => figure.of_repeats(&values),
-        }
+        if figure.is_tail() { self.tails.at(figure) } else { self.of_repeats(figure) }
+    }
+
+    /// Combines the values of the runs in which a figure is known, usually to their median.
+    pub(crate) fn of_repeats(&self, figure: &Figure) -> Option<f64> {
+        figure.of_repeats(&self.values(|run| figure.known(run)))
+    }
+
+    /// The number of calls that were due in all runs.
+    pub(crate) fn calls(&self) -> u64 {
+        self.runs.iter().map(|run| run.generator.scheduled).sum()
+    }
+
+    /// The number of due calls that were not acknowledged in all runs.
+    pub(crate) fn failed(&self) -> u64 {
+        self.runs.iter().map(|run| run.failed()).sum()
+    }
+
+    /// The most acknowledged writes that any run lost with its disks. None unless such a run was verified.
+    pub(crate) fn lost_writes(&self) -> Option<u64> {
+        self.runs.iter().filter_map(|run| Some(run.disk_loss()?.lost_writes)).max()
+    }
+
+    /// A copy of the row under another name.
+    pub(crate) fn named(&self, name: String) -> Self {
+        Self { name, ..self.clone() }
     }
 
     /// Returns a figure with its unit.
@@ -144,7 +175,7 @@ impl<'a> Row<'a> {
     /// Median latency of writes, as a multiple of the lowest latency that is possible on this machine (the
     /// floor).
     pub(crate) fn times_floor(&self) -> Option<f64> {
-        self.median(|run| run.floor.as_ref()?.multiple(run.writes.latency_us.p50 as u64))
+        self.median(|run| run.floor.as_ref()?.multiple(WRITE_P50.of_at_least(1, run)? as u64))
     }
 
     /// Whether the load was a closed loop: clients waited for answers instead of calling at a given rate.

@@ -336,15 +336,20 @@ fn measure_and_report(
         Some(goal) => smol::block_on(session.search(goal)),
         None => smol::block_on(session.measure()),
     };
+    let end = end.and_then(|()| fail_if::check(&output_options.fail_if, report));
+    if !report.conditions.is_empty() {
+        output.save(report)?;
+    }
     if matches!(output_options.format, Format::Json | Format::Csv) {
         warn(views::troubles(report));
+        fail_if::verdicts(report).iter().for_each(|verdict| message::say(PROGRAM, verdict));
     }
     // After a usage error without any runs, only the error is printed, and no empty table.
     if report.runs.is_empty()
         && output_options.format == Format::Table
         && matches!(end, Err(Failure::WrongUse(_)))
     {
-        return end;
+        return end.map(drop);
     }
     print_or_warn(render(output_options.format, output_options.verbose, report));
     if output.page().is_file() {
@@ -355,8 +360,7 @@ fn measure_and_report(
     {
         message::say("To go on", format!("bench-harness --resume {}", directory.display()));
     }
-    end?;
-    fail_if::check(&output_options.fail_if, report).map(warn)
+    end.map(warn)
 }
 
 /// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.

@@ -381,7 +381,9 @@ pub(crate) mod tests {
             let json: serde_json::Value = serde_json::from_str(&views::report_json(&report)).unwrap();
             field_names(&json["answer"], &mut names);
             let columns = [csv::quorums(&report), csv::runs(&report), csv::seconds(&report)];
-            let of_follower = |name: &str| name.strip_prefix("follower_").map(|name| name[2..].to_owned());
+            let of_follower = |name: &str| {
+                Some(name.strip_prefix("follower_")?.strip_prefix(char::is_numeric)?[1..].to_owned())
+            };
             let lines = columns.iter().filter_map(|text| text.lines().next());
             names.extend(
                 lines

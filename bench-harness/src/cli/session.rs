@@ -1,19 +1,24 @@
 //! Has all cases of a plan measured, and saves the report whenever some are done.
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use super::output::Output;
+use crate::analysis::names;
 use crate::model::failure::Failure;
 use crate::model::plan::{Arrivals, Case, Spacing, Step, System};
 use crate::model::report::{Goal, Report, Run, State, Trial, Verified};
 use crate::model::slo::Slo;
-use crate::model::units::{counted, named_nodes};
+use crate::model::units::named_nodes;
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Progress;
 use crate::run::slo::{RunLength, Search};
 use crate::run::{self, RunContext};
 use crate::systems::access::Access;
 use crate::systems::directories::{WorkDir, is_full};
+
+/// About how long a cluster takes to start and to be verified.
+const CLUSTER_OVERHEAD: Duration = Duration::from_secs(1);
 
 /// A report in progress, with everything that is needed to continue it.
 pub(super) struct Session<'a> {
@@ -64,27 +69,23 @@ impl Session<'_> {
 
     async fn measure_steps(&mut self) -> Result<(), Failure> {
         self.output.save(self.report)?;
-        let all = self.report.plan.steps();
-        for (position, steps) in all.iter().enumerate() {
-            if steps.iter().all(|step| self.report.has(*step)) {
-                continue;
-            }
+        let mut missing = self.report.plan.steps();
+        missing.retain(|steps| !steps.iter().all(|step| self.report.has(*step)));
+        let names = names::of_cases(&self.report.plan);
+        let load_total = run::load_time(&self.report.plan, &missing.concat());
+        let began = Instant::now();
+        let mut load_done = Duration::ZERO;
+        for (clusters_done, steps) in (0..).zip(&missing) {
             // Cases that share a cluster are verified together, so they are measured again together.
             self.report
                 .runs
                 .retain(|run| !steps.contains(&Step { case: run.case_number, repeat: run.repeat }));
-            let case = &self.report.plan.cases[steps[0].case];
-            let name = match steps.len() {
-                1 if !case.place.is_empty() && !case.faults.is_empty() => {
-                    format!("failover at n = {}", case.quorum)
-                }
-                1 if case.receipts => format!("every quorum {}", case.place).trim_end().to_owned(),
-                1 => case.to_string(),
-                cases if case.place.is_empty() => format!("{} in turn", counted(cases as u64, "case")),
-                _ => case.place.clone(),
-            };
-            let name = if all.len() == 1 { name } else { format!("[{}/{}] {name}", position + 1, all.len()) };
-            self.measure_together(steps, name).await?;
+            // Each cluster also takes time to start and to be verified, which the earlier clusters have shown.
+            let overhead = began.elapsed().saturating_sub(load_done).checked_div(clusters_done);
+            let clusters_left = missing.len() as u32 - clusters_done;
+            let left = load_total - load_done + overhead.unwrap_or(CLUSTER_OVERHEAD) * clusters_left;
+            self.measure_together(steps, &names, Some(left)).await?;
+            load_done += run::load_time(&self.report.plan, steps);
         }
         Ok(())
     }
@@ -102,7 +103,7 @@ impl Session<'_> {
             case.load.arrivals = Arrivals::Open { per_second: rate, spacing: Spacing::Poisson };
             case.load.duration = length.at(rate);
             let step = add_step(self.report, &case);
-            self.measure_together(&[step], format!("{case}, {rate} calls/s for {goal}")).await?;
+            self.measure_together(&[step], &names::of_cases(&self.report.plan), None).await?;
             let run = self.report.runs.last().expect("a run has just been made");
             let trial = judge_trial(run, rate, &goal);
             search.tried(rate, trial.kept);
@@ -117,16 +118,23 @@ impl Session<'_> {
 
     /// Measures cases that share a cluster, in a new directory. If that fails or loses writes, the directory is kept
     /// for analysis.
-    async fn measure_together(&mut self, steps: &[Step], name: String) -> Result<(), Failure> {
+    async fn measure_together(
+        &mut self,
+        steps: &[Step],
+        case_names: &[String],
+        left: Option<Duration>,
+    ) -> Result<(), Failure> {
         let (work_dir, plan) = (WorkDir::new(self.data_dir)?, &self.report.plan);
         let case = &plan.cases[steps[0].case];
-        let progress = Progress::new(name, run::load_time(plan, steps), self.live);
+        let progress =
+            Progress::new(case_names[steps[0].case].clone(), run::load_time(plan, steps), left, self.live);
         let context = RunContext {
             plan,
             seed: plan.seed_of_repeat(steps[0].repeat),
             directory: work_dir.path(),
             environment: &self.report.environment,
             interrupt: self.interrupt,
+            case_names,
             progress: &progress,
             access: self.access,
         };

@@ -54,7 +54,7 @@ impl Slo {
             Some(limit) => Err(format!(
                 "--slo {self}: {} cannot be measured, as {}",
                 limit.words[0],
-                limit.why_unmeasured()
+                limit.why_unmeasured(&plan.cases[0])
             )),
             None => Ok(()),
         }

@@ -46,7 +46,11 @@ impl Stage {
         self.system.limit(case.capacity)?;
         self.system.cluster().map_or(Ok(()), |cluster| self.faults.set_up(case, cluster))?;
         let journal = || Journal::new(case, Instant::now());
-        let notes = (!case.faults.is_empty()).then(|| self.generator.note(Notes::new(journal())));
+        let mut notes = Notes::new(journal());
+        if case.destroyed_disks() > 0 {
+            notes = notes.with_acknowledged(self.generator.key_prefix(&case.load));
+        }
+        let notes = (!case.faults.is_empty()).then(|| self.generator.note(notes));
         self.connect_clients(case, notes.as_ref(), context).await?;
         if !case.load.warmup.is_zero() {
             let (control, since) = self.begin_load(case, case.load.warmup, context.seed).await;
@@ -187,7 +191,10 @@ impl Stage {
             sampler.sample_if_due(since).await;
             let stopped = stopped_node(&action);
             let hit_leader = stopped.is_some() && stopped == sampler.leader().or(leader);
-            if let (Action::Kill(FaultTarget::Node(node)), Some(cluster)) = (&action, self.system.cluster()) {
+            if let Action::Kill(FaultTarget::Node(node)) | Action::DestroyDisk(FaultTarget::Node(node)) =
+                &action
+                && let Some(cluster) = self.system.cluster()
+            {
                 tally.killed.extend(cluster.process_id(*node).and_then(Sample::of).map(|last| (*node, last)));
             }
             let began = since.elapsed();

@@ -21,6 +21,8 @@ pub(super) struct Faults {
     dead: BTreeSet<u8>,
     slowed: BTreeSet<u8>,
     named: NamedNodes,
+    /// The nodes that the last action has harmed, as that action named them.
+    harmed: Vec<FaultTarget>,
 }
 
 /// An action that was carried out. Its times count from the beginning of the measured time.
@@ -39,7 +41,9 @@ pub(super) struct InjectedFault {
 /// The node that an action kills or pauses.
 pub(super) fn stopped_node(action: &Action) -> Option<u8> {
     match action {
-        Action::Kill(FaultTarget::Node(node)) | Action::Pause(FaultTarget::Node(node)) => Some(*node),
+        Action::Kill(FaultTarget::Node(node))
+        | Action::DestroyDisk(FaultTarget::Node(node))
+        | Action::Pause(FaultTarget::Node(node)) => Some(*node),
         _ => None,
     }
 }
@@ -61,12 +65,15 @@ impl NamedNodes {
     }
 
     /// Returns the nodes that the words `leader` and `follower` stand for in `action`. If the action undoes a
-    /// fault, the words keep the meaning that they had at that fault. Otherwise they stand for the current
-    /// leader and one of its followers.
-    fn for_action(self, action: &Action, leader: Option<u8>, replicas: u8) -> Self {
-        let undoes = action.is_end() && *action != Action::Heal;
+    /// fault, or destroys the disk of a node that the last fault has `harmed`, the words keep the meaning that they had
+    /// at that fault. Otherwise they stand for the current leader and one of its followers.
+    fn for_action(self, action: &Action, harmed: &[FaultTarget], leader: Option<u8>, replicas: u8) -> Self {
+        let keeps_meaning = match action {
+            Action::DestroyDisk(target) => harmed.contains(target),
+            _ => action.is_end() && *action != Action::Heal,
+        };
         let follower = leader.and_then(|leader| (1..=replicas).rfind(|node| *node != leader));
-        match undoes {
+        match keeps_meaning {
             true => Self { leader: self.leader.or(leader), follower: self.follower.or(follower) },
             false => Self { leader, follower },
         }
@@ -83,6 +90,7 @@ impl Faults {
             dead: BTreeSet::new(),
             slowed: BTreeSet::new(),
             named: NamedNodes::default(),
+            harmed: Vec::new(),
             replicas: case.replicas,
         }
     }
@@ -106,7 +114,7 @@ impl Faults {
         bytes_behind: impl Fn(u8) -> u64,
     ) -> Option<Action> {
         let fault = self.pending.front()?;
-        let named = self.named.for_action(&fault.action, leader, self.replicas);
+        let named = self.named.for_action(&fault.action, &self.harmed, leader, self.replicas);
         let is_due = match fault.trigger {
             Trigger::At(time) => elapsed >= time,
             Trigger::Behind { node, bytes } => {
@@ -119,6 +127,7 @@ impl Faults {
         // A load surge between a fault and its end must not change which nodes `leader` and `follower` stand for.
         if !matches!(fault.action, Action::Surge(_)) {
             self.named = named;
+            self.harmed = if fault.action.is_end() { Vec::new() } else { fault.action.nodes() };
         }
         let number = |target| named.number(target).map_or(target, FaultTarget::Node);
         self.pending.pop_front().map(|fault| fault.action.of_nodes(number))
@@ -168,6 +177,10 @@ impl Faults {
                 self.dead.insert(node);
                 self.paused.remove(&node);
             }
+            Action::DestroyDisk(FaultTarget::Node(node)) => {
+                cluster.destroy_disk(node)?;
+                self.paused.remove(&node);
+            }
             Action::Restart(FaultTarget::Node(node)) => {
                 cluster.restart(node)?;
                 self.dead.remove(&node);
@@ -192,12 +205,13 @@ impl Faults {
     }
 
     /// Reconnects nodes that were cut off, resumes paused nodes and restarts killed ones. Slow links and
-    /// disks stay slow.
+    /// disks stay slow, and nodes without a disk stay down.
     pub(super) fn end_standstills(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
         cluster.proxy().into_iter().for_each(Proxy::heal_all);
         for node in std::mem::take(&mut self.paused) {
             cluster.resume(node)?;
         }
+        self.dead.retain(|node| !cluster.nodes_without_disk().contains(node));
         for node in std::mem::take(&mut self.dead) {
             cluster.restart(node)?;
         }
@@ -285,5 +299,15 @@ pub(super) mod tests {
         assert_eq!(due(&mut faults, 3, 999), None);
         assert_eq!(faults.left().count(), 1);
         assert_eq!(due(&mut faults, 3, 1000).as_deref(), Some("resume 3"));
+    }
+
+    #[test]
+    fn a_leader_that_is_cut_off_loses_its_disk_although_it_has_a_successor() {
+        for (between, destroyed) in [("2s surge 1x", "destroy-disk 1"), ("2s heal", "destroy-disk 2")] {
+            let mut faults = faults(&["1s isolate leader", between, "3s destroy-disk leader"]);
+            due_with(&mut faults, 1, Some(1), 0).unwrap();
+            due_with(&mut faults, 2, Some(2), 0).unwrap();
+            assert_eq!(due_with(&mut faults, 3, Some(2), 0).unwrap(), destroyed);
+        }
     }
 }

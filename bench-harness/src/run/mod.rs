@@ -5,6 +5,7 @@
 
 mod catch_up;
 mod continuous;
+mod disk_loss;
 mod effects;
 mod faults;
 pub mod interrupt;
@@ -43,6 +44,8 @@ pub struct RunContext<'a> {
     pub environment: &'a Environment,
     /// Tells whether the harness was asked to stop.
     pub interrupt: &'a Interrupt,
+    /// The name of each case of the plan, for the progress.
+    pub case_names: &'a [String],
     /// Shows the progress to the user.
     pub progress: &'a Progress,
     /// What the harness needs and may do to reach the systems.
@@ -79,6 +82,7 @@ pub async fn run(steps: &[Step], context: &RunContext<'_>) -> (Vec<Run>, Result<
 async fn measure(steps: &[Step], stage: &mut Stage, context: &RunContext<'_>) -> Result<(), Failure> {
     context.interrupt.or(stage.prepare(&context.plan.cases[steps[0].case], context)).await?;
     for step in steps {
+        context.progress.case(context.case_names[step.case].clone());
         stage.run_continuous(*step, context).await?;
     }
     context.progress.phase("verifying");

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use quorate_client::load::{self, Record};
 use smol::Timer;
 
-use super::RunContext;
 use super::faults::Faults;
 use super::probes::{Budget, Order, Orders, ProbeThread, copies, visible};
+use super::{RunContext, disk_loss};
 use crate::model::failure::Failure;
 use crate::model::plan::{Case, Plan, Step};
 use crate::model::report::{Distribution, Restart, Run};
@@ -117,7 +117,14 @@ impl Stage {
             context.progress.warn(format!("the fault \"{fault}\" did not happen, {why}"));
         }
         let Some(record) = &self.record else { return Ok(()) };
-        let verified = self.system.verify(record).await?;
+        let verified = match self.system.cluster().filter(|cluster| !cluster.nodes_without_disk().is_empty())
+        {
+            Some(cluster) => {
+                context.progress.phase("repairing the cluster");
+                Some(disk_loss::repair_and_verify(cluster, record, self.generator.take_acknowledged()).await?)
+            }
+            None => self.system.verify(record).await?,
+        };
         self.runs.iter_mut().for_each(|run| (run.verified, run.interrupted) = (verified.clone(), false));
         Ok(())
     }

@@ -120,6 +120,7 @@ impl<'a> Tally<'a> {
             floor: None,
             peer: None,
             verified: None,
+            sampled_lag_max_us: self.sampler.samples.values().flatten().map(|sample| sample.lag_us).max(),
             leaders: self.sampler.leaders,
             receipts: None,
             slices: Vec::new(),
@@ -190,10 +191,10 @@ impl<'a> Tally<'a> {
     }
 }
 
-/// Fails if no call succeeded, unless the run cut off a site of a replication model on purpose.
+/// Fails if no call succeeded, unless that is a result: in an outage, or while a site of a replication model is cut off.
 pub(super) fn check_acknowledged(run: &Run) -> anyhow::Result<()> {
     let is_cut = matches!(run.case.system, System::ReplicationModel(_)) && !run.events.is_empty();
-    if run.all_calls().all(|calls| calls.acknowledged == 0) && !is_cut {
+    if run.all_calls().all(|calls| calls.acknowledged == 0) && !is_cut && run.case.outage.is_none() {
         bail!("no call was acknowledged: {}", run.main_failure().unwrap_or("choose a longer --duration"));
     }
     Ok(())

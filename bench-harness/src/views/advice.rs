@@ -15,7 +15,7 @@ use crate::analysis::waits::Wait;
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, System};
 use crate::model::report::{Follower, Report, Run};
-use crate::model::statistics::{PAIRS_MIN, Spread};
+use crate::model::statistics::Spread;
 use crate::model::units::{counted, listed, us, without_writes};
 
 /// Returns the sentences that recommend a quorum.
@@ -61,36 +61,20 @@ pub(super) fn latency(report: &Report) -> Option<String> {
     let quorums = listed(&Vec::from_iter(quorums.iter().map(u8::to_string)));
     let median = time_range(rows.iter().filter_map(|row| row.p50_us))?;
     let lag = time_range(rows.iter().filter_map(|row| row.lag_p50_us));
-    let lag = lag.map(|lag| format!(", and the replication lag is {lag}")).unwrap_or_default();
-    let degraded_us = rows[0].degraded_p50_us.filter(|us| rows.len() == 1 && Some(*us) > rows[0].p50_us);
-    let degraded = degraded_us
-        .map(|us| format!(" Without the fastest follower, expect a median of up to {}.", signed(us)));
-    Some(format!("At n = {quorums}, the median write takes {median}{lag}.{}", degraded.unwrap_or_default()))
+    let lag = lag.map(|lag| format!(", and the median lag is {lag}")).unwrap_or_default();
+    Some(format!("At n = {quorums}, the median write takes {median}{lag}."))
 }
 
-/// What each case adds to the median of its baseline, over all groups.
-pub(super) fn costs(report: &Report, groups: &[Group<'_>]) -> Option<String> {
-    let first = &groups.first()?.lines;
-    let cost = |line: &Line<'_>| {
-        let position = groups[0].baseline(line, &report.plan);
-        let (name, baseline) = (&line.name, &first[position?].name);
-        let has_same_baseline =
-            |other| groups.iter().any(|group| group.baseline(other, &report.plan) == position);
-        let alike = || lines(groups).filter(|other| other.name == *name && has_same_baseline(*other));
-        let added = time_range(alike().filter_map(Line::added_us))?;
-        Some(match alike().all(Line::is_within_noise) {
-            true => {
-                format!("{name} differs from {baseline} by {added}, but its runs scatter too much to tell")
-            }
-            false => format!("{name} adds {added} to {baseline}"),
+/// What speaks against the quorums at both ends, unless the report has measured it.
+pub(super) fn risks(report: &Report) -> Option<String> {
+    let cases = &report.plan.cases;
+    let has = |is_end: fn(&Case) -> bool| cases.iter().any(|case| case.receipts || is_end(case));
+    let replicas = cases.first()?.replicas;
+    let applies = cases.iter().all(|case| case.replicas == replicas && case.faults.is_empty());
+    (applies && replicas > 2 && has(|case| case.quorum == 1) && has(|case| case.quorum == case.replicas))
+        .then(|| {
+            format!("At n = 1 a lost disk can lose writes, and at n = {replicas} any failed node stops them.")
         })
-    };
-    let total_us = groups[0].total_added_us(&report.plan).filter(|_| groups.len() == 1);
-    let total = total_us
-        .zip(first.last())
-        .map(|(us, last)| format!("{} adds {} to {}", last.name, signed(us), first[0].name));
-    let costs: Vec<_> = first.iter().filter_map(cost).chain(total).collect();
-    (!costs.is_empty()).then(|| costs.join("; ") + ".")
 }
 
 /// The lowest and the highest of some times, or one time if they look the same.
@@ -264,16 +248,6 @@ pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option
     ))
 }
 
-/// Says that nothing was lost, if every replica was checked after every run.
-fn verified(report: &Report) -> Option<String> {
-    let is_whole = |run: &Run| {
-        run.verified.as_ref().is_some_and(|verified| verified.is_clean() && verified.unchecked.is_empty())
-    };
-    let mut runs = report.runs.iter().filter(|run| run.is_quorate()).peekable();
-    (runs.peek().is_some() && runs.all(is_whole))
-        .then(|| "Every replica of Quorate had every acknowledged write afterwards.".to_owned())
-}
-
 /// What an acknowledged write survives in each other store.
 pub(super) fn guarantees(report: &Report) -> BTreeSet<String> {
     let peers = report.runs.iter().filter_map(|run| run.peer.as_ref());
@@ -291,19 +265,14 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
             && baseline.quorum < line.row.case.quorum
             && Case { quorum: baseline.quorum, ..line.row.case.clone() } == *baseline
     };
-    let lacks_cost = |line: &Line<'_>| {
-        report.plan.baseline(line.row.case_number).is_some() && line.row.runs.len() < PAIRS_MIN
-    };
-    let too_few = format!("To tell a difference from noise, use --repeats {PAIRS_MIN} or more.");
     let is_full_load = |case: &Case| {
         case.system == System::Quorate && case.load.arrivals == Arrivals::Closed && case.faults.is_empty()
     };
     let conditional = [
         (
             matches!(&report.plan.cases[..], [only] if is_full_load(only)),
-            "To compare quorums at a light load: bench-harness --quorum all --rate 1k",
+            "At full load, latency is mostly queueing. Try --quorum all --rate 1k next.",
         ),
-        (lines(groups).any(lacks_cost), too_few.as_str()),
         (
             lines(groups).any(is_faster),
             "A larger n waits for more, so a gain comes from how the nodes share this machine.",
@@ -318,6 +287,5 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
         ),
     ];
     notes.extend(conditional.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned()));
-    notes.extend(verified(report));
     notes
 }

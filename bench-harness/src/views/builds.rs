@@ -6,6 +6,7 @@ use super::spread::{self, Detail};
 use crate::analysis::answer::{self, Group};
 use crate::analysis::builds::{Change, changes};
 use crate::analysis::compare::Verdict;
+use crate::analysis::pairs::by_repeat;
 use crate::model::report::Report;
 use crate::model::statistics::PAIRS_MIN;
 use crate::model::units::{NOT_MEASURED, counted, listed, three_digits};
@@ -18,10 +19,14 @@ pub(super) fn table(document: &mut Document, report: &Report, detail: Detail) {
             Verdict::Worse => "worse",
             Verdict::NoDifferenceShown | Verdict::NoVerdict => NOT_MEASURED,
         };
+        let runs_of =
+            |case: Option<usize>| Vec::from_iter(case.into_iter().flat_map(|case| report.repeats_of(case)));
+        let [ours, other] = [Some(change.case_number), report.plan.baseline(change.case_number)].map(runs_of);
+        let [ours, other] = change.pairs.shown(&by_repeat(&ours, &other));
         vec![
             change.figure.name(),
-            detail.cell(Some(change.pairs.other), |value| change.figure.show(value)),
-            detail.cell(Some(change.pairs.ours), |value| change.figure.show(value)),
+            detail.cell(Some(other), |value| change.figure.show(value)),
+            detail.cell(Some(ours), |value| change.figure.show(value)),
             three_digits(change.amount()),
             change.ratio.map_or(NOT_MEASURED.to_owned(), |ratio| spread::range([ratio.low, ratio.high])),
             verdict.to_owned(),

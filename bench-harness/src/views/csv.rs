@@ -18,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 28] = [
+const QUORUM: [Column<AnswerRow>; 38] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.clone()),
@@ -47,6 +47,16 @@ const QUORUM: [Column<AnswerRow>; 28] = [
     ("degraded_p50_us", |row| optional(row.degraded_p50_us)),
     ("degraded_keeps_goal", |row| optional(row.degraded_keeps_goal)),
     ("lag_p50_us", |row| optional(row.lag_p50_us)),
+    ("merged_p99_us", |row| optional(row.merged_p99_us)),
+    ("max_us", |row| optional(row.max_us)),
+    ("merged_lag_p99_us", |row| optional(row.merged_lag_p99_us)),
+    ("lag_max_us", |row| optional(row.lag_max_us)),
+    ("adds_certain", |row| optional(row.adds_certain)),
+    ("calls", |row| optional(row.calls)),
+    ("failed", |row| optional(row.failed)),
+    ("follower_down_p50_us", |row| optional(row.follower_down_p50_us)),
+    ("leader_down_s", |row| optional(row.leader_down_s)),
+    ("lost_writes", |row| optional(row.lost_writes)),
 ];
 
 const CASE: [Column<Run>; 4] = [
@@ -111,7 +121,7 @@ const RUN: [Column<Run>; 38] = [
 
 /// Columns that were added in later versions. They come last, so that programs that find a column by its
 /// position keep working.
-const RUN_LAST: [Column<Run>; 21] = [
+const RUN_LAST: [Column<Run>; 22] = [
     ("tls", |run| run.case.tls.to_string()),
     ("without_writes_max_s", |run| optional(run.without_writes_max_s().map(rounded))),
     ("place", |run| run.case.place.clone()),
@@ -133,6 +143,7 @@ const RUN_LAST: [Column<Run>; 21] = [
     ("fault_goodput_per_second", |run| optional(GOODPUT.known(run))),
     ("recovered", |run| optional(RECOVERY.known(run).map(f64::is_finite))),
     ("recovery_s", |run| optional(RECOVERY.known(run).filter(|time| time.is_finite()))),
+    ("lost_writes", |run| optional(run.disk_loss().map(|loss| loss.lost_writes))),
 ];
 
 const FOLLOWER: [Column<Follower>; 14] = [

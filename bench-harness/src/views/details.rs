@@ -26,8 +26,8 @@ const TERMS: [(&str, &str); 16] = [
     ("p50, p99", "the latency that 50 or 99 of 100 calls did not exceed; p50 is the median"),
     (
         "adds",
-        "the median write minus that of the n before, or else of the first line. It is within noise if its 99 % confidence \
-         interval includes zero",
+        "the median write minus that of the n before, or else of the first line. It has a ? if the ranges of the runs \
+         overlap, and its 99 % confidence interval includes zero",
     ),
     ("lag", "from a write's append at the leader until it knows that the slowest follower holds it"),
     ("max writes/s", "the most writes per second under any load that was measured"),
@@ -45,8 +45,8 @@ const TERMS: [(&str, &str); 16] = [
     ),
     (
         "repeats",
-        "results are medians over the repeats, with their range and standard deviation (σ) in brackets. But a max is \
-         the greatest of any, and failed calls are added up",
+        "results are medians over the repeats, with their range and standard deviation (σ) in brackets. But tails \
+         and failed calls are those of all repeats together, and the summary has the worst effect of a fault",
     ),
     (
         "emulated",

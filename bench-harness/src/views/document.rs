@@ -16,6 +16,8 @@ pub(super) enum Block {
     Text(String),
     /// Text that is less important.
     Note(String),
+    /// Explains a mark in the table before it.
+    Legend(String),
     List(Vec<String>),
     Table(Table),
     /// Words with their meanings.

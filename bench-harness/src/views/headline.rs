@@ -1,14 +1,13 @@
 //! The title and the answer of each kind of report.
 
-use super::{advice, builds, models, scale, spread, troubles, versus};
+use super::{advice, builds, faults, models, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::lines;
 use crate::model::figures::{
-    CATCH_UP, GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERED, RECOVERY, STOPPED, WRITE_P50,
-    WRITES_PER_S,
+    GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERED, RECOVERY, WRITE_P50, WRITES_PER_S,
 };
 use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::{Report, Run};
@@ -29,33 +28,52 @@ pub(super) fn title(question: Question) -> &'static str {
     }
 }
 
-/// The answer to the report's question, in parts that each begin a line.
+/// What the table does not say of the answer to the report's question, in parts that each begin a line.
 pub(super) fn sentences(report: &Report) -> Vec<String> {
     let groups = answer::groups(report);
     let answer = match Question::of(report) {
         _ if groups.is_empty() => vec!["Nothing was measured.".to_owned()],
-        Question::Quorums | Question::Receipts => [advice::choice(report)]
-            .into_iter()
-            .chain(advice::latency(report))
-            .chain(advice::costs(report, &groups))
+        Question::Quorums | Question::Receipts => {
+            [advice::choice(report)].into_iter().chain(advice::risks(report)).collect()
+        }
+        Question::Speed => advice::lines(&groups)
+            .filter_map(|line| scale::rebalance(&line.row))
+            .chain(rate(&groups))
             .collect(),
-        Question::Speed if report.runs.iter().all(|run| run.case.has_slowness()) => Vec::new(),
-        Question::Speed => groups.iter().filter_map(speed).chain(advice::costs(report, &groups)).collect(),
         Question::Search => report.goal.iter().map(slo::sentence).collect(),
-        Question::Versus => versus::sentences(report).unwrap_or_else(|| {
-            groups.iter().filter_map(|group| compare_stores(group).or_else(|| speed(group))).collect()
-        }),
+        Question::Versus => {
+            versus::sentences(report).unwrap_or_else(|| groups.iter().filter_map(compare_stores).collect())
+        }
         Question::Builds => vec![builds::sentence(report, &groups)],
         Question::Scale => scale::sentences(&lines(report)),
         Question::Models => models::conclusion(&columns(report)),
     };
-    let faults = groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| faults(group, line)));
-    faults.chain(answer).collect()
+    let slowness =
+        groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| slowness(group, line)));
+    slowness.chain(repairs(&groups)).chain(answer).collect()
+}
+
+/// The main figures in words, for a reader who has no table beside them.
+pub(super) fn main_figures(report: &Report) -> Vec<String> {
+    let groups = answer::groups(report);
+    let effect = |line: &Line<'_>| {
+        let columns = faults::columns(&line.row, false).into_iter();
+        let cells: Vec<_> = columns.filter_map(|(title, cell)| Some(format!("{title} {}", cell?))).collect();
+        format!("With the fault at {}: {}.", line.name, cells.join(", "))
+    };
+    match Question::of(report) {
+        Question::Speed if report.runs.iter().all(|run| !run.case.faults.is_empty()) => {
+            advice::lines(&groups).map(effect).collect()
+        }
+        Question::Speed => groups.iter().filter_map(speed).collect(),
+        Question::Quorums | Question::Receipts => advice::latency(report).into_iter().collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// The answer as one text.
 pub(super) fn sentence(report: &Report) -> String {
-    sentences(report).join(" ")
+    [sentences(report), main_figures(report)].concat().join(" ")
 }
 
 /// For the JSON file: the worst trouble, and the answer.
@@ -63,32 +81,39 @@ pub(super) fn with_trouble(report: &Report) -> String {
     troubles::unexpected(report).into_iter().take(1).chain([sentence(report)]).collect::<Vec<_>>().join(" ")
 }
 
-/// What the faults of a case did to its calls, and how the cluster recovered.
-fn faults(group: &Group<'_>, Line { row, name, .. }: &Line<'_>) -> Option<String> {
-    if row.case.faults.is_empty() || row.case.is_only_for_its_fault() {
-        return None;
-    }
+/// The throughput of a single case, whose table has only times.
+fn rate(groups: &[Group<'_>]) -> Option<String> {
+    let [Line { row, .. }] = Vec::from_iter(advice::lines(groups))[..] else { return None };
+    let rates =
+        [(WRITES_PER_S, "writes"), (READS_PER_S, "reads")].into_iter().filter_map(|(figure, calls)| {
+            Some(format!("{} {calls}", figure.show(row.figure(&figure).filter(|rate| *rate > 0.0)?)))
+        });
+    let rates = listed(&Vec::from_iter(rates));
+    (!rates.is_empty() && !row.case.has_slowness()).then(|| format!("The throughput was {rates} a second."))
+}
+
+/// How many calls succeeded during a slowness, and how the cluster recovered.
+fn slowness(group: &Group<'_>, Line { row, name, .. }: &Line<'_>) -> Option<String> {
+    let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
     let name = if group.lines.len() > 1 { format!(" ({name})") } else { String::new() };
-    let case = name + &title_suffix(group);
-    let effect = match row.figure(&GOODPUT).filter(|_| row.case.has_slowness()) {
-        Some(goodput) => {
-            let offered =
-                if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
-            Some(format!(
-                "Goodput during the fault{case}: {}{offered} calls a second.",
-                GOODPUT.show(goodput)
-            ))
-        }
-        None => row.figure(&STOPPED).map(|seconds| format!("Downtime{case}: {}.", STOPPED.show(seconds))),
-    };
-    let failed = troubles::failed_calls(row).map(|failed| failed + ".");
-    let recovery = match row.case.has_slowness() {
-        true => recovery(row),
-        false => row
-            .figure(&CATCH_UP)
-            .map(|seconds| format!("Followers caught up within {}.", CATCH_UP.show(seconds))),
-    };
-    [effect, failed, recovery].into_iter().flatten().reduce(|one, other| format!("{one} {other}"))
+    let offered = if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
+    let recovery = recovery(row).map(|sentence| format!(" {sentence}")).unwrap_or_default();
+    Some(format!(
+        "Goodput during the fault{name}{}: {goodput}{offered} calls a second.{recovery}",
+        title_suffix(group)
+    ))
+}
+
+/// What the harness did about lost disks, before it counted the lost writes.
+fn repairs(groups: &[Group<'_>]) -> impl Iterator<Item = String> {
+    let repairs = [(true, "restored from the fullest survivor"), (false, "replaced the lost disk")];
+    repairs.into_iter().filter_map(|(is_restore, repair)| {
+        let had_it =
+            |run: &&Run| run.disk_loss().is_some_and(|loss| loss.restored_from.is_some() == is_restore);
+        let lines = advice::lines(groups).filter(|line| line.row.runs.iter().any(had_it));
+        let names: Vec<_> = lines.map(|line| line.name.as_str()).collect();
+        (!names.is_empty()).then(|| format!("After the load, the harness {repair} at {}.", listed(&names)))
+    })
 }
 
 fn recovery(row: &Row<'_>) -> Option<String> {
@@ -105,10 +130,6 @@ fn recovery(row: &Row<'_>) -> Option<String> {
 
 /// The main figures of one case, or the range of several.
 fn speed(group: &Group<'_>) -> Option<String> {
-    let rebalances: Vec<_> = group.lines.iter().filter_map(|line| scale::rebalance(&line.row)).collect();
-    if !rebalances.is_empty() {
-        return Some(rebalances.join(" "));
-    }
     let first = &group.lines[0].row;
     let (call, rate, latency) = match first.case.load.reads < 1.0 {
         true => ("write", &WRITES_PER_S, &WRITE_P50),
@@ -122,7 +143,7 @@ fn speed(group: &Group<'_>) -> Option<String> {
             [lines.first()?, lines.last()?].map(|(us, name)| format!("{} ({name})", latency.show(*us)));
         return Some(format!("The median {call} takes from {least} to {most}{}.", title_suffix(group)));
     }
-    let lag = first.figure(&LAG_P50).map(|us| format!(", and the replication lag is {}", LAG_P50.show(us)));
+    let lag = first.figure(&LAG_P50).map(|us| format!(", and the median lag is {}", LAG_P50.show(us)));
     let lag = lag.unwrap_or_default();
     Some(format!(
         "At {} {call}s a second{}, the median {call} takes {}{lag}.",

@@ -74,7 +74,7 @@ fn blocks(document: &Document) -> String {
         Block::Warnings(items) => list("warnings", items),
         Block::Lead(text) => format!("<p class=\"lead\">{}</p>\n", prose(text)),
         Block::Text(text) => format!("<p>{}</p>\n", prose(text)),
-        Block::Note(text) => format!("<p class=\"note\">{}</p>\n", prose(text)),
+        Block::Note(text) | Block::Legend(text) => format!("<p class=\"note\">{}</p>\n", prose(text)),
         Block::List(items) => list("findings", items),
         Block::Table(contents) => table(contents),
         Block::Terms(terms) => {

@@ -10,7 +10,9 @@ pub fn render(document: &Document) -> String {
     let blocks = document.0.iter().filter_map(|block| {
         Some(match block {
             Block::Heading(title) => format!("### {}\n", Plain(title)),
-            Block::Lead(text) | Block::Text(text) | Block::Note(text) => format!("{}\n", Plain(text)),
+            Block::Lead(text) | Block::Text(text) | Block::Note(text) | Block::Legend(text) => {
+                format!("{}\n", Plain(text))
+            }
             Block::Warnings(items) | Block::List(items) => list(items),
             Block::Table(contents) => table(contents),
             Block::Terms(terms) => {

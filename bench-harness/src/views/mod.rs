@@ -6,12 +6,14 @@
 mod advice;
 mod builds;
 mod case;
+mod caveats;
 mod charts;
 pub mod comparison;
 mod conditions;
 pub mod csv;
 mod details;
 mod document;
+mod faults;
 mod headline;
 mod html;
 pub mod markdown;

@@ -5,7 +5,7 @@ use super::remarks;
 use super::spread::Detail;
 use crate::analysis::models::{ALL, CONNECTED, Column};
 use crate::model::floor::link_between;
-use crate::model::plan::{Arrivals, Case, ReplicationModel};
+use crate::model::plan::{Case, ReplicationModel};
 use crate::model::report::{Percentile, Report};
 use crate::model::statistics::Spread;
 use crate::model::units::{
@@ -92,9 +92,7 @@ pub(super) fn full(document: &mut Document, report: &Report, columns: &[Column<'
 pub(super) fn caption(case: &Case) -> String {
     let links = [(1, 2), (1, 3), (2, 3)]
         .map(|(one, other)| format!("{} from {one} to {other}", link_between(&case.links, one, other)));
-    let rate =
-        if let Arrivals::Open { per_second, .. } = case.load.arrivals { Some(per_second) } else { None };
-    format!("{} calls/s on {}; each way {}", count(rate), counted(case.load.keys, "key"), listed(&links))
+    format!("{}; each way {}", counted(case.load.keys, "key"), listed(&links))
 }
 
 fn pause(seconds: Option<f64>) -> String {

@@ -1,6 +1,7 @@
 //! The table with a line for each case.
 
-use super::document::Document;
+use super::document::{Block, Document};
+use super::faults;
 use super::spread::Detail;
 use super::summary::{signed, title};
 use crate::analysis::answer::{self, Group, Line};
@@ -9,16 +10,40 @@ use crate::analysis::rows::Row;
 use crate::model::figures::{self, Figure, Series};
 use crate::model::report::Percentile::{Max, P50, P99, P99_9};
 use crate::model::report::Report;
-use crate::model::statistics::Spread;
+use crate::model::statistics::{PAIRS_MIN, Spread};
 use crate::model::units::NOT_MEASURED;
+
+/// Stands for a percentile that has too few values beyond it.
+pub(super) const TOO_FEW: &str = "too few";
+
+/// The title of a column, and one of its cells. None if the figure does not apply.
+pub(super) type Column = (String, Option<String>);
 
 pub(super) fn table(document: &mut Document, report: &Report) {
     let groups = answer::groups(report);
-    match &groups[..] {
-        [group] if group.lines.len() == 1 && report.plan.slo.is_none() => {
-            one_case(document, &group.lines[0].row)
+    let lines: Vec<_> = groups.iter().flat_map(|group| &group.lines).collect();
+    let is_single = lines.len() == 1 && report.plan.slo.is_none();
+    let has_faults = lines.iter().any(|line| !line.row.case.faults.is_empty());
+    if has_faults {
+        several_cases(document, &groups, |_, line| faults::columns(&line.row, !is_single));
+        if lines.iter().flat_map(|line| &line.row.runs).any(|run| run.ends_stopped()) {
+            document.add(Block::Legend("Over: writes had not resumed when the load ended.".to_owned()));
         }
-        _ => several_cases(document, report, &groups),
+    }
+    if is_single {
+        one_case(document, &lines[0].row);
+    } else if !has_faults {
+        let question = Question::of(report);
+        several_cases(document, &groups, |group, line| columns(report, question, group, line));
+        let uncertain = lines.iter().find(|line| line.added_us().is_some() && !line.row.differs_clearly);
+        let legend = match uncertain.filter(|_| question != Question::Versus).map(|line| line.row.runs.len())
+        {
+            None => return,
+            Some(..PAIRS_MIN) => "? Too few runs to tell this difference from chance. Use --repeats 5.",
+            Some(..5) => "? The ranges overlap, so this difference may be chance. Use --repeats 5.",
+            Some(_) => "? The ranges overlap, so this difference may be chance.",
+        };
+        document.add(Block::Legend(legend.to_owned()));
     }
 }
 
@@ -30,59 +55,95 @@ fn one_case(document: &mut Document, row: &Row<'_>) {
         ("read latency", Series::Reads),
     ];
     let lines = series.into_iter().filter_map(|(name, series)| {
-        let median = with_range(row, &Figure::time(series, P50), Detail::Brief);
-        let [p99, p99_9, max] = [P99, P99_9, Max].map(|at| row.shown(&Figure::time(series, at)));
-        (max != NOT_MEASURED).then(|| [name.to_owned(), median, p99, p99_9, max])
+        let [p99, p99_9, max] = [P99, P99_9, Max].map(|at| cell(row, &Figure::time(series, at)));
+        Some([name.to_owned(), median_cell(row, series)?, p99?, p99_9?, max?])
     });
     document.table("", ["", &range_title("median", row), "p99", "p99.9", "max"], lines);
 }
 
-fn several_cases(document: &mut Document, report: &Report, groups: &[Group<'_>]) {
-    let question = Question::of(report);
-    let cells = |line| {
-        let cells = columns(report, question, line).into_iter();
-        cells.map(|(_, cell)| cell.unwrap_or(NOT_MEASURED.to_owned())).collect()
+fn several_cases(
+    document: &mut Document,
+    groups: &[Group<'_>],
+    columns: impl Fn(&Group<'_>, &Line<'_>) -> Vec<Column>,
+) {
+    let Some(first) = groups.first().map(|group| columns(group, &group.lines[0])) else { return };
+    let header: Vec<_> = [""].into_iter().chain(first.iter().map(|(title, _)| title.as_str())).collect();
+    let section = |group: &Group<'_>| {
+        let cells = |line: &Line<'_>| {
+            let cells =
+                columns(group, line).into_iter().map(|(_, cell)| cell.unwrap_or(NOT_MEASURED.to_owned()));
+            [line.name.clone()].into_iter().chain(cells).collect()
+        };
+        (title(group), group.lines.iter().map(cells).collect())
     };
-    let first = columns(report, question, &groups[0].lines[0]);
-    let header: Vec<_> = first.iter().map(|(title, _)| title.as_str()).collect();
-    let sections = groups.iter().map(|group| (title(group), group.lines.iter().map(cells).collect()));
-    document.sections("", &header, sections.collect());
+    document.sections("", &header, groups.iter().map(section).collect());
 }
 
-/// The title and the cell of each column, the most important first.
-fn columns(report: &Report, question: Question, line: &Line<'_>) -> Vec<(String, Option<String>)> {
-    let Line { row, name, highest_rates } = line;
-    let case = row.case;
-    let figure = |figure: Figure, is_shown: bool| (figure.name(), is_shown.then(|| row.shown(&figure)));
-    let adds =
-        line.added_us().map(|us| if line.is_within_noise() { "within noise".to_owned() } else { signed(us) });
+/// The columns of a case without faults, the most important first.
+fn columns(report: &Report, question: Question, group: &Group<'_>, line: &Line<'_>) -> Vec<Column> {
+    let row = &line.row;
+    let titled = |title: &str, figure: Figure| (title.to_owned(), cell(row, &figure));
     let mut columns = vec![
-        (String::new(), Some(name.clone())),
-        (range_title("median write", row), Some(with_range(row, &figures::WRITE_P50, Detail::Brief))),
-        ("adds".to_owned(), adds.filter(|_| question != Question::Versus)),
-        figure(figures::WRITE_P99, true),
-        ("median lag".to_owned(), Some(row.shown(&figures::LAG_P50))),
+        (range_title("median write", row), median_cell(row, Series::Writes)),
+        ("adds".to_owned(), adds(report, group, line).filter(|_| question != Question::Versus)),
+        titled("p99", figures::WRITE_P99),
+        titled("max", figures::WRITE_MAX),
+        titled("median lag", figures::LAG_P50),
     ];
-    let usual =
-        [figures::WRITE_P50, figures::WRITE_P99, figures::LAG_P50, figures::READ_P50, figures::READ_P99];
-    columns.extend(of_goal(report, &usual).into_iter().map(|judged| figure(judged, true)));
+    let usual = [
+        figures::WRITE_P50,
+        figures::WRITE_P99,
+        figures::WRITE_MAX,
+        figures::LAG_P50,
+        figures::READ_P50,
+        figures::READ_P99,
+    ];
+    columns.extend(of_goal(report, &usual).into_iter().map(|judged| titled(&judged.name(), judged)));
     // An open loop that is sustained only repeats the rate that was asked for.
     let has_own_rate = row.is_closed() || row.often(|run| !run.keeps_up());
-    let highest = Detail::Brief.cell(Spread::of(highest_rates), |rate| figures::WRITES_PER_S.show(rate));
-    let shows_writes = has_own_rate && case.load.reads < 1.0 && !case.has_slowness();
+    let highest =
+        Detail::Brief.cell(Spread::of(&line.highest_rates), |rate| figures::WRITES_PER_S.show(rate));
+    let writes = (has_own_rate && row.case.load.reads < 1.0).then(|| row.shown(&figures::WRITES_PER_S));
     // The rate of an overloaded case is itself the maximum.
-    let is_repeated = shows_writes && highest == row.shown(&figures::WRITES_PER_S) && !row.is_closed();
-    let losses = |losses: u8| (question == Question::Quorums).then(|| losses.to_string());
+    let is_repeated = writes.as_ref() == Some(&highest) && !row.is_closed();
     columns.extend([
-        ("median read".to_owned(), Some(row.shown(&figures::READ_P50))),
-        figure(figures::WRITES_PER_S, shows_writes),
-        figure(figures::READS_PER_S, has_own_rate),
-        figure(figures::READ_P99, true),
+        ("writes/s".to_owned(), writes),
+        titled("median read", figures::READ_P50),
+        ("reads/s".to_owned(), has_own_rate.then(|| row.shown(&figures::READS_PER_S))),
+        titled("read p99", figures::READ_P99),
         ("max writes/s".to_owned(), (!is_repeated).then_some(highest)),
-        ("nodes may fail".to_owned(), losses(case.node_losses(case.quorum))),
-        ("disks may be lost".to_owned(), losses(case.quorum.saturating_sub(1))),
     ]);
     columns
+}
+
+/// What a line adds to its baseline. The baseline is named unless it is the line above.
+fn adds(report: &Report, group: &Group<'_>, line: &Line<'_>) -> Option<String> {
+    let is_above =
+        |position: &usize| group.lines.get(position + 1).is_some_and(|next| std::ptr::eq(next, line));
+    let baseline = group.baseline(line, &report.plan).filter(|position| !is_above(position));
+    let baseline = baseline.map(|position| format!(" to row {}", position + 1)).unwrap_or_default();
+    Some(format!("{}{}{baseline}", signed(line.added_us()?), if line.row.differs_clearly { "" } else { "?" }))
+}
+
+/// A percentile, or the reason why it is missing. None if the case has no such times.
+pub(super) fn cell(row: &Row<'_>, figure: &Figure) -> Option<String> {
+    let case = row.case;
+    let reason = match (row.figure(figure), figure.series()?) {
+        (Some(value), _) => return Some(figure.show(value)),
+        (_, Series::Reads) if case.load.reads <= 0.0 => return None,
+        (_, Series::Writes | Series::Lag) if case.load.reads >= 1.0 => return None,
+        (_, Series::Lag) if case.replicas == 1 => "no follower",
+        (_, Series::Lag) if case.shards.is_some() || !row.runs[0].is_quorate() => "not measured",
+        (_, Series::Lag) if row.runs.iter().all(|run| run.leader().is_none()) => "no leader",
+        (_, Series::Lag) if figure.of_runs(&row.runs).is_empty() => "no answer",
+        _ => TOO_FEW,
+    };
+    Some(reason.to_owned())
+}
+
+fn median_cell(row: &Row<'_>, series: Series) -> Option<String> {
+    let median = Figure::time(series, P50);
+    row.figure(&median).map(|_| with_range(row, &median, Detail::Brief)).or_else(|| cell(row, &median))
 }
 
 /// The percentiles that the goal judges, apart from those that are `shown` anyway.
@@ -95,15 +156,11 @@ pub(super) fn of_goal(report: &Report, shown: &[Figure]) -> Vec<Figure> {
 }
 
 pub(super) fn with_range(row: &Row<'_>, figure: &Figure, detail: Detail) -> String {
-    let spread = Spread::of(&row.values(|run| figure.known(run)));
-    let spread = spread.zip(row.figure(figure)).map(|(spread, median)| Spread { median, ..spread });
+    let spread = row.figure(figure).map(|value| Spread::around(value, &row.values(|run| figure.known(run))));
     detail.main_cell(spread, |value| figure.show(value))
 }
 
 /// The title of the column that has a range.
 pub(super) fn range_title(title: &str, row: &Row<'_>) -> String {
-    match row.runs.len() {
-        1 => title.to_owned(),
-        runs => format!("{title}, with range of {runs} runs"),
-    }
+    if row.runs.len() == 1 { title.to_owned() } else { format!("{title} (range)") }
 }

@@ -1,7 +1,7 @@
 //! The summary of `quorums --connect`: a table for the cluster, or for each of its shards.
 
 use super::document::Document;
-use super::overview::range_title;
+use super::overview::{TOO_FEW, range_title};
 use super::spread::Detail;
 use super::troubles::waited;
 use crate::analysis::answer::printed_difference;
@@ -21,7 +21,7 @@ pub(super) fn tables(document: &mut Document, report: &Report, detail: Detail) {
 
 fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>, detail: Detail) {
     let (run, quorums) = (row.typical(), 1..=row.case.replicas);
-    let usual: &[_] = if detail == Detail::Full { &[P50, P99, P99_9, Max] } else { &[P50, P99] };
+    let usual: &[_] = if detail == Detail::Full { &[P50, P99, P99_9, Max] } else { &[P50, P99, Max] };
     let if_full = |cell| if detail == Detail::Full { cell } else { NOT_MEASURED.to_owned() };
     let of_goal =
         goal.and_then(|goal| goal.latency()?.figure.write_percentile()).filter(|at| !usual.contains(at));
@@ -30,19 +30,20 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>, detail: Det
         let missed: u64 = row.runs.iter().map(|run| missed(run, quorum)).sum();
         let wait = Wait::at(quorum, run);
         let show = |us| WRITE_P50.show(us);
-        let spread = |at| {
-            let spread = Spread::of(&of_runs_us(row, quorum, at))?;
-            Some(if at == Max { Spread { median: spread.range[1], ..spread } } else { spread })
-        };
-        let time = |at| detail.cell(spread(at), show);
+        let time =
+            |at| match known_us(row, quorum, at).map(|us| Spread::around(us, &of_runs_us(row, quorum, at))) {
+                None if shows(row, quorum) => TOO_FEW.to_owned(),
+                spread if at == P50 => detail.main_cell(spread, show),
+                spread => detail.cell(spread, show),
+            };
         [
             format!("n = {quorum}"),
-            detail.main_cell(spread(P50), show),
+            time(P50),
             printed_difference(median, before).map_or(NOT_MEASURED.to_owned(), super::summary::signed),
             of_goal.map_or(NOT_MEASURED.to_owned(), time),
             time(P99),
             if_full(time(P99_9)),
-            if_full(time(Max)),
+            time(Max),
             if missed > 0 && shows(row, quorum) { show_count(missed) } else { NOT_MEASURED.to_owned() },
             wait.as_ref().map_or(NOT_MEASURED.to_owned(), waited),
             lag(wait.and_then(|wait| wait.follower), P50),

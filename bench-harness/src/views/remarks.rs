@@ -1,62 +1,24 @@
-//! Remarks that are printed with the results of a report: failures, faults that the harness caused, and
-//! everything that makes the results doubtful.
+//! Remarks that are printed with the results of a report: failures, and the faults that the harness caused.
 
+use super::caveats::caveats;
 use super::charts::fault_in_words;
 use super::troubles;
-use crate::analysis::answer;
 use crate::analysis::rows::Row;
-use crate::model::figures::{READ_P99, WRITE_P99};
 use crate::model::grouping::group_by;
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
-use crate::model::units::{counted, named_nodes, percent, show_bytes, show_count, show_seconds, show_us, us};
-
-/// If other programs or the host of a virtual machine take more than this fraction of the machine's processor
-/// time, the report says that the machine was busy.
-const BUSY_SHARE: f64 = 0.1;
+use crate::model::units::{counted, named_nodes, show_bytes, show_count, show_seconds, show_us, us};
 
 /// If a fault stopped writes for more than this many seconds, the remark on the fault says for how long.
 const STOPPED_MIN_S: f64 = 0.05;
 
-/// A reason to doubt the figures: in a few words, and as a sentence.
-type Doubt = (&'static str, String);
-
-/// All troubles and doubts as sentences. The worst comes first.
+/// All troubles and caveats. The worst comes first.
 pub(super) fn warnings(report: &Report) -> Vec<String> {
-    let doubts = all_doubts(report).into_iter().map(|(_, sentence)| sentence);
-    troubles(report).into_iter().chain(unfinished(report)).chain(doubts).collect()
+    troubles(report).into_iter().chain(unfinished(report)).chain(caveats(report, usize::MAX)).collect()
 }
 
 /// What a reader must know before the answer. The worst comes first.
 pub(super) fn alarms(report: &Report) -> Vec<String> {
     troubles::unexpected(report).into_iter().chain(unfinished(report)).collect()
-}
-
-/// All doubts in one line.
-pub(super) fn doubts(report: &Report) -> Option<String> {
-    let mut words: Vec<_> = all_doubts(report).into_iter().map(|(words, _)| words).collect();
-    words.dedup();
-    (!words.is_empty()).then(|| format!("Doubts: {}.", words.join(", ")))
-}
-
-fn all_doubts(report: &Report) -> Vec<Doubt> {
-    let rows: Vec<_> =
-        answer::groups(report).into_iter().flat_map(|group| group.lines).map(|line| line.row).collect();
-    let runs = || rows.iter().flat_map(|row| &row.runs);
-    let late = runs().filter(|run| run.generator.fell_behind).count();
-    let late = (late > 0).then(|| {
-        let all = counted(runs().count() as u64, "run");
-        format!("The load generator was late in {late} of {all}, so latencies may be too high.")
-    });
-    let limits = report.plan.slo.iter().flat_map(|goal| &goal.0);
-    let few = limits.filter(|limit| runs().any(|run| limit.lacks_calls(run)));
-    let few = few
-        .map(|limit| format!("So few calls leave {} to chance: choose a longer --duration.", limit.words[0]));
-    let mut doubts = of_environment(report);
-    doubts.extend(busy_warning(&rows).map(|sentence| ("busy CPUs", sentence)));
-    doubts.extend(steal_warning(&rows).map(|sentence| ("tails unclear (CPU steal)", sentence)));
-    doubts.extend(late.map(|sentence| ("calls sent late", sentence)));
-    doubts.extend(few.map(|sentence| ("too few calls for the goal", sentence)));
-    doubts
 }
 
 /// Formats a ratio, such as `1.50 ×`.
@@ -79,28 +41,6 @@ pub(super) fn conditions(report: &Report) -> String {
     )
 }
 
-/// Returns a warning if so little of the machine was left to the nodes that the results may be wrong.
-fn busy_warning(rows: &[Row<'_>]) -> Option<String> {
-    let most = |share: fn(&Run) -> Option<f64>| {
-        let shares = rows.iter().filter_map(|row| row.median(share));
-        shares.reduce(f64::max).filter(|share| *share > BUSY_SHARE).map(percent)
-    };
-    let others =
-        most(|run| run.others_share).map(|share| format!("other programs used up to {share} % of it"));
-    let host = most(|run| Some(run.machine.as_ref()?.steal_share))
-        .map(|share| format!("its host took up to {share} %"));
-    let causes: Vec<_> = others.into_iter().chain(host).collect();
-    (!causes.is_empty()).then(|| format!("The machine was busy: {}.", causes.join(", and ")))
-}
-
-fn steal_warning(rows: &[Row<'_>]) -> Option<String> {
-    let unclear =
-        rows.iter().filter(|row| [WRITE_P99, READ_P99].iter().any(|tail| tail.may_be_steal(&row.runs)));
-    let shares = unclear.filter_map(|row| row.median(|run| Some(run.machine?.steal_share)));
-    let share = percent(shares.reduce(f64::max)?);
-    Some(format!("The host stole up to {share} % of the CPU time, so latencies from p99 on are unclear."))
-}
-
 fn unfinished(report: &Report) -> Option<String> {
     let why = match (report.state, &report.error) {
         (State::Complete, _) => return None,
@@ -109,46 +49,6 @@ fn unfinished(report: &Report) -> Option<String> {
         _ => ".".to_owned(),
     };
     Some(format!("Not all that was asked for was measured{why}"))
-}
-
-/// Doubts about the build and the disk.
-fn of_environment(report: &Report) -> Vec<Doubt> {
-    let environment = &report.environment;
-    let mut remarks = Vec::new();
-    if environment.profile == "debug" {
-        remarks.push((
-            "debug build",
-            "This is a debug build: for results that count, build with --release.".to_owned(),
-        ));
-    } else if let Some(level) = environment.opt_level.as_ref().filter(|level| *level != "3")
-        && report.runs.iter().any(|run| !run.is_quorate())
-    {
-        remarks.push(("this build favours Quorate", format!(
-            "This build optimises the load on other stores less than that on Quorate (opt-level {level}). For a fair \
-             comparison, run ./install --profile dist."
-        )));
-    }
-    if report.plan.nodes_max() == 0 {
-        // The remaining remarks are about this machine's disk. They are skipped because the harness did not
-        // start the nodes, whose data may be on other disks.
-        return remarks;
-    }
-    if environment.data_is_in_memory() {
-        remarks.push(("data on a RAM disk", format!(
-            "The nodes' data was in memory ({}), where a sync costs nothing: choose a --data-dir on a disk.",
-            environment.file_system
-        )));
-    }
-    if !environment.fsync.settled {
-        remarks.push(("busy disk", format!(
-            "The disk was not at rest when the harness started: its syncs took from {} (10th percentile) over {} \
-             (median) to {} (99th).",
-            show_us(environment.fsync.p10_us),
-            show_us(environment.fsync.p50_us),
-            show_us(environment.fsync.p99_us)
-        )));
-    }
-    remarks
 }
 
 /// Returns remarks on single runs. Each line has the names of some runs, followed by the remarks that apply
@@ -233,6 +133,9 @@ fn events(run: &Run) -> Vec<String> {
         let events: Vec<_> = run.events.iter().map(|event| fault(run, event)).collect();
         remarks.push(format!("injected faults: {}", events.join(", ")));
     }
+    remarks.extend(
+        run.disk_loss().map(|loss| format!("{} lost", counted(loss.lost_writes, "acknowledged write"))),
+    );
     remarks.extend(describe_leader_changes(run));
     remarks.extend(run.catch_ups.iter().map(catch_up));
     for follower in run.followers.iter().filter(|follower| follower.probes_failed > 0) {

@@ -79,9 +79,6 @@ pub(super) fn notes(report: &Report, lines: &[Line<'_>]) -> Vec<String> {
             "{verdict}: nodes and harness used up to {all} % of {cores}, the harness {harness} % of one."
         ));
     }
-    if report.runs.iter().all(|run| run.verified.is_some() && !run.has_lost()) {
-        notes.push("Every replica had every acknowledged write of its shard, and no other key.".to_owned());
-    }
     notes
 }
 

@@ -31,7 +31,8 @@ impl Detail {
         }
         // To keep the column narrow, the range does not repeat the median's unit.
         let unit = median.rfind(' ').map_or("", |at| &median[at..]);
-        let range = [low, high].map(|end| in_unit(&end, unit)).join("–");
+        let ends = in_unit(&low, unit).zip(in_unit(&high, unit));
+        let range = <[String; 2]>::from(ends.unwrap_or((low, high))).join("–");
         match spread.deviation / spread.median {
             share if self == Self::Full && share.is_finite() => {
                 format!("{median} ({range}, σ {} %)", percent(share))
@@ -41,16 +42,31 @@ impl Detail {
     }
 }
 
-/// Turns `900 µs` into `0.90` for the unit ` ms`. A figure that cannot be converted keeps its own unit.
-fn in_unit(figure: &str, unit: &str) -> String {
-    let converted = [(" µs", " ms", 1e-3), (" ms", " µs", 1e3)].into_iter().find_map(|(from, to, factor)| {
-        let number: f64 = figure.strip_suffix(from)?.parse().ok()?;
-        (to == unit).then(|| three_digits(number * factor))
-    });
-    converted.unwrap_or_else(|| figure.trim_end_matches(unit).to_owned())
+/// Turns `900 µs` into `0.90` for the unit ` ms`. None if that takes too many digits, or leaves too few.
+fn in_unit(figure: &str, unit: &str) -> Option<String> {
+    let converted = [(" µs", " ms", 1e-3), (" ms", " µs", 1e3), (" ms", " s", 1e-3), (" s", " ms", 1e3)]
+        .into_iter()
+        .find_map(|(from, to, factor)| {
+            let number: f64 = figure.strip_suffix(from)?.parse().ok()?;
+            (to == unit && (0.1..1e4).contains(&(number * factor))).then(|| three_digits(number * factor))
+        });
+    converted.or_else(|| figure.strip_suffix(unit).map(str::to_owned))
 }
 
 /// A range of ratios.
 pub(super) fn range(range: [f64; 2]) -> String {
     range.map(three_digits).join("–")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::units::us;
+
+    #[test]
+    fn both_ends_of_a_range_have_the_unit_of_the_median_or_their_own() {
+        let cell = |times_us: [f64; 3]| Detail::Brief.main_cell(Spread::of(&times_us), |time| us(Some(time)));
+        assert_eq!(cell([990e3, 1e6, 1.01e6]), "1.00 s (0.99–1.01)");
+        assert_eq!(cell([692.0, 700.0, 1.21e6]), "700 µs (692 µs–1.21 s)");
+    }
 }

@@ -2,40 +2,57 @@
 
 use std::collections::BTreeMap;
 
+use super::caveats::caveats;
 use super::charts::as_it_ran;
 use super::document::{Block, Document};
 use super::spread::Detail;
-use super::{advice, builds, headline, models, overview, receipts, remarks, scale, terminal, versus};
+use super::{
+    advice, builds, faults, headline, models, overview, receipts, remarks, scale, terminal, troubles, versus,
+};
 use crate::analysis::answer::{self, Group};
 use crate::analysis::costs::Difference;
+use crate::analysis::fail_if;
 use crate::analysis::models::columns;
 use crate::analysis::names::common_settings;
 use crate::analysis::question::Question;
 use crate::analysis::scale::lines;
 use crate::analysis::versus::sections;
 use crate::model::floor::link_between;
-use crate::model::plan::{Case, NodeLink};
+use crate::model::plan::{Case, Fault, NodeLink};
 use crate::model::report::Report;
 use crate::model::statistics::median;
-use crate::model::units::{counted, format_duration, listed, show_us, us};
+use crate::model::units::{counted, format_duration, listed, show_seconds, show_us, us};
+
+/// A table with more lines than this is too long to be continued below itself, or to have every caveat after it.
+const SHORT_LINES: usize = 6;
 
 pub(super) fn write(document: &mut Document, report: &Report) {
-    if !report.runs.is_empty() {
-        document.note(caption(report, &answer::groups(report)));
-    }
+    let groups = answer::groups(report);
+    caption(report, &groups).into_iter().for_each(|line| document.note(line));
     table(document, report);
-    notes(report).into_iter().chain(remarks::doubts(report)).for_each(|note| document.note(note));
+    let noise_max = if advice::lines(&groups).count() > SHORT_LINES { 1 } else { usize::MAX };
+    notes(report).into_iter().chain(caveats(report, noise_max)).for_each(|note| document.note(note));
     document.add(Block::Warnings(remarks::alarms(report)));
     headline::sentences(report).into_iter().for_each(|sentence| document.add(Block::Lead(sentence)));
+    faults::cost_beside_benefit(document, report);
+    document.list(fail_if::verdicts(report));
 }
 
-/// Adds the brief table, with as many columns as fit a terminal.
+/// Adds the brief table. A long one has only as many columns as fit a terminal.
 pub(super) fn table(document: &mut Document, report: &Report) {
-    for block in figures(report, Detail::Brief).0 {
-        document.add(match block {
-            Block::Table(table) => Block::Table(terminal::narrowed(&table)),
-            other => other,
-        });
+    let mut lacks_calls = false;
+    for mut block in figures(report, Detail::Brief).0 {
+        if let Block::Table(table) = &mut block {
+            if table.lines().count() > SHORT_LINES {
+                *table = terminal::narrowed(table);
+            }
+            lacks_calls |= table.lines().flatten().any(|cell| cell == overview::TOO_FEW);
+        }
+        document.add(block);
+    }
+    if lacks_calls {
+        let legend = "Too few: a median needs 20 values, p99 1,000 and p99.9 10,000. Raise --duration.";
+        document.add(Block::Legend(legend.to_owned()));
     }
 }
 
@@ -61,31 +78,57 @@ pub(super) fn figures(report: &Report, detail: Detail) -> Document {
 
 /// What a reader needs to judge the table.
 pub(super) fn notes(report: &Report) -> Vec<String> {
-    match Question::of(report) {
+    let notes = match Question::of(report) {
         Question::Scale => scale::notes(report, &lines(report)),
         Question::Models => Vec::new(),
         _ => [versus::generator_limits(&sections(report)), advice::notes(report)].concat(),
-    }
+    };
+    troubles::outcome(report).into_iter().chain(notes).collect()
 }
 
-/// What all lines of the table have in common.
-pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> String {
-    let cases: Vec<_> = advice::lines(groups).map(|line| as_it_ran(&line.row)).collect();
-    let mut words = common_settings(&Vec::from_iter(&cases));
+/// What all lines of the table have in common: one line with the cluster and the load, and then any further settings
+/// and faults.
+pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
+    let rows: Vec<_> = advice::lines(groups).map(|line| &line.row).collect();
+    let Some(first) = rows.first() else { return Vec::new() };
+    let mut cases: Vec<_> = rows.iter().map(|row| as_it_ran(row)).collect();
+    let mut faults = cases[0].faults.clone();
+    for case in &mut cases {
+        faults.retain(|fault| case.faults.contains(fault));
+        case.faults.clear();
+    }
+    let [mut words, mut further] = common_settings(&Vec::from_iter(&cases));
     if let Some(column) = columns(report).first() {
-        words = vec![models::caption(column.row.case)];
-    } else if !cases.is_empty() && cases.iter().all(|case| case.quorum == cases[0].quorum) {
-        words.insert(0, format!("n = {}", cases[0].quorum));
+        further = vec![models::caption(column.row.case)];
+    } else if cases.iter().all(|case| case.quorum == first.case.quorum) {
+        words.insert(0, format!("n = {}", first.case.quorum));
     }
-    if report.plan.nodes_max() > 0 {
-        let here = &report.environment;
-        words.push(format!(
-            "{}, {} per sync",
-            counted(here.cores as u64, "core"),
-            show_us(here.fsync.p50_us)
-        ));
+    if rows
+        .iter()
+        .all(|row| (row.runs.len(), row.case.load.duration) == (first.runs.len(), first.case.load.duration))
+    {
+        let runs =
+            if first.runs.len() > 1 { format!("{} runs of ", first.runs.len()) } else { String::new() };
+        let seconds = if first.runs[0].interrupted {
+            first.runs[0].duration_s
+        } else {
+            first.case.load.duration.as_secs_f64()
+        };
+        words.push(runs + &show_seconds(seconds));
     }
-    words.join(", ")
+    let fits = |words: &[String]| words.join(", ").chars().count() <= terminal::WIDTH;
+    while !fits(&words) {
+        further.splice(..0, words.pop());
+    }
+    // The page names the machine in any case.
+    let with_machine = [&words[..], &[counted(report.environment.cores as u64, "core")]].concat();
+    let words = if report.plan.nodes_max() > 0 && fits(&with_machine) { with_machine } else { words };
+    let extras = [("Settings", further), ("Faults", faults.iter().map(Fault::in_words).collect())];
+    let extras = extras.into_iter().filter(|(_, items)| !items.is_empty());
+    [words.join(", ")]
+        .into_iter()
+        .chain(extras.map(|(label, items)| format!("{label}: {}", items.join(", "))))
+        .collect()
 }
 
 /// The title of a group. It says what the harness has emulated.

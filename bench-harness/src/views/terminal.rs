@@ -33,7 +33,9 @@ pub fn render(document: &Document, width: usize) -> String {
             Block::Heading(title) => {
                 wrapped(title, width, 0) + &"─".repeat(title.chars().count().min(width)) + "\n"
             }
-            Block::Lead(prose) | Block::Text(prose) | Block::Note(prose) => wrapped(prose, width, 2),
+            Block::Lead(prose) | Block::Text(prose) | Block::Note(prose) | Block::Legend(prose) => {
+                wrapped(prose, width, 2)
+            }
             Block::Warnings(items) | Block::List(items) => lines(items),
             Block::Table(table) => fit_table(table, width),
             Block::Terms(terms) => glossary(terms.iter().copied(), width),
@@ -43,11 +45,12 @@ pub fn render(document: &Document, width: usize) -> String {
         };
         let is_prose = matches!(block, Block::Lead(_) | Block::Text(_) | Block::Note(_) | Block::Warnings(_));
         let continues_prose = is_prose || matches!(block, Block::Table(table) if table.caption.is_empty());
-        if !(text.is_empty() || (continues_prose && follows_prose)) {
+        let is_legend = matches!(block, Block::Legend(_));
+        if !(text.is_empty() || is_legend || (continues_prose && follows_prose)) {
             text.push('\n');
         }
         text += &written;
-        follows_prose = is_prose;
+        follows_prose = is_prose || is_legend;
     }
     text
 }
@@ -59,9 +62,12 @@ pub(super) fn narrowed(table: &Table) -> Table {
 
 /// How many columns fit the width. The names and one column of figures always count.
 fn fitting_columns(table: &Table, width: usize) -> usize {
-    let widths = widths(table);
-    let fits = |count: &usize| widths[..*count].iter().sum::<usize>() + GAP.len() * (count - 1) <= width;
-    (2..=widths.len()).rfind(fits).unwrap_or(2)
+    let widths = widths(table, 2);
+    (2..=widths.len()).rfind(|count| line_width(&widths[..*count]) <= width).unwrap_or(2)
+}
+
+fn line_width(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP.len() * (widths.len() - 1)
 }
 
 /// Draws a table. Columns that do not fit follow in another table.
@@ -75,18 +81,20 @@ fn fit_table(table: &Table, width: usize) -> String {
     text + "\n" + &fit_table(&Table { caption: String::new(), ..table.with_columns(right) }, width)
 }
 
-/// The width of each column: enough for its cells, and for its title in two lines.
-fn widths(table: &Table) -> Vec<usize> {
+/// The width of each column: enough for its cells, and for its title in so many lines.
+fn widths(table: &Table, title_lines: usize) -> Vec<usize> {
     let width = |(column, title): (usize, &String)| {
         let cells = table.lines().map(|line| line[column].as_str()).chain(title.split(' '));
         let least = cells.map(|cell| cell.chars().count()).max().unwrap_or(0);
-        (least..).find(|width| wrapped(title, *width, 0).lines().count() <= 2).expect("some width is enough")
+        (least..)
+            .find(|width| wrapped(title, *width, 0).lines().count() <= title_lines)
+            .expect("some width is enough")
     };
     table.header.iter().enumerate().map(width).collect()
 }
 
 fn draw_table(table: &Table, width: usize) -> String {
-    let widths = &widths(table);
+    let widths = &widths(table, if line_width(&widths(table, 1)) <= width { 1 } else { 2 });
     let line = |cells: Vec<&str>| {
         let aligned = cells.iter().zip(widths).enumerate().map(|(column, (cell, &width))| match column {
             0 => format!("{cell:<width$}"),

@@ -108,7 +108,7 @@ fn each_percentile_of_a_goal_has_one_column() {
     let mut report = whole();
     report.plan.slo = Some("p50=2ms,p95=5ms,p99=9ms,lag=1s".parse().unwrap());
     let text = markdown::render(&brief(&report, false));
-    assert!(text.contains("| write p99 | median lag | write p95 | lag p99 |"), "{text}");
+    assert!(text.contains("| p99 | max | median lag | write p95 | lag p99 |"), "{text}");
 }
 
 #[test]
@@ -134,7 +134,8 @@ fn a_backlog_comes_first_and_rules_out_the_quorums_that_need_its_follower() {
     let text = headline::with_trouble(&report);
     assert!(text.starts_with("A backlog grows: node 3 (disk) cannot sustain 39,000 writes/s"), "{text}");
     assert!(text.contains("Use n = 2: n = 1 and 2 sustain this load, and"), "{text}");
-    assert!(words(&report).ends_with(&text), "{}", printed(&report));
+    let (without_figures, _) = text.split_once(" At n = 2, the median write").unwrap();
+    assert!(words(&report).ends_with(without_figures), "{}", printed(&report));
 }
 
 #[test]
@@ -146,17 +147,17 @@ fn no_line_is_too_long_for_a_terminal() {
 }
 
 #[test]
-fn lost_writes_stand_between_the_doubts_and_the_answer() {
+fn lost_writes_stand_between_the_caveats_and_the_answer() {
     let mut report = whole();
-    assert!(words(&report).contains("had every acknowledged write"));
+    assert!(words(&report).contains("No replica lost a write"));
     report.runs[0].verified = Some(Verified { lost: 1, ..Verified::default() });
     (report.runs[1].others_share, report.runs[2].generator.fell_behind) = (Some(0.4), true);
     let text = words(&report);
-    assert!(text.contains("Doubts: busy CPUs, calls sent late. ACKNOWLEDGED WRITES WERE LOST"), "{text}");
-    assert!(text.contains("(quorum 1). Use n = 2") && !text.contains("had every"), "{text}");
+    assert!(text.contains("use more cores. ACKNOWLEDGED WRITES WERE LOST"), "{text}");
+    assert!(text.contains("(quorum 1). Use n = 2") && !text.contains("No replica lost"), "{text}");
     let text = verbose(&report);
     assert!(
-        text.contains("other programs used up to 40 %") && text.contains("late in 1 of 3 runs"),
+        text.contains("Other programs used up to 40 %") && text.contains("late in 1 of 3 runs"),
         "{text}"
     );
 }

@@ -36,11 +36,37 @@ pub fn troubles(report: &Report) -> Vec<String> {
     find(report, &CHECKS)
 }
 
-/// The troubles without the calls that failed in an overload that was asked for. The answer counts those.
+/// The troubles without what the summary has anyway: the effects of faults, and a few failed calls.
 pub(super) fn unexpected(report: &Report) -> Vec<String> {
-    let is_asked_for = report.runs.iter().all(|run| run.case.has_slowness());
-    let expected = if is_asked_for { find(report, &[failed]) } else { Vec::new() };
+    let is_overloaded = report.runs.iter().any(|run| run.has_many_failures() && run.case.faults.is_empty());
+    let expected = if is_overloaded { Vec::new() } else { find(report, &[failed]) };
     troubles(report).into_iter().filter(|trouble| !expected.contains(trouble)).collect()
+}
+
+/// Says how many calls were made, how many failed, and whether the replicas have all writes.
+pub(super) fn outcome(report: &Report) -> Option<String> {
+    let (left_out, rows): (Vec<_>, Vec<_>) =
+        rows(report).into_iter().partition(|row| row.case.is_only_for_its_fault());
+    let runs = || rows.iter().flat_map(|row| &row.runs);
+    let [calls, failed] = [Row::calls, Row::failed].map(|count| show_count(rows.iter().map(count).sum()));
+    let scope = if left_out.is_empty() { "" } else { " without a fault" };
+    let calls = match runs().max_by_key(|run| run.failed())?.main_failure() {
+        Some(reason) => format!("{failed} of {calls} calls{scope} failed (main reason: {reason})."),
+        None if runs().any(|run| run.failed() > 0) => format!("{failed} of {calls} calls{scope} failed."),
+        None => format!("All {calls} calls{scope} succeeded."),
+    };
+    // With faults, the table has the lost writes. Other stores are not checked, and other models may discard writes.
+    let is_whole = |run: &&Run| {
+        let is_checked = run.verified.as_ref().is_some_and(|verified| verified.unchecked.is_empty());
+        is_checked && !run.has_lost() && run.case.faults.is_empty() && run.style.is_none()
+    };
+    let mut ours = runs().filter(|run| run.is_quorate()).peekable();
+    let verified = match ours.peek().is_some() && ours.all(is_whole) {
+        true if runs().all(|run| run.is_quorate()) => " No replica lost a write.",
+        true => " No replica of Quorate lost a write.",
+        false => "",
+    };
+    Some(calls + verified)
 }
 
 fn in_any_run(row: &Row<'_>, check: fn(&Run) -> Option<String>) -> Option<String> {
@@ -56,7 +82,8 @@ fn find(report: &Report, checks: &[Check]) -> Vec<String> {
         (Some(goal), Arrivals::Open { per_second, .. }) => {
             goal.per_second.is_none_or(|found| found == per_second)
         }
-        _ => !row.case.is_only_for_its_fault(),
+        // A node without a disk stays down on purpose, and writes may stop with it.
+        _ => !row.case.is_only_for_its_fault() && row.case.destroyed_disks() == 0,
     };
     let of_kind = |check: &Check| {
         let of_row = |row: &Row<'_>| Some((row.name.clone(), check(row)?));
@@ -176,15 +203,9 @@ fn failed(row: &Row<'_>) -> Option<String> {
         run.has_many_failures() || (run.failed() > 0 && run.case.faults.is_empty() && !run.interrupted)
     })?;
     let why = run.main_failure().map(|why| format!(". The main reason: {why}")).unwrap_or_default();
-    Some(failed_calls(row)? + &why)
-}
-
-/// Counts the failed calls of all repeats, as the tables do. None if there are none.
-pub(super) fn failed_calls(row: &Row<'_>) -> Option<String> {
-    let failed: u64 = row.runs.iter().map(|run| run.failed()).sum();
-    let due = show_count(row.runs.iter().map(|run| run.generator.scheduled).sum());
+    let [failed, due] = [row.failed(), row.calls()].map(show_count);
     let runs = if row.runs.len() > 1 { format!(" in {} runs", row.runs.len()) } else { String::new() };
-    (failed > 0).then(|| format!("{} of {due} due calls{runs} were not acknowledged", show_count(failed)))
+    Some(format!("{failed} of {due} due calls{runs} were not acknowledged{why}"))
 }
 
 fn unchecked(run: &Run) -> Option<String> {

@@ -64,7 +64,7 @@ pub(super) fn figures(document: &mut Document, report: &Report, detail: Detail) 
     ]));
     document.note(
         "16 × 64 means 16 clients with 64 calls in flight each, for which Redis waits once. Disk/write is what \
-         the leader sends its disk for each write. Figures are medians with range and standard deviation. The \
+         the leader sends its disk for each write. Tails are of all calls, and other figures are medians of the runs. The \
          ratio is Quorate ÷ Redis in pairs of runs.",
     );
     document.note(
@@ -135,7 +135,7 @@ fn cells(name: String, section: &Section<'_>, line: &Pairs, detail: Detail) -> [
         None => NOT_MEASURED,
     };
     let [quorate, redis] =
-        [line.ours, line.other].map(|store| detail.cell(Some(store), |value| line.figure.show(value)));
+        line.shown(&section.runs).map(|store| detail.cell(Some(store), |value| line.figure.show(value)));
     [name, quorate, redis, detail.main_cell(Some(line.ratio), three_digits), standing.to_owned()]
 }
 

@@ -53,6 +53,7 @@ fn case(quorum: u8) -> Case {
         volume: None,
         receipts: false,
         checkpoint_mib: None,
+        outage: None,
     }
 }
 
@@ -110,6 +111,7 @@ fn run(case: &Case, repeat: u32, per_second: f64) -> Run {
         reads_missed: None,
         stall_max_us: None,
         stops: None,
+        sampled_lag_max_us: None,
     }
 }
 

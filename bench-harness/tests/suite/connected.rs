@@ -120,7 +120,7 @@ fn one_address_gives_every_quorum_with_its_copies_and_changes_nothing() {
             "{said}"
         );
     }
-    assert!(said.contains("Every replica") && run.reads_missed == Some(0), "{said}");
+    assert!(said.contains("No replica lost a write") && run.reads_missed == Some(0), "{said}");
     assert_eq!((block_on(host.client.members()).unwrap().index, keys(&host.client)), (0, vec![]));
 }
 
@@ -133,7 +133,7 @@ fn each_shard_has_a_table_and_one_that_is_down_is_named() {
     block_on(client.shards().rebalance()).unwrap();
     let guest =
         Guest::start(&format!("quorums --duration 500ms --rate 100 --connect {}", shards[1].addresses()[0]));
-    let (_, directory) = guest.ends(0, "Every replica");
+    let (_, directory) = guest.ends(0, "No replica lost a write");
     assert_eq!(column(&directory, "section"), json!(["shard 1", "shard 1", "shard 2", "shard 2"]));
     for run in saved(directory.path()).runs {
         assert!(
@@ -175,7 +175,7 @@ fn a_dead_replica_is_named_and_not_said_to_have_every_write() {
         "{said}"
     );
     for said in [said, during.ends(0, &warning).0] {
-        assert!(!said.contains("Every replica") && !said.contains("when any node fails"), "{said}");
+        assert!(!said.contains("No replica lost a write") && !said.contains("when any node fails"), "{said}");
     }
 }
 

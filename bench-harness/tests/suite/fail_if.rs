@@ -28,7 +28,7 @@ fn report(per_second: f64, writes: u64) -> Report {
 
 /// What is said about a condition that passes. None if it does not pass.
 fn notes(condition: &str, report: &Report) -> Option<String> {
-    check(&[condition.parse().unwrap()], report).ok().map(|notes| notes.join("\n"))
+    check(&[condition.parse().unwrap()], &mut report.clone()).ok().map(|notes| notes.join("\n"))
 }
 
 #[test]

@@ -98,14 +98,14 @@ fn a_node_that_no_harness_started_refuses_to_serve() {
 #[test]
 fn the_first_command_of_the_readme_measures_a_cluster_that_elects_its_leader() {
     let command = "--replicas 3 --quorum 2";
-    assert!(include_str!("../../../README.md").contains(&format!("&& bench-harness {command}\n")));
+    assert!(include_str!("../../../README.md").contains(&format!("cargo run --release -- {command}\n")));
     let directory = tempfile::tempdir().unwrap();
     let arguments = format!("{command} --duration 2s --warmup 0s --timeout 60s");
     let output = harness(directory.path(), &arguments).output().unwrap();
     assert!(output.status.success(), "{}", text(&output.stderr));
     let run = &saved(directory.path()).runs[0];
     assert!(run.writes.acknowledged > 0 && run.verified.as_ref().unwrap().is_clean(), "{run:?}");
-    assert!(text(&output.stdout).contains("Every replica"), "{}", text(&output.stdout));
+    assert!(text(&output.stdout).contains("No replica lost a write"), "{}", text(&output.stdout));
 }
 
 #[test]

@@ -68,7 +68,7 @@ fn an_interrupt_saves_what_was_measured_and_all_cases_are_measured_again_togethe
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--quorum 2,3 --durability os --duration 2s --warmup 0s --clients 2 --keys 100";
     let mut child = harness(directory.path(), arguments).spawn().unwrap();
-    wait_for_progress(&mut child, "2 cases in turn: measuring");
+    wait_for_progress(&mut child, ": measuring");
     assert_eq!(nodes_of(directory.path()).len(), 3, "both cases share a cluster");
     signal(&child, Signal::INT);
     assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));

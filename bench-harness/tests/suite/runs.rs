@@ -287,7 +287,7 @@ fn an_interrupted_plan_goes_on_with_what_it_lacks() {
     let directory = tempfile::tempdir().unwrap();
     let arguments = "--leader 1 --quorum 1,2 --in-order --duration 3s --warmup 0s --clients 2 --keys 100";
     let mut child = harness(directory.path(), arguments).spawn().unwrap();
-    wait_for_progress(&mut child, "[2/2] quorum 2 of 3, fsync: measuring");
+    wait_for_progress(&mut child, "n = 2: measuring");
     signal(&child, Signal::INT);
     assert_eq!(child.wait_with_output().unwrap().status.code(), Some(130));
     let first = saved(directory.path()).runs[0].clone();

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use bench_harness::model::figures::{RECOVERED, RECOVERY};
-use bench_harness::model::report::{Report, Run};
-use bench_harness::views::{brief, terminal};
+use bench_harness::model::report::{Distribution, Report, Run, Stop};
+use bench_harness::views::{brief, page, report_json, terminal};
+use hdrhistogram::Histogram;
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 
@@ -20,7 +21,18 @@ fn words(report: &Report, verbose: bool) -> String {
     terminal::render(&brief(report, verbose), usize::MAX)
 }
 
-/// The report with all the doubts of a busy machine, and a failed call.
+/// The cells of the first line of a table that has this name.
+fn cells<'a>(screen: &'a str, name: &str) -> Vec<&'a str> {
+    let line = screen.lines().find(|line| line.starts_with(&format!("{name}  "))).expect(screen);
+    line.split("  ").map(str::trim).filter(|cell| !cell.is_empty()).collect()
+}
+
+/// The rows of the answer in the JSON file.
+fn answer(report: &Report) -> serde_json::Value {
+    serde_json::from_str::<serde_json::Value>(&report_json(report)).unwrap()["answer"]["quorums"].take()
+}
+
+/// The report with all the caveats of a busy machine, and a failed call.
 fn busy(mut report: Report) -> Report {
     report.environment.fsync.settled = false;
     for run in &mut report.runs {
@@ -38,8 +50,7 @@ fn overloaded(mut report: Report) -> Report {
     for run in report.runs.iter_mut().filter(|run| run.case.quorum == 3) {
         run.duration_s += 1.4;
         run.writes.per_second = 600.0;
-        run.writes.latency_us.p50 *= 1e3;
-        run.writes.latency_us.p99 *= 1e3;
+        run.writes.latency_us = Distribution::of(&run.writes.latency_us.histogram().unwrap());
         run.writes.service_us.p90 = 1e6;
         run.seconds.iter_mut().zip([400_000, 1_400_000]).for_each(|(second, us)| second.p50_us = us);
     }
@@ -122,29 +133,121 @@ fn verbose_has_what_the_summary_leaves_out_and_ends_with_the_summary() {
 fn a_quorum_adds_the_difference_of_the_printed_medians() {
     let text = screen(&compared([2, 3], [310.0, 311.0, 312.0, 313.0, 314.0]));
     assert!(text.contains("2.09 ms") && text.contains("2.41 ms (2.40–2.41)"), "{text}");
-    assert!(text.ends_with("n = 3 adds 320 µs to n = 2.\n"), "{text}");
+    assert_eq!(cells(&text, "n = 3")[2], "320 µs");
 }
 
 #[test]
-fn an_interval_that_includes_zero_is_no_difference() {
-    let text = screen(&compared([2, 2], [-1_194.0, -40.0, 20.0, 50.0, 90.0]));
-    assert!(text.contains("2.11 ms (0.90–2.18)  within noise"), "{text}");
-    assert!(
-        text.ends_with("n = 2 differs from n = 2 by 20 µs, but its runs scatter too much to tell.\n"),
-        "{text}"
+fn a_difference_of_overlapping_ranges_is_a_number_with_a_mark() {
+    let text = screen(&compared([2, 3], [-1_194.0, -40.0, 20.0, 50.0, 90.0]));
+    assert_eq!(cells(&text, "n = 3")[1..3], ["2.11 ms (0.90–2.18)", "20 µs?"]);
+    assert!(text.contains("\n? The ranges overlap"), "{text}");
+}
+
+#[test]
+fn ranges_that_do_not_overlap_differ_although_three_repeats_give_a_wide_interval() {
+    let medians_ms = [[7.18, 13.5, 5.05], [27.3, 24.4, 28.5], [78.7, 93.2, 89.6]];
+    let mut report = stored("quorum-all");
+    report.runs.retain(|run| run.repeat <= 3);
+    for run in &mut report.runs {
+        run.writes.latency_us.p50 = 1e3 * medians_ms[run.case_number][run.repeat as usize - 1];
+    }
+    let text = screen(&report);
+    assert_eq!(["n = 2", "n = 3"].map(|name| cells(&text, name)[2]), ["20.1 ms", "62.3 ms"]);
+    let saved = &answer(&report)[2];
+    assert!(saved["adds_low_us"].as_f64().unwrap() < 0.0 && saved["adds_certain"] == true, "{saved}");
+}
+
+#[test]
+fn a_baseline_that_is_not_the_line_above_is_named() {
+    let mut report = stored("quorum-all");
+    for case in report.plan.cases.iter_mut().chain(report.runs.iter_mut().map(|run| &mut run.case)) {
+        case.replicas = 2 * case.quorum + 1;
+        case.quorum = 2;
+    }
+    let text = screen(&report);
+    assert_eq!(
+        ["5 replicas", "7 replicas"].map(|name| cells(&text, name)[2].ends_with(" to row 1")),
+        [false, true]
+    );
+}
+
+/// Each of five runs has `quick` writes of 1 ms. In two of them, `stalled` more take 300 ms, and one takes 400 ms.
+fn with_stalls(quick: u64, stalled: u64) -> Report {
+    let mut report = stored("quorum-all");
+    for run in &mut report.runs {
+        let mut times_us = Histogram::new(3).unwrap();
+        times_us.record_n(1_000, quick).unwrap();
+        if run.repeat <= 2 {
+            times_us.record_n(300_000, stalled).unwrap();
+            times_us.record(400_000).unwrap();
+        }
+        run.writes.latency_us = Distribution::of(&times_us);
+    }
+    report
+}
+
+#[test]
+fn stalls_in_a_minority_of_the_runs_are_in_the_tails_of_the_table_and_the_chart() {
+    let report = with_stalls(2_000, 100);
+    assert_eq!(cells(&screen(&report), "n = 1")[3..5], ["300 ms", "400 ms"]);
+    assert!(page(&report).contains("n = 1: median 1.00 ms, p99 300 ms"));
+    let saved = &answer(&report)[0];
+    assert_eq!(
+        [&saved["p99_us"], &saved["merged_p99_us"]],
+        [1_000.0, 300_031.0],
+        "the released field is a median"
+    );
+    assert_eq!(
+        cells(&screen(&with_stalls(2_000, 40)), "n = 1")[3],
+        "1.00 ms",
+        "under 1 % of all writes stalled"
     );
 }
 
 #[test]
-fn steps_within_noise_can_add_up_to_a_difference() {
-    let mut report = stored("quorum-all");
-    for run in &mut report.runs {
-        run.writes.latency_us.p50 = [700.0, 500.0 + 100.0 * f64::from(run.repeat), 900.0][run.case_number];
+fn a_tail_needs_enough_calls_in_all_runs_together_and_says_so() {
+    for (writes, p99) in [(300, "1.00 ms"), (190, "too few")] {
+        let text = screen(&with_stalls(writes, 1));
+        assert_eq!(cells(&text, "n = 1")[3], p99);
+        assert_eq!(text.contains("Raise --duration"), p99 == "too few", "{text}");
     }
-    let text = words(&report, false);
+}
+
+#[test]
+fn with_a_fault_each_quorum_has_its_downtime_failures_lag_and_catch_up() {
+    let mut report = stored("catch-up");
+    let mut failing = Run { case_number: 1, ..report.runs[0].clone() };
+    failing.case.quorum = 3;
+    failing.generator.scheduled = 1_000;
+    failing.writes.refused = 280;
+    failing.stops = Some(vec![Stop { t_s: 2.0, duration_s: 2.33, ended: true }]);
+    failing.catch_ups[0].drained_s = None;
+    report.plan.cases.push(failing.case.clone());
+    report.runs.push(failing);
+    let text = screen(&report);
+    assert_eq!(cells(&text, "n = 2")[1..], ["14.0 ms", "0 %", "4.42 s", "400 ms", "0", "12.7 ms"]);
+    assert_eq!(cells(&text, "n = 3")[1..], ["2.33 s", "28 %", "4.42 s", "unfinished", "0", "calls fail"]);
+}
+
+#[test]
+fn the_greatest_lag_includes_the_time_before_an_election_and_is_in_the_title() {
+    let mut report = stored("catch-up");
+    report.runs[0].sampled_lag_max_us = Some(5_730_000);
+    let page = page(&report);
+    assert!(page.split_once("</title>").unwrap().0.contains("max lag 5.73 s"));
+}
+
+#[test]
+fn a_figure_that_was_not_measured_is_no_zero() {
+    let versus = words(&stored("versus"), true);
+    for figure in ["CPU time per write", "disk bytes per write"] {
+        let stores = versus.lines().filter(|line| line.starts_with(figure)).count();
+        assert_eq!(stores, 3, "this report has only the idle parent process of PostgreSQL");
+    }
+    let scale = words(&stored("scale"), true);
     assert!(
-        text.ends_with("by 100 µs, but its runs scatter too much to tell; n = 3 adds 200 µs to n = 1.\n"),
-        "{text}"
+        scale.lines().all(|line| !(line.starts_with("× lower bound") && line.ends_with(" 0"))),
+        "{scale}"
     );
 }
 
@@ -176,6 +279,6 @@ fn a_tail_is_unclear_only_if_the_host_stole_enough_to_explain_it() {
     for (steal_share, p99_us, is_unclear) in [(0.036, 1e4, true), (0.009, 1e4, false), (0.036, 2e6, false)] {
         report.runs[0].machine.as_mut().unwrap().steal_share = steal_share;
         report.runs[0].writes.latency_us.p99 = p99_us;
-        assert_eq!(screen(&report).contains("tails unclear"), is_unclear, "{steal_share}, {p99_us}");
+        assert_eq!(screen(&report).contains("which raises p99"), is_unclear, "{steal_share}, {p99_us}");
     }
 }

@@ -12,11 +12,11 @@ use crate::analysis::fail_if::Condition;
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Rotation, Scenario,
-    System, Volume, durability_text,
+    Arrivals, Capacity, Case, Fault, LeaderSettings, Load, NodeLink, PeerKind, Plan, Preparation, Rotation,
+    Scenario, System, Volume, durability_text,
 };
 use crate::model::slo::Slo;
-use crate::model::units::{parse_bytes, parse_duration};
+use crate::model::units::{format_bytes, parse_bytes, parse_duration, show_bytes};
 use crate::systems::access::Access;
 
 /// The default number and length of the runs if a plan has several cases. `compare` needs five runs for a verdict.
@@ -24,6 +24,9 @@ const RUNS: (u32, Duration) = (5, Duration::from_secs(3));
 
 /// The same for cases that [need no longer runs](Case::suits_brief_runs). More runs show smaller differences.
 const BRIEF_RUNS: (u32, Duration) = (12, Duration::from_secs(1));
+
+/// About how many bytes a log entry with a key of the usual size has besides its value.
+const ENTRY_OVERHEAD_BYTES: u64 = 50;
 
 /// The value of `--tls`.
 #[derive(Clone, PartialEq, Debug)]
@@ -130,8 +133,9 @@ pub struct Measure {
     #[arg(long, value_enum, value_name = "NAME", help_heading = "Faults", conflicts_with = "fault")]
     pub scenario: Option<Scenario>,
 
-    /// For --scenario catch-up: how much of the log the paused follower must lack before it is resumed
-    #[arg(long, value_name = "BYTES", default_value = "16MiB", value_parser = parse_bytes,
+    /// For --scenario catch-up: how much of the log the paused follower must lack before it is resumed [default:
+    /// 16MiB, or less if --rate writes too little for that]
+    #[arg(long, value_name = "BYTES", default_value = "16MiB", hide_default_value = true, value_parser = parse_bytes,
         help_heading = "Faults")]
     pub backlog: u64,
 
@@ -192,7 +196,7 @@ pub struct OutputOptions {
     #[arg(long, help_heading = "Output")]
     pub live: bool,
 
-    /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms', 'stopped>1s',
+    /// End with exit code 3 if this condition is true for a result, such as 'p99>5ms', 'downtime>1s',
     /// 'failed>1%' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
@@ -358,13 +362,41 @@ impl Measure {
             self.load.fit_to_overload(&mut case)?;
         }
         if let Some(scenario) = self.scenario {
-            case.faults = scenario.faults(&case, self.backlog);
+            case.faults = scenario.faults(&case, self.backlog_bytes(&case.load)?);
         }
         // More calls in flight cost memory and time, so only loads that are likely to queue get a higher limit.
         if self.load.in_flight.is_none() && (case.has_bandwidth() || case.has_slowness()) {
             case.load.make_room();
         }
         Ok(case)
+    }
+
+    /// The backlog of `--scenario catch-up`. With one that the load never reaches, the follower would stay paused.
+    fn backlog_bytes(&self, load: &Load) -> Result<u64, String> {
+        // A search chooses its rates later.
+        let (Some(Scenario::CatchUp), None, Arrivals::Open { per_second, .. }) =
+            (self.scenario, &self.slo, load.arrivals)
+        else {
+            return Ok(self.backlog);
+        };
+        let writes = per_second
+            * (1.0 - load.reads)
+            * (load.duration - Scenario::catch_up_pause_at(load)).as_secs_f64();
+        let value_bytes = load.value_bytes.min.midpoint(load.value_bytes.max);
+        let entry_bytes =
+            value_bytes.saturating_add(load.key_bytes.unwrap_or(0)).saturating_add(ENTRY_OVERHEAD_BYTES);
+        let reachable = (writes * entry_bytes as f64) as u64;
+        match self.load.has("--backlog") {
+            _ if self.backlog <= reachable => Ok(self.backlog),
+            // The rest of the run is left for catching up.
+            false => Ok((reachable / 2).next_multiple_of(1 << 10)),
+            true => Err(format!(
+                "--backlog {} is never reached, as this load writes only about {} during the pause: choose a smaller \
+                 --backlog, a higher --rate or a longer --duration",
+                format_bytes(self.backlog),
+                show_bytes(reachable)
+            )),
+        }
     }
 
     /// Whether the scenario brings its own load and limits.
@@ -522,6 +554,8 @@ mod tests {
             ("--scenario leader-drown", "possible values"),
             ("--scenario leader-kill --leader 1", "leave out --leader"),
             ("--leader 4", "there is no node 4"),
+            ("--scenario catch-up --rate 1k --backlog 16MiB", "is never reached"),
+            ("--scenario leader-disk-loss --connect 127.0.0.1:7401", "cannot be used with"),
             ("--scenario catch-up --replicas 1", "choose at least --replicas 2"),
             ("--replicas 1000", "choose a number from 1 to"),
             ("--rate -5", "--rate -5 is out of range"),
@@ -568,5 +602,16 @@ mod tests {
         assert!(matches!(options_of("versus --quorum 2").unwrap().command, Some(Command::Versus(_))));
         assert!(options_of("--quorum 2 versus").is_err());
         assert!(options_of("report").is_err());
+    }
+
+    #[test]
+    fn the_default_backlog_shrinks_only_for_a_load_that_cannot_reach_it() {
+        let resume = |load: &str| {
+            plan_of(&format!("--scenario catch-up {load}")).unwrap().cases[0].faults[1].trigger.to_string()
+        };
+        assert_eq!(
+            ["", "--rate 20k", "--rate 1k", "--rate 1k --backlog 1MiB"].map(resume),
+            ["16MiB", "16MiB", "641KiB", "1MiB"].map(|bytes| format!("behind follower {bytes}"))
+        );
     }
 }

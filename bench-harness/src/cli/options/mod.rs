@@ -93,6 +93,8 @@ Examples:
       how long a follower takes to drain a backlog
   bench-harness --quorum all --scenario leader-kill
       how long writes stop when the leader is killed
+  bench-harness --quorum all --scenario leader-disk-loss --rate 1k
+      how many acknowledged writes each quorum loses with the leader's disk
   bench-harness --scenario overload --fail-if 'recovery>5s'
       the goodput at five times the load, and the time to recover from it
   bench-harness --fault '3s add-shard'
@@ -122,7 +124,8 @@ Faults are 'WHEN ACTION':
   ACTION  pause N, resume N, kill N, restart N, slow-sync N TIME, link N LINK,
           cut A>B, isolate N, heal (all links), volume N LIMITS (as for
           --volume), volume N restore, surge 5x (the --rate; 1x ends it),
-          add-shard
+          add-shard, destroy-disk N (the node stays down; after the load, the
+          harness repairs the cluster and counts the lost writes)
   N       a node's number, leader, or follower (the one with the highest
           number)
   LINK    a delay each way, jitter, bytes per second: 5ms, 5ms±1ms (or
@@ -130,7 +133,7 @@ Faults are 'WHEN ACTION':
 
 Exit codes:
   0    done
-  1    a run failed, or acknowledged writes were lost
+  1    a run failed, or writes were lost that the quorum had to keep
   2    usage error
   3    a condition of --fail-if is true
   101  a fault of the harness itself

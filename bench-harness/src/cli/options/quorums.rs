@@ -1,5 +1,6 @@
 //! The command `quorums`: measures what each quorum costs and survives, in emulated places or in a running cluster.
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use super::{OutputOptions, Quorum};
 use crate::model::failure::Failure;
 use crate::model::figures::Limit;
 use crate::model::plan::{
-    Action, Arrivals, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Plan, ReadFrom, Rotation,
-    Scenario, Spacing, System, Topology, Trigger, ValueBytes, Volume, durability_text,
+    Action, Arrivals, CAN_RESTORE, Case, Distribution, Fault, FaultTarget, Load, NodeLink, Outage, Plan,
+    ReadFrom, Rotation, Scenario, Spacing, System, Topology, ValueBytes, Volume, durability_text,
 };
 use crate::model::slo::Slo;
 use crate::model::units::{parse_bytes, parse_count, parse_duration, parse_number, parse_percent};
@@ -30,7 +31,10 @@ const IN_FLIGHT: u32 = 64;
 /// The default rate, number of keys and duration in an emulated topology.
 const RATE: f64 = 1_000.0;
 const KEYS: u64 = 100_000;
-const DURATION: Duration = Duration::from_secs(3);
+const DURATION: Duration = Duration::from_secs(2);
+
+/// A load of the user's choice gets longer runs. It may have fewer writes for p99, or build up a backlog only slowly.
+const CHOSEN_LOAD_DURATION: Duration = Duration::from_secs(3);
 
 /// The defaults for a running cluster. Large values get a lower rate, and shards divide the time among them.
 const CONNECTED_RATE: f64 = 250.0;
@@ -129,7 +133,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "B", default_value = "100B", help_heading = "Load")]
     pub value_size: ValueBytes,
 
-    /// How long each run lasts [default: 3s; with --connect 12s, or less for each shard]
+    /// How long each run lasts [default: 2s, or 3s at a given --rate or with --reads; with --connect 12s, or less for each shard]
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Load")]
     pub duration: Option<Duration>,
 
@@ -163,7 +167,11 @@ Without it, topologies are emulated on this machine:
 
 In each topology, each quorum gets a run at --rate for latency and lag, and one with 4,096 calls in flight for \
 the maximum throughput. In the first topology, a leader is also killed at each \
-quorum, and paused at those that can replace it. With 3 replicas all this takes under three minutes.";
+quorum, and paused at those that can replace it.
+
+The last table shows what each quorum buys in the topology with the longest delay. For that, a follower is killed, the \
+leader is killed, and the leader loses its disk after it was cut off for 1 s. With 3 replicas all this takes about two \
+minutes.";
 
 impl QuorumSweep {
     /// Makes the plan. `shards` are those of the running cluster, if it has any.
@@ -255,7 +263,7 @@ impl QuorumSweep {
         let places = self.topology_cases()?;
         let highest = places.iter().cloned().map(|mut case| {
             (case.load.clients, case.load.arrivals) = (CLIENTS, Arrivals::Closed);
-
+            case.load.duration = self.duration.unwrap_or(DURATION);
             Case { probes_per_second: PROBES_PER_SECOND, ..case }
         });
         let with_faults = if self.limits().any(Limit::is_of_faults) { &places[..] } else { &places[..1] };
@@ -269,11 +277,16 @@ impl QuorumSweep {
         });
         let paused = with_faults.iter().cloned().map(|mut case| {
             case.load.duration = PAUSE_DURATION;
-            let pause = Fault { trigger: Trigger::At(PAUSE_AT), action: Action::Pause(FaultTarget::Leader) };
+            let pause = Fault::at(PAUSE_AT, Action::Pause(FaultTarget::Leader));
             Case { faults: vec![pause], ..case }
         });
         let at_each_quorum = |case: Case| quorums.iter().map(move |&quorum| Case { quorum, ..case.clone() });
         let paused = paused.flat_map(at_each_quorum).filter(|case| case.node_losses(case.quorum) > 0);
+        // The quorums differ most where the followers are farthest away.
+        let farthest =
+            places.iter().min_by_key(|case| Reverse(case.link_delay_max())).expect("there is a topology");
+        let outages = Outage::ALL.map(|outage| outage.case(farthest));
+        let outages = outages.into_iter().filter(|case| CAN_RESTORE || case.destroyed_disks() == 0);
         Ok(places
             .iter()
             .cloned()
@@ -281,14 +294,16 @@ impl QuorumSweep {
             .chain(killed)
             .flat_map(at_each_quorum)
             .chain(paused)
+            .chain(outages.flat_map(at_each_quorum))
             .collect())
     }
 
     /// For each place, the case that measures latency and lag. It has no probes, which would be much of its load.
     fn topology_cases(&self) -> Result<Vec<Case>, String> {
+        let duration = if self.rate.is_some() || self.reads > 0.0 { CHOSEN_LOAD_DURATION } else { DURATION };
         let case = Case {
             volume: self.volume,
-            ..Case::new(self.replicas, 1, self.durability, self.load(RATE, KEYS, DURATION))
+            ..Case::new(self.replicas, 1, self.durability, self.load(RATE, KEYS, duration))
         };
         let mut known: Vec<Topology> =
             Topology::KNOWN.split(',').map(str::parse).collect::<Result<_, _>>()?;
@@ -363,7 +378,18 @@ mod tests {
             ]
         );
         assert_eq!(groups[16..19], ["1 x 8 clients: one machine, 0 disks, 2 faults"; 3]);
-        assert_eq!(groups[19..], ["1 x 8 clients: one machine, 0 disks, 1 faults"]);
+        assert_eq!(groups[19], "1 x 8 clients: one machine, 0 disks, 1 faults");
+    }
+
+    #[test]
+    fn each_quorum_meets_each_outage_in_the_farthest_topology_and_no_limit_judges_that() {
+        let plan = plan_of("quorums --topology machine,far=9ms/2ms,zones");
+        let outages: Vec<_> = plan.cases.iter().filter(|case| case.outage.is_some()).collect();
+        assert_eq!(Vec::from_iter(outages.iter().map(|case| case.quorum)), [1, 2, 3].repeat(3));
+        assert_eq!(outages[0].faults[0].to_string(), "0s kill 3");
+        for limit in [Limit::parse("failed", "0").unwrap(), Limit::parse("downtime", "1s").unwrap()] {
+            assert!(outages.iter().all(|case| case.place == "far" && !limit.applies_to(case, &plan)));
+        }
     }
 
     #[test]
@@ -374,7 +400,7 @@ mod tests {
         );
         let own = groups("quorums --replicas 4 --quorum 2,2 --topology far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
-        assert_eq!(own.len(), 10);
+        assert_eq!(own.len(), 16);
         assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --topology machine"));
         assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }

@@ -58,6 +58,9 @@ impl Limit {
     /// Whether this case of the plan is judged. As in the table of `quorums`, an emulated topology has one case for
     /// times, one at full load for rates, and others for faults.
     pub fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
+        if case.outage.is_some() {
+            return false;
+        }
         if self.is_of_faults() {
             return self.has_its_fault(case) || !plan.cases.iter().any(|case| self.has_its_fault(case));
         }
@@ -97,7 +100,7 @@ impl Limit {
     }
 
     /// Why a run has no value for the figure, and what to do.
-    pub fn why_unmeasured(&self) -> &'static str {
+    pub fn why_unmeasured(&self, case: &Case) -> &'static str {
         const FEW_READS: &str = "there are too few reads: choose --reads, or a longer --duration";
         match self.figure.source {
             Source::Percentile(Series::Writes, _) => {
@@ -113,6 +116,9 @@ impl Limit {
             _ if self.figure == GOODPUT => "no fault lasts 100ms: choose --scenario overload or a --fault",
             _ if self.figure == RECOVERY => {
                 "no fault ends: choose --scenario overload, or a --fault such as heal"
+            }
+            _ if self.figure == CATCH_UP && self.has_its_fault(case) => {
+                "no follower fell behind and caught up within the run: choose a longer --duration"
             }
             _ if self.figure == CATCH_UP => "no follower catches up: choose --scenario catch-up",
             _ if self.figure == SYNCS => "the nodes do not sync",

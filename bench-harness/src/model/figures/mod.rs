@@ -9,13 +9,15 @@
 
 mod limit;
 mod names;
+mod tails;
 
 use serde::Serialize;
 
 pub use limit::Limit;
+pub use tails::Tails;
 
 use super::report::Percentile::{self, Max, P50, P90, P99, P99_9};
-use super::report::{Distribution, Run};
+use super::report::{Distribution, Node, Run};
 use super::statistics::median;
 use super::units::{NOT_MEASURED, show_bytes, show_count, show_share, show_us};
 
@@ -66,14 +68,14 @@ pub const UNSENT: Figure = Figure::failures("unsent", "not sent", Run::unsent);
 pub const FAILED: Figure = Figure::failures("failed", "failed", Run::failed);
 pub const DISK_BYTES: Figure =
     Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
-        run.leader()?.disk_bytes_per_write
+        working_leader(run)?.disk_bytes_per_write
     });
 pub const SYNCS: Figure = Figure::new("leader_syncs_per_write", "syncs per write", Unit::Ratio, |run| {
     run.leader()?.syncs_per_write
 });
 const CPU_TIME: Figure =
     Figure::new("leader_cpu_us_per_write", "CPU time per write", Unit::Microseconds, |run| {
-        run.leader()?.cpu_us_per_write
+        working_leader(run)?.cpu_us_per_write
     });
 pub const MEMORY_PEAK: Figure = Figure::new("memory_peak_bytes", "memory peak", Unit::Bytes, |run| {
     greatest(run.nodes.iter().map(|node| Some(node.usage.as_ref()?.rss_peak_bytes as f64)))
@@ -209,6 +211,17 @@ impl Figure {
         Some(percentile)
     }
 
+    /// The times of which the figure is a percentile.
+    pub fn series(&self) -> Option<Series> {
+        let Source::Percentile(series, _) = self.source else { return None };
+        Some(series)
+    }
+
+    /// Whether the figure is a percentile beyond the median.
+    pub fn is_tail(&self) -> bool {
+        self.percentile().is_some_and(Percentile::is_tail)
+    }
+
     /// The value in a run. None if it was not measured, or if it is a percentile of fewer than `values`.
     pub fn of_at_least(&self, values: u64, run: &Run) -> Option<f64> {
         match self.source {
@@ -277,6 +290,11 @@ impl Figure {
             Unit::Bytes => show_bytes(number.round() as u64),
         }
     }
+}
+
+/// The leader, if its work was measured. Before release 0.1.6, that of PostgreSQL was only the idle parent process.
+fn working_leader(run: &Run) -> Option<&Node> {
+    run.leader().filter(|leader| run.is_quorate() || leader.cpu_us_per_write != Some(0.0))
 }
 
 /// Formats a number with at most one decimal place.

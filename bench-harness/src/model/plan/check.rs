@@ -49,6 +49,9 @@ const TOPOLOGY_LETTERS_MAX: usize = 30;
 /// Number of files that the harness or a node may open besides the connections of the clients.
 const OPEN_FILES_SPARE: u64 = 100;
 
+/// Whether the nodes of this build have the offline tools, with which the harness restores a cluster.
+pub const CAN_RESTORE: bool = cfg!(any(feature = "tls", not(feature = "quick-build")));
+
 impl Plan {
     /// Checks whether the plan can be run. The error is one sentence that says what to change.
     pub fn check(&self) -> Result<(), String> {
@@ -246,7 +249,15 @@ impl Case {
             stopped.follow(fault)?;
             self.check_surge(fault)?;
         }
-        Ok(())
+        match self.destroyed_disks() {
+            disks if disks >= usize::from(self.replicas) => {
+                Err("destroy-disk would leave no disk to recover from: choose more --replicas".to_owned())
+            }
+            1.. if !CAN_RESTORE => {
+                Err("destroy-disk needs the offline tools: build without the feature quick-build".to_owned())
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_surge(&self, fault: &Fault) -> Result<(), String> {
@@ -274,6 +285,7 @@ impl Case {
 struct StoppedNodes {
     dead: BTreeSet<FaultTarget>,
     paused: BTreeSet<FaultTarget>,
+    without_disk: BTreeSet<FaultTarget>,
 }
 
 impl StoppedNodes {
@@ -281,6 +293,22 @@ impl StoppedNodes {
     /// a paused node can be resumed. A killed node cannot be paused, resumed or killed again.
     fn follow(&mut self, fault: &Fault) -> Result<(), String> {
         match fault.action {
+            Action::Restart(node)
+            | Action::Resume(node)
+            | Action::DestroyDisk(node)
+            | Action::Kill(node @ FaultTarget::Node(_))
+            | Action::Pause(node @ FaultTarget::Node(_))
+                if self.without_disk.contains(&node) =>
+            {
+                Err(format!(
+                    "\"{fault}\" is impossible, as that node has lost its disk and stays down until the load ends: \
+                     leave this fault out, or name another node by its number"
+                ))
+            }
+            Action::DestroyDisk(node) => {
+                self.without_disk.insert(node);
+                Ok(())
+            }
             Action::Restart(node) if !self.dead.remove(&node) => {
                 Err(format!("\"{fault}\" starts a node that is running: kill it first"))
             }
@@ -425,6 +453,9 @@ mod tests {
             (&["3s resume 2"], "pause it first"),
             (&["3s pause 2", "4s pause 2"], "resume it first"),
             (&["3s cut 2>2"], "two ends"),
+            (&["3s kill 2", "3s destroy-disk 2", "4s restart 2"], "has lost its disk"),
+            (&["3s destroy-disk 2", "4s pause 2"], "has lost its disk"),
+            (&["3s destroy-disk 1", "3s destroy-disk 2", "3s destroy-disk 3"], "no disk to recover from"),
         ] {
             let faults = faults.iter().map(|fault| fault.parse().unwrap()).collect();
             let said = refused(|case| case.faults = faults);

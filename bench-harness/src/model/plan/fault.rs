@@ -3,6 +3,7 @@
 //! ```text
 //! 3s pause 2                  stops the process of node 2 with SIGSTOP; resume lets it continue
 //! 3s kill leader              ends the leader with SIGKILL; restart starts it again with its data
+//! 3s destroy-disk leader      kills the leader and deletes its data; the harness repairs the cluster after the load
 //! 3s slow-sync 2 20ms         makes every sync of node 2 take 20 ms longer; 0s ends this
 //! 3s link 2 5ms±1ms,10MB/s    sets delay, jitter and rate of all links of node 2
 //! 3s volume 2 1MB/s           puts node 2 on a volume with these limits; restore ends this
@@ -18,6 +19,7 @@
 //! `follower`. `leader` is the node that leads when the fault happens. While there is no leader, the fault
 //! waits. `follower` is the node with the highest number that does not lead. An action that undoes a fault
 //! affects the same node: after `kill leader`, the action `restart leader` starts the killed node.
+//! So does `destroy-disk` directly after another fault: it hits the leader that was cut off, and not its successor.
 
 use std::fmt;
 use std::str::FromStr;
@@ -79,6 +81,8 @@ pub enum Action {
     Kill(FaultTarget),
     /// Starts a killed node again, with its data.
     Restart(FaultTarget),
+    /// Kills a node and deletes its data. The node stays down until the load has ended.
+    DestroyDisk(FaultTarget),
     /// Makes every sync of a node's disk take this much longer.
     SlowSync(FaultTarget, Duration),
     /// Sets delay and rate of all links to and from a node.
@@ -115,6 +119,7 @@ impl Action {
             | Self::Resume(node)
             | Self::Kill(node)
             | Self::Restart(node)
+            | Self::DestroyDisk(node)
             | Self::SlowSync(node, _)
             | Self::Volume(node, _)
             | Self::Link(node, _)
@@ -150,6 +155,7 @@ impl Action {
             Self::Resume(target) => format!("{} resumed", node(*target)),
             Self::Kill(target) => format!("{} killed", node(*target)),
             Self::Restart(target) => format!("{} restarted", node(*target)),
+            Self::DestroyDisk(target) => format!("disk of {} destroyed", node(*target)),
             Self::SlowSync(target, Duration::ZERO) => {
                 format!("syncs of {} no longer delayed", node(*target))
             }
@@ -177,6 +183,7 @@ impl Action {
             Self::Resume(target) => Self::Resume(node(*target)),
             Self::Kill(target) => Self::Kill(node(*target)),
             Self::Restart(target) => Self::Restart(node(*target)),
+            Self::DestroyDisk(target) => Self::DestroyDisk(node(*target)),
             Self::SlowSync(target, time) => Self::SlowSync(node(*target), *time),
             Self::Link(target, settings) => Self::Link(node(*target), *settings),
             Self::Cut { from, to } => Self::Cut { from: node(*from), to: node(*to) },
@@ -198,6 +205,11 @@ impl FaultTarget {
 }
 
 impl Fault {
+    /// A fault that happens this long after the start of the measured time.
+    pub fn at(time: Duration, action: Action) -> Self {
+        Self { trigger: Trigger::At(time), action }
+    }
+
     /// Describes the fault in plain words, such as `leader killed after 1 s`.
     pub fn in_words(&self) -> String {
         let action = self.action.in_words(FaultTarget::in_words);
@@ -240,6 +252,7 @@ fn parse_action(words: &[&str]) -> Result<Option<Action>, String> {
         ["resume", node] => Action::Resume(parse_node(node)?),
         ["kill", node] => Action::Kill(parse_node(node)?),
         ["restart", node] => Action::Restart(parse_node(node)?),
+        ["destroy-disk", node] => Action::DestroyDisk(parse_node(node)?),
         ["slow-sync", node, time] => Action::SlowSync(parse_node(node)?, parse_duration(time)?),
         ["link", node, link] => Action::Link(parse_node(node)?, link.parse()?),
         ["cut", link] => match link.split_once('>') {
@@ -300,6 +313,7 @@ impl fmt::Display for Action {
             Self::Resume(node) => write!(f, "resume {node}"),
             Self::Kill(node) => write!(f, "kill {node}"),
             Self::Restart(node) => write!(f, "restart {node}"),
+            Self::DestroyDisk(node) => write!(f, "destroy-disk {node}"),
             Self::SlowSync(node, time) => write!(f, "slow-sync {node} {}", format_duration(*time)),
             Self::Link(node, link) => write!(f, "link {node} {link}"),
             Self::Cut { from, to } => write!(f, "cut {from}>{to}"),
@@ -342,6 +356,7 @@ mod tests {
             "1500ms resume 2",
             "0s kill 3",
             "5s restart 3",
+            "5s destroy-disk leader",
             "1s slow-sync 2 20ms",
             "1s link 2 5ms±1ms,10MB/s",
             "2s cut 1>2",

@@ -12,6 +12,7 @@ mod fault;
 mod leadership;
 mod link;
 mod load;
+mod outage;
 mod peer;
 mod replication_model;
 mod rotation;
@@ -28,15 +29,16 @@ use std::time::Duration;
 use quorate_protocol::{Durability, Quorums};
 use serde::{Deserialize, Serialize};
 
-pub use check::check_open_files;
+pub use check::{CAN_RESTORE, check_open_files};
 pub use fault::{Action, Fault, FaultTarget, Trigger};
 pub use leadership::LeaderSettings;
 pub use link::{Capacity, LinkSettings};
 pub use load::{Arrivals, Distribution, Load, ReadFrom, Spacing, ValueBytes};
+pub use outage::Outage;
 pub use peer::PeerKind;
 pub use replication_model::{Replication, ReplicationModel, SITES};
 pub use rotation::Rotation;
-pub use scenario::Scenario;
+pub use scenario::{CUT_BEFORE_DISK_LOSS, Scenario};
 pub use topology::{SlowDisk, Topology};
 pub use volume::Volume;
 
@@ -150,6 +152,10 @@ pub struct Case {
     /// Quorate writes a checkpoint after this many MiB of log. None for the server's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_mib: Option<u32>,
+    /// The outage that the faults of this case stand for. Writes are meant to stop or get lost in some of these cases,
+    /// so `--fail-if` and `--slo` do not judge them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
 }
 
 /// What is done to a system before its load begins.
@@ -280,6 +286,7 @@ impl Case {
             volume: None,
             receipts: false,
             checkpoint_mib: None,
+            outage: None,
         }
     }
 
@@ -324,6 +331,16 @@ impl Case {
     /// Whether a fault slows a link or a disk, or raises the load.
     pub fn has_slowness(&self) -> bool {
         self.faults.iter().any(|fault| fault.action.is_slowness())
+    }
+
+    /// How many disks the faults destroy.
+    pub fn destroyed_disks(&self) -> usize {
+        self.faults.iter().filter(|fault| matches!(fault.action, Action::DestroyDisk(_))).count()
+    }
+
+    /// The longest delay of any emulated link, each way.
+    pub fn link_delay_max(&self) -> Duration {
+        self.links.iter().map(|node_link| node_link.link.delay).max().unwrap_or_default()
     }
 
     /// Whether an emulated link or disk has a limited bandwidth from the start.

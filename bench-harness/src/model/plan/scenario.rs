@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::link::RATES;
-use super::{Action, Case, Fault, FaultTarget, Trigger};
+use super::{Action, Case, Fault, FaultTarget, Load, Trigger};
 use crate::model::plan::LinkSettings;
 
 /// Delay that a slow disk adds to each sync, and a slow link to each message.
@@ -11,6 +11,10 @@ const ADDED_DELAY: Duration = Duration::from_millis(10);
 
 /// `overload` multiplies the load by this factor, and `slow-leader` divides the bandwidth by it.
 const OVERLOAD_FACTOR: u64 = 5;
+
+/// How long a leader is cut off before it loses its disk. Without the cut, the entries that are already on the wire
+/// would still reach the followers, and hardly any write would be lost.
+pub const CUT_BEFORE_DISK_LOSS: Duration = Duration::from_secs(1);
 
 /// A named scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -33,6 +37,9 @@ pub enum Scenario {
     LeaderKill,
     /// The leader is paused for the second quarter of the run (SIGSTOP)
     LeaderPause,
+    /// The leader is cut off from its followers after a quarter of the run, and loses its disk 1 s later. After the
+    /// load, the harness repairs the cluster and counts the lost writes
+    LeaderDiskLoss,
     /// The load is 5 times as high for the second quarter of the run. By default it fills 70 % of links of 1MB/s
     Overload,
     /// The leader's links have a fifth of their bandwidth for the second quarter of the run, so it should give way. The
@@ -44,14 +51,16 @@ impl Scenario {
     /// The bandwidth of the links in `overload` and `slow-leader`, unless the user chooses limits.
     pub const BYTES_PER_SECOND: u64 = 1_000_000;
 
+    /// When `catch-up` pauses its follower.
+    pub fn catch_up_pause_at(load: &Load) -> Duration {
+        load.duration / 8
+    }
+
     /// Returns the faults of this scenario, at times that fit the duration of `case`.
     pub fn faults(self, case: &Case, backlog_bytes: u64) -> Vec<Fault> {
         let (node, leader) = (FaultTarget::Follower, FaultTarget::Leader);
         let quarter = case.load.duration / 4;
-        let from_to = |begin, end| {
-            let at = |quarters, action| Fault { trigger: Trigger::At(quarter * quarters), action };
-            vec![at(1, begin), at(2, end)]
-        };
+        let from_to = |begin, end| vec![Fault::at(quarter, begin), Fault::at(2 * quarter, end)];
         match self {
             Self::FollowerPause => from_to(Action::Pause(node), Action::Resume(node)),
             Self::FollowerRestart => from_to(Action::Kill(node), Action::Restart(node)),
@@ -63,6 +72,7 @@ impl Scenario {
             Self::SlowLink => from_to(Action::Link(node, LinkSettings::delay(ADDED_DELAY)), Action::Heal),
             Self::LeaderKill => from_to(Action::Kill(leader), Action::Restart(leader)),
             Self::LeaderPause => from_to(Action::Pause(leader), Action::Resume(leader)),
+            Self::LeaderDiskLoss => leader_disk_loss(quarter),
             Self::Overload => {
                 let mut faults = from_to(Action::Surge(OVERLOAD_FACTOR as f64), Action::Surge(1.0));
                 faults[0].trigger = Trigger::At(Duration::from_secs(quarter.as_secs()));
@@ -77,12 +87,20 @@ impl Scenario {
                 from_to(Action::Link(leader, slow), Action::Heal)
             }
             Self::CatchUp => {
-                let pause = Fault { trigger: Trigger::At(quarter / 2), action: Action::Pause(node) };
+                let pause = Fault::at(Self::catch_up_pause_at(&case.load), Action::Pause(node));
                 let trigger = Trigger::Behind { node, bytes: backlog_bytes };
                 vec![pause, Fault { trigger, action: Action::Resume(node) }]
             }
         }
     }
+}
+
+/// Cuts the leader off at this time, and then destroys its disk.
+pub(super) fn leader_disk_loss(cut_at: Duration) -> Vec<Fault> {
+    vec![
+        Fault::at(cut_at, Action::Isolate(FaultTarget::Leader)),
+        Fault::at(cut_at + CUT_BEFORE_DISK_LOSS, Action::DestroyDisk(FaultTarget::Leader)),
+    ]
 }
 
 #[cfg(test)]

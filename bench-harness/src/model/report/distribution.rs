@@ -112,16 +112,26 @@ impl Distribution {
 
     /// Returns the distribution of all values of `self` and `other` together.
     pub fn merged(&self, other: &Self) -> anyhow::Result<Self> {
-        if self.count == 0 || other.count == 0 {
-            return Ok(if self.count == 0 { other.clone() } else { self.clone() });
+        Self::of_all([self, other])
+    }
+
+    /// Returns the distribution of the values of all parts.
+    pub fn of_all<'a>(parts: impl IntoIterator<Item = &'a Self>) -> anyhow::Result<Self> {
+        let (filled, empty): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| part.count > 0);
+        let (first, others) = match &filled[..] {
+            [] => return Ok(empty.last().copied().cloned().unwrap_or_default()),
+            [only] => return Ok((*only).clone()),
+            [first, others @ ..] => (first, others),
+        };
+        let mut histogram = first.histogram()?;
+        histogram.auto(true); // It grows if another histogram holds greater numbers.
+        for other in others {
+            if other.hdr_scale != first.hdr_scale {
+                return Err(damaged());
+            }
+            histogram.add(other.histogram()?).map_err(|_| damaged())?;
         }
-        if self.hdr_scale != other.hdr_scale {
-            return Err(damaged());
-        }
-        let mut histogram = self.histogram()?;
-        histogram.auto(true); // It grows if the other histogram holds greater numbers.
-        histogram.add(other.histogram()?).map_err(|_| damaged())?;
-        Ok(Self::scaled(&histogram, self.hdr_scale))
+        Ok(Self::scaled(&histogram, first.hdr_scale))
     }
 }
 

@@ -61,6 +61,22 @@ pub struct Report {
     pub runs: Vec<Run>,
     /// Result of the search for the highest rate that meets a goal, if there was one.
     pub goal: Option<Goal>,
+    /// The verdict of each condition of `--fail-if` on each case that it judges.
+    #[serde(default)]
+    pub conditions: Vec<ConditionVerdict>,
+}
+
+/// What a condition of `--fail-if` has found in one case.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ConditionVerdict {
+    /// The condition as it was given: `p99>5ms`.
+    pub condition: String,
+    /// Position of the case in the plan, from 0.
+    pub case_number: usize,
+    /// The value that was judged, in the unit of the metric. None if it is infinite.
+    pub value: Option<f64>,
+    /// Whether the condition is true, so that the command fails.
+    pub failed: bool,
 }
 
 /// How much of a plan was carried out.
@@ -161,6 +177,9 @@ pub struct Run {
     /// The 32 longest stops of at least 10 ms, in order of time. None for a load with neither writes nor faults.
     #[serde(default)]
     pub stops: Option<Vec<Stop>>,
+    /// The greatest lag in any sample, in microseconds. Unlike `followers`, it covers all leaders of the run.
+    #[serde(default)]
+    pub sampled_lag_max_us: Option<u64>,
 }
 
 /// What a system needed to hold all keys of its load, and to load them again.
@@ -364,7 +383,7 @@ pub struct Verified {
     /// Number of keys that were checked on every replica.
     pub keys: u64,
     /// Number of keys for which a replica lacks an acknowledged write, or has a value that no write can have
-    /// left there.
+    /// left there. A loss that the quorum permits counts in `disk_loss` instead.
     pub lost: u64,
     /// Nodes whose keys, revisions or values differ from those of the leader.
     pub differing: Vec<u8>,
@@ -373,6 +392,20 @@ pub struct Verified {
     /// Members of a running cluster that could not be checked, as they were out of reach or too far behind.
     #[serde(default)]
     pub unchecked: Vec<u8>,
+    /// What followed the fault `destroy-disk`. None without that fault.
+    #[serde(default)]
+    pub disk_loss: Option<DiskLoss>,
+}
+
+/// How a cluster was repaired after it had lost disks, and what it lacked afterwards.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct DiskLoss {
+    /// The nodes whose disks were destroyed.
+    pub nodes: Vec<u8>,
+    /// The node from which all nodes were restored. None if the others had a leader, which filled the new disks.
+    pub restored_from: Option<u8>,
+    /// Acknowledged writes that are missing, and that the quorum did not promise to keep.
+    pub lost_writes: u64,
 }
 
 impl Verified {
@@ -493,6 +526,7 @@ impl Report {
             plan,
             runs: Vec::new(),
             goal: None,
+            conditions: Vec::new(),
         }
     }
 
@@ -510,6 +544,7 @@ impl Report {
     /// that they are measured again.
     pub fn reopen(&mut self) {
         self.runs.retain(|run| !run.interrupted);
+        self.conditions.clear();
         (self.state, self.error) = (State::Running, None);
     }
 
@@ -532,7 +567,12 @@ impl Report {
 }
 
 impl Run {
-    /// Whether acknowledged writes were lost, or replicas differ.
+    /// What followed the loss of disks. None if no disk was destroyed, or if the run was not verified.
+    pub fn disk_loss(&self) -> Option<&DiskLoss> {
+        self.verified.as_ref()?.disk_loss.as_ref()
+    }
+
+    /// Whether acknowledged writes were lost although the quorum had to keep them, or replicas differ.
     pub fn has_lost(&self) -> bool {
         self.verified.as_ref().is_some_and(|verified| !verified.is_clean())
     }

@@ -37,6 +37,11 @@ impl Percentile {
         }
     }
 
+    /// Whether the percentile lies beyond the median.
+    pub fn is_tail(self) -> bool {
+        self.millionths() > Self::P50.millionths()
+    }
+
     /// The position of this percentile among `count` values in ascending order, from 1.
     pub(super) fn rank(self, count: u64) -> u64 {
         count.saturating_mul(self.millionths().into()).div_ceil(MILLION.into())

@@ -137,6 +137,7 @@ fn new_run(quorum: u8) -> Run {
         reads_missed: None,
         stall_max_us: None,
         stops: None,
+        sampled_lag_max_us: None,
         case,
     }
 }

@@ -24,4 +24,11 @@ impl Spread {
         let variance = all().map(|value| (value - mean).powi(2)).sum::<f64>() / (count - 1).max(1) as f64;
         Some(Self { count, median: median(values)?, deviation: variance.sqrt(), range })
     }
+
+    /// The spread of `values` with `centre` in place of their median, such as the tail of all their calls. There may be
+    /// no values, if only the runs together have enough calls.
+    pub fn around(centre: f64, values: &[f64]) -> Self {
+        let alone = Self { count: 0, median: centre, deviation: 0.0, range: [centre; 2] };
+        Self { median: centre, ..Self::of(values).unwrap_or(alone) }
+    }
 }

@@ -25,6 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two lines of progress, if there is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Characters in a line of progress. A longer line loses the end of its case's name.
+const LINE_WIDTH: usize = 80;
+
 /// Highest number of updates that wait to be shown.
 const UPDATES_MAX: usize = 16;
 
@@ -36,6 +39,8 @@ const END_TIME_MAX: Duration = Duration::from_secs(1);
 pub struct LoadState {
     /// Time since the load generator started, including the warm-up.
     pub elapsed: Duration,
+    /// About how long the whole command still takes. None in a search, whose runs are not known in advance.
+    pub left: Option<Duration>,
     /// Whether the warm-up still lasts.
     pub is_warmup: bool,
     /// Rate and latency of the calls in the last second.
@@ -68,16 +73,20 @@ pub struct Progress {
     warnings: RefCell<Vec<String>>,
     /// How long the load generator has run.
     elapsed: Cell<Duration>,
+    /// The time that the command had left when this display began.
+    left: Option<Duration>,
 }
 
 #[derive(Debug)]
 enum Update {
+    Case(String),
     Phase(String),
     Load(LoadState),
 }
 
 enum View {
-    Bar(ProgressBar),
+    /// The name of the case, and the bar.
+    Bar(String, ProgressBar),
     /// The name of the case, and the time at which the next line is due.
     Lines(String, Duration),
     Screen(Box<Screen>),
@@ -86,7 +95,7 @@ enum View {
 impl Progress {
     /// Starts to show the run of the case with this name. The load generator runs for `total`, including the
     /// warm-up. If `live` is true and standard error is a terminal, the display fills the whole screen.
-    pub fn new(case: String, total: Duration, live: bool) -> Self {
+    pub fn new(case: String, total: Duration, left: Option<Duration>, live: bool) -> Self {
         let (updates, coming) = mpsc::sync_channel(UPDATES_MAX);
         let (end, shown) = mpsc::channel();
         let show = move || {
@@ -96,7 +105,12 @@ impl Progress {
         };
         // If the thread cannot start, only the progress display is missing.
         let _ = thread::Builder::new().name("progress".to_owned()).spawn(show);
-        Self { updates: Some(updates), shown, warnings: RefCell::default(), elapsed: Cell::default() }
+        Self { updates: Some(updates), shown, warnings: RefCell::default(), elapsed: Cell::default(), left }
+    }
+
+    /// Names the case whose run begins.
+    pub fn case(&self, name: String) {
+        self.send_update(Update::Case(name));
     }
 
     /// Shows what the harness does while the load generator does not run, such as "verifying".
@@ -108,7 +122,9 @@ impl Progress {
     pub fn advance(&self, time: Duration, state: impl FnOnce() -> LoadState) {
         let before = self.elapsed.replace(self.elapsed.get() + time);
         if self.elapsed.get().as_secs() > before.as_secs() {
-            self.send_update(Update::Load(LoadState { elapsed: self.elapsed.get(), ..state() }));
+            let elapsed = self.elapsed.get();
+            let left = self.left.map(|left| left.saturating_sub(elapsed));
+            self.send_update(Update::Load(LoadState { elapsed, left, ..state() }));
         }
     }
 
@@ -126,41 +142,48 @@ impl Progress {
 impl View {
     fn open(case: String, total: Duration, live: bool) -> Self {
         if !stderr().is_terminal() {
-            return Self::Lines(short_name(&case), Duration::ZERO);
+            return Self::Lines(case, Duration::ZERO);
         }
         if live && let Ok(screen) = Screen::open(case.clone(), total) {
             return Self::Screen(Box::new(screen));
         }
         // A terminal that cannot show a full screen may still show a bar.
-        let bar = bar(short_name(&case), total);
-        if bar.is_hidden() { Self::Lines(short_name(&case), Duration::ZERO) } else { Self::Bar(bar) }
+        let bar = bar(total);
+        if bar.is_hidden() { Self::Lines(case, Duration::ZERO) } else { Self::Bar(case, bar) }
     }
 
     fn show(&mut self, update: Update) {
         match (self, update) {
-            (Self::Bar(bar), Update::Phase(phase)) => bar.set_message(phase),
-            (Self::Bar(bar), Update::Load(state)) => {
-                bar.set_position(state.elapsed.as_millis() as u64);
-                bar.set_message(progress_text(&state));
+            (Self::Bar(case, _), Update::Case(name)) => *case = name,
+            (Self::Bar(case, bar), Update::Phase(phase)) => {
+                bar.set_message(format!("{}: {phase}", short_name(case, &phase)))
             }
-            (Self::Lines(case, _), Update::Phase(phase)) => message::say(case, phase),
+            (Self::Bar(case, bar), Update::Load(state)) => {
+                let text = progress_text(&state);
+                bar.set_position(state.elapsed.as_millis() as u64);
+                bar.set_message(format!("{}: {text}", short_name(case, &text)));
+            }
+            (view @ Self::Lines(..), Update::Case(name)) => *view = Self::Lines(name, Duration::ZERO),
+            (Self::Lines(case, _), Update::Phase(phase)) => message::say(&short_name(case, &phase), phase),
             (Self::Lines(_, due), Update::Load(state)) if state.is_warmup || state.elapsed < *due => {}
             (Self::Lines(case, due), Update::Load(state)) => {
+                let text = progress_text(&state);
                 *due = state.elapsed + LINE_INTERVAL;
-                message::say(case, progress_text(&state));
+                message::say(&short_name(case, &text), text);
             }
+            (Self::Screen(screen), Update::Case(name)) => screen.case(name),
             (Self::Screen(screen), Update::Phase(phase)) => screen.phase(&phase),
             (Self::Screen(screen), Update::Load(state)) => screen.load(&state),
         }
     }
 }
 
-fn bar(case: String, total: Duration) -> ProgressBar {
+fn bar(total: Duration) -> ProgressBar {
     let bar =
         ProgressBar::with_draw_target(Some(total.as_millis() as u64), ProgressDrawTarget::stderr_with_hz(4));
-    let style = ProgressStyle::with_template("{prefix} {wide_bar} {msg}")
-        .expect("the template is a constant that parses");
-    bar.with_style(style).with_prefix(case)
+    let style =
+        ProgressStyle::with_template("{msg} {wide_bar}").expect("the template is a constant that parses");
+    bar.with_style(style)
 }
 
 fn progress_text(state: &LoadState) -> String {
@@ -169,24 +192,30 @@ fn progress_text(state: &LoadState) -> String {
         None => String::new(),
         Some(Live { p99_us: 0, .. }) => ", no call was answered".to_owned(),
         Some(Live { per_second, p99_us, .. }) => {
-            format!(", {} calls/s, p99 {}", show_count(per_second as u64), show_us(p99_us))
+            format!(", {}/s, p99 {}", show_count(per_second as u64), show_us(p99_us))
         }
     };
-    format!("{phase} {} s{load}", state.elapsed.as_secs())
+    format!("{phase}{load}{}", time_left(state.left))
 }
 
-/// The name of a case, shortened so that the progress fits beside it on one line.
-fn short_name(case: &str) -> String {
-    const LETTERS: usize = 30;
-    match case.char_indices().nth(LETTERS) {
-        Some(_) => case.chars().take(LETTERS - 1).chain(['…']).collect(),
-        None => case.to_owned(),
+/// The end of a line of progress.
+fn time_left(left: Option<Duration>) -> String {
+    match left.map(|left| left.as_secs()) {
+        None => String::new(),
+        Some(seconds @ ..200) => format!(", {seconds} s left"),
+        Some(seconds) => format!(", {} min left", seconds.div_ceil(60)),
     }
+}
+
+/// The name of a case, shortened so that `text` fits beside it on one line.
+fn short_name(case: &str, text: &str) -> String {
+    let width = LINE_WIDTH.saturating_sub(text.chars().count() + ":  ".len());
+    console::truncate_str(case, width, "…").into_owned()
 }
 
 impl Drop for View {
     fn drop(&mut self) {
-        if let Self::Bar(bar) = self {
+        if let Self::Bar(_, bar) = self {
             bar.finish_and_clear();
         }
     }
@@ -210,13 +239,10 @@ mod tests {
     #[test]
     fn a_line_fits_a_terminal() {
         let live = Live { per_second: 1_234_567.0, p50_us: 1, p99_us: 123_456 };
-        let state = LoadState { elapsed: Duration::from_secs(3600), live, ..LoadState::default() };
-        let line = format!(
-            "{}: {}",
-            short_name("[12/12] quorum 2 of 3, fsync, link 3 = 10ms"),
-            progress_text(&state)
-        );
-        assert_eq!(line, "[12/12] quorum 2 of 3, fsync,…: measuring 3600 s, 1,234,567 calls/s, p99 123 ms");
+        let text =
+            progress_text(&LoadState { left: Some(Duration::from_secs(3600)), live, ..LoadState::default() });
+        let line = format!("{}: {text}", short_name("n = 2, 5 replicas, fsync, link 3 = 10ms", &text));
+        assert_eq!(line, "n = 2, 5 replicas, fsync, lin…: measuring, 1,234,567/s, p99 123 ms, 60 min left");
         assert!(line.chars().count() <= WIDTH, "{line}");
     }
 
@@ -225,10 +251,10 @@ mod tests {
         let at = |seconds| {
             progress_text(&LoadState { elapsed: Duration::from_secs(seconds), ..LoadState::default() })
         };
-        assert_eq!([at(1), at(2)], ["measuring 1 s", "measuring 2 s, no call was answered"]);
+        assert_eq!([at(1), at(2)], ["measuring", "measuring, no call was answered"]);
         let first =
             LoadState { elapsed: Duration::from_secs(2), has_just_begun: true, ..LoadState::default() };
-        assert_eq!(progress_text(&first), "measuring 2 s");
+        assert_eq!(progress_text(&first), "measuring");
     }
 
     #[test]
@@ -240,6 +266,7 @@ mod tests {
             shown,
             warnings: RefCell::default(),
             elapsed: Cell::default(),
+            left: None,
         };
         for _ in 0..3 * UPDATES_MAX {
             stuck.phase("measuring");

@@ -81,6 +81,11 @@ impl Screen {
         Ok(Self { terminal, dashboard: Dashboard { case, total, ..Dashboard::default() } })
     }
 
+    /// Names the case whose run begins.
+    pub(super) fn case(&mut self, name: String) {
+        self.dashboard.case = name;
+    }
+
     /// Shows what the harness does while the load generator does not run, such as "verifying".
     pub(super) fn phase(&mut self, phase: &str) {
         phase.clone_into(&mut self.dashboard.phase);
@@ -153,7 +158,12 @@ impl Dashboard {
         below.push("Ctrl-C ends the run and keeps what was measured".to_owned());
 
         let (elapsed_s, total_s) = (elapsed.as_secs(), self.total.as_secs());
-        let title = format!("{}: {}, {elapsed_s} of {total_s} s", self.case, self.phase);
+        let title = format!(
+            "{}: {}, {elapsed_s} of {total_s} s{}",
+            self.case,
+            self.phase,
+            super::time_left(self.state.left)
+        );
         let figures = self.state.figures();
         let rate = figures.map(|live| format!("{} ", show_count(live.per_second as u64))).unwrap_or_default();
         let latency = match figures {
@@ -261,6 +271,7 @@ mod tests {
 
     fn state(second: u64, per_second: f64, p99_us: u64) -> LoadState {
         LoadState {
+            left: None,
             elapsed: Duration::from_secs(second),
             is_warmup: false,
             has_just_begun: false,

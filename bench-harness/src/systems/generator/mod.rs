@@ -15,7 +15,7 @@ use smol::channel::{self, Receiver, Sender};
 use crate::model::plan::{Arrivals, Distribution, Load, Spacing};
 pub(crate) use journal::Journal;
 use noted::Noted;
-pub(crate) use noted::Notes;
+pub(crate) use noted::{ACKNOWLEDGED_MAX, Acknowledged, Notes};
 
 /// The clients of one system. Dropping this value stops their load.
 #[derive(Debug)]
@@ -87,17 +87,29 @@ impl Generator {
         self.notes.get_or_init(|| notes).clone()
     }
 
+    /// Takes the writes that the notes have [remembered](Notes::with_acknowledged).
+    pub(crate) fn take_acknowledged(&self) -> Acknowledged {
+        self.notes.get().map(Notes::take_acknowledged).unwrap_or_default()
+    }
+
+    /// The prefix of the keys that this load writes.
+    pub(crate) fn key_prefix(&self, load: &Load) -> KeyPrefix {
+        self.prefix.for_keys_of(load.key_bytes.unwrap_or(0) as usize)
+    }
+
     /// Begins to connect the clients of a load, and to open their sessions. The channel closes when that is done.
     pub fn prepare(&self, load: &Load) -> Sender<()> {
         let (preparation, wanted) = channel::bounded(1);
-        let _ = self.orders.try_send(Order::Prepare(workload(load, load.duration, 0, self.prefix), wanted));
+        let _ = self
+            .orders
+            .try_send(Order::Prepare(workload(load, load.duration, 0, self.key_prefix(load)), wanted));
         preparation
     }
 
     /// Begins a load that lasts for `duration`. `record` has the writes of all earlier ones.
     pub fn begin(&mut self, load: &Load, duration: Duration, seed: u64, record: Option<Record>) -> Control {
         let control = self.control.insert(Control::default()).clone();
-        let workload = workload(load, duration, seed, self.prefix);
+        let workload = workload(load, duration, seed, self.key_prefix(load));
         // If the thread has ended, `finish` says so.
         let _ = self.orders.try_send(Order::Run(workload, control.clone(), record));
         control
@@ -157,7 +169,7 @@ fn workload(load: &Load, duration: Duration, seed: u64, key_prefix: KeyPrefix) -
             Distribution::Zipfian { exponent } => load::Distribution::Zipfian { exponent },
             Distribution::Sequential => load::Distribution::Sequential,
         },
-        key_prefix: key_prefix.for_keys_of(load.key_bytes.unwrap_or(0) as usize),
+        key_prefix,
         value_bytes: load.value_bytes.min as usize..=load.value_bytes.max as usize,
         seed,
         warmup: Duration::ZERO,

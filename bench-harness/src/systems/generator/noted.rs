@@ -1,35 +1,67 @@
 //! A target whose calls are noted in a [`Journal`]. That costs time, so loads without faults do not use it.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
-use quorate_client::load::{CallError, Connection, Target, Workload};
+use quorate_client::load::{CallError, Connection, KeyPrefix, Target, Workload, key_number};
+use quorate_protocol::Index;
 use smol::LocalExecutor;
 
 use super::Journal;
+
+/// How many acknowledged writes a load remembers. A lost disk takes the latest writes, so older ones are not needed.
+pub(crate) const ACKNOWLEDGED_MAX: usize = 1 << 24;
+
+/// The number of the key and the revision of each acknowledged write, the oldest first.
+pub(crate) type Acknowledged = VecDeque<(u64, Index)>;
 
 /// Where a load notes its calls. Clones share the journal.
 #[derive(Clone, Debug)]
 pub(crate) struct Notes {
     journal: Arc<Mutex<Journal>>,
     write_prefix: Vec<u8>,
+    /// None unless lost writes are to be counted. The record of a load has only the last write of each key.
+    acknowledged: Option<(KeyPrefix, Arc<Mutex<Acknowledged>>)>,
 }
 
 impl Notes {
     pub(crate) fn new(journal: Journal) -> Self {
-        Self { journal: Arc::new(Mutex::new(journal)), write_prefix: Vec::new() }
+        Self { journal: Arc::new(Mutex::new(journal)), write_prefix: Vec::new(), acknowledged: None }
+    }
+
+    /// Also remembers each acknowledged write of a load whose keys have this prefix.
+    pub(crate) fn with_acknowledged(self, prefix: KeyPrefix) -> Self {
+        Self { acknowledged: Some((prefix, Arc::default())), ..self }
+    }
+
+    pub(crate) fn take_acknowledged(&self) -> Acknowledged {
+        self.acknowledged.as_ref().map(|(_, writes)| std::mem::take(&mut *locked(writes))).unwrap_or_default()
+    }
+
+    fn acknowledge(&self, key: &[u8], revision: Index) {
+        let Some((prefix, writes)) = &self.acknowledged else { return };
+        let mut writes = locked(writes);
+        if writes.len() == ACKNOWLEDGED_MAX {
+            writes.pop_front();
+        }
+        writes.extend(key_number(prefix, key).map(|number| (number, revision)));
     }
 
     /// Returns notes for an additional load that shares this journal. That load prepends `write_prefix` to the keys
     /// that it writes, so that the data of the main load can still be verified.
     pub(crate) fn beside(&self, write_prefix: Vec<u8>) -> Self {
-        Self { journal: self.journal.clone(), write_prefix }
+        Self { journal: self.journal.clone(), write_prefix, acknowledged: None }
     }
 
     pub(crate) fn journal(&self) -> MutexGuard<'_, Journal> {
-        self.journal.lock().expect("a panic in any thread ends the harness")
+        locked(&self.journal)
     }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("a panic in any thread ends the harness")
 }
 
 /// Wraps a target or one of its connections, and records each call in the journal.
@@ -55,6 +87,9 @@ impl<C: Connection> Connection for Noted<C> {
     async fn write_due(&self, key: &[u8], value: &[u8], due: Instant) -> Result<Option<u64>, CallError> {
         self.1.journal().begin_call(true, Instant::now());
         let result = self.0.write_due(&[&self.1.write_prefix, key].concat(), value, due).await;
+        if let Ok(Some(revision)) = result {
+            self.1.acknowledge(key, revision);
+        }
         self.1.journal().end_call(
             true,
             due,

@@ -255,7 +255,7 @@ impl RunningSystem for Sites {
                 lost: wrong.len() as u64,
                 differing,
                 first,
-                unchecked: Vec::new(),
+                ..Verified::default()
             }))
         })
     }

@@ -1,14 +1,18 @@
 //! A cluster that the harness starts and stops.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use quorate_client::NodeStatus;
 use quorate_client::load::Record;
 use quorate_protocol::NodeId;
 
 use super::cluster::{Cluster, Links, Program, Settings};
 use super::keys::Keys;
+use super::members::{ANSWER_TIME_MAX, statuses};
 use super::nodes::Nodes;
 use super::verify::verify;
 use crate::model::floor::{FloorInputs, LatencyFloor, follower_delays_us};
@@ -95,6 +99,13 @@ impl RunningSystem for Started {
 
     fn check_running(&mut self) -> anyhow::Result<()> {
         self.cluster.check_running()
+    }
+
+    fn statuses(&self) -> Pin<Box<dyn Future<Output = BTreeMap<u8, NodeStatus>> + '_>> {
+        // A request to a killed or paused node would take its whole deadline.
+        let mut running = self.nodes.clients.clone();
+        running.retain(|node, _| self.cluster.can_answer(*node));
+        Box::pin(async move { statuses(&running, ANSWER_TIME_MAX, true).await })
     }
 
     fn limit(&self, capacity: Option<Capacity>) -> anyhow::Result<()> {

@@ -70,11 +70,27 @@ pub async fn verify(
     everything: bool,
     check_running: &mut dyn FnMut() -> anyhow::Result<()>,
 ) -> anyhow::Result<Verified> {
+    verify_against(members, record, &as_recorded(record), everything, check_running).await
+}
+
+/// Like [`verify`], but `expected` judges each key of the record.
+pub(crate) async fn verify_against(
+    members: &Members,
+    record: &Record,
+    expected: &Expected<'_>,
+    everything: bool,
+    check_running: &mut dyn FnMut() -> anyhow::Result<()>,
+) -> anyhow::Result<Verified> {
     at_one_index(async || {
         let leader = members.wait_caught_up(CATCH_UP_PATIENCE, check_running).await?;
-        check_all(members, leader, record, everything).await
+        check_all(members, leader, record, expected, everything).await
     })
     .await
+}
+
+/// Expects every acknowledged write of the record.
+pub(super) fn as_recorded(record: &Record) -> impl Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> {
+    |number, stored| record.check(number, stored).map_err(|violation| violation.to_string())
 }
 
 /// Reads nodes that are known to have caught up.
@@ -82,12 +98,10 @@ pub(super) async fn check_all(
     members: &Members,
     leader: u8,
     record: &Record,
+    expected: &Expected<'_>,
     everything: bool,
 ) -> anyhow::Result<Reading> {
-    let expected = |number: u64, stored: Option<(Index, &[u8])>| {
-        record.check(number, stored).map_err(|violation| violation.to_string())
-    };
-    let mut check = Check::new(record.prefix(), record.keys(), &expected);
+    let mut check = Check::new(record.prefix(), record.keys(), expected);
     let range = match everything {
         true => Range { start: b"", end: RangeEnd::Open },
         false => prefix(record.prefix().as_bytes()),
@@ -161,7 +175,7 @@ async fn check_node(
 
 /// A function that checks what a node has stored for one key. It takes the key's number, and the stored
 /// revision and value, or None if the key is absent. Its error says what is wrong.
-type Expected<'a> = dyn Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> + 'a;
+pub(crate) type Expected<'a> = dyn Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> + 'a;
 
 /// The check of all nodes, with the keys that were found to be wrong so far.
 struct Check<'a> {
@@ -278,7 +292,7 @@ impl<'a> Check<'a> {
             lost: self.wrong.len() as u64 + self.others,
             differing,
             first: self.first,
-            unchecked: Vec::new(),
+            ..Verified::default()
         }
     }
 }

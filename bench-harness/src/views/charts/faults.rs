@@ -84,6 +84,7 @@ fn is_ended_by(fault: &Action, later: &Action) -> bool {
     use Action::{Cut, Heal, Isolate, Kill, Link, Pause, Restart, Resume, SlowSync, Surge, Volume};
     match (fault, later) {
         (Pause(node), Resume(other) | Kill(other))
+        | (Pause(node) | Kill(node) | Isolate(node), Action::DestroyDisk(other))
         | (Kill(node) | Pause(node), Restart(other))
         | (SlowSync(node, _), SlowSync(other, _))
         | (Volume(node, _), Volume(other, _))

@@ -24,7 +24,7 @@ pub(super) struct Calls<'a> {
 impl<'a> Panel<'a> {
     /// A section of the summary table.
     pub(super) fn of_group(group: &Group<'a>) -> Self {
-        let named = |line: &Line<'a>| Row { name: line.name.clone(), ..line.row.clone() };
+        let named = |line: &Line<'a>| line.row.named(line.name.clone());
         // A group without a title is the only one, and the report's caption has its settings.
         let title = if group.title.is_empty() { String::new() } else { summary::title(group) };
         Self { title, rows: group.lines.iter().map(named).collect() }
@@ -32,7 +32,7 @@ impl<'a> Panel<'a> {
 
     /// A panel for each section of rows that differ only in their quorum.
     pub(super) fn of_sections(rows: &[Row<'a>]) -> Vec<Self> {
-        let named = |row: &Row<'a>| Row { name: format!("n = {}", row.case.quorum), ..row.clone() };
+        let named = |row: &Row<'a>| row.named(format!("n = {}", row.case.quorum));
         sections(rows)
             .map(|rows| Self { title: rows[0].section.clone(), rows: rows.iter().map(named).collect() })
             .collect()

@@ -1,7 +1,6 @@
 //! Charts of times by percentile, with a curve for each case.
 //!
-//! Each point of latency and lag is computed as the table computes its percentiles. A curve of pooled histograms would
-//! miss the table's figures, as one bad repeat would decide its tail.
+//! Each point is computed as the table computes its percentiles, so the tails are those of the calls of all repeats.
 
 use std::slice;
 
@@ -10,7 +9,7 @@ use super::chart::{Chart, Kind, Series};
 use super::panel::{Panel, lag_us, latency_title};
 use super::{Figure, described, short_us};
 use crate::analysis::rows::Row;
-use crate::model::report::Percentile;
+use crate::model::report::{Distribution, Percentile};
 use crate::model::units::us;
 
 /// The points of a curve. They are few, as each one that a report does not store takes decoding a histogram.
@@ -44,7 +43,7 @@ pub(super) fn latency_and_lag(panel: &Panel<'_>) -> [Option<Figure>; 2] {
 
 /// The latency without the wait for a free client. Only an open loop has such a wait.
 pub(super) fn service_time(panel: &Panel<'_>) -> Option<Figure> {
-    let of_row = |row: &Row<'_>| curve(&row.name, |at| row.median(|run| run.writes.service_us.known(at)));
+    let of_row = |row: &Row<'_>| merged_curve(row, row.runs.iter().map(|run| &run.writes.service_us));
     let curves: Vec<_> = panel.rows.iter().filter(|row| !row.is_closed()).map(of_row).collect();
     figure(panel.titled("Service time"), &curves, &curves, "From when a write was sent rather than due.")
 }
@@ -52,20 +51,23 @@ pub(super) fn service_time(panel: &Panel<'_>) -> Option<Figure> {
 /// The time until a follower returns a write. Probes are few, so those of all followers and repeats are pooled.
 pub(super) fn visibility(panel: &Panel<'_>) -> Option<Figure> {
     let of_row = |row: &Row<'_>| {
-        let times =
-            row.runs.iter().flat_map(|run| &run.followers).filter_map(|follower| follower.visible_us.clone());
-        let pooled = times.reduce(|one, other| one.merged(&other).unwrap_or(one));
-        curve(&row.name, |at| pooled.as_ref()?.known(at))
+        let followers = row.runs.iter().flat_map(|run| &run.followers);
+        merged_curve(row, followers.filter_map(|follower| follower.visible_us.as_ref()))
     };
     let curves: Vec<_> = panel.rows.iter().map(of_row).collect();
     let caption = "From the acknowledgement until a follower returns it.";
     figure(panel.titled("Time until visible"), &curves, &curves, caption)
 }
 
+fn merged_curve<'a>(row: &Row<'_>, times: impl Iterator<Item = &'a Distribution>) -> Curve {
+    let merged = Distribution::of_all(times).unwrap_or_default();
+    curve(&row.name, |at| merged.known(at))
+}
+
 fn curve(name: &str, time_us: impl Fn(Percentile) -> Option<f64>) -> Curve {
     let point = |percent: f64| Some((percent / 100.0, time_us(format!("p{percent}").parse().ok()?)?));
     let mut points: Vec<_> = PERCENTS.into_iter().filter_map(point).collect();
-    // A percentile for which only the fastest repeats have enough values can be lower than the one before.
+    // The median is that of the repeats, so it can exceed a tail if the quick repeats had most of the calls.
     points.dedup_by(|(_, time), (_, before)| time < before);
     (name.to_owned(), points)
 }

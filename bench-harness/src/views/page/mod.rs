@@ -3,12 +3,14 @@
 #[cfg(test)]
 mod tests;
 
+use super::caveats::caveats;
 use super::document::{Block, Document};
-use super::{advice, case, charts, conditions, details, headline, html, remarks, summary};
-use crate::analysis::answer;
+use super::{advice, case, charts, conditions, details, faults, headline, html, remarks, summary};
 use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
+use crate::analysis::{answer, fail_if};
 use crate::model::report::Report;
+use crate::model::units::show_us;
 
 /// Everything, as one HTML page. The answer, its charts and the terminal's table are open, and the rest is folded.
 pub fn page(report: &Report) -> String {
@@ -16,8 +18,9 @@ pub fn page(report: &Report) -> String {
     let (title, rest) = title_and_rest(report);
     document.add(Block::Warnings(remarks::alarms(report)));
     rest.into_iter().for_each(|text| document.add(Block::Lead(text)));
-    let conditions = [caption(report)].into_iter().chain(remarks::doubts(report));
-    document.note(conditions.collect::<Vec<_>>().join(". "));
+    document.list(fail_if::verdicts(report));
+    document.note([vec![caption(report)], caveats(report, usize::MAX)].concat().join(" "));
+    faults::cost_beside_benefit(&mut document, report);
     let opening = charts::opening(report);
     let mut topics = charts::by_topic(report);
     for (_, figures) in &mut topics {
@@ -45,12 +48,14 @@ pub fn headline_chart_svg(report: &Report) -> String {
 
 /// Divides the answer. The title has the first sentence of each of its main parts.
 fn title_and_rest(report: &Report) -> (String, Vec<String>) {
-    let (question, mut parts) = (Question::of(report), headline::sentences(report));
+    let question = Question::of(report);
+    let figures = headline::main_figures(report);
+    let mut parts = [headline::sentences(report), figures.clone()].concat();
     let main_parts = match question {
-        Question::Quorums | Question::Receipts => [Some(advice::choice(report)), advice::latency(report)],
+        Question::Quorums | Question::Receipts => [Some(advice::choice(report)), figures.first().cloned()],
         // Each need has its own best model, and a title would favour one.
         Question::Models => [None, None],
-        _ => [parts.first().cloned(), None],
+        _ => [figures.first().or(parts.first()).cloned(), None],
     };
     let mut title = Vec::new();
     for part in parts.iter_mut().filter(|part| main_parts.iter().flatten().any(|main| main == *part)) {
@@ -62,5 +67,12 @@ fn title_and_rest(report: &Report) -> (String, Vec<String>) {
 }
 
 fn caption(report: &Report) -> String {
-    summary::caption(report, &answer::groups(report))
+    let mut sentences = summary::caption(report, &answer::groups(report));
+    if report.plan.nodes_max() > 0 {
+        sentences.push(format!(
+            "All nodes shared one machine, with {} per sync",
+            show_us(report.environment.fsync.p50_us)
+        ));
+    }
+    sentences.join(". ") + "."
 }

@@ -21,9 +21,10 @@
 //! Start nodes from a thread that lives longer than the cluster. If the nodes run the harness's executable,
 //! the kernel kills them when the *thread* that started them ends.
 //!
-//! This module does not measure anything, and it never removes a directory.
+//! This module does not measure anything, and it removes a directory only to destroy or restore a disk.
 
 mod certificates;
+mod disk_loss;
 mod faults;
 mod program;
 mod readiness;
@@ -104,6 +105,9 @@ struct Node {
     id: u8,
     /// None if the node was stopped or killed on request.
     process: Option<Process>,
+    /// False from the destruction of its disk until the repair.
+    has_disk: bool,
+    is_paused: bool,
 }
 
 impl Cluster {
@@ -120,7 +124,8 @@ impl Cluster {
             made.context("the harness cannot make TLS certificates for its cluster")?;
         }
         let reservation = Reservation::take(replicas)?;
-        let nodes = (1..=replicas).map(|id| Node { id, process: None }).collect();
+        let nodes =
+            (1..=replicas).map(|id| Node { id, process: None, has_disk: true, is_paused: false }).collect();
         let proxy = faults::start_proxy(&settings, &reservation)?;
         let front = faults::start_front(&settings, &reservation)?;
         let mut cluster = Self { settings, reservation, nodes, proxy, front };
@@ -181,6 +186,11 @@ impl Cluster {
         self.nodes.iter().find(|known| known.id == node)?.process.as_ref().map(Process::id)
     }
 
+    /// Whether a node is neither stopped, killed nor paused.
+    pub fn can_answer(&self, node: u8) -> bool {
+        self.nodes.iter().any(|known| known.id == node && known.process.is_some() && !known.is_paused)
+    }
+
     /// The nodes with their client addresses.
     pub fn members(&self) -> Members {
         self.members_at(Reservation::client)
@@ -230,23 +240,29 @@ impl Cluster {
     /// Starts a node that was killed or stopped, or that has ended by itself. The node keeps its data and
     /// addresses.
     pub fn restart(&mut self, node: u8) -> anyhow::Result<()> {
-        let command = self.command(node);
+        let command = self.command(None, node);
         let log = self.log(node);
         let known = self.node(node);
+        if !known.has_disk {
+            bail!("node {node} has lost its disk, and cannot start until the load has ended");
+        }
         if known.process.as_mut().is_some_and(|process| process.exited().is_none()) {
             bail!("node {node} is running: stop or kill it first");
         }
+        known.is_paused = false;
         known.process = Some(Process::start(command, &log)?);
         Ok(())
     }
 
     /// Pauses a node with SIGSTOP: it answers nothing, and its connections stay open.
     pub fn pause(&mut self, node: u8) -> anyhow::Result<()> {
+        self.node(node).is_paused = true;
         self.signal(node, Signal::STOP)
     }
 
     /// Lets a paused node continue.
     pub fn resume(&mut self, node: u8) -> anyhow::Result<()> {
+        self.node(node).is_paused = false;
         self.signal(node, Signal::CONT)
     }
 
@@ -320,16 +336,11 @@ impl Cluster {
         }
     }
 
-    fn command(&self, node: u8) -> Command {
+    /// The command that runs a node, or a `tool` of the server with the settings of that node.
+    fn command(&self, tool: Option<&str>, node: u8) -> Command {
         let Settings { program, quorums, durability, leader, name, .. } = &self.settings;
         let mut command = program.command(&self.sync_delay_file(node));
-        // Servers also read settings from `QUORATE_…` variables. Those of the calling process must not affect
-        // these nodes.
-        for (variable, _) in std::env::vars_os() {
-            if variable.as_encoded_bytes().starts_with(b"QUORATE_") {
-                command.env_remove(variable);
-            }
-        }
+        command.args(tool).args(&program.options);
         command.args(["--id", &node.to_string()]).arg("--data").arg(self.data_directory(node));
         command.args(["--listen", &self.address(node).to_string()]);
         for peer in self.ids() {

@@ -23,7 +23,7 @@ pub struct Program {
     pub(crate) is_harness: bool,
     /// The harness that starts `quorate-server`, so that it ends with the harness.
     launcher: Option<PathBuf>,
-    options: Vec<OsString>,
+    pub(super) options: Vec<OsString>,
     pub(super) has_tls: bool,
     pub(super) has_http: bool,
     pub(super) has_front: bool,
@@ -102,7 +102,7 @@ impl Program {
         }
     }
 
-    /// The command that starts a node, without the node's own options.
+    /// The command that stands for `quorate-server`, without any of its arguments.
     pub(super) fn command(&self, sync_delay_file: &Path) -> Command {
         let mut command = match &self.launcher {
             Some(harness) => launcher::command(harness, Signal::KILL, None, &self.path),
@@ -111,7 +111,13 @@ impl Program {
         if self.is_harness {
             command.args([SUBCOMMAND, &std::process::id().to_string()]).arg(sync_delay_file);
         }
-        command.args(&self.options);
+        // Servers also read settings from `QUORATE_…` variables. Those of the calling process must not affect
+        // these nodes.
+        for (variable, _) in std::env::vars_os() {
+            if variable.as_encoded_bytes().starts_with(b"QUORATE_") {
+                command.env_remove(variable);
+            }
+        }
         command
     }
 }

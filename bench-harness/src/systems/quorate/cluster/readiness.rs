@@ -15,7 +15,7 @@ use crate::model::units::format_duration;
 use crate::systems::quorate::members::{ANY_KEY, wait_applied};
 
 /// Pause between two status requests to a node.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a node may take to answer a status request. A node that is still starting refuses connections at
 /// once, so it does not use up this time.

@@ -25,7 +25,7 @@ pub use discovery::{ClusterInfo, shards};
 use super::keys::{Keys, TTL_MIN};
 use super::members::wait_applied;
 use super::nodes::Nodes;
-use super::verify::{Reading, at_one_index, check_all};
+use super::verify::{Reading, as_recorded, at_one_index, check_all};
 use crate::model::failure::Failure;
 use crate::model::plan::{Case, Load};
 use crate::model::report::{Copies, Environment, Run, Verified};
@@ -168,8 +168,14 @@ impl Connected {
             }
         }
         unchecked.sort_unstable();
-        let mut reading =
-            check_all(&self.nodes.members.clone().without(&unchecked), leader, record, false).await?;
+        let mut reading = check_all(
+            &self.nodes.members.clone().without(&unchecked),
+            leader,
+            record,
+            &as_recorded(record),
+            false,
+        )
+        .await?;
         reading.verified.unchecked = unchecked;
         Ok(reading)
     }

@@ -57,6 +57,8 @@ struct State {
     settings: LinkSettings,
     chunks_per_second: u64,
     is_cut: bool,
+    /// Rises when the sender's machine is lost during a cut. Connections of an earlier generation deliver nothing more.
+    generation: u64,
     /// The time by which all bytes that were read so far will have been sent at the limited rate. None if no
     /// bytes were read under the present limit.
     sent_at: Option<Instant>,
@@ -71,6 +73,7 @@ impl State {
             settings: LinkSettings::default(),
             chunks_per_second: CHUNKS_PER_SECOND,
             is_cut: false,
+            generation: 0,
             sent_at: None,
             random: Rng::with_seed(seed),
             traffic: Traffic::default(),
@@ -138,6 +141,16 @@ impl Direction {
     /// Whether the direction is cut. All its bytes are then held back.
     pub(super) fn is_cut(&self) -> bool {
         self.state().is_cut
+    }
+
+    /// If the direction is cut, what its present connections hold back never arrives.
+    pub(super) fn lose_held_bytes(&self) {
+        let mut state = self.state();
+        state.generation += u64::from(state.is_cut);
+    }
+
+    pub(super) fn generation(&self) -> u64 {
+        self.state().generation
     }
 
     /// Completes when the settings change, or when the direction is cut or healed.

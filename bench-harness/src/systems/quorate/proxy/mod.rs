@@ -156,6 +156,14 @@ impl Proxy {
         Ok(())
     }
 
+    /// Drops the bytes of node `from` that cuts hold back, as a lost machine sends no packet again. Its connections end
+    /// when their cut is healed.
+    pub fn lose_held_bytes(&self, from: u8) {
+        self.directions()
+            .range((from, 0)..=(from, u8::MAX))
+            .for_each(|(_, direction)| direction.lose_held_bytes());
+    }
+
     /// Ends all cuts. Delays and rate limits stay.
     pub fn heal_all(&self) {
         self.directions().values().for_each(|direction| direction.set_cut(false));

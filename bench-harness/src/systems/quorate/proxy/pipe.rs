@@ -20,6 +20,7 @@ pub const WAITING_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug)]
 pub(super) struct Pipe {
     direction: Arc<Direction>,
+    generation: u64,
     queue: RefCell<Queue>,
     filled: Event,
     drained: Event,
@@ -57,6 +58,7 @@ impl Pipe {
     pub(super) fn new(direction: &Arc<Direction>) -> Self {
         Self {
             direction: direction.clone(),
+            generation: direction.generation(),
             queue: RefCell::default(),
             filled: Event::new(),
             drained: Event::new(),
@@ -98,7 +100,7 @@ impl Pipe {
         loop {
             let due = self.wait_for_chunk().await;
             self.direction.wait_for_arrival(due).await;
-            if !self.is_at_end() {
+            if !self.is_at_end() && self.generation == self.direction.generation() {
                 // `write_with` waits for room in the socket. A fault may cut this direction of the connection
                 // during the wait, so `pass_bytes` checks for a cut before it writes.
                 sink.write_with(|sink| self.pass_bytes(sink)).await?;

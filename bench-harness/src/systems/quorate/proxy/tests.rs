@@ -308,3 +308,19 @@ fn wrong_settings_and_unknown_links_are_refused_with_the_reason() {
     let refused = format!("{:#}", taken.unwrap_err());
     assert!(refused.starts_with("the proxy cannot listen on 127.0.0.1:"), "{refused}");
 }
+
+#[test]
+fn the_bytes_of_a_lost_machine_arrive_unless_a_cut_holds_them_back() {
+    for (is_cut, expected) in [(false, "entry"), (true, "")] {
+        let fixture = Fixture::with("20ms");
+        let (mut sender, mut receiver) = fixture.connect();
+        if is_cut {
+            fixture.proxy.cut(1, 2).unwrap();
+        }
+        sender.write_all(b"entry").unwrap();
+        drop(sender);
+        fixture.proxy.lose_held_bytes(1);
+        fixture.proxy.heal_all();
+        assert_eq!(std::io::read_to_string(&mut receiver).unwrap(), expected);
+    }
+}

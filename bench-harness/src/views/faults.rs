@@ -1,0 +1,85 @@
+//! What faults did: the columns of a case with faults, and the table of what each quorum costs and buys.
+
+use super::document::Document;
+use super::overview::{Column, cell};
+use crate::analysis::answer;
+use crate::analysis::outages::Outages;
+use crate::analysis::rows::{Row, rows};
+use crate::model::figures::{CATCH_UP, LAG_MAX, READ_P99, WRITE_P50, WRITE_P99};
+use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Outage};
+use crate::model::report::{Report, Run};
+use crate::model::units::{show_count, show_seconds, show_share, us, without_writes};
+
+/// The effect of the faults in the worst run. Failed calls and latency are those of all runs.
+pub(super) fn columns(row: &Row<'_>, with_latency: bool) -> Vec<Column> {
+    // The calls that were answered have a flattering p99 if the slowest hundredth of all calls failed.
+    let p99 = match row.failed() * 100 > row.calls() {
+        true => Some("calls fail".to_owned()),
+        false => cell(row, &WRITE_P99).or_else(|| cell(row, &READ_P99)),
+    };
+    let columns = [
+        ("downtime", downtime(row)),
+        ("failed", Some(show_share(Some(row.failed() as f64 / row.calls().max(1) as f64)))),
+        ("max lag", cell(row, &LAG_MAX)),
+        ("catch-up", catch_up(row)),
+        ("lost writes", Some(lost_writes(row))),
+        ("p99", p99.filter(|_| with_latency)),
+    ];
+    columns.map(|(title, cell)| (title.to_owned(), cell)).into()
+}
+
+fn downtime(row: &Row<'_>) -> Option<String> {
+    let longest = without_writes(row.values(Run::stop_max_s).into_iter().reduce(f64::max)?);
+    Some(if row.runs.iter().any(|run| run.ends_stopped()) { format!("over {longest}") } else { longest })
+}
+
+/// None if the harness sees no followers.
+fn catch_up(row: &Row<'_>) -> Option<String> {
+    row.figure(&LAG_MAX)?;
+    let times: Option<Vec<_>> =
+        row.runs.iter().flat_map(|run| &run.catch_ups).map(|catch_up| catch_up.drained_s).collect();
+    let has_ended = row.runs.iter().all(|run| run.effects.last().is_none_or(|effect| effect.is_end()));
+    Some(match times.map(|times| times.into_iter().reduce(f64::max)) {
+        None => "unfinished".to_owned(),
+        Some(Some(seconds)) => CATCH_UP.show(seconds),
+        Some(None) if has_ended => "not needed".to_owned(),
+        Some(None) => "fault ongoing".to_owned(),
+    })
+}
+
+fn lost_writes(row: &Row<'_>) -> String {
+    match row.lost_writes() {
+        _ if row.runs.iter().any(|run| run.has_lost()) => row.verified(),
+        _ if row.runs.iter().any(|run| run.verified.is_none()) => "not checked".to_owned(),
+        lost => show_count(lost.unwrap_or(0)),
+    }
+}
+
+/// Adds the table with the usual write of each quorum beside its outages, if the report has any.
+pub(super) fn cost_beside_benefit(document: &mut Document, report: &Report) {
+    let rows = rows(report);
+    let Some(place) = rows.iter().find(|row| row.case.outage.is_some()).map(|row| &row.case.place) else {
+        return;
+    };
+    let groups = answer::groups(report);
+    let usual = groups.iter().flat_map(|group| &group.lines).filter(|line| line.row.case.place == *place);
+    let lines = usual.map(|line| {
+        let case = line.row.case;
+        let outages = Outages::of(case, &rows);
+        let follower_down = outages.follower_down_p50_us().map(|median| match median {
+            f64::INFINITY => "writes stop".to_owned(),
+            _ => us(Some(median)),
+        });
+        let leader_down = match outages.leader_down_s() {
+            Some(f64::INFINITY) if case.node_losses(case.quorum) == 0 => Some("writes stop".to_owned()),
+            _ => outages.leader_down.and_then(downtime).map(|time| format!("pause of {time}")),
+        };
+        let disk_lost = outages.leader_disk_lost.map(|row| format!("{} writes lost", lost_writes(row)));
+        [Some(line.name.clone()), cell(&line.row, &WRITE_P50), follower_down, leader_down, disk_lost]
+            .map(|cell| cell.unwrap_or("not measured".to_owned()))
+    });
+    let cut = show_seconds(CUT_BEFORE_DISK_LOSS.as_secs_f64());
+    let caption = format!("Failures with {place} (the leader is cut off {cut} before its disk is lost)");
+    let [follower, leader, disk] = Outage::ALL.map(|outage| outage.to_string());
+    document.table(&caption, ["", "usual write", &follower, &leader, &disk], lines);
+}
