@@ -8,7 +8,7 @@
 //! those that extend it.
 
 use std::cmp::Ordering;
-use std::hint::black_box;
+use std::hint::{black_box, select_unpredictable};
 use std::ops::Range;
 
 use quorate_protocol::limits;
@@ -23,6 +23,20 @@ pub(super) const LEAF_KEYS_MAX: usize = 128;
 const BYTE_STRIDE: usize = 16;
 
 const _: () = assert!(limits::KEY_BYTES_MAX * BYTE_STRIDE <= 1 << u16::BITS);
+
+/// A search looks up the bits of this many bytes of its key in advance. Most keys differ within them.
+const MASKED_BYTES: usize = 64;
+
+/// The nine bits of each byte, as masks: all ones if the bit is set.
+static MASKS: [[i8; BYTE_STRIDE]; 256] = {
+    let (mut masks, mut at) = ([[0; BYTE_STRIDE]; 256], 0);
+    while at < 256 * BYTE_STRIDE {
+        let (byte, bit) = (at / BYTE_STRIDE, at % BYTE_STRIDE);
+        masks[byte][bit] = if (0x100 | byte) & (0x100 >> bit) == 0 { 0 } else { -1 };
+        at += 1;
+    }
+    masks
+};
 
 #[derive(Clone, Copy, Debug)]
 #[repr(C, packed(2))]
@@ -43,9 +57,25 @@ impl Leaf {
         &self.slots
     }
 
+    pub(super) fn into_addresses(self) -> impl Iterator<Item = Address> {
+        self.slots.into_iter().map(|slot| slot.address)
+    }
+
+    #[inline]
+    pub(super) fn is_full(&self) -> bool {
+        self.slots.len() == LEAF_KEYS_MAX
+    }
+
+    /// Whether all records sort before `key`.
+    #[inline]
+    pub(super) fn ends_before(&self, records: &Records, key: &[u8]) -> bool {
+        self.slots.last().is_none_or(|last| records.key(last.address) < key)
+    }
+
     /// The number of records that sort before `key`.
     pub(super) fn count_before(&self, records: &Records, key: &[u8]) -> usize {
-        self.search(records, key).0
+        self.look_ahead();
+        self.search(records, key, self.nearest_slot(key)).0
     }
 
     /// Adds a record whose key sorts after all others.
@@ -57,7 +87,12 @@ impl Leaf {
 
     /// Adds a record whose key is new.
     pub(super) fn insert(&mut self, records: &Records, key: &[u8], address: Address) {
-        let (at, order, bit) = self.search(records, key);
+        self.insert_near(records, key, address, self.nearest_slot(key));
+    }
+
+    /// Like [`insert`](Self::insert), if the key's [nearest slot](Self::nearest_slot) is known.
+    pub(super) fn insert_near(&mut self, records: &Records, key: &[u8], address: Address, nearest: usize) {
+        let (at, order, bit) = self.search(records, key, nearest);
         let mut bit = bit_as_u16(bit);
         if order == Ordering::Less {
             // The key takes over the difference to the slot before it, and `bit` parts it from the next one.
@@ -99,16 +134,15 @@ impl Leaf {
         self.slots.iter().position(|slot| { slot.address } == address).expect("a record knows its leaf")
     }
 
-    /// Returns the number of records that sort before `key`. Also returns how `key` compares with a key that shares
-    /// the most leading bits with it, and the first bit in which the two differ.
-    fn search(&self, records: &Records, key: &[u8]) -> (usize, Ordering, usize) {
-        self.look_ahead();
+    /// Returns the number of records that sort before `key`. Also returns how `key` compares with that of its
+    /// [nearest slot](Self::nearest_slot), and the first bit in which the two differ.
+    fn search(&self, records: &Records, key: &[u8], nearest: usize) -> (usize, Ordering, usize) {
         let slots = self.slots();
-        let nearest = self.nearest_slot(key);
         let Some(other) = slots.get(nearest).map(|slot| records.key(slot.address)) else {
             return (0, Ordering::Equal, 0);
         };
-        let (order, bit) = (key.cmp(other), first_difference(key, other));
+        let bit = first_difference(key, other);
+        let order = bits_of_byte(key, bit / BYTE_STRIDE).cmp(&bits_of_byte(other, bit / BYTE_STRIDE));
         // The key stands beside all keys that agree with the nearest one up to and including `bit`.
         let agrees = |slot: &&Slot| usize::from(slot.bit) > bit;
         let at = match order {
@@ -120,14 +154,20 @@ impl Leaf {
     }
 
     /// A slot whose key shares the most leading bits with `key`; 0 in an empty leaf.
-    fn nearest_slot(&self, key: &[u8]) -> usize {
+    pub(super) fn nearest_slot(&self, key: &[u8]) -> usize {
+        // The processor cannot predict the bits of a random key. With masks in place of jumps, this takes half as long.
+        let mut masks = [[0; BYTE_STRIDE]; MASKED_BYTES];
+        masks.iter_mut().zip(key).for_each(|(masks, byte)| *masks = MASKS[usize::from(*byte)]);
+        let masks = masks.as_flattened();
+
         // A slot begins the branch of the keys that have its bit. The slots with later bits after it are in that
         // branch, and are skipped if `key` lacks the bit.
-        let (mut nearest, mut skipped_above) = (0, u16::MAX);
-        for (at, &Slot { bit, .. }) in self.slots.iter().enumerate().skip(1) {
-            if bit <= skipped_above {
-                (nearest, skipped_above) = if has_bit(key, bit) { (at, u16::MAX) } else { (nearest, bit) };
-            }
+        let (mut nearest, mut skipped_above) = (0, usize::MAX);
+        for (at, slot) in (1..).zip(self.slots.get(1..).unwrap_or_default()) {
+            let bit = usize::from(slot.bit);
+            let mask = masks.get(bit).map_or_else(|| -isize::from(has_bit(key, bit)), |mask| (*mask).into());
+            skipped_above = select_unpredictable(bit <= skipped_above, bit | mask as usize, skipped_above);
+            nearest = select_unpredictable(skipped_above == usize::MAX, at, nearest);
         }
         nearest
     }
@@ -149,18 +189,30 @@ fn bits_of_byte(key: &[u8], offset: usize) -> u16 {
 }
 
 #[inline]
-fn has_bit(key: &[u8], bit: u16) -> bool {
-    let bit = usize::from(bit);
+fn has_bit(key: &[u8], bit: usize) -> bool {
     bits_of_byte(key, bit / BYTE_STRIDE) & (0x100 >> (bit % BYTE_STRIDE)) != 0
 }
 
 /// The first bit in which two keys differ; one after their end if they are equal.
 #[inline]
 fn first_difference(one: &[u8], other: &[u8]) -> usize {
-    let offset = one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    let offset = common_bytes(one, other);
     offset * BYTE_STRIDE
         + ((bits_of_byte(one, offset) ^ bits_of_byte(other, offset)).leading_zeros() - (u16::BITS - 9))
             as usize
+}
+
+/// The length of the prefix that two keys have in common.
+#[inline]
+pub(super) fn common_bytes(one: &[u8], other: &[u8]) -> usize {
+    let mut at = 0;
+    for (one, other) in one.as_chunks().0.iter().zip(other.as_chunks().0) {
+        match u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other) {
+            0 => at += size_of::<u64>(),
+            difference => return at + (difference.trailing_zeros() / u8::BITS) as usize,
+        }
+    }
+    at + one[at..].iter().zip(&other[at..]).take_while(|(one, other)| one == other).count()
 }
 
 #[inline]

@@ -14,14 +14,17 @@
 //! - The hash table and the order of the keys have the address of every record, and no other. Only the last few
 //!   keys of a bulk load may be missing from the table.
 //! - The order of the expiries has exactly the records with an expiry.
-//! - A call moves at most one other record, and reshapes at most two leaves. So none takes long.
+//! - A call moves at most one other record, and puts at most [`AHEAD`] keys into their leaves. So none takes
+//!   long, unless the order is [deferred](Map::defer_order).
 
+mod backlog;
 mod leaf;
 mod order;
 mod page;
 mod pool;
 mod records;
 mod release;
+mod starts;
 mod table;
 mod timeline;
 
@@ -246,7 +249,7 @@ impl Map {
             return;
         }
         let address = self.add(item);
-        self.order.push(&mut self.records, item.key, address);
+        self.order.push(&mut self.records, address);
         self.loading.push((hash, address));
         if self.loading.len() == AHEAD {
             self.index_loaded();
@@ -256,6 +259,18 @@ impl Map {
     pub(super) fn end_load(&mut self) {
         self.index_loaded();
         self.records.end_load();
+    }
+
+    /// Lets new keys stay unsorted. Nothing may scan the map or [`load`](Self::load) it until
+    /// [`resume_order`](Self::resume_order) is called.
+    #[inline]
+    pub(super) fn defer_order(&mut self) {
+        self.order.defer();
+    }
+
+    /// Sorts the keys whose order was deferred. This can take seconds.
+    pub(super) fn resume_order(&mut self) {
+        self.order.resume(&mut self.records);
     }
 
     #[inline]

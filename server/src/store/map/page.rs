@@ -245,7 +245,7 @@ impl Page {
         match self {
             Self::Cells { bytes, cell_bytes } => {
                 let cell = &bytes[at * cell_bytes..][..*cell_bytes];
-                (&cell[HEADER_BYTES..], cell)
+                (cell, cell)
             }
             Self::Large(records) => (&records[at].key, &records[at].bytes),
         }

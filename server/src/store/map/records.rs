@@ -238,11 +238,24 @@ impl Records {
         (hole != last).then_some(Moved { from: last, to: hole })
     }
 
-    /// Loads the start of these records' keys into the processor's caches.
+    /// Loads the headers of these records and the start of their keys into the processor's caches.
     #[inline]
-    pub(super) fn prefetch_keys(&self, addresses: impl Iterator<Item = Address>) {
-        let first_bytes = addresses.filter_map(|address| self.memory(address).0.first());
-        black_box(first_bytes.fold(0, |all, byte| all | byte));
+    pub(super) fn prefetch_keys(&self, mut addresses: impl Iterator<Item = Address>) {
+        loop {
+            // Finding the bytes first leaves a loop so short that all its loads overlap.
+            let (mut ends, mut count) = ([(&0, &0); AHEAD], 0);
+            for (ends, address) in ends.iter_mut().zip(&mut addresses) {
+                let bytes = self.memory(address).0;
+                if let [first, .., last] = &bytes[..bytes.len().min(LINE_BYTES)] {
+                    *ends = (first, last);
+                }
+                count += 1;
+            }
+            black_box(ends[..count].iter().fold(0, |all, (first, last)| all | *first | *last));
+            if count < AHEAD {
+                return;
+            }
+        }
     }
 
     /// Loads these records into the processor's caches.

@@ -199,6 +199,87 @@ fn keys_that_extend_each_other_or_differ_in_one_bit_are_in_order() {
     }
 }
 
+/// A key from families with long and nested prefixes. Many keys extend others, also by zeros.
+fn random_key(random: &mut fastrand::Rng) -> Vec<u8> {
+    let mut key = vec![b'p'; [0, 6, 21, 62][random.usize(..4)]];
+    for _ in 0..random.usize(..7) {
+        key.extend([&[0][..], &[1], b"p", &[0xFF], &[0; 7], b"/segment/"][random.usize(..6)]);
+    }
+    key
+}
+
+#[test]
+fn keys_are_in_order_whether_they_were_inserted_or_sorted_later() {
+    for seed in 0..3 {
+        let (mut random, mut both) = (fastrand::Rng::with_seed(seed), Both::default());
+        let mut keys = Vec::new();
+        // The lengths give backlogs that overflow, that are inserted, and that are merged.
+        for (round, steps) in (seed..).zip([5000, 40, 100, 0, 2500, 300, 7]) {
+            if round % 3 != 2 {
+                both.map.defer_order();
+            }
+            for step in 0..steps {
+                // Values change their class, so that records move.
+                let record = Record::plain(1, &[1; 40][..step / 500 % 2 * 40]);
+                keys.push(random_key(&mut random));
+                both.put(&keys[keys.len() - 1], record);
+                let earlier = &keys[random.usize(keys.len().saturating_sub(1 << (step % 12))..keys.len())];
+                both.map.look_ahead([(both.map.hash(earlier), MapChange::Remove)].into_iter());
+                if random.u8(..8) == 0 { both.remove(earlier) } else { both.put(earlier, record) }
+            }
+            both.map.resume_order();
+            both.check(&random_key(&mut random));
+        }
+        keys.iter().for_each(|key| both.remove(key));
+        both.check(b"");
+    }
+}
+
+#[test]
+fn keys_in_the_inbox_are_found_after_all_others_are_removed() {
+    let mut both = Both::default();
+    for key in [b"z", b"m", b"c"] {
+        both.put(key, Record::plain(1, b""));
+    }
+    both.remove(b"z");
+    both.check(b"d");
+    for key in [b"d", b"m", b"n"] {
+        both.load(key, Record::plain(2, b""));
+        both.check(key);
+    }
+}
+
+#[test]
+fn the_longest_keys_are_sorted_even_if_each_extends_the_one_before() {
+    let (mut both, bytes) = (Both::default(), [0; limits::KEY_BYTES_MAX]);
+    both.map.defer_order();
+    (0..=bytes.len()).rev().step_by(7).for_each(|size| both.put(&bytes[..size], Record::plain(1, b"")));
+    both.map.resume_order();
+    both.check(b"");
+}
+
+#[test]
+fn the_tree_of_starts_is_what_a_plain_model_says_while_it_grows_and_shrinks() {
+    for seed in 0..4 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (mut starts, mut model) = (starts::Starts::new(0), BTreeMap::from([(Vec::new(), 0)]));
+        for step in 1..1500 {
+            let key = random_key(&mut random);
+            let start = model.range(..=key.clone()).next_back().unwrap().0.clone();
+            assert_eq!(*starts.leaf_for(&key), model[&start]);
+            assert!(starts.ascending(&key).eq(model.range(start.clone()..).map(|(_, leaf)| *leaf)));
+            assert!(starts.descending(&key).eq(model.range(..=key.clone()).rev().map(|(_, leaf)| *leaf)));
+            if start != key && random.u32(..1000) > step {
+                starts.insert(&key, step);
+                model.insert(key, step);
+            } else if !start.is_empty() {
+                starts.remove(&start);
+                model.remove(&start);
+            }
+        }
+    }
+}
+
 #[test]
 fn a_bulk_load_fills_its_leaves_and_takes_keys_out_of_order_too() {
     let mut both = Both::default();

@@ -83,8 +83,9 @@ impl Replay {
         Ok(())
     }
 
-    /// Reads the rest of the log into the tail.
+    /// Completes the store, which cannot be scanned before, and reads the rest of the log into the tail.
     pub(super) fn read_tail(&mut self, reader: &LogReader) -> Result<(), RecoveryError> {
+        self.store.replayed();
         while self.next <= reader.last() {
             let first = self.next;
             let entries = reader.read(first, READ_BYTES)?;
@@ -112,7 +113,7 @@ impl Replay {
     fn apply(&mut self, batch: &mut Vec<(Entry<'_>, Decoded<'_>)>) {
         self.store.look_ahead(batch.iter().map(|(_, decoded)| decoded));
         for (entry, decoded) in batch.drain(..) {
-            let applied = self.store.apply_decoded(&decoded);
+            let applied = self.store.replay(&decoded);
             self.checksum.add(&entry, &applied, &self.store);
             self.checkpoints.follow_members(&entry);
             let work = entry.bytes.len() + self.store.take_extra_work();
