@@ -16,6 +16,8 @@ pub(crate) enum Mutant {
     CheckpointNameNotSynced,
     /// Log entries are removed too early: the checkpoint that replaces them is not durable yet.
     LogDroppedEarly,
+    /// The older checkpoint is removed although the newest one is intact only in the page cache.
+    VerifiedInCache,
     /// A checkpoint lacks the sessions, so a node that loads it has lost them.
     SessionsNotInCheckpoint,
     /// The replay of the log begins one entry too early: with the last entry of the checkpoint.

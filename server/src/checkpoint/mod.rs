@@ -80,6 +80,7 @@
 //! - A file with the final name is complete and durable. It is written with the suffix `.tmp`, synced and
 //!   renamed, and then the directory is synced. If the file is not intact later, the disk has damaged it.
 //! - No content of a file is served before the complete file has been checked.
+//! - Before a checkpoint becomes the only one, it is read from the device, and not from the page cache.
 //! - A node sends a checkpoint to another replica as the file's own bytes ([`Outgoing`]). The receiver stores
 //!   them in a file with the suffix `.part` ([`part`]). This file gets the final name once it is complete and
 //!   has been checked.
@@ -113,7 +114,7 @@ pub(crate) use format::expected_bytes;
 pub use format::{BLOCK_BYTES, BlockProblem, encode_record, encode_session};
 pub use outgoing::Outgoing;
 pub use reader::{Damage, Loaded, Skipped, load_newest, remove_skipped, verify};
-pub(crate) use reader::{read_intact, verify_file};
+pub(crate) use reader::{read_intact, verify_file, verify_on_device};
 pub(crate) use thread::CancelledCheckpoint;
 pub use thread::{BlockPace, CheckpointEvent, CheckpointThread, DEFAULT_BYTES_PER_SECOND};
 pub use writer::CheckpointWriter;

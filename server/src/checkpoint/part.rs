@@ -22,6 +22,7 @@ use super::reader::{Reader, hand_out};
 use super::{
     CheckpointError, CheckpointHeader, CheckpointInfo, Damage, Item, Owner, PART_SUFFIX, failed, list,
     parse_name, part_path, parts, path, remove_before, remove_if_there, remove_parts, sync_failed,
+    verify_on_device,
 };
 
 /// While a checkpoint is received, its file is synced each time it has grown by this many bytes. So the last
@@ -159,7 +160,8 @@ fn check(
     owner: Owner,
 ) -> Result<(CheckpointHeader, CheckpointInfo), InstallError> {
     sync(disk, file, part)?;
-    let checked = Reader::open(file, index).and_then(Reader::check);
+    // The rate has no limit, as the node takes no entries until it has installed the checkpoint.
+    let checked = verify_on_device(file, index, |_| {});
     let (header, info) = checked.map_err(|why| InstallError::Damaged { path: part.to_owned(), why })?;
     owner.check(part, &header, &info)?;
     Ok((header, info))

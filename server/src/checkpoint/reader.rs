@@ -9,6 +9,7 @@ use quorate_protocol::Index;
 use thiserror::Error;
 
 use crate::disk::{Disk, DiskFile, is_unreadable};
+use crate::mutant::{Mutant, is_on};
 
 use super::format::{
     self, BLOCK_HEADER_BYTES, BlockProblem, Contents, FOOTER_BYTES, Footer, HEADER_BYTES, Header, Kind,
@@ -110,7 +111,9 @@ pub fn load_newest<T: Default>(
         let path = path(directory, index);
         let file = disk.open(&path).map_err(failed("open", &path))?;
         let mut state = T::default();
-        match Reader::open(&*file, index).and_then(|reader| reader.load(|item| restore(item, &mut state))) {
+        match Reader::open(&*file, index)
+            .and_then(|reader| reader.load(|item| restore(item, &mut state), |_| {}))
+        {
             Ok((header, info)) => {
                 owner.check(&path, &header, &info)?;
                 remove_parts(disk, directory, |part| part <= index)?;
@@ -145,6 +148,19 @@ pub(crate) fn verify_file(
     index: Index,
 ) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
     Reader::open(file, index)?.check()
+}
+
+/// Like [`verify_file`], but reads what a start after a reboot would find. Only this justifies the removal of another
+/// copy. The file must be synced. `on_progress` gets the bytes read so far, and may wait to limit the rate.
+pub(crate) fn verify_on_device(
+    file: &dyn DiskFile,
+    index: Index,
+    on_progress: impl FnMut(u64),
+) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
+    if !is_on(Mutant::VerifiedInCache) {
+        file.evict_cache();
+    }
+    Reader::open(file, index)?.load(|_| {}, on_progress)
 }
 
 /// Reads a checkpoint file without changing it. Calls `on` with each item of the intact blocks, and with each
@@ -276,13 +292,14 @@ impl<'a> Reader<'a> {
 
     /// Checks the whole file.
     pub(super) fn check(self) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
-        self.load(|_| {})
+        self.load(|_| {}, |_| {})
     }
 
     /// Checks the whole file, and passes the items of each checked block to `on_item`.
     fn load(
         mut self,
         mut on_item: impl FnMut(Item<'_>),
+        mut on_progress: impl FnMut(u64),
     ) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
         let Header { index, term, cluster, .. } = self.header;
         let footer = self.footer()?;
@@ -299,6 +316,7 @@ impl<'a> Reader<'a> {
             contents.take(kind, payload).map_err(|problem| Damage::Block { offset, problem })?;
             hasher.update(&self.frame);
             hand_out_block(kind, payload, offset, |item| item.map(&mut on_item))?;
+            on_progress(self.position);
         }
         contents
             .check_terms()

@@ -148,6 +148,10 @@ impl<H: Hook> DiskFile for HookedFile<H> {
         self.file.links()
     }
 
+    fn evict_cache(&self) {
+        self.file.evict_cache();
+    }
+
     fn set_length(&self, length: u64) -> io::Result<()> {
         self.hook.around(Call::SetLength(&*self.file, length), &self.path, || self.file.set_length(length))
     }

@@ -140,6 +140,10 @@ pub trait DiskFile: Send + Sync {
         Ok(1)
     }
 
+    /// Drops the file's synced bytes from the page cache, so that the next reads show what the device has. A
+    /// verification needs this if another copy is removed on its result. Does nothing where the system cannot do it.
+    fn evict_cache(&self) {}
+
     /// Writes all of `bytes`. After an error, some of them may have been written.
     fn write_all_at(&self, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
         while !bytes.is_empty() {

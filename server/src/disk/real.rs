@@ -216,6 +216,10 @@ impl DiskFile for Locked {
     fn links(&self) -> io::Result<u64> {
         DiskFile::links(&self.0)
     }
+
+    fn evict_cache(&self) {
+        self.0.evict_cache();
+    }
 }
 
 impl DiskFile for File {
@@ -237,6 +241,14 @@ impl DiskFile for File {
 
     fn links(&self) -> io::Result<u64> {
         Ok(retry_if_interrupted(|| self.metadata())?.nlink())
+    }
+
+    /// Linux keeps the pages that are dirty, or that a process has mapped. It also keeps partial pages of a range, so
+    /// the range has no end (posix_fadvise(2)). macOS lacks this call.
+    #[cfg(target_os = "linux")]
+    fn evict_cache(&self) {
+        // This fails only if the kernel lacks or forbids the call. A full disk must be able to recover there, too.
+        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

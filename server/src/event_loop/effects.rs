@@ -248,6 +248,10 @@ impl Effects for IoEffects {
         });
     }
 
+    fn pace_verification(&mut self, urgent_bytes: u64) {
+        self.transfers.pace_verification(urgent_bytes);
+    }
+
     fn measure_disk(&mut self) {
         let disk = self.writer.disk.clone();
         let directory = self.writer.directory.clone();

@@ -77,6 +77,10 @@ pub trait Effects {
     /// checkpoint that this node is [writing itself](Self::begin_checkpoint).
     fn transfer(&mut self, command: TransferCommand);
 
+    /// Lets [`TransferCommand::RemoveOlder`] verify the first `urgent_bytes` of the newest checkpoint at full speed, and
+    /// the rest at a limited rate. This also applies to a verification that is under way.
+    fn pace_verification(&mut self, _urgent_bytes: u64) {}
+
     /// Finds out how much space the disk has. The result comes back as [`Event::FreeSpace`](super::Event::FreeSpace).
     fn measure_disk(&mut self) {}
 

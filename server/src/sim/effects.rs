@@ -89,6 +89,8 @@ pub(crate) struct Recorder {
     pub(super) recorded: Vec<Effect>,
     /// Commands to send, receive or install checkpoints.
     pub(crate) transfers: VecDeque<TransferCommand>,
+    /// The last argument of [`Effects::pace_verification`].
+    pub(crate) urgent_verification_bytes: u64,
     pub(super) checkpoint: Option<CheckpointJob>,
     /// Clients that do not read their answers.
     pub(crate) slow: BTreeSet<ClientId>,
@@ -113,6 +115,7 @@ impl Recorder {
             vote,
             recorded: Vec::new(),
             transfers: VecDeque::new(),
+            urgent_verification_bytes: 0,
             checkpoint: None,
             slow: BTreeSet::new(),
             versions: BTreeMap::new(),
@@ -195,6 +198,10 @@ impl Effects for Recorder {
     fn transfer(&mut self, command: TransferCommand) {
         self.transfers.push_back(command);
         self.recorded.push(Effect::Transfer);
+    }
+
+    fn pace_verification(&mut self, urgent_bytes: u64) {
+        self.urgent_verification_bytes = urgent_bytes;
     }
 
     fn measure_disk(&mut self) {

@@ -218,6 +218,23 @@ impl Images {
         }
     }
 
+    pub(super) fn damage_below_cache(&mut self, path: &Path, offset: usize) {
+        let file = self.durable.file(self.live.names[path.as_os_str()]);
+        let byte = file.whole()[offset];
+        file.write(offset, &[byte ^ 1]);
+    }
+
+    /// Lets programs see the durable content of a file. Its pending changes stay, as dirty pages do.
+    pub(super) fn evict_cache(&mut self, file: Inode) {
+        *self.live.file(file) = self.durable.file(file).clone();
+        for change in &self.pending {
+            if matches!(change, Change::Write { inode, .. } | Change::Length { inode, .. } if *inode == file)
+            {
+                self.live.apply(change);
+            }
+        }
+    }
+
     /// Durably removes a file.
     pub(crate) fn lose(&mut self, path: &Path) {
         for image in [&mut self.live, &mut self.durable] {

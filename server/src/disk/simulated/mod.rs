@@ -107,6 +107,12 @@ impl SimDisk {
         self.lock_state().images.replace(path, contents);
     }
 
+    /// Flips a bit of a synced byte on the device. Reads show the old byte until the power is cut, or the file is
+    /// [evicted](DiskFile::evict_cache).
+    pub(crate) fn damage_below_cache(&self, path: &Path, offset: usize) {
+        self.lock_state().images.damage_below_cache(path, offset);
+    }
+
     fn file(&self, inode: Inode) -> Arc<dyn DiskFile> {
         Arc::new(SimFile { disk: self.clone(), inode, is_direct: false })
     }
@@ -253,6 +259,10 @@ impl DiskFile for SimFile {
     fn length(&self) -> io::Result<u64> {
         let (state, _) = self.disk.call(Call::Length)?;
         Ok(state.images.live.length(self.inode) as u64)
+    }
+
+    fn evict_cache(&self) {
+        self.disk.lock_state().images.evict_cache(self.inode);
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {

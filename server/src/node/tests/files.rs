@@ -1,33 +1,39 @@
 //! Tests of how a node's files follow its data, and of what a start reads of them.
 
 use super::*;
+use crate::disk::simulated::Kept;
 use crate::log::segment_first;
+use crate::mutant::{Mutant, shows};
 
 const MIB: u64 = 1 << 20;
 
 /// Lets a heartbeat pass, in which any checkpoint is finished.
-fn pass(world: &mut World) {
+pub(super) fn pass(world: &mut World) {
     world.advance(HEARTBEAT);
-    while world.machine(1).node.base.storage.checkpoints.is_taking() {
-        if let Some(event) = world.machine(1).work_checkpoint() {
-            world.event(1, Event::Checkpoint(event));
-        }
-    }
+    finish_checkpoint(world, 1);
     world.settle();
 }
 
-fn checkpoints(world: &World) -> Vec<Index> {
+fn finish_checkpoint(world: &mut World, id: u8) {
+    while world.machine(id).node.base.storage.checkpoints.is_taking() {
+        if let Some(event) = world.machine(id).work_checkpoint() {
+            world.event(id, Event::Checkpoint(event));
+        }
+    }
+}
+
+pub(super) fn checkpoints(world: &World) -> Vec<Index> {
     checkpoint::list(&world.disk(1), Path::new(CHECKPOINTS)).unwrap()
 }
 
 /// The segments with their first entries.
-fn segments(world: &World) -> Vec<(Index, PathBuf)> {
+pub(super) fn segments(world: &World) -> Vec<(Index, PathBuf)> {
     let files = world.files(1, "log").into_iter();
     files.filter_map(|file| Some((segment_first(file.file_name()?.to_str()?)?, file))).collect()
 }
 
 /// A node with two checkpoints, and log after each.
-fn with_two_checkpoints() -> World {
+pub(super) fn with_two_checkpoints() -> World {
     let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 200_000).form();
     for key in 0..58 {
         world.ask(1, set(&(key % 15).to_string(), &"v".repeat(10_000))).receipt();
@@ -93,4 +99,62 @@ fn a_checkpoint_hurries_only_when_lone_writes_have_overtaken_it_and_no_rate_is_s
         world.event(1, Event::Checkpoint(CheckpointEvent::WantsBlock));
         assert_eq!(world.machine(1).blocks.len() > 1, hurries);
     }
+}
+
+/// Tells the node how much space its disk has, and lets it act on that.
+fn report_free(world: &mut World, bytes: u64) {
+    (0..3).for_each(|_| world.event(1, Event::FreeSpace(Some(bytes))));
+    world.advance(HEARTBEAT);
+}
+
+#[test]
+fn a_node_that_needs_room_keeps_its_older_checkpoint_if_the_newest_is_damaged_below_the_cache() {
+    shows(Mutant::VerifiedInCache, || {
+        let mut world = with_two_checkpoints();
+        let before = value(&world.ask(1, get(Consistency::Linearizable, "0"))).1;
+        world.disk(1).damage_below_cache(&world.files(1, "checkpoint")[1], 5000);
+        report_free(&mut world, 0);
+        world.settle();
+        let rebooted = SimDisk::with(world.disk(1).images().crashed(Kept::Nothing));
+        world.restart_on(1, &rebooted, Incarnation(1));
+        world.settle();
+        assert_eq!(value(&world.ask(1, get(Consistency::Linearizable, "0"))).1, before);
+    });
+}
+
+#[test]
+fn a_verification_speeds_up_as_the_files_grow_and_has_no_limit_on_a_full_disk() {
+    let mut world = with_two_checkpoints();
+    let mut free = 4 * MIB;
+    while world.machine(1).effects.transfers.pop_front().is_none() {
+        free -= MIB / 16;
+        report_free(&mut world, free);
+    }
+    assert_eq!(world.machine(1).effects.urgent_verification_bytes, 0);
+    (0..16).for_each(|_| _ = world.ask(1, write(Mutation::Delete { key: b"0" })).receipt());
+    report_free(&mut world, free);
+    assert!((1..MIB).contains(&world.machine(1).effects.urgent_verification_bytes));
+    report_free(&mut world, 0);
+    assert_eq!(world.machine(1).effects.urgent_verification_bytes, u64::MAX);
+}
+
+#[test]
+fn a_start_with_a_short_log_keeps_the_older_checkpoint_if_the_newest_is_damaged_below_the_cache() {
+    shows(Mutant::VerifiedInCache, || {
+        let mut world = World::with(3, 2, |settings| settings.checkpoint_interval_bytes = 10_000).form();
+        // Node 3 applies the second write, but its log does not get to store it.
+        for logs in [1..=3, 1..=2] {
+            world.request(1, 7, 1, set("key", &"v".repeat(20_000)));
+            for _ in 0..4 {
+                world.advance(HEARTBEAT);
+                (1..=3).for_each(|id| world.deliver(id));
+                logs.clone().for_each(|id| world.work_log(id));
+            }
+            finish_checkpoint(&mut world, 3);
+        }
+        let files = world.files(3, "checkpoint");
+        world.disk(3).damage_below_cache(&files[1], 5000);
+        world.restart(3);
+        assert_eq!(world.files(3, "checkpoint"), files[..1]);
+    });
 }

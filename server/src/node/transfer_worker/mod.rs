@@ -3,11 +3,15 @@
 //! In production, a pool of threads calls [`TransferWorker::carry_out`]. The simulator calls it directly.
 //! Between two calls, the only open files are those that are being sent.
 
+mod pace;
+
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_protocol::{Index, NodeId};
@@ -18,6 +22,7 @@ use crate::disk::{Disk, is_shortage, is_unreadable};
 use crate::disk_work::{PieceCommand, PieceEvent, ReadFor};
 use crate::replica::Checkpoint;
 use crate::store::Store;
+use pace::Pace;
 
 /// A command for the files of checkpoints.
 #[derive(Debug)]
@@ -49,8 +54,8 @@ pub enum TransferCommand {
     /// Frees the keys of the present store, and then loads an installed checkpoint.
     Load(Box<(Store, Checked)>),
     /// Makes room: removes received checkpoints that this node no longer needs, and then all checkpoints
-    /// before the newest. The newest checkpoint is checked first, because it becomes the only one. If it is
-    /// damaged, the older ones remain.
+    /// before the newest. The newest checkpoint is first verified on the device, because it becomes the only
+    /// one. If it is damaged, the older ones remain.
     RemoveOlder {
         /// The index of the newest checkpoint. If it is 0, only received checkpoints are removed, and an
         /// event follows only after an error.
@@ -126,6 +131,8 @@ pub struct TransferWorker {
     outgoing: Mutex<BTreeMap<NodeId, Arc<Outgoing>>>,
     changes: Mutex<Changes>,
     ended: Condvar,
+    /// See [`pace_verification`](Self::pace_verification).
+    urgent_bytes: AtomicU64,
 }
 
 /// The changes to files that are under way.
@@ -152,7 +159,13 @@ impl TransferWorker {
         let outgoing = Mutex::default();
         let changes = Mutex::default();
         let ended = Condvar::new();
-        Self { disk, directory, outgoing, changes, ended }
+        Self { disk, directory, outgoing, changes, ended, urgent_bytes: u64::MAX.into() }
+    }
+
+    /// Carries out [`Effects::pace_verification`](super::Effects::pace_verification). Before the first call, the rate
+    /// has no limit.
+    pub(crate) fn pace_verification(&self, urgent_bytes: u64) {
+        self.urgent_bytes.store(urgent_bytes, Ordering::Relaxed);
     }
 
     /// Allows no further changes to files, and waits up to `patience` for those under way. Returns whether
@@ -160,6 +173,7 @@ impl TransferWorker {
     pub fn stop(&self, patience: Duration) -> bool {
         let mut changes = self.changes();
         changes.is_stopped = true;
+        self.pace_verification(u64::MAX); // Its thread must not keep a file open for long after the stop.
         let ended = self.ended.wait_timeout_while(changes, patience, |changes| changes.under_way > 0);
         ended.expect("no thread panics while it holds the lock").0.under_way == 0
     }
@@ -269,9 +283,9 @@ impl TransferWorker {
             return None;
         }
         let path = checkpoint::path(directory, newest);
-        let mut verified = checkpoint::verify(disk, &path, newest);
+        let mut verified = self.verify(&path, newest);
         if matches!(&verified, Err(Damage::Unreadable(error)) if is_unreadable(error)) {
-            verified = checkpoint::verify(disk, &path, newest); // The error may have been temporary.
+            verified = self.verify(&path, newest); // The error may have been temporary.
         }
         match verified {
             Ok(_) => {}
@@ -291,6 +305,13 @@ impl TransferWorker {
         let _change = self.change()?;
         let removed = checkpoint::remove_before(disk, directory, newest);
         Some(removed.map_or_else(not_removed, |()| TransferEvent::OlderRemoved { newest }))
+    }
+
+    fn verify(&self, path: &Path, index: Index) -> Result<(CheckpointHeader, CheckpointInfo), Damage> {
+        let mut pace = Pace::new(Instant::now());
+        checkpoint::verify_on_device(&*self.disk.open_read(path)?, index, |position| {
+            thread::sleep(pace.pause(position, self.urgent_bytes.load(Ordering::Relaxed), Instant::now()));
+        })
     }
 
     /// Begins a change to files. Returns `None` if the worker was stopped.

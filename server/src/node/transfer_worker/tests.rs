@@ -9,6 +9,7 @@ use quorate_protocol::extension;
 use super::*;
 use crate::checkpoint::{Block, CheckpointWriter};
 use crate::disk::simulated::{Call, Failure, Fault, SimDisk};
+use crate::mutant::{Mutant, shows};
 
 const DIRECTORY: &str = "/checkpoint";
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -112,4 +113,22 @@ fn an_older_checkpoint_is_removed_only_if_the_newest_is_whole() {
     disk.fail(Some(Fault { call: Call::Read, number: 1, failure: Failure::Broken, for_ever: false }));
     assert!(matches!(remove(), Some(TransferEvent::OlderRemoved { newest: INDEX })));
     assert_eq!((kept(), disk.faults_met()), (vec![INDEX], 1), "a read error that passes is no damage");
+}
+
+#[test]
+fn a_received_checkpoint_that_is_damaged_below_the_cache_replaces_no_other() {
+    shows(Mutant::VerifiedInCache, || {
+        let disk = SimDisk::default();
+        disk.create_directory(DIRECTORY.as_ref()).unwrap();
+        write_checkpoint(&disk, DIRECTORY, 5);
+        let worker = TransferWorker::new(Arc::new(disk.clone()), DIRECTORY.into());
+        receive(&worker, &file_of_another());
+        let part = Path::new(DIRECTORY).join(format!("{INDEX:020}.part"));
+        disk.open(&part).unwrap().sync_data().unwrap();
+        disk.damage_below_cache(&part, 100);
+        let owner = Owner { cluster: Some(CLUSTER), origin: None };
+        let event = worker.carry_out(TransferCommand::InstallPart { index: INDEX, owner, has_room: true });
+        assert!(matches!(event, Some(TransferEvent::Damaged { index: INDEX, .. })), "{event:?}");
+        assert_eq!(checkpoint::list(&disk, DIRECTORY.as_ref()).unwrap(), [5]);
+    });
 }

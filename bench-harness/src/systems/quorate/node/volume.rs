@@ -171,6 +171,10 @@ impl DiskFile for VolumeFile {
         self.file.length()
     }
 
+    fn evict_cache(&self) {
+        self.file.evict_cache();
+    }
+
     fn set_length(&self, length: u64) -> io::Result<()> {
         self.file.set_length(length)
     }

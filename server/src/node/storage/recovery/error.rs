@@ -78,6 +78,10 @@ impl RecoveryError {
     pub(super) fn damage(&self) -> String {
         match self {
             Self::Log(LogError::Missing { file, what }) => format!("{}: {what}", file.display()),
+            // After a first attempt to start, an older checkpoint may still be intact.
+            Self::Checkpoint(CheckpointError::AllDamaged(damaged)) => {
+                Vec::from_iter(damaged.iter().map(ToString::to_string)).join("; ")
+            }
             other => other.to_string(),
         }
     }

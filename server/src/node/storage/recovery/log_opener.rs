@@ -11,7 +11,7 @@ use quorate_protocol::{Index, Term};
 use super::base::Base;
 use super::error::RecoveryError;
 use super::expected_log::{Evidence, must_have_log, must_reach_checkpoint};
-use crate::checkpoint::{self, CheckpointError, CheckpointHeader};
+use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Skipped};
 use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
 use crate::log::{Log, LogError, LogReader, LogSettings, ReadError, Recovery, Survey, recover};
@@ -78,8 +78,10 @@ impl<'a> LogOpener<'a> {
             );
         }
         // The older checkpoint goes before a short log does, so that no start finds it without its entries.
-        if is_short || survey.first() > reach + 1 {
+        if survey.first() > reach + 1 {
             self.give_up_older()?;
+        } else if is_short {
+            self.give_up_usable_older()?;
         }
         let (mut log, mut recovery) = recover(survey)?;
         if let Some(header) = &self.base.header
@@ -104,12 +106,26 @@ impl<'a> LogOpener<'a> {
             "the log has uncommitted entries that the newest checkpoint replaces, so this node continues \
              from the checkpoint with a new log. This is normal after a crash while the node was catching up"
         );
-        self.give_up_older()?;
+        self.give_up_usable_older()?;
         restart_at(log, base)?;
         recovery.first = base + 1;
         recovery.last = base;
         recovery.committed = base;
         Ok(())
+    }
+
+    /// The newest checkpoint may have been loaded from the page cache. If it is damaged on the device, this attempt to
+    /// start fails, and the second one loads the older checkpoint.
+    fn give_up_usable_older(&mut self) -> Result<(), CheckpointError> {
+        if self.older.is_some() {
+            let index = self.base.index();
+            let path = checkpoint::path(&self.directory.checkpoint(), index);
+            let not_opened = |source| CheckpointError::Io { doing: "open", path: path.clone(), source };
+            let file = self.disk.open_read(&path).map_err(not_opened)?;
+            checkpoint::verify_on_device(&*file, index, |_| {})
+                .map_err(|why| CheckpointError::AllDamaged(vec![Skipped { file: path, index, why }]))?;
+        }
+        self.give_up_older()
     }
 
     fn give_up_older(&mut self) -> Result<(), CheckpointError> {

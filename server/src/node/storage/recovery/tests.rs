@@ -578,7 +578,7 @@ fn damage_counts_only_if_a_second_attempt_finds_it_in_the_same_place() {
     let mut errors = (1..=20).map(|number| {
         open_with(Some(Fault { call: Call::Read, number, failure: Failure::Broken, for_ever: false }))
     });
-    let error = errors.find(|error| error.to_string().contains("every checkpoint is damaged"));
+    let error = errors.find(|error| error.to_string().contains(".ckpt: the file cannot be read"));
     assert_eq!(error.map(|error| error.kind()), Some(DirectoryErrorKind::Failed));
 }
 

@@ -39,6 +39,10 @@ const MEASURE_EVERY: Time = Time::from_secs(1);
 /// The highest of this many measurements counts, as the space of a removed file comes back late.
 const SAMPLES: usize = 3;
 
+/// The verification that lets the older checkpoint go must end before the files have grown by this much. That is a
+/// quarter of what the plan leaves beside two checkpoints and their log.
+const VERIFICATION_GROWTH_BYTES: u64 = AMPLE_BYTES / 2;
+
 /// What a node knows about the space on its disk.
 #[derive(Debug, Default)]
 pub(crate) struct Space {
@@ -53,6 +57,8 @@ pub(crate) struct Space {
     /// Whether a checkpoint has found the disk full since the last sweep.
     pub(super) was_full: bool,
     pub(super) is_pressed: bool,
+    /// The size of the log and the finished checkpoints when the last verification began.
+    bytes_at_verification: u64,
     is_low: bool,
     lack: Lack,
     /// The data for which this node has room, if that is known; 0 if its next checkpoint does not fit.
@@ -146,8 +152,11 @@ impl Storage {
         if (is_full || exceeds_plan || is_short && !is_dropping)
             && let Some(newest) = self.checkpoints.begin_to_make_room(applied, is_full || !may_fit)
         {
+            self.space.bytes_at_verification = budget.older + budget.newest + budget.log;
+            effects.pace_verification(self.urgent_verification_bytes());
             return effects.transfer(TransferCommand::RemoveOlder { newest, applied });
         }
+        effects.pace_verification(self.urgent_verification_bytes());
         let needs_room = !is_dropping && (budget.wants_checkpoint() || is_full && budget.freeable > 0);
         if may_fit && !is_first_sweep {
             self.begin_due_checkpoint(now, needs_room, replica, identity, effects);
@@ -176,6 +185,17 @@ impl Storage {
             covered,
             log: self.reader.bytes(),
         }
+    }
+
+    /// How much of the newest checkpoint should be verified by now. A fixed rate would not do: with much data or heavy
+    /// writes, the disk would be full before the older checkpoint goes.
+    fn urgent_verification_bytes(&self) -> u64 {
+        if self.space.is_pressed || self.disk.is_full() {
+            return u64::MAX;
+        }
+        let grown =
+            (self.checkpoints.bytes() + self.reader.bytes()).saturating_sub(self.space.bytes_at_verification);
+        grown.saturating_mul(self.checkpoints.file_bytes[1].div_ceil(VERIFICATION_GROWTH_BYTES))
     }
 
     fn own_bytes(&self) -> u64 {
