@@ -49,6 +49,7 @@ happened!(
     LogsSetAside,
     DeniedEntries,
     RottenVotes,
+    RottenCheckpoints,
     ReplacedDisks,
     ReturnedDisks,
     Shuffles,

@@ -128,6 +128,7 @@ impl Cluster {
                 count(Happened::LoadsWithoutKeys);
                 self.installed(host, checked.header.index);
             }
+            Event::Transfer(TransferEvent::OlderRemoved { .. }) => self.check_has_intact_checkpoint(host),
             Event::Checkpoint(CheckpointEvent::Written(info)) => {
                 count(Happened::Checkpoints);
                 if self.oracle.checkpoint(host, info.index, info.hash) {

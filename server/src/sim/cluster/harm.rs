@@ -25,10 +25,9 @@
 //!
 //! # Omissions
 //!
-//! - A disk only rots while its node is down, so the next start finds the damage. It does not rot under a
+//! - A log only rots while its node is down, so the next start finds the damage. It does not rot under a
 //!   running node.
-//! - Checkpoints do not rot, because a node cannot fetch a damaged one from the others. Other tests check
-//!   that it falls back to the older one.
+//! - A node is not harmed while its newest [checkpoint](super::checkpoints) is rotten.
 //! - In the newest segment single bits rot, but no whole sectors. A loss of whole sectors in the last batches
 //!   may go unnoticed (see the ambiguous cases in `log`).
 
@@ -262,7 +261,7 @@ impl Cluster {
     pub(super) fn bears_harm(&self, host: Host, is_replaced: bool) -> bool {
         let mut others = self.machines.iter().filter(|member| member.host != host);
         let has_formed = others.all(|member| member.has_formed || member.incarnation != founder(member.host));
-        if !has_formed || !self.machines[host].has_formed {
+        if !has_formed || !self.machines[host].has_formed || self.machines[host].needs_older_checkpoint() {
             return false;
         }
         let counting = self.may_count();

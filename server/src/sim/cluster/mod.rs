@@ -10,9 +10,9 @@
 //!   `watches`.
 //! - What applications do with the client library: `applications`, `steps`, `watchers` and `locks`. The rules for
 //!   its results: `calls`, `counters` and `service`.
-//! - The faults that need the oracle: `harm` and `directories` for disks that lose data, `returns` for a leader that
-//!   comes back, `repeats` for copies of requests, `departed` for clients that leave, `changes` of the members, and an
-//!   `older` release.
+//! - The faults that need the oracle: `harm`, `checkpoints` and `directories` for disks that lose data, `returns` for a
+//!   leader that comes back, `repeats` for copies of requests, `departed` for clients that leave, `changes` of the
+//!   members, and an `older` release.
 //! - `healing`: the end of the faults. `absence`, `few`: what must not cost a healed cluster its leader.
 //! - `load`: other plans, which check the service under a steady load.
 
@@ -23,6 +23,7 @@ mod bounds;
 mod calls;
 mod campaign;
 mod changes;
+mod checkpoints;
 mod checks;
 mod clocks;
 mod configurations;
@@ -119,6 +120,7 @@ impl Scenario for Checks {
         ("leaders that return", |cluster, _| cluster.lose_leadership()),
         ("logs that rot", Cluster::rot_log),
         ("votes that rot", Cluster::rot_vote),
+        ("checkpoints that rot", Cluster::rot_checkpoint),
         ("empty disks", |cluster, host| cluster.exchange_directory(host, Next::Empty)),
         ("earlier disks", Cluster::return_directory),
         ("shuffles of disks", |cluster, _| cluster.shuffle_directories()),

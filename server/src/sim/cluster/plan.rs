@@ -80,7 +80,7 @@ pub(super) struct StepPlan {
 /// The faults of which rare schedules consist, and the pairs of m and n that allow these schedules.
 type Focus = (&'static [&'static str], &'static [(u8, u8)]);
 
-const FOCUSES: [Focus; 7] = [
+const FOCUSES: [Focus; 8] = [
     (&["disks that others fill"], &[(1, 1), (3, 2)]),
     (&["shuffles of disks"], &[(3, 2), (3, 2), (3, 3), (4, 3), (5, 3)]),
     (&["leaders that return"], &[(5, 3), (5, 4)]),
@@ -88,6 +88,7 @@ const FOCUSES: [Focus; 7] = [
     (&["deposals", "stalled logs"], &[(3, 2)]),
     (&["logs that rot", "isolations"], &[(4, 3), (5, 3), (5, 4)]),
     (&["absences that end on a thin link", "leadership transfers"], &[(3, 2), (5, 3)]),
+    (&["checkpoints that rot", "kills", "power cuts"], &[(1, 1), (3, 2)]),
 ];
 
 pub(super) fn draw() -> (Plan, Workload, Vec<Fault<Checks>>) {
