@@ -9,8 +9,8 @@
 //!
 //! # Invariants
 //!
-//! - A backup gets its final name when [`check()`] has found nothing wrong with it. Only then are older ones
-//!   removed.
+//! - A backup gets its final name when [`check()`] has found nothing wrong with it on the device. Only then are
+//!   older ones removed.
 //! - An old backup is removed only if enough newer ones of the same cluster hold at least as much. So if a
 //!   node has lost its data, or begins another cluster, the backups from before remain.
 //! - A doubtful backup replaces only other doubtful ones. Its name does not end with `Z`, so scripts that look

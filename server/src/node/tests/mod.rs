@@ -3,6 +3,8 @@
 //! Each node is a simulated [`Process`]. The test decides when its messages arrive and its threads work.
 
 mod admission;
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
+mod backups;
 mod bounds;
 mod clients;
 mod clocks;

@@ -56,7 +56,10 @@ impl Target for Directory<'_> {
             content.read_exact(piece).map_err(failed("read", name))?;
             file.write_all_at(piece, offset).map_err(failed("write", &path))?;
         }
-        Ok(file.sync_data().map_err(failed("sync", &path))?)
+        file.sync_data().map_err(failed("sync", &path))?;
+        // Older backups are removed after a check of this one, which must therefore read from the device.
+        file.evict_cache();
+        Ok(())
     }
 
     fn clear(&mut self) -> Result<bool, OfflineError> {
@@ -76,7 +79,10 @@ impl Target for Directory<'_> {
             self.disk.sync_directory(directory).map_err(failed("sync", directory))?;
         }
         manifest.verify_checkpoint(self.disk, self.path)?;
-        Ok(manifest.store(self.disk, self.path)?)
+        manifest.store(self.disk, self.path)?;
+        let path = self.path.join(BACKUP);
+        self.disk.open_read(&path).map_err(failed("open", &path))?.evict_cache();
+        Ok(())
     }
 }
 
