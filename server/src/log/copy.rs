@@ -76,6 +76,22 @@ impl OpenLog {
         Ok(Self { after, sources: open(disk, directory, after, may_be_absent)? })
     }
 
+    /// Checks the segments that a copy of only the entries after `index` would leave out.
+    pub(crate) fn check_covered(&self, index: Index) -> Result<(), LogError> {
+        let Some(oldest) = self.sources.first() else { return Ok(()) };
+        let (mut scan, mut terms) = (Scan::new(oldest.header.first - 1), Vec::new());
+        for (place, source) in self.sources.iter().enumerate() {
+            scan.begin(source.file.clone(), source.path.clone(), source.header)?;
+            let next = self.sources.get(place + 1).map(|next| next.header);
+            if next.is_none_or(|next| next.first > index + 1) {
+                break;
+            }
+            read(&mut scan, &source.path, next, &mut terms, &mut Packer::new(source.header, 0))?;
+            scan.segments.clear();
+        }
+        Ok(())
+    }
+
     /// Checks every entry, and gives `put` the name and the complete batches of each segment. `term` is that of the
     /// checkpoint.
     pub(crate) fn copy<E: From<LogError>>(

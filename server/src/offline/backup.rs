@@ -5,6 +5,7 @@
 
 pub(super) mod target;
 
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use super::{
     wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
+use crate::directory::log_names::segment_first;
 use crate::directory::{CHECKPOINT, IDENTITY, Identity, LOG, failed, is_backup, is_own_file};
 use crate::disk::{Disk, DiskFile};
 use crate::log::copy::{Copied, OpenLog, may_have_changed};
@@ -75,6 +77,8 @@ pub(crate) struct Original<'a> {
     pub(crate) doubt: Option<Doubt>,
     /// Whether to begin as far back as the log reaches, and not at the newest checkpoint.
     pub(crate) with_history: bool,
+    /// After a copy with history: the problem of an old file that has made the backup begin later.
+    pub(crate) history_problem: Cell<Option<String>>,
     /// The time of the backup.
     pub(super) unix_seconds: u64,
 }
@@ -101,7 +105,16 @@ impl<'a> Original<'a> {
         let may_lack_log = !must_have_log(&identity, promised(disk, path, &identity));
         let identity = identity.into_formed();
         let doubt = Doubt::of_directory(disk, path, &identity);
-        Ok(Self { disk, path, identity, may_lack_log, doubt, with_history: false, unix_seconds: text::now() })
+        Ok(Self {
+            disk,
+            path,
+            identity,
+            may_lack_log,
+            doubt,
+            with_history: false,
+            history_problem: Cell::default(),
+            unix_seconds: text::now(),
+        })
     }
 
     /// Makes the backup in a directory, which must be empty or absent.
@@ -160,11 +173,33 @@ impl<'a> Original<'a> {
 
     /// The earliest state before the `newest` checkpoint that the log continues: an empty store, or a checkpoint.
     fn oldest_start(&self, newest: Index) -> Option<(Option<OpenCheckpoint>, OpenLog)> {
+        self.history_problem.set(None);
         let indexes = checkpoint::list(self.disk, &checkpoints_of(self.path)).ok()?;
-        [0].into_iter().chain(indexes).filter(|index| *index < newest).find_map(|index| {
-            let log = self.open_log(index).ok()?;
-            Some((if index == 0 { None } else { Some(self.open_checkpoint(index).ok()?.ok()?) }, log))
+        let first = self.disk.list(&log_of(self.path)).ok()?.iter().find_map(|name| segment_first(name))?;
+        let mut starts = [0].into_iter().chain(indexes).filter(|index| first <= index + 1 && *index < newest);
+        starts.find_map(|index| {
+            self.open_start(index, newest)
+                .map_err(|error| self.history_problem.set(Some(error.to_string())))
+                .ok()
         })
+    }
+
+    /// Opens the files for a backup that begins at `index`. Those that only its history needs are checked before any is
+    /// copied, as an archive cannot take a file back.
+    fn open_start(
+        &self,
+        index: Index,
+        newest: Index,
+    ) -> Result<(Option<OpenCheckpoint>, OpenLog), OfflineError> {
+        let log = self.open_log(index)?;
+        let checkpoint = match index {
+            0 => None,
+            _ => Some(
+                self.open_checkpoint(index)?.map_err(|skipped| OfflineError::Damaged(skipped.to_string()))?,
+            ),
+        };
+        log.check_covered(newest)?;
+        Ok((checkpoint, log))
     }
 
     /// The newest intact checkpoint, and the damaged ones after it.

@@ -109,6 +109,11 @@ fn make(
     original.with_history = with_history;
     let Backup { manifest, passed_over } = copy(&original)?;
     passed_over.iter().for_each(|skipped| message::say(PROGRAM, describe_skipped(skipped)));
+    if let Some(problem) = original.history_problem.take() {
+        let first = manifest.checkpoint_index() + 1;
+        let reach = format!("this backup has all data, but reaches back only to --before {first}");
+        message::say(PROGRAM, format!("{reach}, as an older file cannot be used: {problem}"));
+    }
     warn_of(original.doubt);
     Ok(manifest)
 }

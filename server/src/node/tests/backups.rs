@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
-use super::files::with_two_checkpoints;
+use super::files::{checkpoints, segments, with_two_checkpoints};
 use super::*;
 use crate::directory::Identity;
 use crate::disk::{Call, Cut, Hook};
-use crate::offline::{self, Backups};
+use crate::offline::{self, Backups, Original};
 
 /// A disk whose device damages each file that has `name` in its path, when the file is synced.
 #[derive(Clone, Debug)]
@@ -56,4 +56,23 @@ fn a_restore_fails_if_its_checkpoint_is_damaged_below_the_cache() {
     let restored = offline::restore(&disk, backup, "/new".as_ref(), &settings, Incarnation(2), 1 << 20);
     let error = restored.unwrap_err().to_string();
     assert!(error.contains("the header is damaged"), "{error}");
+}
+
+#[test]
+fn a_backup_with_history_begins_after_a_damaged_old_segment_and_names_it() {
+    // The damage is in the segment's header, or in an entry.
+    for offset in [None, Some(20), Some(5000)] {
+        let world = with_two_checkpoints();
+        let (_, segment) = segments(&world).swap_remove(5);
+        world.flip(1, &segment, |_| offset);
+        let (disk, to) = (world.disk(1), Path::new("/backup"));
+        let mut original = Original::find(&disk, DATA.as_ref()).unwrap();
+        original.with_history = true;
+        let manifest = original.copy_to(to).unwrap().manifest;
+        assert_eq!(manifest.checkpoint_index(), checkpoints(&world)[usize::from(offset.is_some())]);
+        assert!(offline::check(&disk, to).unwrap().ok);
+        assert_eq!(original.stream(&mut io::sink()).unwrap().manifest, manifest);
+        let is_named = original.history_problem.take().map(|text| text.contains(segment.to_str().unwrap()));
+        assert_eq!(is_named, offset.map(|_| true));
+    }
 }
