@@ -378,6 +378,27 @@ fn a_node_that_stops_tells_its_watches_and_does_not_wait_for_them() {
 }
 
 #[test]
+fn a_watch_of_a_quiet_prefix_continues_after_a_clean_restart_that_follows_a_checkpoint() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 10_000).form();
+    world.request(1, 7, 70, watch_prefix("quiet"));
+    write_many(&mut world, 12);
+    files::pass(&mut world);
+    assert_eq!(world.files(1, "checkpoint").len(), 1);
+    let now = world.now;
+    world.machine(1).node.stop(now);
+    world.finish(1);
+    let mut answers = world.answers(1);
+    assert_eq!(answers.pop().unwrap().refusal(), Refusal::Stopping);
+    let (position, _) = page(answers.last().unwrap());
+
+    world.restart(1);
+    world.settle();
+    world.ask(1, set("quiet", "1")).receipt();
+    world.request(1, 7, 70, watch(Some(position)));
+    assert_eq!(seen(&mut world, 1, 70).1, ["15 quiet=1"]);
+}
+
+#[test]
 fn the_history_is_there_again_after_a_restart_and_begins_behind_the_checkpoint() {
     let mut world = World::formed(3, 2);
     for value in ["1", "2", "3"] {

@@ -7,6 +7,7 @@
 //! Every page tells the client the position of its watch. If nothing changes in the range, the node sends the
 //! position about once a second. The client can continue from this position at any replica. The position is a
 //! log index, and only committed entries are applied, so the later changes are the same everywhere.
+//! A node that stops sends the position once more, as its history begins at its newest checkpoint after a restart.
 //!
 //! A [stale](Freshness::is_stale) node *warns* its watches with an empty page that repeats their position. It does not
 //! end them, as no other node may have more. It warns again only after another page: clients before release 0.1.4
@@ -199,19 +200,21 @@ impl Watches {
             self.live = Reader::after(replica.applied());
             return;
         }
-        let may_serve = match base.is_stopping || base.members.is_left_behind(replica) {
+        let may_serve = match base.members.is_left_behind(replica) {
             true => Err(Refusal::Stopping),
             false => freshness.check_complete(context),
         };
-        match may_serve {
-            Ok(()) => {
-                self.set_stale(freshness.is_stale(context), *now);
-                Round { watches: self, now: *now, replica, store: &base.storage.store, effects }.run();
+        if may_serve.is_ok() {
+            self.set_stale(freshness.is_stale(context), *now);
+            let mut round = Round { watches: self, now: *now, replica, store: &base.storage.store, effects };
+            round.run();
+            if base.is_stopping {
+                round.send_last_positions();
             }
-            // The clients must continue at another node.
-            Err(refusal) => {
-                self.table.ids(..).into_iter().for_each(|id| self.table.end(id, refusal.clone(), effects));
-            }
+        }
+        // The clients must continue at another node.
+        if let Some(refusal) = base.is_stopping.then_some(Refusal::Stopping).or(may_serve.err()) {
+            self.table.ids(..).into_iter().for_each(|id| self.table.end(id, refusal.clone(), effects));
         }
     }
 }

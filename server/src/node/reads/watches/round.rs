@@ -34,7 +34,7 @@ pub(super) struct Round<'a, E> {
 }
 
 impl<E: Effects> Round<'_, E> {
-    pub(super) fn run(mut self) {
+    pub(super) fn run(&mut self) {
         self.end_lost();
         for (_, id) in self.watches.table.all_in_stage(Stage::Waiting, self.replica.applied()) {
             self.maybe_begin(id);
@@ -45,6 +45,18 @@ impl<E: Effects> Round<'_, E> {
         for _ in 0..ITERATION_ALARMS {
             let Some(id) = self.watches.table.next_alarm(self.now) else { break };
             self.handle_alarm(id);
+        }
+    }
+
+    /// Tells each watch its position, if that has moved. There is no later round, so this does not wait for room.
+    pub(super) fn send_last_positions(&mut self) {
+        for id in self.watches.table.ids(..) {
+            let position = self.position(id);
+            let watch = self.watches.table.get(id);
+            let ((stage, _), (told, _)) = (watch.cursor(), watch.told);
+            if stage != Stage::Waiting && position > told {
+                self.send_page(id, position, Vec::new());
+            }
         }
     }
 
