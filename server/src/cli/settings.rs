@@ -198,8 +198,9 @@ struct DiskSettings {
     /// Size of a log file in MiB [default: 64, or less if memory is short]
     #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB")]
     segment_mib: Option<Number>,
-    /// MiB of log between two checkpoints. If the store's size is more, both now and at the last checkpoint,
-    /// the smaller of these sizes counts instead [default: 256, or when 128 MiB of log files are full]
+    /// MiB of log entries between two checkpoints, or the size of the data if that is more. Log files of four times
+    /// that size also cause a checkpoint. Set it to let undo reach further back, at the cost of disk space [default:
+    /// a checkpoint after 128 MiB of log files, or after the size of the data if that is more]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB")]
     checkpoint_mib: Option<Number>,
     /// MiB a second at which a checkpoint is written, unless memory runs short; 0: no limit [default: 16, or
@@ -210,9 +211,10 @@ struct DiskSettings {
     /// no limit
     #[arg(long, value_name = "MIB", env = "QUORATE_TRANSFER_MIB_PER_SECOND", default_value_t = Number::mib(DEFAULTS.node.transfer_bytes_per_second))]
     transfer_mib_per_second: Number,
-    /// MiB of log to keep for replicas that are behind, in addition to the log that a restart needs
-    #[arg(long, value_name = "MIB", env = "QUORATE_LOG_RETENTION_MIB", default_value_t = Number::mib(DEFAULTS.node.log_retention_bytes))]
-    log_retention_mib: Number,
+    /// MiB of log to keep for replicas that are behind, in addition to the log that a restart needs [default: 4096
+    /// for a replica that is catching up; for an absent one, about the size of the data]
+    #[arg(long, value_name = "MIB", env = "QUORATE_LOG_RETENTION_MIB")]
+    log_retention_mib: Option<Number>,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -563,7 +565,9 @@ impl DiskSettings {
             disk_stall: stall.as_ms(),
             disk_timeout: timeout.as_ms(),
             transfer_bytes_per_second: self.transfer_mib_per_second.as_mib(),
-            log_retention_bytes: self.log_retention_mib.as_mib(),
+            log_retention_bytes: self
+                .log_retention_mib
+                .map_or(server.node.log_retention_bytes, Number::as_mib),
             ..server.node.clone()
         };
         Ok(())

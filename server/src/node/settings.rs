@@ -36,13 +36,14 @@ pub struct NodeSettings {
     pub window_bytes_max: usize,
     /// Bytes of applied entries that a leader keeps in memory for its followers.
     pub tail_bytes_max: usize,
-    /// The bytes of entries between two checkpoints of a small store. Four times as many in the log's files count, too.
-    /// With 0, the default, the node keeps its files within the disk space that the manual plans.
+    /// The bytes of entries between two checkpoints, or the store's size if that is more. Four times as many bytes in the
+    /// log's files count, too. With 0, the default, the node keeps its files within the disk space that the manual plans.
     pub checkpoint_interval_bytes: u64,
     /// Whether a checkpoint exceeds its usual rate, up to twice the rate at which the log grows. Otherwise many
     /// writes make the node skip checkpoints: its log then grows, and its starts are slow.
     pub checkpoint_keeps_up: bool,
-    /// Bytes of log kept for followers that still need it, beyond what the newest two checkpoints need.
+    /// Bytes of log kept for followers that still need it, beyond what the newest two checkpoints need. The default is
+    /// [`LOG_RETENTION_AUTOMATIC`](Self::LOG_RETENTION_AUTOMATIC).
     pub log_retention_bytes: u64,
     /// The limit in bytes per second for sending a checkpoint to a follower; 0 for no limit.
     pub transfer_bytes_per_second: u64,
@@ -73,6 +74,10 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
+    /// Keeps 4 GiB of log for followers that are catching up. For an absent follower, it keeps the log only while a
+    /// checkpoint would not be much cheaper. The extra byte tells this value from a setting of 4 GiB.
+    pub const LOG_RETENTION_AUTOMATIC: u64 = (4 << 30) + 1;
+
     /// Settings with every value at its default, without a memory limit or an address for clients.
     pub fn new(nodes: NodeSet) -> Self {
         Self {
@@ -88,7 +93,7 @@ impl NodeSettings {
             tail_bytes_max: 16 << 20,
             checkpoint_interval_bytes: 0,
             checkpoint_keeps_up: true,
-            log_retention_bytes: 4096 << 20,
+            log_retention_bytes: Self::LOG_RETENTION_AUTOMATIC,
             transfer_bytes_per_second: 64 << 20,
             memory_bytes_max: u64::MAX,
             watch_history_bytes: 16 << 20,

@@ -4,6 +4,7 @@ mod interval;
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
+use quorate_protocol::response::Obstacle;
 
 use super::retries::Retries;
 use super::{Pressure, Storage};
@@ -28,6 +29,10 @@ const BEHIND_BYTES_MAX: u64 = 4 << 20;
 /// A checkpoint that has to hurry grows by at least this many bytes in an iteration.
 const HURRIED_BYTES: u64 = 1 << 20;
 
+/// The entry of a delete has at most this many bytes for each byte of keys and values that it removes, unless its keys
+/// are very short or very few.
+const DELETE_BYTES_FACTOR: u64 = 2;
+
 /// Decides when a checkpoint is due. As long as the entries make them due, all replicas take checkpoints at the same
 /// indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
@@ -37,6 +42,10 @@ pub(crate) struct Checkpoints {
     bytes_since: u64,
     /// The size of the store in bytes when the last checkpoint was due.
     store_bytes_then: u64,
+    /// The lowest size of the store since then.
+    store_bytes_min: u64,
+    /// The part of `bytes_since` that has taken the store down to `store_bytes_min`. It brings no checkpoint nearer.
+    deleting_bytes: u64,
     /// The bytes that the checkpoint under way must get to keep up with the log.
     behind_bytes: u64,
     taking: Option<Index>,
@@ -76,6 +85,8 @@ impl Checkpoints {
             interval: CheckpointInterval::new(interval_bytes),
             bytes_since: 0,
             store_bytes_then: store_bytes,
+            store_bytes_min: store_bytes,
+            deleting_bytes: 0,
             planned_bytes: 0,
             given_bytes: [0; 2],
             retries: Retries::default(),
@@ -112,12 +123,21 @@ impl Checkpoints {
     /// entry.
     ///
     /// A checkpoint is due when the entries since the last one are as large as the store was then (Ongaro's
-    /// thesis, section 5.1.2), or as it is now if it has shrunk. The present size alone would not do: a store
-    /// that only grows would stay ahead of its log, and get no checkpoint.
+    /// thesis, section 5.1.2). The present size would not do: a store that only grows would stay ahead of its log, and
+    /// get no checkpoint.
+    ///
+    /// Two checkpoints within one delete would remove the history that its undo needs. So entries that take the store to
+    /// a new low do not count. A delete can still cause one checkpoint, while it removes what the store has grown by.
     pub(crate) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
         self.bytes_since += entry_bytes as u64;
         self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
-        if self.bytes_since < self.interval.entry_bytes.max(store_bytes.min(self.store_bytes_then)) {
+        if store_bytes < self.store_bytes_min {
+            // A large value that is rewritten a byte shorter is no delete.
+            self.deleting_bytes +=
+                (DELETE_BYTES_FACTOR * (self.store_bytes_min - store_bytes)).min(entry_bytes as u64);
+            self.store_bytes_min = store_bytes;
+        }
+        if self.bytes_since - self.deleting_bytes < self.interval.entry_bytes.max(self.store_bytes_then) {
             return false;
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
@@ -133,10 +153,11 @@ impl Checkpoints {
         true
     }
 
-    /// Whether the whole segments since the newest checkpoint are as large as the store. As in
-    /// [`applied`](Self::applied), the smaller of its sizes counts, here as a checkpoint.
-    fn is_log_long(&self, segment_bytes: u64, expected_bytes: u64) -> bool {
-        segment_bytes >= self.interval.file_bytes.max(expected_bytes.min(self.file_bytes[1]))
+    /// Whether the whole segments since the newest checkpoint call for the next one. As in [`applied`](Self::applied),
+    /// deletes do not count.
+    fn is_log_long(&self, segment_bytes: u64) -> bool {
+        segment_bytes.saturating_sub(self.deleting_bytes)
+            >= self.interval.due_file_bytes(self.store_bytes_then, self.file_bytes[1])
     }
 
     /// Begins a checkpoint early if it `is_wanted`, or if the last one has failed. Returns whether it has begun.
@@ -271,6 +292,8 @@ impl Checkpoints {
     pub(super) fn count_from(&mut self, store_bytes: u64) {
         self.bytes_since = 0;
         self.store_bytes_then = store_bytes;
+        self.store_bytes_min = store_bytes;
+        self.deleting_bytes = 0;
     }
 
     /// Whether this node is neither taking a checkpoint nor loading one from another replica.
@@ -316,8 +339,8 @@ impl Storage {
     ) {
         let applied = replica.applied();
         let segment_bytes = self.reader.bytes_between(self.checkpoints.newest, applied);
-        let is_log_long =
-            self.checkpoints.is_log_long(segment_bytes, checkpoint::expected_bytes(&self.store));
+        let is_log_long = self.checkpoints.is_log_long(segment_bytes)
+            || self.is_due_for_full_follower(segment_bytes, replica);
         // If damage has cut the older checkpoint off from the log, a new one gives the node two useful ones again.
         let is_older_useless =
             self.checkpoints.previous > 0 && self.reader.first() > self.checkpoints.covered();
@@ -329,6 +352,15 @@ impl Storage {
             self.checkpoints.count_from(self.store.bytes());
         }
         self.begin_checkpoint(applied, replica, identity, effects);
+    }
+
+    /// A follower whose disk is too small can return only by a smaller checkpoint. For such a follower, a store that has
+    /// shrunk waits only for as much log as it has data now.
+    fn is_due_for_full_follower(&self, segment_bytes: u64, replica: &Replica) -> bool {
+        let interval = self.checkpoints.interval;
+        replica.followers().any(|(_, progress)| progress.obstacle == Some(Obstacle::DiskFull))
+            && segment_bytes
+                >= interval.due_file_bytes(self.store.bytes(), checkpoint::expected_bytes(&self.store))
     }
 
     /// Whether the log has filled more in whole segments than the checkpoint under way has written. Lone writes do

@@ -5,6 +5,9 @@
 //! checkpoint is being sent, these entries are kept, up to the same limit. Above the limit they are dropped,
 //! and the follower gets a newer checkpoint.
 //!
+//! Unless an operator has set the limit, an absent follower gets a lower one, which follows the size of the data. So its
+//! return costs at most about twice as much as the start of an empty node.
+//!
 //! If [space](super::space) is short, no entries are kept for a follower that is disconnected or refuses entries, and at
 //! last none for any follower. Otherwise one follower could keep all clients from writing.
 
@@ -14,7 +17,12 @@ use quorate_protocol::response::Obstacle;
 use super::Storage;
 use crate::log::LogCommand;
 use crate::node::effects::Effects;
+use crate::node::settings::NodeSettings;
 use crate::replica::{Progress, Replica};
+
+/// The log is preferred to a checkpoint until it is this many times as large, as a follower that loads a checkpoint
+/// ends its watches, and loses its own history.
+const LOG_BYTES_PER_CHECKPOINT_BYTE: u64 = 2;
 
 impl Storage {
     /// Drops the entries that all checkpoints contain and every follower holds. Drops further entries if
@@ -50,7 +58,23 @@ impl Storage {
             .filter(|(_, progress)| !is_short || catches_up(progress) && !self.space.is_pressed);
         // A follower whose disk is too small for the entries may have room for a later checkpoint.
         let followers = followers.filter(|(_, progress)| progress.obstacle != Some(Obstacle::DiskFull));
-        followers.map(|(_, progress)| first_needed(progress, first)).min().unwrap_or(Index::MAX)
+        let kept_from = |progress: &Progress| match progress.connected || progress.transfer.is_some() {
+            true => first_needed(progress, first),
+            false => first_needed(progress, first).max(self.first_kept_for_absent()),
+        };
+        followers.map(|(_, progress)| kept_from(progress)).min().unwrap_or(Index::MAX)
+    }
+
+    /// An absent follower that lacks an earlier entry than this will catch up by the newest checkpoint. It needs the log
+    /// after that checkpoint either way, so only the log before it is compared.
+    fn first_kept_for_absent(&self) -> Index {
+        if self.retention_bytes != NodeSettings::LOG_RETENTION_AUTOMATIC {
+            return 0;
+        }
+        let [_, checkpoint_bytes] = self.checkpoints.file_bytes;
+        let bytes_max =
+            (LOG_BYTES_PER_CHECKPOINT_BYTE * checkpoint_bytes).max(self.checkpoints.interval.entry_bytes);
+        self.reader.first_within(self.checkpoints.newest() + 1, bytes_max)
     }
 }
 

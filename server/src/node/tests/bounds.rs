@@ -335,6 +335,44 @@ fn log_is_kept_for_an_absent_follower_up_to_the_setting_and_always_what_the_chec
 }
 
 #[test]
+fn by_default_an_absent_follower_is_left_to_a_checkpoint_once_its_log_is_twice_as_large() {
+    let value = "v".repeat(40_000);
+    let default = NodeSettings::new(NodeSet::default()).log_retention_bytes;
+    // Each checkpoint follows about as much log as it has data.
+    for (retention, checkpoints_missed, is_kept) in
+        [(default, 2, true), (default, 4, false), (4 << 30, 4, true)]
+    {
+        let mut world = retaining(retention);
+        (0..10).for_each(|number| drop(world.ask(1, set(&format!("key {number}"), &value))));
+        write_checkpoints_with(&mut world, 3, &value);
+        (0..6).for_each(|_| drop(world.ask(1, set("key", &value))));
+        let held = world.status(3).status().last;
+        world.isolate(3);
+        write_checkpoints_with(&mut world, checkpoints_missed, &value);
+        assert_eq!(log_first(&mut world) <= held + 1, is_kept, "{retention}, {checkpoints_missed}");
+    }
+}
+
+#[test]
+fn the_log_and_a_checkpoint_from_before_a_delete_of_all_keys_outlast_it() {
+    let mut world = World::with(1, 1, |settings| settings.checkpoint_interval_bytes = 2_000).form();
+    let keys: Vec<_> = (0..200).map(|number| format!("{number:0200}")).collect();
+    let write = |world: &mut World, operation| {
+        let index = world.ask(1, operation).receipt().index;
+        if let Some(header) = world.machine(1).checkpoints.pop() {
+            take_checkpoint(world, 1, &header);
+        }
+        index
+    };
+    keys.iter().for_each(|key| _ = write(&mut world, set(key, "")));
+    let first_delete = keys.iter().map(|key| write(&mut world, delete(key))).min().unwrap();
+    world.advance(HEARTBEAT);
+    world.settle();
+    let oldest = crate::checkpoint::list(&world.disk(1), Path::new(CHECKPOINTS)).unwrap()[0];
+    assert!(oldest < first_delete && log_first(&mut world) <= oldest + 1, "{oldest}, {first_delete}");
+}
+
+#[test]
 fn a_follower_that_is_back_in_time_is_fed_from_the_log() {
     let mut world = retaining(1 << 20);
     world.isolate(3);

@@ -279,18 +279,17 @@ fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoi
 
 #[test]
 fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
-    let mut world = World::with(3, 2, |settings| {
-        settings.checkpoint_interval_bytes = 2 << 20;
-        settings.tail_bytes_max = 0;
-        settings.log_retention_bytes = 0;
-    })
-    .form();
-    world.isolate(3);
-    for key in 0..20 {
-        world.ask(1, set(&format!("key {key}"), &"v".repeat(100_000))).receipt();
-    }
-    write_checkpoints_with(&mut world, 2, &"v".repeat(100_000));
-    world.machine(1).node.base.storage.retention_bytes = 1 << 30;
+    finishes_a_transfer_that_writes_overtake(1 << 30);
+}
+
+#[test]
+fn by_default_a_transfer_keeps_more_log_than_an_absence() {
+    finishes_a_transfer_that_writes_overtake(NodeSettings::LOG_RETENTION_AUTOMATIC);
+}
+
+fn finishes_a_transfer_that_writes_overtake(retention_bytes: u64) {
+    let mut world = with_a_large_checkpoint();
+    world.machine(1).node.base.storage.retention_bytes = retention_bytes;
     receive_some(&mut world);
     let answer = world.status_without_rest(1);
     let index = answer.status().followers[1].checkpoint.unwrap().index;

@@ -155,7 +155,7 @@ fn draw_settings() -> NodeSettings {
         window_bytes_max: one_of(&[1, 8, 64]) << 10,
         tail_bytes_max: one_of(&[0, 1, 8, 64]) << 10,
         checkpoint_interval_bytes: one_of(&[2, 4, 16, 64]) << 10,
-        log_retention_bytes: one_of(&[0, 8, 64, 16 << 10]) << 10,
+        log_retention_bytes: one_of(&[0, 8 << 10, 64 << 10, 16 << 20, NodeSettings::LOG_RETENTION_AUTOMATIC]),
         watch_history_bytes: one_of(&[2, 16, 1024]) << 10,
         lease: one_in(4).then_some(Duration::from_millis(300)),
         admits_replaced: one_in(2),

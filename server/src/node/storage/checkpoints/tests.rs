@@ -32,7 +32,7 @@ fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growin
     let mut checkpoints = Checkpoints::new(256 << 20, 0, 0);
     let due = (1..=100).filter(|second| {
         let (now, freeable) = (Time::from_secs(*second), if *second == 10 { 1 << 30 } else { 1 << 29 });
-        let is_due = checkpoints.begin_if_due(now, 1, checkpoints.is_log_long(freeable, 0));
+        let is_due = checkpoints.begin_if_due(now, 1, checkpoints.is_log_long(freeable));
         if is_due {
             checkpoints.failed();
             checkpoints.retries.failed(now, String::new());
@@ -44,13 +44,11 @@ fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growin
 
 #[test]
 fn the_files_between_two_checkpoints_follow_the_data_unless_a_longer_interval_is_set() {
-    // The setting, the newest checkpoint, the next one, and the files that make it due, in MiB.
-    for [set, newest, next, due] in
-        [[0, 0, 0, 128], [0, 900, 2000, 900], [0, 900, 300, 300], [256, 900, 900, 1024]]
-    {
-        let mut checkpoints = Checkpoints::new(set << 20, 1, 0);
-        checkpoints.found(0, |_| newest << 20);
-        assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20, next << 20)), Some(due));
+    // The setting, the data at the newest checkpoint, and the files that make the next one due, in MiB.
+    for [set, data, due] in [[0, 0, 128], [0, 900, 900], [256, 100, 1024], [256, 900, 3600], [8, 32, 128]] {
+        let mut checkpoints = Checkpoints::new(set << 20, 1, data << 20);
+        checkpoints.found(0, |_| data << 20);
+        assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(due));
     }
 }
 
@@ -111,8 +109,23 @@ fn a_store_that_only_grows_gets_a_checkpoint_whenever_it_has_doubled() {
 }
 
 #[test]
-fn a_store_that_has_shrunk_does_not_wait_for_as_much_log_as_it_once_held() {
-    assert_eq!(due_at(900, |_| 400), [40, 80]);
+fn a_delete_causes_at_most_one_checkpoint_even_if_its_entries_are_larger_than_its_keys() {
+    assert_eq!(due_at(800, |index| 800 - 8 * index), [0; 0]);
+    assert_eq!(due_at(0, |index| 800 - 8 * index), [10], "the store had grown since its last checkpoint");
+}
+
+#[test]
+fn a_delete_does_not_make_the_files_of_the_log_long() {
+    let mut checkpoints = Checkpoints::new(0, 1, 900 << 20);
+    checkpoints.found(0, |_| 900 << 20);
+    assert!(!checkpoints.applied(2, 800 << 20, 0));
+    assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(800 + 900));
+}
+
+#[test]
+fn writes_that_only_replace_data_count_although_some_shrink_the_store() {
+    assert_eq!(due_at(250, |index| 250 - 8 * (index % 2)), [26, 52, 78], "sets and deletes alternate");
+    assert_eq!(due_at(250, |index| 250 - index), [32, 60, 84], "each write is a byte shorter");
 }
 
 #[test]
