@@ -36,7 +36,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::VoteNotSynced, None),
     (Mutant::VoteClearedOnLeaderChange, None),
     (Mutant::OldTermCommitted, None),
-    (Mutant::ElectionWithoutMajority, Some(1)),
+    (Mutant::ElectionWithoutMajority, Some(3)),
     (Mutant::ReadConfirmedByTooFew, None),
     (Mutant::ReadJoinsRunningRound, None),
     (Mutant::ReadBeforeNoop, None),
@@ -68,7 +68,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::ExpiriesNotInCheckpoint, Some(0)),
     (Mutant::BusyKeyNeverExpires, Some(0)),
     (Mutant::IncrementNotRemembered, None),
-    (Mutant::VersionsIgnored, Some(19)),
+    (Mutant::VersionsIgnored, Some(22)),
     (Mutant::JumpBelieved, None),
     (Mutant::MajorityOfClocksIgnored, None),
 ];
