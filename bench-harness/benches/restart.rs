@@ -1,5 +1,5 @@
 //! Measures how long a node takes to restore its state from its directory, with a checkpoint of a million
-//! keys and 64 MiB of log.
+//! keys and 64 MiB of log, which adds keys in random order.
 //!
 //! The files are in the build directory, so the disk with that directory is measured. They are in the page
 //! cache, as after a restart of the process, but not of the machine.
@@ -34,17 +34,22 @@ const CHECKPOINT_BYTES: u64 = 1 << 40;
 struct Directory {
     disk: Arc<dyn Disk>,
     path: PathBuf,
+    keys: u64,
     _temporary: TempDir,
 }
 
 impl Directory {
     fn new() -> Self {
         let temporary = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-        let new =
-            Self { disk: Arc::new(RealDisk), path: temporary.path().join("data"), _temporary: temporary };
+        let mut new = Self {
+            disk: Arc::new(RealDisk),
+            path: temporary.path().join("data"),
+            keys: KEYS,
+            _temporary: temporary,
+        };
         new.hard_state();
         new.write_checkpoint();
-        new.write_log();
+        new.keys += new.write_log();
         new
     }
 
@@ -88,7 +93,7 @@ impl Directory {
         let mut records = Vec::new();
         for number in 0..KEYS {
             checkpoint::encode_record(
-                extension::Item::plain(&load::key(&KeyPrefix::DEFAULT, number), number + 1, VALUE),
+                extension::Item::plain(&load::key(&KeyPrefix::DEFAULT, 2 * number), number + 1, VALUE),
                 &mut records,
             );
             if records.len() >= checkpoint::BLOCK_BYTES {
@@ -99,8 +104,10 @@ impl Directory {
         writer.finish().unwrap();
     }
 
-    /// Fills the log with writes to existing keys that are far from each other.
-    fn write_log(&self) {
+    /// Fills the log with new keys in random order, between those of the checkpoint. Returns their number.
+    fn write_log(&self) -> u64 {
+        let mut numbers: Vec<_> = (0..KEYS).map(|number| 2 * number + 1).collect();
+        fastrand::Rng::with_seed(1).shuffle(&mut numbers);
         let (mut log, _) =
             Log::open(self.disk.clone(), self.path.join("log"), LogSettings::default(), KEYS).unwrap();
         let (mut written, mut entries) = (0, Vec::new());
@@ -108,7 +115,7 @@ impl Directory {
             entries.clear();
             let first = log.last() + 1;
             for index in first..first + BATCH_ENTRIES {
-                let key = load::key(&KeyPrefix::DEFAULT, index * 7919 % KEYS);
+                let key = load::key(&KeyPrefix::DEFAULT, numbers.pop().unwrap());
                 let write = Write::One(Mutation::Set { key: &key, value: VALUE });
                 entry::encode(1, index, &Payload::Write { session: None, write }, &mut entries);
             }
@@ -116,6 +123,7 @@ impl Directory {
             log.append([&entries], first, first + BATCH_ENTRIES - 1, first - 1).unwrap();
         }
         log.mark(log.last()).unwrap();
+        log.last() - KEYS
     }
 }
 
@@ -127,7 +135,7 @@ fn restart(criterion: &mut Criterion) {
         let directory = &*directory;
         bencher.iter_with_large_drop(|| {
             let opened = directory.open();
-            assert_eq!(opened.state.store.keys(), KEYS);
+            assert_eq!(opened.state.store.keys(), directory.keys);
             opened
         });
     });

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use quorate_client::load::Record;
 use smol::Timer;
 
 use super::RunContext;
@@ -32,6 +33,8 @@ impl Stage {
     pub(super) async fn prepare(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
         if case.preparation == Some(Preparation::Restart) {
             let rss_empty_bytes = self.rss_at_rest().await?;
+            // Ascending keys would favour Quorate, which has to sort the keys of its log.
+            self.record = Some(Record::shuffled());
             self.write_all_keys(case, context).await?;
             let rss_filled_bytes = self.rss_at_rest().await?;
             context.progress.phase(&format!("restarting {}", case.system));
@@ -46,7 +49,7 @@ impl Stage {
         self.start_probes(case, context.plan).await
     }
 
-    /// Writes every key of a load. A single client takes the keys in their order, so none is missing when as
+    /// Writes every key of a load. A single client takes the keys in turn, so none is missing when as
     /// many writes have succeeded as there are keys, and none has failed.
     async fn write_all_keys(&mut self, case: &Case, context: &RunContext<'_>) -> anyhow::Result<()> {
         context.progress.phase("writing all keys");

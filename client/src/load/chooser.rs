@@ -8,6 +8,8 @@ use super::workload::{Distribution, Workload};
 pub(super) struct Chooser {
     keys: u64,
     rule: Rule,
+    /// Whether sequential keys come in random order.
+    pub(super) is_shuffled: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +39,7 @@ impl Chooser {
             },
             Distribution::Sequential => Rule::Sequential { clients: workload.clients.into() },
         };
-        Self { keys, rule }
+        Self { keys, rule, is_shuffled: false }
     }
 
     /// Returns the key number for a call. `call` counts the calls of this client from 0.
@@ -49,8 +51,24 @@ impl Chooser {
                 (rank - 1) * stride % self.keys
             }
             Rule::Sequential { clients } => {
-                call.wrapping_mul(*clients).wrapping_add(client.into()) % self.keys
+                let number = call.wrapping_mul(*clients).wrapping_add(client.into()) % self.keys;
+                if self.is_shuffled { shuffle(number, self.keys) } else { number }
             }
+        }
+    }
+}
+
+/// A fixed random permutation of the numbers below `keys`. Each step permutes the numbers below the next power of two,
+/// so repeating the steps leads back into the range (cycle walking).
+fn shuffle(mut number: u64, keys: u64) -> u64 {
+    let range = keys.next_power_of_two();
+    loop {
+        for odd in [0x9e37_79b9, 0x85eb_ca6b, 0xc2b2_ae35] {
+            number = (number + 1).wrapping_mul(odd) & (range - 1);
+            number ^= number >> (range.ilog2() / 2 + 1);
+        }
+        if number < keys {
+            return number;
         }
     }
 }
@@ -97,6 +115,7 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
+    use crate::load::{KeyPrefix, Record};
 
     /// Returns how often each key is chosen in this many calls of one client.
     fn frequencies(keys: u64, distribution: Distribution, calls: u64) -> Vec<u64> {
@@ -134,6 +153,22 @@ mod tests {
             assert_eq!((0..keys).map(|rank| rank * stride % keys).collect::<HashSet<_>>().len() as u64, keys);
             let apart = (stride % keys).min(keys - stride % keys);
             assert!(apart * 4 >= keys || keys < 3, "{apart} of {keys}");
+        }
+    }
+
+    #[test]
+    fn a_shuffled_record_gives_every_sequential_key_once_and_in_no_order() {
+        for keys in [1, 2, 3, 1024, 1025, 20_000] {
+            let key_prefix = KeyPrefix::DEFAULT.for_keys_of(40);
+            let workload =
+                Workload { keys, key_prefix, distribution: Distribution::Sequential, ..Workload::default() };
+            let chooser = Record::shuffled().begin(&workload, None).unwrap().chooser;
+            let mut random = fastrand::Rng::with_seed(1);
+            let mut numbers: Vec<_> = (0..keys).map(|call| chooser.choose(0, call, &mut random)).collect();
+            let rises = numbers.windows(2).filter(|pair| pair[0] < pair[1]).count() as u64;
+            assert!(rises.abs_diff(keys / 2) <= 1 + keys / 20, "{rises} of {keys}");
+            numbers.sort_unstable();
+            assert!(numbers.into_iter().eq(0..keys));
         }
     }
 

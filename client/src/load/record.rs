@@ -41,6 +41,7 @@ pub struct Record {
     acknowledged: Vec<Acknowledged>,
     unknown: HashSet<CallId>,
     is_kept: bool,
+    is_shuffled: bool,
 }
 
 /// What is wrong with a key in the store.
@@ -85,7 +86,15 @@ impl Record {
             acknowledged: Vec::new(),
             unknown: HashSet::new(),
             is_kept: true,
+            is_shuffled: false,
         }
+    }
+
+    /// Creates a record for a store that contains no keys of a load test yet. Load tests with this record take
+    /// [sequential](super::Distribution::Sequential) keys in a fixed random order, and still each once per round. The
+    /// first test sets the prefix.
+    pub fn shuffled() -> Self {
+        Self { is_shuffled: true, ..Self::new(KeyPrefix::DEFAULT) }
     }
 
     /// Adds a load test with this workload to the record. Returns the rules that say which key and value each
@@ -95,11 +104,15 @@ impl Record {
         workload: &Workload,
         origin: Option<u64>,
     ) -> Result<ContentRules, WorkloadError> {
+        if self.is_shuffled && self.rules.is_empty() {
+            self.prefix = workload.key_prefix;
+        }
         if self.prefix != workload.key_prefix {
             return Err(WorkloadError::OtherKeys { record: self.prefix, workload: workload.key_prefix });
         }
         let mut rules = ContentRules::new(workload, self.next);
         rules.origin = origin.unwrap_or(self.next).min(self.next);
+        rules.chooser.is_shuffled = self.is_shuffled;
         let keys = self.acknowledged.len().max(workload.keys as usize);
         self.acknowledged.resize(keys, Acknowledged::default());
         self.rules.push(rules.clone());
