@@ -80,6 +80,8 @@ struct BlockQueue {
     ended: bool,
     /// Whether the event loop waits for [`CheckpointEvent::GivenUp`].
     is_abandoned: bool,
+    /// Whether the checkpoint is read from the device before it counts.
+    verifies: bool,
     /// Whether the checkpoint thread has finished all its disk operations.
     left: bool,
 }
@@ -139,6 +141,11 @@ impl CheckpointThread {
     pub fn complete(&self) {
         self.shared.lock().complete = true;
         self.shared.changed.notify_one();
+    }
+
+    /// Lets the checkpoint fail at its end unless it is intact on the device.
+    pub(crate) fn verify(&self) {
+        self.shared.lock().verifies = true;
     }
 
     /// Cancels a checkpoint that is not complete. The thread removes its file, and still reports a last event.
@@ -320,7 +327,8 @@ impl<F: Fn(CheckpointEvent)> Task<F> {
             }
             return filled.map(|_| None);
         }
-        let info = writer.finish()?;
+        let verifies = self.shared.lock().verifies;
+        let info = if verifies { writer.finish_verified()? } else { writer.finish()? };
         if let Err(error) = remove_older(&*self.disk, &self.directory, KEPT) {
             warn!(
                 "cannot remove an old checkpoint, so it uses disk space until the next one is written: {error}"

@@ -10,6 +10,7 @@ use crate::mutant::{Mutant, is_on};
 use super::format::{self, BlockProblem, Contents, Footer, Header, Kind};
 use super::{
     Block, CheckpointError, CheckpointHeader, CheckpointInfo, failed, path, sync_failed, temporary_path,
+    verify_on_device,
 };
 
 /// A checkpoint that is being written. The file has a temporary name until [`finish`](Self::finish) succeeds.
@@ -24,6 +25,7 @@ pub struct CheckpointWriter {
     hasher: blake3::Hasher,
     bytes: u64,
     frame: Vec<u8>,
+    verifies: bool,
 }
 
 impl CheckpointWriter {
@@ -52,6 +54,7 @@ impl CheckpointWriter {
             hasher: blake3::Hasher::new(),
             bytes: 0,
             frame: Vec::new(),
+            verifies: false,
         };
         if let Err(error) = writer.begin(header) {
             // Only the first error is returned. If the file could not be removed, the next start of the node
@@ -104,6 +107,11 @@ impl CheckpointWriter {
         sealed
     }
 
+    /// Like [`finish`](Self::finish), but the file gets its final name only if it is intact on the device.
+    pub(crate) fn finish_verified(self) -> Result<CheckpointInfo, CheckpointError> {
+        Self { verifies: true, ..self }.finish()
+    }
+
     /// Cancels the checkpoint, and removes the temporary file at once. If the disk is full, this file may be
     /// the reason.
     pub fn discard(self) -> Result<(), CheckpointError> {
@@ -117,6 +125,9 @@ impl CheckpointWriter {
         footer.hash = *self.hasher.update(&footer.encode_hashed()).finalize().as_bytes();
         self.append(&footer.encode())?;
         self.sync()?;
+        if self.verifies {
+            self.verify()?;
+        }
         self.disk
             .rename(&self.temporary, &path(&self.directory, index))
             .map_err(failed("rename", &self.temporary))?;
@@ -124,6 +135,14 @@ impl CheckpointWriter {
             self.disk.sync_directory(&self.directory).map_err(sync_failed(&self.directory))?;
         }
         Ok(CheckpointInfo { index, term, sessions, keys, bytes: self.bytes, hash: footer.hash })
+    }
+
+    fn verify(&self) -> Result<(), CheckpointError> {
+        let file = self.disk.open_read(&self.temporary).map_err(failed("open", &self.temporary))?;
+        verify_on_device(&*file, self.header.index, |_| {}).map(drop).map_err(|damage| {
+            let why = format!("{damage}; check the disk");
+            failed("verify", &self.temporary)(io::Error::new(io::ErrorKind::InvalidData, why))
+        })
     }
 
     fn take(&mut self, kind: Kind, payload: &[u8]) -> Result<(), CheckpointError> {

@@ -252,6 +252,10 @@ impl Effects for IoEffects {
         self.transfers.pace_verification(urgent_bytes);
     }
 
+    fn verify_checkpoint(&mut self) {
+        self.checkpoint.iter().for_each(CheckpointThread::verify);
+    }
+
     fn measure_disk(&mut self) {
         let disk = self.writer.disk.clone();
         let directory = self.writer.directory.clone();

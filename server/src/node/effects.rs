@@ -81,6 +81,9 @@ pub trait Effects {
     /// the rest at a limited rate. This also applies to a verification that is under way.
     fn pace_verification(&mut self, _urgent_bytes: u64) {}
 
+    /// Lets the checkpoint under way, if any, fail at its end unless it is intact on the device.
+    fn verify_checkpoint(&mut self) {}
+
     /// Finds out how much space the disk has. The result comes back as [`Event::FreeSpace`](super::Event::FreeSpace).
     fn measure_disk(&mut self) {}
 

@@ -233,13 +233,6 @@ fn write_origin(
             writer.block(&block)?;
         }
     }
-    let info = writer.finish()?;
     // This is the new node's only checkpoint, and the operator may remove the old data next.
-    let path = checkpoint::path(directory, info.index);
-    let file = disk.open_read(&path).map_err(failed("open", &path))?;
-    checkpoint::verify_on_device(&*file, info.index, |_| {}).map_err(|damage| {
-        let why = format!("{damage}; check the disk, and try again");
-        failed("verify", &path)(io::Error::new(io::ErrorKind::InvalidData, why))
-    })?;
-    Ok(info)
+    Ok(writer.finish_verified()?)
 }

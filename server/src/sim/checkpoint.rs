@@ -19,11 +19,19 @@ pub(super) struct CheckpointJob {
     blocks: VecDeque<Block>,
     is_complete: bool,
     pub(super) is_abandoned: bool,
+    pub(super) verifies: bool,
 }
 
 impl CheckpointJob {
     pub(super) fn new(header: CheckpointHeader) -> Self {
-        Self { header, writer: None, blocks: VecDeque::new(), is_complete: false, is_abandoned: false }
+        Self {
+            header,
+            writer: None,
+            blocks: VecDeque::new(),
+            is_complete: false,
+            is_abandoned: false,
+            verifies: false,
+        }
     }
 
     /// Adds a block.
@@ -74,7 +82,8 @@ impl CheckpointJob {
             writer.sync()?;
             return Ok(None);
         }
-        let info = self.writer.take().expect("it was just there").finish()?;
+        let writer = self.writer.take().expect("it was just there");
+        let info = if self.verifies { writer.finish_verified()? } else { writer.finish()? };
         // An error is ignored: checkpoints that could not be removed now are removed after the next
         // checkpoint is written.
         let _ = remove_older(disk, directory, KEPT);

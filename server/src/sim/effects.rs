@@ -265,6 +265,12 @@ impl Effects for Recorder {
         self.recorded.push(Effect::CheckpointBegins(header));
     }
 
+    fn verify_checkpoint(&mut self) {
+        if let Some(checkpoint) = &mut self.checkpoint {
+            checkpoint.verifies = true;
+        }
+    }
+
     fn give_up_checkpoint(&mut self) {
         if let Some(checkpoint) = &mut self.checkpoint {
             checkpoint.is_abandoned = true;

@@ -416,6 +416,14 @@ impl Storage {
             is_extended,
             is_shard: self.store.shard().is_some(),
         });
+        self.protect_older_checkpoint(effects);
+    }
+
+    /// If the newest checkpoint is damaged, the one under way replaces the only intact one. So it must be intact itself.
+    pub(super) fn protect_older_checkpoint(&self, effects: &mut impl Effects) {
+        if self.checkpoints.needs_older() {
+            effects.verify_checkpoint();
+        }
     }
 
     /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.

@@ -58,7 +58,7 @@ impl Storage {
             .filter(|(_, progress)| !is_short || catches_up(progress) && !self.space.is_pressed);
         // A follower whose disk is too small for the entries may have room for a later checkpoint.
         let followers = followers.filter(|(_, progress)| progress.obstacle != Some(Obstacle::DiskFull));
-        let kept_from = |progress: &Progress| match progress.connected || progress.transfer.is_some() {
+        let kept_from = |progress: &Progress| match catches_up(progress) {
             true => first_needed(progress, first),
             false => first_needed(progress, first).max(self.first_kept_for_absent()),
         };

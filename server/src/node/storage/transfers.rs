@@ -168,6 +168,7 @@ impl Storage {
             }
             TransferEvent::OlderKept | TransferEvent::OlderNeeded => {
                 self.checkpoints.made_no_room(matches!(event, TransferEvent::OlderKept));
+                self.protect_older_checkpoint(effects);
                 None
             }
             TransferEvent::Failed(error) => return Err(error.into()),

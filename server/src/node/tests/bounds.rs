@@ -337,7 +337,7 @@ fn log_is_kept_for_an_absent_follower_up_to_the_setting_and_always_what_the_chec
 #[test]
 fn by_default_an_absent_follower_is_left_to_a_checkpoint_once_its_log_is_twice_as_large() {
     let value = "v".repeat(40_000);
-    let default = NodeSettings::new(NodeSet::default()).log_retention_bytes;
+    let default = NodeSettings::new(Default::default()).log_retention_bytes;
     // Each checkpoint follows about as much log as it has data.
     for (retention, checkpoints_missed, is_kept) in
         [(default, 2, true), (default, 4, false), (4 << 30, 4, true)]

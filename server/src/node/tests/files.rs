@@ -123,6 +123,32 @@ fn a_node_that_needs_room_keeps_its_older_checkpoint_if_the_newest_is_damaged_be
 }
 
 #[test]
+fn after_a_damaged_checkpoint_only_an_intact_one_replaces_the_older() {
+    for is_damaged in [false, true] {
+        let mut world = with_two_checkpoints();
+        let older = checkpoints(&world)[0];
+        world.disk(1).damage_below_cache(&world.files(1, "checkpoint")[1], 5000);
+        report_free(&mut world, 0);
+        world.settle();
+        report_free(&mut world, 1024 * MIB);
+        while !world.machine(1).node.base.storage.checkpoints.is_taking() {
+            world.ask(1, set("0", &"v".repeat(10_000))).receipt();
+        }
+        let mut must_damage = is_damaged;
+        while let event @ (None | Some(CheckpointEvent::WantsBlock)) = world.machine(1).work_checkpoint() {
+            event.into_iter().for_each(|event| world.event(1, Event::Checkpoint(event)));
+            if let Some(file) = world.files(1, "checkpoint").get(2)
+                && world.disk(1).open(file).unwrap().length().unwrap() > 5000
+                && std::mem::take(&mut must_damage)
+            {
+                world.disk(1).damage_below_cache(file, 5000);
+            }
+        }
+        assert_eq!(checkpoints(&world).contains(&older), is_damaged);
+    }
+}
+
+#[test]
 fn a_verification_speeds_up_as_the_files_grow_and_has_no_limit_on_a_full_disk() {
     let mut world = with_two_checkpoints();
     let mut free = 4 * MIB;

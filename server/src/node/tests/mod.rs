@@ -358,12 +358,17 @@ impl World {
     /// Isolates a node. Messages to and from it are lost.
     fn isolate(&mut self, id: u8) {
         self.machine(id).inbox.clear();
-        self.links.retain(|(from, to)| *from != id && *to != id);
+        self.mute(id);
         for other in self.ids().filter(|other| *other != id) {
             self.machine(other).inbox.retain(|(from, _)| from.get() != id);
             self.event(other, Event::Disconnected(node_id(id)));
             self.event(id, Event::Disconnected(node_id(other)));
         }
+    }
+
+    /// Drops all further messages to and from a node, whose connections seem to stay open.
+    fn mute(&mut self, id: u8) {
+        self.links.retain(|(from, to)| *from != id && *to != id);
     }
 
     /// Kills a node and starts it again. The node is then connected to no other.

@@ -279,28 +279,44 @@ fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoi
 
 #[test]
 fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
-    finishes_a_transfer_that_writes_overtake(1 << 30);
+    assert!(resumes_a_transfer_after(3, 1 << 30));
 }
 
 #[test]
-fn by_default_a_transfer_keeps_more_log_than_an_absence() {
-    finishes_a_transfer_that_writes_overtake(NodeSettings::LOG_RETENTION_AUTOMATIC);
+fn by_default_a_transfer_is_resumed_after_a_short_break_and_replaced_after_a_long_one() {
+    assert!(resumes_a_transfer_after(1, NodeSettings::LOG_RETENTION_AUTOMATIC));
+    assert!(!resumes_a_transfer_after(6, NodeSettings::LOG_RETENTION_AUTOMATIC));
 }
 
-fn finishes_a_transfer_that_writes_overtake(retention_bytes: u64) {
+#[test]
+fn by_default_a_connected_follower_keeps_its_log_while_writes_overtake_its_transfer() {
+    let mut world = with_a_large_checkpoint();
+    world.machine(1).node.base.storage.retention_bytes = NodeSettings::LOG_RETENTION_AUTOMATIC;
+    receive_some(&mut world);
+    let index = world.status_without_rest(1).status().followers[1].checkpoint.unwrap().index;
+    world.mute(3);
+    write_checkpoints_with(&mut world, 6, &"v".repeat(100_000));
+    world.advance(HEARTBEAT);
+    world.settle();
+    assert!(log_first(&mut world) <= index + 1);
+}
+
+/// Whether a follower catches up by the checkpoint that it was receiving before it missed so many more.
+fn resumes_a_transfer_after(checkpoints: usize, retention_bytes: u64) -> bool {
     let mut world = with_a_large_checkpoint();
     world.machine(1).node.base.storage.retention_bytes = retention_bytes;
     receive_some(&mut world);
     let answer = world.status_without_rest(1);
     let index = answer.status().followers[1].checkpoint.unwrap().index;
     world.isolate(3);
-    write_checkpoints_with(&mut world, 3, &"v".repeat(100_000));
+    write_checkpoints_with(&mut world, checkpoints, &"v".repeat(100_000));
     world.advance(HEARTBEAT);
     world.settle();
-    assert!(log_first(&mut world) <= index + 1);
+    let is_kept = log_first(&mut world) <= index + 1;
     catch_up(&mut world);
-    assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)), Some(index));
+    assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)) == Some(index), is_kept);
     assert_intact(&mut world);
+    is_kept
 }
 
 fn index_of(file: &std::path::Path) -> Option<Index> {
