@@ -5,18 +5,14 @@ use super::overview::{Column, cell};
 use crate::analysis::answer;
 use crate::analysis::outages::Outages;
 use crate::analysis::rows::{Row, rows};
-use crate::model::figures::{CATCH_UP, LAG_MAX, READ_P99, WRITE_P50, WRITE_P99};
+use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, READ_P99, WRITE_P50, WRITE_P99};
 use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Outage};
 use crate::model::report::{Report, Run};
 use crate::model::units::{show_count, show_seconds, show_share, us, without_writes};
 
 /// The effect of the faults in the worst run. Failed calls and latency are those of all runs.
 pub(super) fn columns(row: &Row<'_>, with_latency: bool) -> Vec<Column> {
-    // The calls that were answered have a flattering p99 if the slowest hundredth of all calls failed.
-    let p99 = match row.failed() * 100 > row.calls() {
-        true => Some("calls fail".to_owned()),
-        false => cell(row, &WRITE_P99).or_else(|| cell(row, &READ_P99)),
-    };
+    let p99 = tail(row, &WRITE_P99).or_else(|| tail(row, &READ_P99));
     let columns = [
         ("downtime", downtime(row)),
         ("failed", Some(show_share(Some(row.failed() as f64 / row.calls().max(1) as f64)))),
@@ -26,6 +22,12 @@ pub(super) fn columns(row: &Row<'_>, with_latency: bool) -> Vec<Column> {
         ("p99", p99.filter(|_| with_latency)),
     ];
     columns.map(|(title, cell)| (title.to_owned(), cell)).into()
+}
+
+/// A tail of the latency. The answered calls would have a flattering one if a fault made over a hundredth of all fail.
+pub(super) fn tail(row: &Row<'_>, figure: &Figure) -> Option<String> {
+    let calls_fail = !row.case.faults.is_empty() && row.failed() * 100 > row.calls();
+    if calls_fail { Some("calls fail".to_owned()) } else { cell(row, figure) }
 }
 
 fn downtime(row: &Row<'_>) -> Option<String> {

@@ -55,7 +55,9 @@ fn one_case(document: &mut Document, row: &Row<'_>) {
         ("read latency", Series::Reads),
     ];
     let lines = series.into_iter().filter_map(|(name, series)| {
-        let [p99, p99_9, max] = [P99, P99_9, Max].map(|at| cell(row, &Figure::time(series, at)));
+        let tail = if series == Series::Lag { cell } else { faults::tail };
+        let [p99, p99_9] = [P99, P99_9].map(|at| tail(row, &Figure::time(series, at)));
+        let max = cell(row, &Figure::time(series, Max));
         Some([name.to_owned(), median_cell(row, series)?, p99?, p99_9?, max?])
     });
     document.table("", ["", &range_title("median", row), "p99", "p99.9", "max"], lines);

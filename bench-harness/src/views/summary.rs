@@ -51,7 +51,7 @@ pub(super) fn table(document: &mut Document, report: &Report) {
         document.add(block);
     }
     if lacks_calls {
-        let legend = "Too few: a median needs 20 values, p99 1,000 and p99.9 10,000. Raise --duration.";
+        let legend = "Too few: a percentile needs about ten values beyond it. Raise --duration.";
         document.add(Block::Legend(legend.to_owned()));
     }
 }

@@ -38,9 +38,12 @@ pub fn troubles(report: &Report) -> Vec<String> {
 
 /// The troubles without what the summary has anyway: the effects of faults, and a few failed calls.
 pub(super) fn unexpected(report: &Report) -> Vec<String> {
-    let is_overloaded = report.runs.iter().any(|run| run.has_many_failures() && run.case.faults.is_empty());
-    let expected = if is_overloaded { Vec::new() } else { find(report, &[failed]) };
+    let expected = if is_overloaded(report) { Vec::new() } else { find(report, &[failed]) };
     troubles(report).into_iter().filter(|trouble| !expected.contains(trouble)).collect()
+}
+
+fn is_overloaded(report: &Report) -> bool {
+    report.runs.iter().any(|run| run.has_many_failures() && run.case.faults.is_empty())
 }
 
 /// Says how many calls were made, how many failed, and whether the replicas have all writes.
@@ -50,7 +53,9 @@ pub(super) fn outcome(report: &Report) -> Option<String> {
     let runs = || rows.iter().flat_map(|row| &row.runs);
     let [calls, failed] = [Row::calls, Row::failed].map(|count| show_count(rows.iter().map(count).sum()));
     let scope = if left_out.is_empty() { "" } else { " without a fault" };
-    let calls = match runs().max_by_key(|run| run.failed())?.main_failure() {
+    // An overload has its own warning, which gives the reason.
+    let calls = match runs().max_by_key(|run| run.failed())?.main_failure().filter(|_| !is_overloaded(report))
+    {
         Some(reason) => format!("{failed} of {calls} calls{scope} failed (main reason: {reason})."),
         None if runs().any(|run| run.failed() > 0) => format!("{failed} of {calls} calls{scope} failed."),
         None => format!("All {calls} calls{scope} succeeded."),
@@ -62,6 +67,9 @@ pub(super) fn outcome(report: &Report) -> Option<String> {
     };
     let mut ours = runs().filter(|run| run.is_quorate()).peekable();
     let verified = match ours.peek().is_some() && ours.all(is_whole) {
+        true if report.runs.iter().any(|run| run.case.destroyed_disks() > 0) => {
+            " No replica lost one of them."
+        }
         true if runs().all(|run| run.is_quorate()) => " No replica lost a write.",
         true => " No replica of Quorate lost a write.",
         false => "",
@@ -100,7 +108,8 @@ fn find(report: &Report, checks: &[Check]) -> Vec<String> {
 
 /// The troubles of one run that its figures do not show.
 pub(super) fn of_run(run: &Run) -> impl Iterator<Item = String> {
-    [call_backlog, follower_backlog, unchecked, stall, missed].into_iter().filter_map(|kind| kind(run))
+    let kinds = [call_backlog, follower_backlog, unchecked, stall, missed].into_iter();
+    kinds.filter(|_| run.case.destroyed_disks() == 0).filter_map(|kind| kind(run))
 }
 
 /// A replica with the stage that takes longest there, as far as they are clear.

@@ -89,8 +89,5 @@ fn calls_that_were_refused_are_counted_and_infinitely_slow() {
     let (code, said, runs) = measure(
         "--replicas 2 --rate 50 --clients 2 --duration 4s --timeout 500ms --fault 1s_kill_2 --fail-if p50>1m",
     );
-    assert!(
-        code == 3 && runs[0].writes.refused > 0 && said.contains("were not acknowledged. The main reason"),
-        "{said}"
-    );
+    assert!(code == 3 && runs[0].writes.refused > 0 && said.contains("calls failed (main reason"), "{said}");
 }

@@ -285,8 +285,10 @@ impl QuorumSweep {
         // The quorums differ most where the followers are farthest away.
         let farthest =
             places.iter().min_by_key(|case| Reverse(case.link_delay_max())).expect("there is a topology");
-        let outages = Outage::ALL.map(|outage| outage.case(farthest));
-        let outages = outages.into_iter().filter(|case| CAN_RESTORE || case.destroyed_disks() == 0);
+        let outages = Outage::ALL
+            .into_iter()
+            .flat_map(|outage| at_each_quorum(farthest.clone()).map(move |usual| outage.case(&usual)))
+            .filter(|case| CAN_RESTORE || case.destroyed_disks() == 0);
         Ok(places
             .iter()
             .cloned()
@@ -294,7 +296,7 @@ impl QuorumSweep {
             .chain(killed)
             .flat_map(at_each_quorum)
             .chain(paused)
-            .chain(outages.flat_map(at_each_quorum))
+            .chain(outages)
             .collect())
     }
 
@@ -387,6 +389,7 @@ mod tests {
         let outages: Vec<_> = plan.cases.iter().filter(|case| case.outage.is_some()).collect();
         assert_eq!(Vec::from_iter(outages.iter().map(|case| case.quorum)), [1, 2, 3].repeat(3));
         assert_eq!(outages[0].faults[0].to_string(), "0s kill 3");
+        assert!(outages[4].load.duration > outages[3].load.duration, "only n = 2 waits for elections");
         for limit in [Limit::parse("failed", "0").unwrap(), Limit::parse("downtime", "1s").unwrap()] {
             assert!(outages.iter().all(|case| case.place == "far" && !limit.applies_to(case, &plan)));
         }

@@ -15,11 +15,14 @@ const FAILURE_AT: Duration = Duration::from_millis(100);
 /// How long a follower is down, beside two round trips. Writes count as stopped after a second.
 const FOLLOWER_DOWN_TIME: Duration = Duration::from_millis(1_100);
 
-/// The time that a failover gets, beside its messages. It is enough for two election timeouts.
-const FAILOVER_TIME: Duration = Duration::from_millis(1_400);
+/// The time that an election gets, beside its messages. It is more than the longest election timeout.
+const ELECTION_TIME: Duration = Duration::from_millis(700);
 
-/// The number of messages in a row that a failover may need: those of two elections, and of the first write.
-const FAILOVER_MESSAGES: u32 = 16;
+/// The number of messages in a row that an election and the first write after it may need.
+const ELECTION_MESSAGES: u32 = 8;
+
+/// How many elections a failover may take. Between distant nodes, the votes are often split once or twice.
+const ELECTIONS_MAX: u32 = 5;
 
 /// A failure that lasts until the end of its run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,7 +42,7 @@ impl Outage {
 
     /// The case that measures this outage with the cluster and the rate of `usual`.
     pub fn case(self, usual: &Case) -> Case {
-        let failover = FAILOVER_TIME + FAILOVER_MESSAGES * usual.link_delay_max();
+        let election = ELECTION_TIME + ELECTION_MESSAGES * usual.link_delay_max();
         let (faults, duration) = match self {
             Self::FollowerDown => {
                 let nearest =
@@ -51,13 +54,18 @@ impl Outage {
                 )
             }
             Self::LeaderDown => {
-                (vec![Fault::at(FAILURE_AT, Action::Kill(FaultTarget::Leader))], FAILURE_AT + failover)
+                // Without a failover, the run only has to show that writes stop.
+                let elections = if usual.node_losses(usual.quorum) > 0 { ELECTIONS_MAX } else { 2 };
+                (
+                    vec![Fault::at(FAILURE_AT, Action::Kill(FaultTarget::Leader))],
+                    FAILURE_AT + elections * election,
+                )
             }
             // The loss is counted after the load, so the load need not outlast the disk for long.
             Self::LeaderDiskLost => (leader_disk_loss(FAILURE_AT), CUT_BEFORE_DISK_LOSS + 3 * FAILURE_AT),
         };
         // Where writes stop, the run ends only when its last call has timed out.
-        let load = Load { duration, warmup: Duration::ZERO, deadline: failover / 2, ..usual.load.clone() };
+        let load = Load { duration, warmup: Duration::ZERO, deadline: election, ..usual.load.clone() };
         Case { outage: Some(self), faults, load, ..usual.clone() }
     }
 }

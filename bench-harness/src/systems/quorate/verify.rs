@@ -89,8 +89,8 @@ pub(crate) async fn verify_against(
 }
 
 /// Expects every acknowledged write of the record.
-pub(super) fn as_recorded(record: &Record) -> impl Fn(u64, Option<(Index, &[u8])>) -> Result<(), String> {
-    |number, stored| record.check(number, stored).map_err(|violation| violation.to_string())
+pub(super) fn as_recorded(record: &Record) -> Box<Expected<'_>> {
+    Box::new(|number, stored| record.check(number, stored).map_err(|violation| violation.to_string()))
 }
 
 /// Reads nodes that are known to have caught up.
