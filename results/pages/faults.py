@@ -41,7 +41,7 @@ def recovery(report: Report) -> str:
 
 def overload(report: Report) -> str:
     succeeded, offered = goodput(report)
-    value_kib, link_mb = map(number, report.find(r"(\S+)KiB values.*link 2 = (\S+)MB/s").groups())
+    value_kib, link_mb = map(number, report.find(r"(?s)(\S+)KiB values.*?link 2 = (\S+)MB/s").groups())
     share = number(succeeded) * value_kib * 1024 / (link_mb * 1e6)
     return (
         f"Offered {offered} writes/s of {value_kib:g} KiB, a cluster acknowledges {succeeded}, which is "
@@ -77,13 +77,14 @@ def surge_outcome(report: Report, store: str) -> str:
     """Failed calls are those of all runs, as a median would hide a run that had some."""
     succeeded, offered = goodput(report, store)
     aftermath = report.find(rf"^Goodput during the fault \({store}\):.*? a second\.(.*)")[1]
-    failed = "not acknowledged" in aftermath
+    share = report.rows()[store]["failed"]
+    failed = share != "0 %"
     if number(succeeded) >= REACHED_SHARE * number(offered):
         verdict = "failed calls" if failed else "kept up"
     else:
         verdict = "was overloaded" if failed else "fell behind"
     outcome = f"- {STORES[store]} {verdict}: its goodput was {succeeded} of {offered} writes/s."
-    return outcome + ("" if failed else " No call failed in any run.") + aftermath
+    return outcome + (f" {share} of all calls failed." if failed else " No call failed in any run.") + aftermath
 
 
 def surge(report: Report) -> str:

@@ -1,11 +1,9 @@
 """The machine, and what it may have done to the figures."""
 
-from collections import Counter
 from collections.abc import Iterable
 from statistics import median
 from typing import Any
 
-from .markdown import listed
 from .report import Report, ReportError
 
 
@@ -34,14 +32,6 @@ def syncs(quorums: Report) -> str:
         f"A sync took {quorums.data['environment']['fsync']['p50_us']:,} µs alone, "
         f"and {median(syncs_us):,.0f} µs in the run of n = 2 on one machine."
     )
-
-
-def doubts(reports: Iterable[Report]) -> str:
-    """Each doubt once, with the number of reports that have it."""
-    lines = (line for report in reports for line in report.remarks("Doubts: "))
-    counts = Counter(doubt for line in lines for doubt in line.removeprefix("Doubts: ").removesuffix(".").split(", "))
-    phrases = [f'{count} {"says" if count == 1 else "say"} "{doubt}"' for doubt, count in counts.most_common()]
-    return listed(phrases or ["none has any"])
 
 
 def repeats(reports: Iterable[Report]) -> str:

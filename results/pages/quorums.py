@@ -1,7 +1,5 @@
 """What each n costs in each topology."""
 
-import re
-
 from . import markdown
 from .report import Named, Report, Section, without_brackets
 
@@ -21,9 +19,14 @@ def cost(report: Report, quorum: str) -> str:
     costs = [
         f"{time.removeprefix('-')} {'faster' if time.startswith('-') else 'slower'} {place}"
         for place, time in added.items()
-        if time != "within noise"
+        if not time.endswith("?")
     ]
     return markdown.listed(costs or ["no slower beyond the noise"])
+
+
+def lag(report: Report, place: str) -> str:
+    rows = next(rows for title, rows in report.table().items() if title.startswith(place))
+    return rows["n = 2"]["median lag"]
 
 
 def advice(report: Report) -> str:
@@ -40,9 +43,9 @@ def load(report: Report) -> str:
 
 def table(report: Report) -> str:
     def row(title: str, rows: Section) -> list[str]:
-        latencies = [rows[quorum][figure] for quorum in QUORUMS for figure in ("median write", "write p99")]
+        latencies = [rows[quorum][figure] for quorum in QUORUMS for figure in ("median write", "p99")]
         cells = [*latencies, rows["n = 2"]["median lag"], rows["n = 2"]["max writes/s"]]
-        return [re.sub(r"emulated |; round trip[^)]*", "", title), *map(without_brackets, cells)]
+        return [title.replace("emulated ", ""), *map(without_brackets, cells)]
 
     heads = [head for quorum in QUORUMS for head in (f"{quorum}: median", "p99")]
     rows = [row(title, rows) for title, rows in report.table().items()]

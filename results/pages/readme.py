@@ -1,9 +1,18 @@
-"""The table of README.md: Quorate beside Redis and etcd, and its downtime."""
+"""The tables of README.md: what each quorum costs and buys, and Quorate beside Redis and etcd."""
 
 from collections.abc import Mapping
 
 from . import faults, markdown, stores
 from .report import Report, number, without_brackets
+
+# The reports that only README.md shows.
+OWN_REPORTS = ("readme", "outages")
+
+
+def outages(report: Report) -> str:
+    """The last table of `bench-harness quorums`."""
+    rows = report.table("^Failures with")[""]
+    return markdown.table(["", *rows["n = 1"]], [[name, *row.values()] for name, row in rows.items()])
 
 
 def headline(reports: Mapping[str, Report]) -> str:
@@ -12,7 +21,7 @@ def headline(reports: Mapping[str, Report]) -> str:
     clients, host = versus.find(r"\d+ clients")[0], versus.data["environment"]
     rows = [
         [f"{figure}, {clients}", *(without_brackets(writes[store][figure]) for store in ("quorate", "redis", "etcd"))]
-        for figure in ("writes/s", "median write", "write p99")
+        for figure in ("writes/s", "median write", "p99")
     ]
     rows.append(["reads/s, 64 clients", reads["Quorate"], reads["Redis"], "not measured"])
     rows.append(["a failover keeps acknowledged writes", "yes", "not if a lagging replica is promoted", "yes"])
@@ -26,5 +35,5 @@ def headline(reports: Mapping[str, Report]) -> str:
     if number(disk) > 1:
         lines.append(f"Quorate writes up to {disk} × as many bytes to disk as Redis.")
     killed, silent = (faults.downtime(reports[name]) for name in ("leader-kill", "leader-pause"))
-    lines += ["", f"Quorate's writes pause for {killed} after a crash of its leader, and for {silent} after a hang."]
+    lines += ["", f"There, writes pause for {killed} after a crash of Quorate's leader, and for {silent} after a hang."]
     return "\n".join(lines)

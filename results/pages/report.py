@@ -44,9 +44,9 @@ def number(cell: str) -> float:
 
 
 def parse_table(markdown: str, place: str) -> Table:
-    """A bold row begins a section. Rows before the first are in the section "". A column's name ends at a comma."""
+    """A bold row begins a section. Rows before the first are in the section ""."""
     heads, _, *lines = ([cell.strip() for cell in line[1:-1].split("|")] for line in markdown.splitlines())
-    columns = [head.partition(",")[0] for head in heads[1:]]
+    columns = [head.removesuffix(" (range)") for head in heads[1:]]
     table, title = Table(place), ""
     for name, *cells in lines:
         if name.startswith("**"):

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from string import Template
 
-from . import faults, machine, markdown, quorums, stores
+from . import faults, machine, markdown, quorums, readme, stores
 from .report import Report, without_brackets
 
 
@@ -26,20 +26,21 @@ def scale_table(report: Report) -> str:
 
 
 def page(reports: Mapping[str, Report]) -> str:
-    shown = [report for report in reports.values() if report.name != "readme"]
+    shown = [report for report in reports.values() if report.name not in readme.OWN_REPORTS]
     models = ("median write in the slowest site", "visible everywhere", "stale reads", "lost writes", "conflicts")
     text = Template(Path(__file__).with_suffix(".template").read_text(encoding="utf-8")).substitute(
         {f"{report.name}_source": report.source for report in shown},
         advice=quorums.advice(reports["quorums"]),
         cost_of_2=quorums.cost(reports["quorums"], "n = 2"),
         cost_of_3=quorums.cost(reports["quorums"], "n = 3"),
+        lag_near=quorums.lag(reports["quorums"], "one machine"),
+        lag_far=quorums.lag(reports["quorums"], "three regions"),
         downtime_killed=faults.downtime(reports["leader-kill"]),
         downtime_silent=faults.downtime(reports["leader-pause"]),
         overload=faults.overload(reports["overload"]),
         redis_verdict=stores.redis_verdict(reports["redis"]),
         machine=machine.description(reports["quorums"]),
         syncs=machine.syncs(reports["quorums"]),
-        doubts=machine.doubts(shown),
         repeats=machine.repeats(shown),
         quorums_load=quorums.load(reports["quorums"]),
         quorums=quorums.table(reports["quorums"]),
@@ -52,12 +53,12 @@ def page(reports: Mapping[str, Report]) -> str:
         redis_limits=" ".join(reports["redis"].remarks("The load generator")),
         versus=stores.table(reports["versus"]),
         redis_guarantee=stores.redis_guarantee(reports["versus"]),
-        tls=excerpt(reports["tls"], "connections", "writes/s", "median write", "adds", "write p99"),
+        tls=excerpt(reports["tls"], "connections", "writes/s", "median write", "adds", "p99"),
         models=excerpt(reports["models"], "model", *models),
-        sites=reports["models"].find(r"each way (.*?), \d+ cores?")[1],
+        sites=reports["models"].find(r"each way (.*)")[1],
         scale=scale_table(reports["scale"]),
-        capacity=reports["scale"].find(r"emulated capacity (\S+),")[1],
+        capacity=reports["scale"].find(r"emulated capacity ([^\s,]+)")[1],
         scale_values=reports["scale"].find(r"(\S+) values")[1],
-        scale_limits=" ".join(reports["scale"].remarks("The CPUs") + reports["scale"].remarks("Doubts: ")),
+        scale_limits=" ".join(reports["scale"].remarks("The CPUs")),
     )
     return "".join(f"{line.rstrip()}\n" for line in text.replace("\n\n\n", "\n\n").splitlines())

@@ -13,7 +13,7 @@ STORES = {
     "etcd": "etcd",
 }
 OWN = ("quorate", "proxy")
-RATIO, STANDING = "paired ratio (range)", "Quorate is"
+RATIO, STANDING = "paired ratio", "Quorate is"
 MARGIN = 0.05
 
 
@@ -28,29 +28,12 @@ def loads(redis: Report) -> Iterator[tuple[str, Section]]:
         yield title.partition(", for ")[0].split(" at ")[-1].removeprefix("one server with "), figures
 
 
-def results(redis: Report, figure: str) -> list[Row]:
-    """A figure at each load at which the harness judges it."""
-    return [figures[figure] for _, figures in loads(redis) if figure in figures and figures[figure][STANDING] != "–"]
-
-
-def span(rows: list[Row]) -> str:
-    ratios = sorted((without_brackets(row[RATIO]) for row in rows), key=number)
-    return f"{ratios[0]} ×" if ratios[0] == ratios[-1] else f"{ratios[0]}–{ratios[-1]} ×"
-
-
 def speed(redis: Report, figure: str) -> str:
-    """Such as `faster (1.39–2.35 × the rate)`, with the number of loads if they do not all agree."""
-    words = {"ahead": "faster", "equal": "as fast", "behind": "slower", "unclear": "with no clear difference"}
-    rows = results(redis, figure)
-    phrases: list[str] = []
-    if not rows:
+    """Such as `1.0 to 2.6 times as fast`, over all loads at which the harness judges the figure."""
+    rows = [figures[figure] for _, figures in loads(redis) if figure in figures and figures[figure][STANDING] != "–"]
+    if not (ratios := [number(row[RATIO]) for row in rows]):
         raise ReportError(f"the report '{redis.name}' judges '{figure}' at no load")
-    for standing, word in words.items():
-        if agreeing := [row for row in rows if row[STANDING] == standing]:
-            total = "" if phrases else f" of {len(rows)} loads"
-            share = "" if agreeing == rows else f" at {len(agreeing)}{total}"
-            phrases.append(f"{word}{share} ({span(agreeing)} the rate)")
-    return markdown.listed(phrases)
+    return f"{min(ratios):.1f} to {max(ratios):.1f} times as fast"
 
 
 def disk(redis: Report) -> list[Row]:
@@ -58,11 +41,12 @@ def disk(redis: Report) -> list[Row]:
 
 
 def redis_verdict(redis: Report) -> str:
-    verdict = f"With two synced copies in both stores, Quorate writes {speed(redis, 'writes/s')}."
-    if losses := [row for row in disk(redis) if is_loss("disk/write", number(row[RATIO]))]:
-        share = f"{len(losses)} of {len(disk(redis))} loads"
-        verdict += f" It sends over {100 * MARGIN:.0f} % more bytes to disk at {share} ({span(losses)})."
-    return f"{verdict} Against a single Redis, its cluster reads {speed(redis, 'reads/s')}."
+    verdict = (
+        f"Quorate writes {speed(redis, 'writes/s')}, depending on the load. "
+        f"It reads {speed(redis, 'reads/s')} as a single Redis."
+    )
+    most = max((number(row[RATIO]) for row in disk(redis)), default=1.0)
+    return verdict + (f" It writes up to {most:.1f} times as much to disk." if is_loss("disk/write", most) else "")
 
 
 def ratio(figures: Section, figure: str) -> str:
@@ -91,7 +75,7 @@ def redis_table(redis: Report) -> str:
 
 def table(versus: Report) -> str:
     """A figure of Quorate or its proxy is bold if it loses to any other store."""
-    figures, rows = ("writes/s", "median write", "write p99"), versus.rows()
+    figures, rows = ("writes/s", "median write", "p99"), versus.rows()
 
     def cell(store: str, figure: str) -> str:
         text = without_brackets(rows[store][figure])
