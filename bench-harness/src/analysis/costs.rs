@@ -62,12 +62,15 @@ impl Cost {
 
 /// Whether the ranges of two cases' medians do not overlap.
 ///
-/// One or two runs show too little of a range. Their p90 then stands for its upper end, as chance hardly moves a median
-/// that far.
+/// One or two runs show too little of a range. Its upper end is then taken to be twice the median, within p90 and p99, as
+/// chance hardly moves a median that far.
 pub(super) fn are_apart(one: &Row<'_>, other: &Row<'_>) -> bool {
     let range = |row: &Row<'_>| {
         let medians = Spread::of(&row.values(|run| run.calls().latency_us.known(Percentile::P50)))?;
-        let tails = Spread::of(&row.values(|run| Some(run.calls().latency_us.p90)))?;
+        let tails = Spread::of(&row.values(|run| {
+            let latency = &run.calls().latency_us;
+            Some((2.0 * latency.p50).max(latency.p90).min(latency.p99))
+        }))?;
         let upper = if medians.count < PAIRS_MIN { tails } else { medians };
         Some(medians.range[0]..upper.range[1])
     };
