@@ -430,7 +430,8 @@ fn killed_nodes_recover_from_checkpoint_and_log_and_their_checkpoints_are_alike(
 #[test]
 #[ignore = "slow: restarts real nodes under load"]
 fn a_restarted_leader_keeps_the_log_that_an_absent_follower_lacks() {
-    let (mut cluster, _directory) = start_with(2, &["--segment-mib", "4", "--checkpoint-mib", "1"]);
+    let flags = ["--segment-mib", "4", "--checkpoint-mib", "1", "--log-retention-mib", "4096"];
+    let (mut cluster, _directory) = start_with(2, &flags);
     let load = Load::start(&cluster, 4000);
     load.wait_for_more(50);
     cluster.kill(3).unwrap();

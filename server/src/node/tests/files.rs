@@ -130,6 +130,8 @@ fn after_a_damaged_checkpoint_only_an_intact_one_replaces_the_older() {
         world.disk(1).damage_below_cache(&world.files(1, "checkpoint")[1], 5000);
         report_free(&mut world, 0);
         world.settle();
+        // The leader learns of the space of its quorum one heartbeat later.
+        report_free(&mut world, 1024 * MIB);
         report_free(&mut world, 1024 * MIB);
         while !world.machine(1).node.base.storage.checkpoints.is_taking() {
             world.ask(1, set("0", &"v".repeat(10_000))).receipt();
