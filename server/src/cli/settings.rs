@@ -200,7 +200,7 @@ struct DiskSettings {
     segment_mib: Option<Number>,
     /// MiB of log entries between two checkpoints, or the size of the data if that is more. Log files of four times
     /// that size also cause a checkpoint. Set it to let undo reach further back, at the cost of disk space [default:
-    /// a checkpoint after 128 MiB of log files, or after the size of the data if that is more]
+    /// a checkpoint after 128 MiB of finished log files, or after the size of the data if that is more]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB")]
     checkpoint_mib: Option<Number>,
     /// MiB a second at which a checkpoint is written, unless memory runs short; 0: no limit [default: 16, or

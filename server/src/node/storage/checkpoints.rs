@@ -62,6 +62,8 @@ pub(crate) struct Checkpoints {
     previous: Index,
     /// The sizes of the two checkpoint files, the older one first.
     pub(super) file_bytes: [u64; 2],
+    /// Whether a verification or a transfer has found damage in the newest checkpoint.
+    is_newest_damaged: bool,
     /// Whether the older checkpoint is being removed.
     is_making_room: bool,
     /// Whether the disk has no room for a third checkpoint.
@@ -91,6 +93,7 @@ impl Checkpoints {
             given_bytes: [0; 2],
             retries: Retries::default(),
             file_bytes: [0; 2],
+            is_newest_damaged: false,
             is_making_room: false,
             skips_regular: false,
             behind_bytes: 0,
@@ -206,6 +209,7 @@ impl Checkpoints {
     /// Records that the checkpoint under way is on disk.
     pub(super) fn written(&mut self, index: Index, bytes: u64) {
         self.retries.succeeded();
+        self.is_newest_damaged = false;
         self.taking = None;
         // The new checkpoint may replace a damaged one with the same index. In that case, the second newest
         // checkpoint stays the same.
@@ -235,6 +239,7 @@ impl Checkpoints {
     /// Records that the checkpoint from another replica is on disk. It replaces all others.
     pub(super) fn installed(&mut self, index: Index, bytes: u64) {
         self.retries.succeeded();
+        self.is_newest_damaged = false;
         self.file_bytes = [0, bytes];
         self.is_held = false;
         self.newest = index;
@@ -416,14 +421,15 @@ impl Storage {
             is_extended,
             is_shard: self.store.shard().is_some(),
         });
-        self.protect_older_checkpoint(effects);
-    }
-
-    /// If the newest checkpoint is damaged, the one under way replaces the only intact one. So it must be intact itself.
-    pub(super) fn protect_older_checkpoint(&self, effects: &mut impl Effects) {
-        if self.checkpoints.needs_older() {
+        if self.checkpoints.is_newest_damaged {
             effects.verify_checkpoint();
         }
+    }
+
+    /// Notes that the newest checkpoint is damaged. The next one replaces the only intact one, so it is verified first.
+    pub(super) fn protect_older_checkpoint(&mut self, effects: &mut impl Effects) {
+        self.checkpoints.is_newest_damaged = true;
+        effects.verify_checkpoint();
     }
 
     /// Adds a block to the checkpoint under way, and more blocks while the checkpoint is behind the log.

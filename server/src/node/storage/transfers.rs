@@ -117,6 +117,7 @@ impl Storage {
                 if checkpoint.is_none_or(|found| found.index < self.checkpoints.newest()) {
                     // The newest checkpoint is damaged. An older one helps only if the log after it is
                     // intact, so this node also begins a new checkpoint.
+                    self.protect_older_checkpoint(effects);
                     self.begin_early_checkpoint(replica, identity, effects);
                 }
                 Some(Input::CheckpointOpened { to, checkpoint })
@@ -168,7 +169,9 @@ impl Storage {
             }
             TransferEvent::OlderKept | TransferEvent::OlderNeeded => {
                 self.checkpoints.made_no_room(matches!(event, TransferEvent::OlderKept));
-                self.protect_older_checkpoint(effects);
+                if self.checkpoints.needs_older() {
+                    self.protect_older_checkpoint(effects);
+                }
                 None
             }
             TransferEvent::Failed(error) => return Err(error.into()),

@@ -122,6 +122,19 @@ fn a_node_that_needs_room_keeps_its_older_checkpoint_if_the_newest_is_damaged_be
     });
 }
 
+/// Finishes the checkpoint that node 1 has begun beside two others.
+pub(super) fn write_third_checkpoint(world: &mut World, mut must_damage: bool) {
+    while let event @ (None | Some(CheckpointEvent::WantsBlock)) = world.machine(1).work_checkpoint() {
+        event.into_iter().for_each(|event| world.event(1, Event::Checkpoint(event)));
+        if let Some(file) = world.files(1, "checkpoint").get(2)
+            && world.disk(1).open(file).unwrap().length().unwrap() > 500
+            && std::mem::take(&mut must_damage)
+        {
+            world.disk(1).damage_below_cache(file, 500);
+        }
+    }
+}
+
 #[test]
 fn after_a_damaged_checkpoint_only_an_intact_one_replaces_the_older() {
     for is_damaged in [false, true] {
@@ -136,16 +149,7 @@ fn after_a_damaged_checkpoint_only_an_intact_one_replaces_the_older() {
         while !world.machine(1).node.base.storage.checkpoints.is_taking() {
             world.ask(1, set("0", &"v".repeat(10_000))).receipt();
         }
-        let mut must_damage = is_damaged;
-        while let event @ (None | Some(CheckpointEvent::WantsBlock)) = world.machine(1).work_checkpoint() {
-            event.into_iter().for_each(|event| world.event(1, Event::Checkpoint(event)));
-            if let Some(file) = world.files(1, "checkpoint").get(2)
-                && world.disk(1).open(file).unwrap().length().unwrap() > 5000
-                && std::mem::take(&mut must_damage)
-            {
-                world.disk(1).damage_below_cache(file, 5000);
-            }
-        }
+        write_third_checkpoint(&mut world, is_damaged);
         assert_eq!(checkpoints(&world).contains(&older), is_damaged);
     }
 }

@@ -256,6 +256,20 @@ fn a_leader_whose_newest_checkpoint_is_damaged_sends_the_one_before() {
 }
 
 #[test]
+fn after_a_transfer_has_found_damage_only_an_intact_checkpoint_replaces_the_older() {
+    for is_damaged in [false, true] {
+        let mut world = with_a_follower_far_behind();
+        let [older, newest] = world.files(1, "checkpoint").try_into().unwrap();
+        world.flip(1, &newest, |bytes| Some(bytes.len() / 2));
+        world.ask(1, set("later", &"v".repeat(500))).receipt();
+        catch_up(&mut world);
+        assert!(world.machine(1).node.base.storage.checkpoints.is_taking());
+        super::files::write_third_checkpoint(&mut world, is_damaged);
+        assert_eq!(world.files(1, "checkpoint").contains(&older), is_damaged);
+    }
+}
+
+#[test]
 fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoint() {
     let mut world = with_a_large_checkpoint();
     receive_some(&mut world);

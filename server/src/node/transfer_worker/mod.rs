@@ -296,7 +296,8 @@ impl TransferWorker {
             Err(damage) => {
                 tracing::error!(
                     "this node does not remove its older checkpoint to make room, because \
-                     the newest one is damaged: check the disk and its free space ({}: {damage})",
+                     the newest one is damaged: check the disk, and free some space or restart the node, which removes \
+                     the damaged file ({}: {damage})",
                     path.display()
                 );
                 return Some(TransferEvent::OlderNeeded);
