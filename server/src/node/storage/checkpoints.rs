@@ -157,10 +157,13 @@ impl Checkpoints {
     }
 
     /// Whether the whole segments since the newest checkpoint call for the next one. As in [`applied`](Self::applied),
-    /// deletes do not count.
+    /// a delete alone does not.
     fn is_log_long(&self, segment_bytes: u64) -> bool {
-        segment_bytes.saturating_sub(self.deleting_bytes)
-            >= self.interval.due_file_bytes(self.store_bytes_then, self.file_bytes[1])
+        let due_bytes = self.interval.due_file_bytes(self.store_bytes_then, self.file_bytes[1]);
+        // Deletes count for up to half of the interval. Otherwise a single one could postpone the checkpoint by a whole
+        // segment, for which the planned space does not suffice.
+        let exempt_bytes = self.deleting_bytes.saturating_sub(due_bytes / 2);
+        segment_bytes.saturating_sub(exempt_bytes) >= due_bytes
     }
 
     /// Begins a checkpoint early if it `is_wanted`, or if the last one has failed. Returns whether it has begun.

@@ -155,3 +155,12 @@ fn the_log_is_kept_from_the_older_of_two_checkpoints() {
     checkpoints.written(90, 0);
     assert_eq!(checkpoints.covered(), 51);
 }
+
+#[test]
+fn only_a_large_delete_postpones_the_checkpoint_that_two_segments_call_for() {
+    for (deleted_bytes, is_due) in [(100, true), (100 << 20, false)] {
+        let mut checkpoints = Checkpoints::new(0, 0, 100 << 20);
+        assert!(!checkpoints.applied(1, deleted_bytes as usize, (100 << 20) - deleted_bytes));
+        assert_eq!(checkpoints.is_log_long(128 << 20), is_due);
+    }
+}
