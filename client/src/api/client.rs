@@ -17,6 +17,7 @@ use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::Outgoing;
+use crate::cluster::redial;
 use crate::cluster::shared::{Handle, Shared};
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
@@ -418,6 +419,7 @@ impl Client {
                 return (Ok(status), more);
             }
             other = Some((Ok(status), more));
+            redial::next_dial(&shared.leader_link(), deadline).await;
             deadline.refresh();
         }
     }

@@ -25,8 +25,9 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// be sent without waiting.
 const TIMEOUT_MIN: Duration = Duration::from_nanos(1);
 
-/// The shortest time for which a call waits for a connection, before it tries another server.
-const CONNECTING_MIN: Duration = Duration::from_millis(100);
+/// One wait for a connection, and one round trip, count as at most this fraction of the timeout. So a call can pass
+/// three silent addresses, and a handshake with a stalled server does not rule out all retries.
+const STEPS_PER_TIMEOUT: u32 = 4;
 
 /// The longest time for which a replica is asked to wait for an entry, if another one may have it.
 const REPLICA_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -87,14 +88,16 @@ impl Deadline {
         self.looked_at
     }
 
-    /// Until when the call waits for a connection. The attempt to connect goes on afterwards, so nothing is lost.
-    pub(crate) fn connect_deadline(&self) -> Instant {
-        self.looked_at() + (self.left.min(self.timeout) / 2).max(CONNECTING_MIN).min(self.left)
+    /// Until when the call waits for a connection that should take at most `delay`.
+    pub(crate) fn connect_deadline(&self, delay: Duration) -> Instant {
+        self.looked_at + delay.min(self.timeout / STEPS_PER_TIMEOUT).min(self.left)
     }
 
-    /// Whether the earlier deadline that the server was given has passed. Another try would come too late.
-    pub(crate) fn is_in_margin(&self) -> bool {
-        self.left <= (self.timeout / 16).min(MARGIN_MAX) + Duration::from_millis(1)
+    /// Whether the answer to a request that is sent now could come too late.
+    pub(crate) fn is_too_close(&self, round_trip: Duration) -> bool {
+        // The server's deadline is rounded down to a millisecond.
+        let margin = (self.timeout / 16).min(MARGIN_MAX) + Duration::from_millis(1);
+        self.left <= round_trip.min(self.timeout / STEPS_PER_TIMEOUT) + margin
     }
 
     /// Returns the deadline that the client tells the server, in milliseconds from now. It is a little shorter than the
@@ -127,12 +130,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connecting_takes_half_of_what_is_left_down_to_a_bound() {
-        let deadlines = [2000, 300, 150, 100, 40].map(|ms| Deadline::after(Duration::from_millis(ms)));
-        assert_eq!(
-            deadlines.map(|deadline| (deadline.connect_deadline() - deadline.looked_at()).as_millis()),
-            [1000, 150, 100, 100, 40]
-        );
+    fn a_call_waits_for_a_connection_for_at_most_a_quarter_of_its_timeout() {
+        let wait_ms = |timeout_ms| {
+            let deadline = Deadline::after(Duration::from_millis(timeout_ms));
+            (deadline.connect_deadline(Duration::from_millis(200)) - deadline.looked_at()).as_millis()
+        };
+        assert_eq!([60_000, 2000, 400].map(wait_ms), [200, 200, 100]);
+    }
+
+    #[test]
+    fn a_retry_needs_a_round_trip_and_the_margin() {
+        let ms = Duration::from_millis;
+        for (timeout, round_trip, needed) in
+            [(2000, 0, 101), (2000, 80, 181), (2000, 1000, 601), (160, 20, 31)]
+        {
+            let deadline = |left| Deadline { left: ms(left), ..Deadline::after(ms(timeout)) };
+            assert!(deadline(needed).is_too_close(ms(round_trip)));
+            assert!(!deadline(needed + 1).is_too_close(ms(round_trip)));
+        }
     }
 
     #[test]

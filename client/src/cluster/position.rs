@@ -77,7 +77,7 @@ fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
     if shared.leader_position.is_due(pause) {
         let asking = shared.clone();
         // The call may first have to look up the leader's address and connect. Each of these steps may take
-        // `connect_timeout`, and a call spends only half of its time on connecting: hence the factor 4. The
+        // `connect_timeout`, and the first server may be a follower: hence the factor 4. The
         // limit `nodes_pause` makes the call end before the leader is asked again.
         let connecting = shared.settings.connect_timeout.saturating_mul(4);
         let deadline =

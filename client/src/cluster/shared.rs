@@ -13,11 +13,11 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
-use crate::cluster::link::{self, ConnectError, Link, Outgoing};
+use crate::cluster::link::{self, ConnectError, Connected, Link};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
-use crate::cluster::{silence, trace};
+use crate::cluster::{redial, silence, trace};
 use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
@@ -48,11 +48,20 @@ struct Servers {
     route: Route,
     /// The link to each server, in the order of the list of servers.
     links: Vec<Arc<Link>>,
+    /// The brief links, and those that were replaced and may still wait for answers.
+    unlisted: Vec<Weak<Link>>,
     /// Whether the [`Driver`] that runs the client's connections was dropped. A new link could
     /// then never connect.
     is_abandoned: bool,
     /// The position of the last leader that was traced.
     traced_leader: Option<usize>,
+}
+
+impl Servers {
+    fn add_unlisted(&mut self, link: &Arc<Link>) {
+        self.unlisted.retain(|link| link.strong_count() > 0);
+        self.unlisted.push(Arc::downgrade(link));
+    }
 }
 
 /// All clones of a client share this handle. It is dropped with the last clone. Dropping it closes the
@@ -76,8 +85,7 @@ impl EndingTask {
     async fn run(self) {
         future::or(self.0.calls.down_to(0), self.0.follow_nodes()).await;
         self.0.abandon();
-        let links = lock(&self.0.servers).links.clone();
-        links.iter().for_each(|link| link.finish());
+        self.0.links().iter().for_each(|link| link.close());
     }
 }
 
@@ -99,6 +107,7 @@ impl Shared {
             servers: Mutex::new(Servers {
                 route,
                 links: Vec::new(),
+                unlisted: Vec::new(),
                 is_abandoned: false,
                 traced_leader: None,
             }),
@@ -132,8 +141,8 @@ impl Shared {
         self.route_if(|_| true, look).expect("the condition is always true")
     }
 
-    /// Updates what is known about a link's server. Does nothing if the server has moved to another address,
-    /// because the link is then out of date.
+    /// Updates what is known about a link's server. Does nothing if the link was replaced, because its
+    /// successor may lead to another node.
     pub(super) fn note<T>(
         self: &Arc<Self>,
         link: &Arc<Link>,
@@ -157,7 +166,7 @@ impl Shared {
         }
         let was_bound = servers.route.is_bound();
         let result = look(&mut servers.route);
-        let Servers { route, links, is_abandoned, traced_leader } = &mut *servers;
+        let Servers { route, links, traced_leader, .. } = &mut *servers;
         for (at, address) in route.addresses().enumerate() {
             if links.get(at).is_some_and(|link| Arc::ptr_eq(&link.address, address)) {
                 continue;
@@ -173,24 +182,47 @@ impl Shared {
             true => links.iter().filter(|link| route.is_unformed(link.at)).cloned().collect(),
             false => Vec::new(),
         };
-        let is_abandoned = *is_abandoned;
+        let dials = route.take_dials();
         let is_new = |at: &usize| cfg!(feature = "tracing") && traced_leader.replace(*at) != Some(*at);
         let new_leader = route.leader().filter(is_new).map(|at| links[at].address.clone());
         drop(servers);
         new_leader.inspect(|leader| trace::leader_is_now(leader));
-        unformed.iter().for_each(|link| link.disconnect());
-        left.iter().for_each(|link| link.leave());
-        new.into_iter().for_each(|link| if is_abandoned { link.abandon() } else { self.run(link) });
+        unformed.iter().for_each(|link| self.replace(link, None));
+        left.iter().chain(&unformed).for_each(|link| link.close());
+        new.iter().for_each(|link| self.run(link, link, None));
+        dials.into_iter().for_each(|at| self.probe(self.link_at(at), false));
         Some(result)
     }
 
-    /// Starts the task that runs a new link's connection. This calls a waker, so the caller must hold no
-    /// lock.
-    fn run(self: &Arc<Self>, link: Arc<Link>) {
-        match self.tasks.upgrade() {
+    /// Gives a server a new link, which may be `connected` already. The caller has to end the old link.
+    pub(super) fn replace(self: &Arc<Self>, old: &Arc<Link>, connected: Option<Connected>) {
+        let new = Arc::new(old.twin());
+        let mut servers = lock(&self.servers);
+        if !Arc::ptr_eq(&servers.links[old.at], old) {
+            return;
+        }
+        servers.links[old.at] = new.clone();
+        servers.add_unlisted(old);
+        drop(servers);
+        self.run(&new, &new, connected);
+    }
+
+    /// Returns a further link to a server. The caller has to close it.
+    pub(super) fn brief_link(self: &Arc<Self>, listed: &Arc<Link>) -> Arc<Link> {
+        let brief = Arc::new(listed.twin());
+        lock(&self.servers).add_unlisted(&brief);
+        self.run(&brief, listed, None);
+        brief
+    }
+
+    /// Starts the task that runs a new link's connection to the server of the `listed` link. This calls a waker, so the
+    /// caller must hold no lock.
+    fn run(self: &Arc<Self>, link: &Arc<Link>, listed: &Arc<Link>, connected: Option<Connected>) {
+        let is_abandoned = lock(&self.servers).is_abandoned;
+        match self.tasks.upgrade().filter(|_| !is_abandoned) {
             Some(tasks) => {
-                let listener = Listener { shared: self.clone(), link: link.clone() };
-                tasks.spawn(link::drive(link, listener));
+                let listener = Listener { shared: self.clone(), link: listed.clone() };
+                tasks.spawn(link::drive(link.clone(), listener, connected));
             }
             None => link.abandon(),
         }
@@ -204,11 +236,13 @@ impl Shared {
         }
     }
 
+    /// Returns all links that may have calls.
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
-        lock(&self.servers).links.clone()
+        let servers = lock(&self.servers);
+        servers.links.iter().cloned().chain(servers.unlisted.iter().filter_map(Weak::upgrade)).collect()
     }
 
-    fn link_at(&self, at: usize) -> Arc<Link> {
+    pub(super) fn link_at(&self, at: usize) -> Arc<Link> {
         lock(&self.servers).links[at].clone()
     }
 
@@ -234,6 +268,9 @@ impl Shared {
     fn probe(self: &Arc<Self>, link: Arc<Link>, was_behind: bool) {
         let shared = self.clone();
         self.spawn(async move {
+            if link.is_dialling() {
+                return;
+            }
             let (seen, committed) = (shared.sessions.seen(), shared.leader_position.committed());
             let needed = if committed.index > seen.index { committed } else { seen };
             let operation = match was_behind {
@@ -251,32 +288,6 @@ impl Shared {
                 shared.mark_available(&link);
             }
         });
-    }
-
-    /// Sends a request over a connection of its own, which is closed afterwards. Otherwise every client that only
-    /// watches would permanently take one of the leader's limited connections.
-    pub(crate) async fn ask_on_new_connection(
-        self: &Arc<Self>,
-        server: &Arc<Link>,
-        question: &impl Outgoing,
-        mut deadline: Deadline,
-    ) -> Result<Answer, Error> {
-        let brief = Arc::new(Link::new(server.address.clone(), server.at, self.settings.clone()));
-        let listener = Listener { shared: self.clone(), link: server.clone() };
-        let driven = async {
-            link::drive(brief.clone(), listener).await;
-            Ok(Answer::Closed)
-        };
-        let answered = async {
-            loop {
-                let answer = brief.exchange(question, deadline).await;
-                if !matches!(answer, Ok(Answer::Proceed(_))) {
-                    return answer;
-                }
-                deadline.refresh(); // There is a connection now.
-            }
-        };
-        future::or(answered, driven).await
     }
 
     /// Asks again and again which nodes the cluster has. An idle client asks, too: otherwise all nodes that it
@@ -355,6 +366,13 @@ impl Shared {
         links.find(|link| is_wanted(link)).cloned()
     }
 
+    /// Returns the link to an available server that can take a read without a handshake.
+    pub(super) fn connected_reader(&self) -> Option<Arc<Link>> {
+        let servers = lock(&self.servers);
+        let mut links = servers.route.readable().filter_map(|at| servers.links.get(at));
+        links.find(|link| link.why_unreachable().is_none()).cloned()
+    }
+
     /// Returns the id of the client's cluster, if it has formed, and the addresses of its nodes.
     pub(crate) fn cluster(&self) -> (Option<ClusterId>, Vec<(NodeId, Arc<str>)>) {
         let servers = lock(&self.servers);
@@ -375,8 +393,12 @@ impl Shared {
         let Some(detour) = self.note(link, |route, at| route.refused(at, refusal, runtime::now())) else {
             return true;
         };
-        if let Some(age) = detour.reconnects_from_age {
-            link.connect_again(age);
+        let Some(detour) = detour else { return false };
+        // The refusal may have come on a brief connection, and then the next try dials anyway.
+        if detour.redials && link.why_unreachable().is_none() {
+            redial::request(self, link, refusal);
+        } else {
+            link.redial.cancel();
         }
         detour.changes_server
     }
@@ -390,12 +412,13 @@ impl Shared {
         // If the link is connected, this is a brief connection beside it. A load balancer may have led that to another
         // node, so it does not show which node gets the calls.
         let is_connected = link.why_unreachable().is_none();
-        let accept = |route: &mut Route, at| match welcome.cluster_id {
-            None if route.is_bound() => Err(ConnectError::Unformed),
-            _ if is_connected => route.note_reported_nodes(welcome).map(drop).map_err(ConnectError::Refused),
-            _ => route.welcomed(at, welcome).map_err(ConnectError::Refused),
+        let accept = |route: &mut Route, at: Option<usize>| match (welcome.cluster_id, at) {
+            (None, _) if route.is_bound() => Err(ConnectError::Unformed),
+            (_, Some(at)) if !is_connected => route.welcomed(at, welcome).map_err(ConnectError::Refused),
+            _ => route.note_reported_nodes(welcome).map(drop).map_err(ConnectError::Refused),
         };
-        self.note(link, accept).unwrap_or(Ok(()))
+        let accepted = self.note(link, |route, at| accept(route, Some(at)));
+        accepted.unwrap_or_else(|| self.route(|route| accept(route, None)))
     }
 
     /// Notes that a node has reported its status. If it does not lead, calls for the leader now go to the
@@ -411,11 +434,6 @@ impl Shared {
     /// time.
     pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, shown: fn(&mut Route, usize, Instant)) {
         self.note(link, |route, at| shown(route, at, runtime::now()));
-    }
-
-    /// Makes reads go to other replicas until this one has applied what the client has seen.
-    pub(crate) fn mark_behind(self: &Arc<Self>, link: &Arc<Link>) {
-        self.mark(link, Route::mark_behind);
     }
 
     /// Notes that a server is available again, so that reads go there.
@@ -435,11 +453,8 @@ impl Shared {
     /// Ends all calls with an error. This is needed when the [`Driver`] was dropped, because
     /// the tasks that would end the calls no longer run.
     fn abandon(&self) {
-        let mut servers = lock(&self.servers);
-        servers.is_abandoned = true;
-        let links = servers.links.clone();
-        drop(servers);
-        links.iter().for_each(|link| link.abandon());
+        lock(&self.servers).is_abandoned = true;
+        self.links().iter().for_each(|link| link.abandon());
         self.sessions.changed.tell_all();
     }
 }
@@ -457,13 +472,15 @@ impl link::Listener for Listener {
     }
 
     fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError> {
-        let searched = self.shared.leader_link();
-        self.shared.note_welcome(&self.link, welcome)?;
-        // Calls may have left a distant leader before its handshake has ended.
-        if !Arc::ptr_eq(&searched, &self.link) && Arc::ptr_eq(&self.shared.leader_link(), &self.link) {
-            searched.release_unconnected_calls();
+        self.shared.note_welcome(&self.link, welcome)
+    }
+
+    fn opened(&self, round_trip: Duration) {
+        // Calls may have gone on to other addresses before this handshake has ended.
+        for link in self.shared.links() {
+            link.expect_round_trip(round_trip);
+            link.release_unconnected_calls();
         }
-        Ok(())
     }
 
     fn suspected(&self, link: &Arc<Link>, heard: u64) {

@@ -24,16 +24,17 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// that server sends data again, or its connection ends.
 pub(super) fn spawn_silence_probes(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) {
     shared.spawn(try_new_connection(silent.clone(), heard));
-    for other in shared.links().into_iter().filter(|link| link.at != silent.at) {
-        shared.spawn(ask_who_leads(shared.clone(), silent.clone(), heard, other));
+    for at in (0..shared.servers_known()).filter(|at| !Arc::ptr_eq(&shared.link_at(*at), silent)) {
+        shared.spawn(ask_who_leads(shared.clone(), silent.clone(), heard, at));
     }
 }
 
-async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, other: Arc<Link>) {
+async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, at: usize) {
     // Only a leader that a quorum confirms answers a linearizable read. Any other node names its leader.
     let question = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
     let began = runtime::now();
     while silent.is_silent_since(heard) {
+        let other = shared.link_at(at);
         let answer = other.exchange(&question, Deadline::after(PROBE_TIMEOUT)).await;
         match &answer {
             _ if !silent.is_silent_since(heard) => return,

@@ -50,6 +50,7 @@ mod redis;
 mod regions;
 mod released;
 mod restored_shards;
+mod routing;
 mod servers;
 mod session_reads;
 mod shards;

@@ -75,6 +75,15 @@ fn a_client_behind_a_load_balancer_connects_again_until_it_meets_the_leader() {
 }
 
 #[test]
+fn the_status_behind_a_load_balancer_is_that_of_the_leader() {
+    let cluster = hidden_cluster();
+    let balancer = balancer([2, 3, 1].map(|node| cluster.addresses.client(node)));
+    let builder = Client::builder().servers([balancer]).deadline(PATIENCE).connect_timeout(PATIENCE);
+    let status = smol::block_on(builder.connect().unwrap().status()).unwrap();
+    assert_eq!(status.view().node.get(), 1);
+}
+
+#[test]
 fn a_client_meets_the_leader_although_all_nodes_advertise_one_balancer() {
     let (cluster, balancer) = balanced_cluster([2, 3, 1]);
     for named in [&balancer, &balancer, &cluster.addresses.client(2).to_string()] {

@@ -268,7 +268,7 @@ impl WatchState {
     /// replica accepts the watch now, the watch stays where it is.
     async fn switch_replica(&mut self) -> Result<(), Error> {
         let Some(link) = self.parts.as_ref().map(Parts::link) else { return Ok(()) };
-        self.shared.mark_behind(link);
+        self.shared.note_refusal(link, &Refusal::Behind { applied: self.through.index });
         match self.begin(Some(link.at)).await {
             Err(error) if error.kind() == ErrorKind::Retryable => Ok(()),
             begun => begun,

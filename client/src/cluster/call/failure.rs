@@ -9,7 +9,7 @@ use quorate_protocol::response::{Refusal, SessionError};
 use super::{Call, Policy, Target, opening};
 use crate::cluster::backoff::{self, Pauses};
 use crate::cluster::link::Link;
-use crate::cluster::retry::{RetryDecision, TryFailure};
+use crate::cluster::retry::{RetryDecision, RetryPolicy, TryFailure};
 use crate::cluster::route::Route;
 use crate::model::error::{Error, why_unreachable};
 use crate::model::reply::{Answer, Awaited};
@@ -34,6 +34,7 @@ impl Call<'_> {
             _ => {}
         }
         let is_overloaded = matches!(answer, Answer::Refused(Refusal::Overloaded(_)) | Answer::Hopeless);
+        let lacks_connection = matches!(answer, Answer::Unconnected(_));
         let failed = match answer {
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
@@ -52,7 +53,7 @@ impl Call<'_> {
                 TryFailure::Late
             }
             Answer::Unconnected(how) => {
-                self.shared.mark(link, Route::avoid); // The connection may still succeed. Ask other servers meanwhile.
+                self.shared.mark(link, Route::mark_unreachable);
                 TryFailure::Unsent(how)
             }
             Answer::LateUnsent => return Err(self.out_of_time()),
@@ -64,21 +65,17 @@ impl Call<'_> {
                     self.why_no_room(link)
                 } else {
                     self.waited_at = (self.target == Target::Any).then(|| link.clone());
-                    return Ok(());
+                    return self.check_time_for_retry();
                 }
             }
         };
+        self.lacks_connection = lacks_connection;
         let elsewhere = match &failed {
-            // The replica has not applied the entry that the read needs. Further reads go to other replicas
-            // while one of them can answer.
-            TryFailure::Refused(Refusal::Behind { .. }) => {
-                self.shared.mark(link, Route::mark_behind);
-                true
-            }
             // A replica that is not ready may have no data for a long time, so reads go elsewhere. A leader
             // is ready after a moment, so it is not avoided.
-            TryFailure::Refused(Refusal::NotReady(_)) if self.target == Target::Any => {
+            TryFailure::Refused(refusal @ Refusal::NotReady(_)) if self.target == Target::Any => {
                 self.shared.mark(link, Route::avoid);
+                self.shared.note_refusal(link, refusal);
                 self.not_ready = Some(link.clone());
                 true
             }
@@ -103,7 +100,7 @@ impl Call<'_> {
             _ => false,
         };
         let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
-        let is_answered = matches!(failed, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
+        self.was_answered |= matches!(failed, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
         self.trace.failed(&failed);
         let next = self.attempts.failed(failed);
         // After a failed try, ask the leader next, instead of a replica that may be slow or hang. If the
@@ -144,14 +141,25 @@ impl Call<'_> {
                     (true, None) => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(left)),
                     (false, _) => self.pauses().next(elsewhere || is_news),
                 };
-                // A try with too little time left would only add load, and might turn a refusal into an unknown
-                // outcome.
-                if is_overloaded && left <= 2 * pause || is_answered && self.deadline.is_in_margin() {
+                // The request would wait in the server's queue as before, so it would only add load.
+                if is_overloaded && left <= 2 * pause {
                     return Err(self.out_of_time());
                 }
-                self.pause(pause).await
+                self.pause(pause).await?;
+                self.check_time_for_retry()
             }
         }
+    }
+
+    /// Ends a call that was refused, if the answer to another try could come too late.
+    fn check_time_for_retry(&self) -> Result<(), Error> {
+        // A late answer would turn a refusal into an unknown outcome. Other calls lose nothing by trying.
+        let has_certainty = self.policy.retry() != RetryPolicy::Harmless && !self.attempts.is_unknown();
+        let round_trip = if has_certainty { self.shared.leader_link().round_trip() } else { Duration::ZERO };
+        if self.was_answered && self.deadline.is_too_close(round_trip) {
+            return Err(self.out_of_time());
+        }
+        Ok(())
     }
 
     fn why_no_room(&self, link: &Link) -> TryFailure {
@@ -174,7 +182,8 @@ impl Call<'_> {
 
     /// Pauses before the next try, or ends the call if no time is left for one.
     async fn pause(&mut self, pause: Duration) -> Result<(), Error> {
-        if let Some(opening) = self.opening {
+        // A connection that is only overdue may still succeed, and would then not explain why there is no session.
+        if let Some(opening) = self.opening.filter(|_| !self.lacks_connection) {
             opening.note_attempt_error(self.out_of_time());
         }
         if self.deadline.refresh() <= pause {

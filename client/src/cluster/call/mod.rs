@@ -7,6 +7,7 @@
 //! [`retry`](crate::cluster::retry) decides whether to try again, and [`route`](crate::cluster::route) chooses the server.
 //! Neither has a clock or a connection: this module has both.
 
+mod brief;
 mod bulk;
 mod failure;
 mod first;
@@ -34,6 +35,7 @@ use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 use crate::runtime;
 
+use brief::BriefLink;
 use bulk::Bulk;
 pub(crate) use first::FirstTry;
 pub(crate) use progress::ProgressCall;
@@ -116,6 +118,11 @@ pub(crate) struct Call<'a> {
     target: Target,
     /// Whether a try at the leader has failed.
     leader_failed: bool,
+    /// Whether a server has answered a try, though with no result.
+    was_answered: bool,
+    /// Whether the last try has got no connection in time.
+    lacks_connection: bool,
+    brief_links: Vec<BriefLink>,
     /// The requests that are still open at silent servers.
     owed: Vec<Pending>,
     /// The link to the server for which this read has waited, because there was no connection or no room for
@@ -147,6 +154,9 @@ impl<'a> Call<'a> {
             pauses: None,
             target,
             leader_failed: false,
+            was_answered: false,
+            lacks_connection: false,
+            brief_links: Vec::new(),
             owed: Vec::new(),
             waited_at: None,
             not_ready: None,
@@ -199,8 +209,7 @@ impl<'a> Call<'a> {
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if link.why_unreachable().is_some() => {
-                    Box::pin(self.shared.ask_on_new_connection(&link, operation.borrow(), self.deadline))
-                        .await
+                    Box::pin(self.ask_briefly(&link, operation.borrow())).await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,
             };
@@ -321,6 +330,14 @@ impl<'a> Call<'a> {
     }
 
     fn choose_link(&mut self) -> Arc<Link> {
+        // Of the replicas that a read has dialled, the first that answers gets it.
+        if self.lacks_connection
+            && self.policy.target() == Target::Any
+            && let Some(link) = self.shared.connected_reader()
+        {
+            self.target = Target::Any;
+            self.waited_at = Some(link);
+        }
         match self.target {
             // Find the leader again for each try: another one may be known by now.
             Target::Leader => self.shared.leader_link(),

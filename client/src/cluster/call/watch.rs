@@ -93,7 +93,7 @@ impl Call<'_> {
             Ok(parts) => parts,
             Err(answer) => return Ok(Err(answer)),
         };
-        let until = if link.why_unreachable().is_some() { deadline.connect_deadline() } else { deadline.at };
+        let until = parts.end_of_wait(deadline);
         let first = loop {
             match within(Timer::at(until), parts.next()).await {
                 Some(Part::Last(Answer::Silent)) if !self.prefers_other_server(link) => {}
@@ -120,7 +120,9 @@ impl Call<'_> {
         let is_wanted = |link: &Link| link.takes_watch() && may_remember(link);
         let is_next = |link: &Link| is_wanted(link) && !asked.contains(&link.at);
         let link = self.choose_link();
-        if is_next(&link) {
+        // A replica that was only slow to connect has not been asked yet.
+        let has_connected = self.lacks_connection && link.why_unreachable().is_none();
+        if is_next(&link) || has_connected && is_wanted(&link) {
             return Ok(link);
         }
         let next = self.shared.readable_link(is_next);

@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, Welcome};
@@ -27,6 +27,7 @@ use quorate_protocol::{extension, frame, limits, parse};
 use super::handshake::{ConnectError, Connected, Connector, check_serves};
 use super::liveness::{NO_ANSWER, ServerState};
 use super::tls::Channel;
+use super::upkeep::NO_LONGER_USED;
 use super::{ConnectionState, DEADLINE_GRAIN, Link};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::trace;
@@ -55,6 +56,9 @@ pub(crate) trait Listener {
     /// server.
     fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError>;
 
+    /// Called when the new connection takes calls.
+    fn opened(&self, round_trip: Duration);
+
     /// Called when calls wait for a server that has sent data `heard` times, and now does not even answer a ping.
     fn suspected(&self, link: &Arc<Link>, heard: u64);
 
@@ -66,8 +70,9 @@ pub(crate) trait Listener {
     fn lost(&self, refusal: Option<Error>);
 }
 
-/// Runs the connection to one server until the link accepts no further calls.
-pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
+/// Runs the connection to one server until the link accepts no further calls. The `first` connection may exist
+/// already.
+pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: Option<Connected>) {
     let mut deadlines = Deadlines::new(link.clone());
     let mut backoff = Backoff::new(link.settings.pause_max);
     // What the server has answered to the last attempt says more than that it has not answered this one yet.
@@ -81,10 +86,13 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
     loop {
         let mut late_result = None;
         let ends_late = async {
-            late_result = Some(connector.next_result().await);
+            late_result = Some(match first.take() {
+                Some(connected) => Ok(connected),
+                None => connector.next_result().await,
+            });
             true
         };
-        if !future::or(deadlines.wait_for_call(), ends_late).await {
+        if !future::or(ends_late, deadlines.wait_for_call()).await {
             return;
         }
         let connected = async {
@@ -92,6 +100,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 Some(result) => result?,
                 None => connector.connect().await?,
             };
+            connector.cancel_handshakes();
             if listener.has_choice(&connected.welcome) {
                 check_serves(&mut connected, &link.settings).await?;
             }
@@ -105,6 +114,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                 backoff.reset();
                 has_answered.store(false, Ordering::Relaxed);
                 let mut connection = Connection::new(&link, connected);
+                listener.opened(link.round_trip());
                 let (ended, reason) = poll_fn(|cx| {
                     let iterated = connection.iterate(cx, &mut deadlines);
                     if let Some(heard) = deadlines.suspected.take() {
@@ -119,6 +129,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener) {
                     listener.lost(None);
                 }
                 trace::disconnected(&link.address, &reason);
+                link.redial.cancel();
                 connection.end(&reason);
                 if ended == EndReason::Finished {
                     return;
@@ -163,10 +174,8 @@ fn permanent_error(link: &Link, error: &ConnectError) -> Option<Error> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EndReason {
-    /// The client has closed the connection, because it no longer uses the server.
+    /// The client has closed the connection, because the link is over.
     Finished,
-    /// The client has closed the connection, because a new one may lead to another node.
-    GivenUp,
     /// The connection broke, or the server violated the protocol.
     Broken,
 }
@@ -240,8 +249,7 @@ impl<'a> Connection<'a> {
                 Err(error) => (EndReason::Broken, error.to_string()),
             },
             DeadlineCheck::Silence => (EndReason::Broken, NO_ANSWER.into()),
-            DeadlineCheck::GivenUp => (EndReason::GivenUp, "the client connects again".into()),
-            DeadlineCheck::Finished => (EndReason::Finished, "the client no longer uses this server".into()),
+            DeadlineCheck::Finished => (EndReason::Finished, NO_LONGER_USED.into()),
         };
         // Give the answers that have arrived meanwhile to their calls. If the server has ended the
         // connection, this also reads the reason that the server gave.
@@ -433,9 +441,7 @@ enum DeadlineCheck {
     Nothing,
     /// The server owes answers and does not even answer a ping.
     Silence,
-    /// The connection is to be [replaced](Link::connect_again).
-    GivenUp,
-    /// The link accepts no further calls.
+    /// The link accepts no further calls, and waits for no answer.
     Finished,
 }
 
@@ -458,11 +464,8 @@ impl Deadlines {
         let mut state = lock(&self.link.state);
         state.notified = false;
         state.driver.clone_from(cx.waker());
-        if state.is_over {
+        if state.is_over && (!state.drains || state.slots.open() == 0) {
             return DeadlineCheck::Finished;
-        }
-        if std::mem::take(&mut state.is_given_up) {
-            return DeadlineCheck::GivenUp;
         }
         let mut is_gone = false;
         let is_earlier = state.due.is_some_and(|due| self.armed.is_none_or(|armed| due < armed));
@@ -561,7 +564,7 @@ mod tests {
             assert!(block_on(poll_once(&mut unsent)).is_none());
             match expected {
                 EndReason::Broken => connection.socket.shutdown_write().unwrap(),
-                _ => link.leave(),
+                _ => link.close(),
             }
             let mut deadlines = Deadlines::new(link.clone());
             let (ended, reason) = block_on(poll_fn(|cx| connection.iterate(cx, &mut deadlines)));

@@ -1,7 +1,9 @@
 //! Connects to a server.
 //!
-//! A distant server looks like a silent one at first. So an attempt to connect ends after `connect_timeout`, which lets
-//! calls try other servers, but its handshakes go on. The first handshake that succeeds becomes the connection.
+//! A distant server looks like a silent one at first. So the client connects as in Happy Eyeballs (RFC 8305): **while no
+//! server has answered, the next address is dialled after a short [delay](attempt_delay), and the earlier handshakes go
+//! on.** This holds for the servers of a cluster, and for the addresses of one name. After `connect_timeout`, the same
+//! address may be dialled again. The first handshake that succeeds becomes the connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -28,11 +30,11 @@ use crate::model::settings::Settings;
 use crate::runtime::{self, Stream, Timer};
 
 /// A connection on which requests may be sent.
-pub(super) struct Connected {
+pub(crate) struct Connected {
     pub(super) stream: Stream,
     /// The encryption of the connection; `None` without TLS.
     pub(super) channel: Option<Channel>,
-    pub(super) welcome: Welcome,
+    pub(crate) welcome: Welcome,
     /// How long the server has taken to answer the hello, but at most `connect_timeout`.
     pub(super) round_trip: Duration,
 }
@@ -73,6 +75,11 @@ const HANDSHAKES_PER_ADDRESS_MAX: usize = 3;
 /// The result of a DNS lookup is not used if it is older than this. The calls that needed the server may have
 /// ended before the lookup did. The next call may come hours later, when the name may have other addresses.
 const FOUND_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// How long the client waits for one address before it also dials the next: 200 ms by default.
+pub(super) fn attempt_delay(settings: &Settings) -> Duration {
+    settings.connect_timeout / 5
+}
 
 /// The result of a DNS lookup, and the time when the lookup ended.
 type SearchResult = (io::Result<Vec<SocketAddr>>, Instant);
@@ -140,9 +147,14 @@ impl<'a> Connector<'a> {
         Self { name, settings, accepted, attempts: 0, handshakes: Vec::new() }
     }
 
+    /// Begins with any address of the name, because the first one has probably led to the present node.
+    pub(crate) fn in_random_rotation(self) -> Self {
+        Self { attempts: (runtime::random_fraction() * f64::from(u16::MAX)) as usize, ..self }
+    }
+
     /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
     /// A name may have several addresses, with a different replica at each. Each attempt begins with another one.
-    pub(super) async fn connect(&mut self) -> Result<Connected, ConnectError> {
+    pub(crate) async fn connect(&mut self) -> Result<Connected, ConnectError> {
         let found = async { Ok(self.name.addresses().await?) };
         let mut addresses = within(self.settings.connect_timeout, found).await?;
         let first = self.attempts % addresses.len();
@@ -157,17 +169,23 @@ impl<'a> Connector<'a> {
     }
 
     /// Waits for the result of a handshake that has begun. If there is none, this never ends.
-    pub(super) async fn next_result(&mut self) -> Result<Connected, ConnectError> {
+    pub(crate) async fn next_result(&mut self) -> Result<Connected, ConnectError> {
         poll_fn(|cx| self.poll_handshakes(cx)).await
     }
 
-    /// Begins a handshake with one address after the other. The next begins after half of the time that is left.
+    /// Gives up the unfinished handshakes, because another one has succeeded.
+    pub(super) fn cancel_handshakes(&mut self) {
+        self.handshakes.clear();
+    }
+
+    /// Begins a handshake with one address after the other.
     async fn connect_to_any(&mut self, addresses: &[SocketAddr]) -> Result<Connected, ConnectError> {
         let is_accepted = Arc::new(AtomicBool::new(false));
         let mut left = self.settings.connect_timeout;
+        let delay = attempt_delay(self.settings).min(left / addresses.len() as u32);
         let mut connected = Err(ConnectError::NotQuorate);
         for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
-            let share = if others == 0 { left } else { left / 2 };
+            let share = if others == 0 { left } else { delay };
             left -= share;
             self.begin_handshake(*address, is_accepted.clone());
             connected = within(share, self.next_result()).await;
@@ -206,13 +224,10 @@ impl<'a> Connector<'a> {
         for at in (0..self.handshakes.len()).rev() {
             let Poll::Ready(result) = self.handshakes[at].result.as_mut().poll(cx) else { continue };
             let ended = self.handshakes.remove(at);
-            match &result {
-                // Its attempt has already counted as failed, and the server may be back by now.
-                Err(ConnectError::Io(_)) if ended.is_overdue => continue,
-                Err(_) => {}
-                Ok(_) => self.handshakes.clear(),
+            // An overdue attempt has already counted as failed, and the server may be back by now.
+            if !(ended.is_overdue && matches!(result, Err(ConnectError::Io(_)))) {
+                return Poll::Ready(result);
             }
-            return Poll::Ready(result);
         }
         Poll::Pending
     }
@@ -227,7 +242,7 @@ pub(crate) async fn ask_for_welcome(
     let timer = Timer::after(timeout);
     let mut connector = Connector::new(server.clone(), settings, &|| {});
     let mut connected = connector.connect().await;
-    if !connector.handshakes.is_empty() {
+    if connected.is_err() && !connector.handshakes.is_empty() {
         connected = deadline::within(timer, connector.next_result()).await.unwrap_or(connected);
     }
     Ok(connected?.welcome)

@@ -64,7 +64,7 @@ pub(super) struct Lanes {
     /// The server's last silence or refusal for overload, and its time.
     cause: Option<(TryFailure, Instant)>,
     /// The instant from which the congestion windows count time.
-    began: Instant,
+    pub(super) began: Instant,
 }
 
 impl Lanes {

@@ -30,6 +30,7 @@ use quorate_protocol::limits;
 
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::Deadline;
+use crate::cluster::redial::Redial;
 use crate::model::error::{Error, failure_at};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
@@ -37,7 +38,7 @@ use crate::model::settings::Settings;
 use crate::runtime;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use handshake::{ConnectError, Connector, ask_for_welcome};
+pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
 use lanes::Lanes;
 pub(crate) use liveness::{BYTE_TIME, PING_WAIT};
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
@@ -64,6 +65,7 @@ pub(crate) struct Link {
     /// The server's position in the client's list of servers.
     pub(crate) at: usize,
     pub(crate) settings: Arc<Settings>,
+    pub(crate) redial: Redial,
     state: Mutex<ConnectionState>,
     /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
     freed: Changes,
@@ -84,8 +86,8 @@ enum BeginError {
     /// The deadline has passed.
     Late,
     Shut(Arc<str>),
-    /// The server has moved to another address.
-    Moved(Arc<str>),
+    /// Another link has taken this one's place.
+    Replaced(Arc<str>),
     Failed(Error),
 }
 
@@ -94,8 +96,6 @@ struct ConnectionState {
     slots: Slots,
     /// Whether there is a connection, so that frames may be queued.
     is_open: bool,
-    /// Whether the connection's task is to close the connection, so that the next call makes a new one.
-    is_given_up: bool,
     /// The link refuses calls until this time, because an attempt to connect has failed.
     shut_until: Option<Instant>,
     /// Frames that the connection's task has not yet taken for sending.
@@ -123,8 +123,10 @@ struct ConnectionState {
     down_reason: Arc<str>,
     /// When the connection's task must next check deadlines.
     due: Option<Instant>,
-    /// Whether the link accepts no further calls, because the server has moved or the client is closed.
+    /// Whether the link accepts no further calls, because another link has replaced it or the client is closed.
     is_over: bool,
+    /// Whether a link that is over keeps its connection until the open calls have their answers.
+    drains: bool,
     /// Whether the client's [`Driver`](crate::Driver) was dropped, so that no task runs the connection.
     is_abandoned: bool,
     /// Wakes the task that runs the connection.
@@ -147,7 +149,6 @@ impl ConnectionState {
         Self {
             slots: Slots::default(),
             is_open: false,
-            is_given_up: false,
             shut_until: None,
             output: Vec::new(),
             queued_bytes: 0,
@@ -163,6 +164,7 @@ impl ConnectionState {
             down_reason,
             due: None,
             is_over: false,
+            drains: false,
             is_abandoned: false,
             driver: Waker::noop().clone(),
             notified: false,
@@ -177,6 +179,19 @@ impl ConnectionState {
     /// already woken.
     fn notify(&mut self) -> Option<Waker> {
         if std::mem::replace(&mut self.notified, true) { None } else { Some(self.driver.clone()) }
+    }
+
+    /// Until when a call waits here. Without a connection it soon tries another server, while the handshake goes on.
+    #[inline]
+    fn end_of_wait(&self, settings: &Settings, deadline: Deadline) -> Instant {
+        if self.is_open {
+            return deadline.at;
+        }
+        deadline.connect_deadline(self.attempt_delay(settings))
+    }
+
+    fn attempt_delay(&self, settings: &Settings) -> Duration {
+        handshake::attempt_delay(settings) + 2 * self.liveness.round_trip
     }
 
     fn has_free_slot(&mut self) -> bool {
@@ -222,7 +237,7 @@ impl Link {
     pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
         let down_reason = failure_at(&address, "no connection has been made yet");
         let state = Mutex::new(ConnectionState::new(settings.in_flight_max, down_reason));
-        Self { address, at, settings, state, freed: Changes::default() }
+        Self { address, at, settings, redial: Redial::default(), state, freed: Changes::default() }
     }
 
     /// Sends one request as soon as a slot is free, and returns its answer.
@@ -297,7 +312,7 @@ impl Link {
             return Err(BeginError::Failed(Error::Closed));
         }
         if state.is_over {
-            return Err(BeginError::Moved(state.down_reason.clone()));
+            return Err(BeginError::Replaced(state.down_reason.clone()));
         }
         if state.shut_until.is_some_and(|until| runtime::now() < until) {
             return Err(BeginError::Shut(state.down_reason.clone()));
@@ -314,8 +329,7 @@ impl Link {
         if is_watch && !state.takes_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
-        let ends_at =
-            (!is_watch).then(|| if state.is_open { deadline.at } else { deadline.connect_deadline() });
+        let ends_at = (!is_watch).then(|| state.end_of_wait(&self.settings, deadline));
         let id = state.slots.insert(ends_at);
         if answers != Answers::One {
             state.slots.expect_several_answers(id);

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Instant;
 
 use quorate_protocol::response::Refusal;
 
@@ -48,6 +49,11 @@ impl Link {
 impl Parts {
     pub(crate) fn link(&self) -> &Arc<Link> {
         &self.link
+    }
+
+    /// Until when a watch waits for its first answer.
+    pub(crate) fn end_of_wait(&self, deadline: Deadline) -> Instant {
+        lock(&self.link.state).end_of_wait(&self.link.settings, deadline)
     }
 
     /// Returns what a watch was still waiting for when its deadline passed without a first answer.

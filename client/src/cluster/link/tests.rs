@@ -154,17 +154,6 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 }
 
 #[test]
-fn a_connection_is_not_given_up_while_a_call_waits_for_its_answer() {
-    let link = open_link();
-    let call = link.clone().exchange_now(&Operation::Ping, Deadline::after(TIMEOUT_MAX), Waker::noop());
-    link.connect_again(Duration::ZERO);
-    assert!(lock(&link.state).is_open);
-    drop(call);
-    link.connect_again(Duration::ZERO);
-    assert!(lock(&link.state).is_given_up);
-}
-
-#[test]
 fn a_lack_of_room_is_blamed_on_the_client_unless_the_server_is_overloaded() {
     let link = open_link();
     assert!(matches!(link.why_no_room(), TryFailure::Full));
@@ -173,7 +162,7 @@ fn a_lack_of_room_is_blamed_on_the_client_unless_the_server_is_overloaded() {
 }
 
 #[test]
-fn a_connection_to_a_follower_is_given_up_although_a_brief_one_has_met_the_leader_at_its_address() {
+fn the_address_of_a_follower_is_dialled_again_although_a_brief_connection_has_met_the_leader_there() {
     Simulation::start();
     let (handle, _driver) = Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
     let link = handle.shared.leader_link();
@@ -184,19 +173,7 @@ fn a_connection_to_a_follower_is_given_up_although_a_brief_one_has_met_the_leade
     assert!(handle.shared.note_welcome(&link, &of_follower).is_ok());
     lock(&link.state).open(Duration::ZERO);
     assert!(handle.shared.note_welcome(&link, &of_leader).is_ok());
-    handle.shared.note_refusal(&link, &Refusal::NotLeader { leader: Some(leader) });
-    assert!(lock(&link.state).is_given_up);
-}
-
-#[test]
-fn a_connection_to_a_node_that_does_not_serve_is_given_up_once_a_second() {
-    let sim = Simulation::start();
-    let (handle, _driver) = Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
-    let link = handle.shared.leader_link();
-    lock(&link.state).open(Duration::ZERO);
-    for is_kept in [true, false] {
-        sim.run(crate::runtime::Timer::after(Duration::from_millis(600)));
-        handle.shared.note_refusal(&link, &Refusal::Stopping);
-        assert_eq!(lock(&link.state).is_open, is_kept);
-    }
+    let refusal = Refusal::NotLeader { leader: Some(leader) };
+    let detour = handle.shared.note(&link, |route, at| route.refused(at, &refusal, runtime::now()));
+    assert!(detour.flatten().unwrap().redials);
 }

@@ -17,6 +17,8 @@ use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::runtime;
 
+pub(super) const NO_LONGER_USED: &str = "the client no longer uses this connection";
+
 impl Link {
     /// Returns why there is no connection; none if there is one.
     pub(crate) fn why_unreachable(&self) -> Option<Arc<str>> {
@@ -62,15 +64,40 @@ impl Link {
         lock(&self.state).commit_time = time;
     }
 
-    /// Closes the connection at once. Its calls end as if it were lost.
-    pub(crate) fn disconnect(&self) {
-        self.disconnect_if(|_| true);
+    /// The shortest round trip of the connection, or an estimate if there is no connection.
+    pub(crate) fn round_trip(&self) -> Duration {
+        lock(&self.state).liveness.round_trip
+    }
+
+    /// How long a new connection may take, before the client also dials the next address.
+    pub(crate) fn attempt_delay(&self) -> Duration {
+        lock(&self.state).attempt_delay(&self.settings)
+    }
+
+    /// Takes the round trip to another server as the estimate for this one, unless this link is connected.
+    pub(crate) fn expect_round_trip(&self, round_trip: Duration) {
+        let mut state = lock(&self.state);
+        if !state.is_open {
+            state.liveness.round_trip = round_trip;
+        }
+    }
+
+    pub(crate) fn connected_at(&self) -> Instant {
+        lock(&self.state).lanes.began
+    }
+
+    /// Whether a call waits for the connection.
+    pub(crate) fn is_dialling(&self) -> bool {
+        let state = lock(&self.state);
+        !state.is_open && state.slots.waiting > 0
     }
 
     /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
-    /// connection now give the server's silence as the reason.
+    /// connection now give the server's silence as the reason. Waiting calls begin their delay again, because a distant
+    /// server needs as long for its welcome.
     pub(super) fn accepted(&self) {
         lock(&self.state).down_reason = failure_at(&self.address, ConnectError::Silent);
+        self.release_unconnected_calls();
     }
 
     /// Notes a failed attempt to connect. Waiting calls go to other servers, and so do new calls during
@@ -79,49 +106,46 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.shut_until = Some(runtime::now() + pause);
-        state.redirect_waiting_calls(failure_at(&self.address, error), &mut wakers);
+        state.redirect_unsent_calls(failure_at(&self.address, error), &mut wakers);
         drop(state);
         self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Notes that the server has moved. Waiting calls go to its new address. Calls that were already sent end
-    /// as if the connection were lost.
-    pub(crate) fn leave(&self) {
+    /// Returns a new link to the same address, with what this one has measured.
+    pub(crate) fn twin(&self) -> Self {
+        let twin = Self::new(self.address.clone(), self.at, self.settings.clone());
+        let (old, mut new) = (lock(&self.state), lock(&twin.state));
+        new.liveness.round_trip = old.liveness.round_trip;
+        new.commit_time = old.commit_time;
+        // A new connection is no progress. Otherwise bulk work would never give up in an outage.
+        new.progressed = old.progressed;
+        drop(new);
+        twin
+    }
+
+    /// Ends the link at once. Calls that were already sent end as if the connection were lost.
+    pub(crate) fn close(&self) {
+        self.refuse_calls(false);
+    }
+
+    /// Ends the link after the last answer to an open call, so that no write's outcome becomes unknown. Watches do not
+    /// count, as they go on by themselves.
+    pub(crate) fn drain(&self) {
+        self.refuse_calls(true);
+    }
+
+    /// Lets new and unsent calls choose another link.
+    fn refuse_calls(&self, drains: bool) {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
+        state.drains = drains && !state.is_over;
         state.is_over = true;
-        state.redirect_waiting_calls(failure_at(&self.address, "the server has moved"), &mut wakers);
+        state.redirect_unsent_calls(failure_at(&self.address, NO_LONGER_USED), &mut wakers);
         wakers.extend(state.notify());
         drop(state);
         self.freed.tell_all();
         wakers.into_iter().for_each(Waker::wake);
-    }
-
-    /// Gives up a connection of at least this age, so that the next call makes a new one. Does nothing while a call
-    /// waits for its answer, as the outcome of a write would become unknown. Watches have no deadline, and go on by
-    /// themselves.
-    pub(crate) fn connect_again(&self, age_min: Duration) {
-        self.disconnect_if(|state| state.slots.open() == 0 && state.lanes.time(runtime::now()) >= age_min);
-    }
-
-    fn disconnect_if(&self, may: impl FnOnce(&ConnectionState) -> bool) {
-        let mut state = lock(&self.state);
-        if state.is_open && may(&state) {
-            (state.is_open, state.is_given_up) = (false, true);
-            let waker = state.notify();
-            drop(state);
-            waker.into_iter().for_each(Waker::wake);
-        }
-    }
-
-    /// Refuses further calls, so that the task that runs the connection ends.
-    pub(crate) fn finish(&self) {
-        let mut state = lock(&self.state);
-        state.is_over = true;
-        let waker = state.notify();
-        drop(state);
-        waker.into_iter().for_each(Waker::wake);
     }
 
     /// Ends all calls with an error. This is needed when the client's [`Driver`](crate::Driver) was dropped,
@@ -152,10 +176,10 @@ impl ConnectionState {
         (self.liveness, self.lanes) = (Liveness::new(handshake), Lanes::new(handshake));
     }
 
-    /// Notes why there is no connection, and lets the calls that wait for it go to other servers.
-    fn redirect_waiting_calls(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
+    /// Notes why there is no connection, and lets the calls that were not sent go to other servers.
+    fn redirect_unsent_calls(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
         self.slots.answer_all(wakers, |phase, _| {
-            matches!(phase, Phase::Waiting).then(|| Answer::Unsent(reason.clone()))
+            matches!(phase, Phase::Waiting | Phase::Held).then(|| Answer::Unsent(reason.clone()))
         });
         self.down_reason = reason;
     }
@@ -163,7 +187,7 @@ impl ConnectionState {
     /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
     /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
     pub(super) fn note_disconnected(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
-        (self.is_open, self.is_given_up) = (false, false);
+        self.is_open = false;
         self.is_owed = false;
         self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
         self.output.clear();

@@ -27,7 +27,7 @@ impl Link {
         loop {
             match error {
                 BeginError::Shut(reason) => return Ok(Err(Answer::Unconnected(reason))),
-                BeginError::Moved(reason) => return Ok(Err(Answer::Unsent(reason))),
+                BeginError::Replaced(reason) => return Ok(Err(Answer::Unsent(reason))),
                 BeginError::Failed(error) => return Err(error),
                 // The call has used up its time waiting for a slot.
                 BeginError::Late if waited.is_some() => return Ok(Err(Answer::Full)),

@@ -21,6 +21,8 @@
 //!   number. So the next call finds the new one.
 //! - When a server fails, many calls report it. Only the first report makes calls go to another server. The
 //!   later ones change nothing.
+//! - A firewall may hide all addresses that the nodes advertise. Once one of them has failed, the search for the leader
+//!   waits at none that has never answered. The client dials those [in the background](Route::take_dials).
 
 mod nodes;
 mod refusals;
@@ -57,6 +59,10 @@ struct Server {
     is_named: bool,
     /// Whether the server has ever answered at this address.
     was_reached: bool,
+    /// Whether the last connection has broken, or the last attempt to connect has failed or is overdue.
+    is_unreachable: bool,
+    /// Whether a new connection would lead to the same node: that member advertises this address, and no other does.
+    is_dedicated: bool,
     /// Whether the server's last answer to a handshake had no cluster id.
     is_unformed: bool,
     /// The latency of the server's answers, and when it was last measured.
@@ -91,6 +97,8 @@ pub(crate) struct Route {
     cursor: usize,
     /// The next server for [`ReadFrom::Spread`].
     next: usize,
+    /// The servers that calls have skipped, and that the client has yet to dial.
+    dials: Vec<usize>,
 }
 
 impl Server {
@@ -103,6 +111,8 @@ impl Server {
             is_named: reported.is_none(),
             reported,
             was_reached: false,
+            is_unreachable: false,
+            is_dedicated: false,
             is_unformed: false,
             latency: None,
             lost: None,
@@ -126,6 +136,11 @@ impl Server {
         self.answered == Some(node.node) && self.reported.as_ref() == Some(&node.address)
     }
 
+    /// Whether the client knows this address only from other nodes, and has never had an answer there.
+    fn is_unverified(&self) -> bool {
+        !self.is_named && !self.was_reached
+    }
+
     /// Whether the server can be asked where the leader is.
     fn is_usable(&self, now: Instant) -> bool {
         self.refusal.is_none() && !self.is_lost(now)
@@ -144,6 +159,7 @@ impl Route {
             leader_address: String::new(),
             cursor: 0,
             next: 0,
+            dials: Vec::new(),
         };
         addresses.iter().for_each(|address| route.name(address));
         route
@@ -213,7 +229,7 @@ impl Route {
     }
 
     /// Returns the positions of the servers that may answer reads, without those that the client avoids.
-    fn readable(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn readable(&self) -> impl Iterator<Item = usize> {
         (0..self.servers.len()).filter(|at| self.is_readable(*at))
     }
 
@@ -252,6 +268,12 @@ impl Route {
     /// Notes that a server is available again, so that the client no longer avoids it.
     pub(crate) fn mark_available(&mut self, at: usize) {
         self.servers[at].lost = None;
+        self.servers[at].is_unreachable = false;
+    }
+
+    /// Returns the servers to dial in the background. If one of them answers, its welcome brings the calls there.
+    pub(crate) fn take_dials(&mut self) -> Vec<usize> {
+        std::mem::take(&mut self.dials)
     }
 
     fn nearest(&mut self, now: Instant) -> usize {
@@ -311,23 +333,30 @@ impl Route {
         // A node that was removed from the cluster does not list itself in `welcome.nodes`. A new node may
         // have the same node number now, so do not identify a removed node by its number.
         let is_member = own.is_some() || welcome.nodes.is_empty();
+        let was_skipped = self.servers[at].is_unreachable || self.is_hidden(at);
         let server = &mut self.servers[at];
-        (server.was_reached, server.answered) = (true, Some(welcome.node));
+        server.was_reached = true;
+        let is_same_node = server.answered.replace(welcome.node).is_none_or(|node| node == welcome.node);
         server.is_unformed = welcome.cluster_id.is_none();
         server.node = is_member.then_some(welcome.node);
         server.reported = own.map(|own| own.address.clone());
-        server.lost = None;
+        server.is_dedicated = is_same_node && !server.is_unformed && server.has_reported_address();
         server.refusal = None;
         server.failures = 0;
+        self.mark_available(at);
         self.add_reported_nodes(welcome);
         if self.leader == Some(at) && welcome.leader.is_none() {
             // This server is not the leader: a leader names itself in its welcome.
-            (self.leader, self.cursor) = (None, at);
+            self.leader = None;
+            self.cursor = at;
         }
-        if self.leader.is_none()
-            && let Some(hint) = &welcome.leader
-        {
-            self.leader = self.find_leader(hint);
+        if self.leader.is_some() {
+            return Ok(());
+        }
+        self.leader = welcome.leader.as_ref().and_then(|hint| self.follow(at, hint));
+        if self.leader.is_none() && was_skipped {
+            // Of the servers that are being dialled, the first that answers gets the calls.
+            self.cursor = at;
         }
         Ok(())
     }
@@ -383,27 +412,32 @@ impl Route {
         if self.only_has_number_of_leader(at) {
             self.servers[at].node = None;
         }
-        self.leader = hint.and_then(|hint| self.find_leader(hint)).filter(|leader| *leader != at);
+        self.leader = hint.and_then(|hint| self.follow(at, hint)).filter(|leader| *leader != at);
         if self.leader.is_none() {
             self.advance_leader_search(at);
         }
         self.for_leader() != at
     }
 
-    /// Returns the position of the leader that a server has last named, if the client has tried the address
-    /// that the leader advertises, and has never reached it.
+    /// Returns the position of the leader that a server has last named, if the address that the leader advertises
+    /// seems [hidden](Self::is_hidden).
     pub(crate) fn leader_out_of_reach(&self) -> Option<usize> {
         let at = self.servers.iter().position(|server| *server.address == *self.leader_address)?;
         let leader = &self.servers[at];
         let is_reached = |server: &Server| server.node == leader.node && server.was_reached;
-        let is_out = !leader.is_named && !leader.was_reached && leader.lost.is_some();
-        (is_out && !self.servers.iter().any(|other| is_reached(other) && other.lost.is_none())).then_some(at)
+        (self.is_hidden(at) && !self.servers.iter().any(|other| is_reached(other) && other.lost.is_none()))
+            .then_some(at)
     }
 
     /// Returns the other node to which the address of `leader` has led, as that of a load balancer may.
     pub(crate) fn met_instead_of(&self, leader: &NodeAddress) -> Option<NodeId> {
         let server = self.servers.iter().find(|server| *server.address == *leader.address)?;
         server.answered.filter(|node| *node != leader.node)
+    }
+
+    /// Returns the node that has accepted the last connection to a server.
+    pub(crate) fn answered(&self, at: usize) -> Option<NodeId> {
+        self.servers[at].answered
     }
 
     /// Returns the node at a position in the list, if it is known.
@@ -417,19 +451,6 @@ impl Route {
             .iter()
             .filter(|server| server.was_reached && server.lost.is_none())
             .find_map(|server| server.node)
-    }
-
-    /// Called when a server has said that it does not lead. Returns whether the client should connect to it
-    /// again, and lets calls for the leader go there if so. An address that the caller has named may be that of
-    /// a load balancer, and the only way to a leader that is out of reach.
-    fn retry_via_load_balancer(&mut self, at: usize) -> bool {
-        let server = &self.servers[at];
-        let turns_back =
-            server.is_named && !server.has_reported_address() && self.leader_out_of_reach().is_some();
-        if turns_back {
-            (self.leader, self.cursor) = (None, at);
-        }
-        turns_back
     }
 
     /// Notes that a server is not ready. A leader is ready after a moment, so calls still go there. Another
@@ -455,6 +476,12 @@ impl Route {
     pub(crate) fn lost(&mut self, at: usize, refusal: Option<Error>, now: Instant) {
         self.servers[at].refusal = refusal;
         self.servers[at].failures += 1;
+        self.mark_unreachable(at, now);
+    }
+
+    /// Notes that a call has got no connection to a server. The attempt to connect may still succeed.
+    pub(crate) fn mark_unreachable(&mut self, at: usize, now: Instant) {
+        self.servers[at].is_unreachable = true;
         self.avoid(at, now);
     }
 
@@ -482,7 +509,7 @@ impl Route {
 
     /// Notes that a server has not applied an entry that a read needs. Reads go to other servers until it has
     /// applied that entry.
-    pub(crate) fn mark_behind(&mut self, at: usize, now: Instant) {
+    fn mark_behind(&mut self, at: usize, now: Instant) {
         self.avoid(at, now);
         self.servers[at].was_behind = true;
     }
@@ -509,16 +536,35 @@ impl Route {
         let now = runtime::now();
         let (asked, count) = (self.cursor, self.servers.len());
         let others = (1..=count).map(|step| (asked + step) % count).filter(|other| *other != at);
-        let mut others = others.chain([at]).filter(|other| !self.is_duplicate(*other));
-        let usable = others.clone().find(|other| self.servers[*other].is_usable(now));
-        self.cursor = usable.or_else(|| others.next()).unwrap_or(at);
+        // A named address may lead to another node next time.
+        let others =
+            others.chain([at]).filter(|other| self.servers[*other].is_named || !self.is_duplicate(*other));
+        let (mut hidden, others): (Vec<_>, Vec<_>) = others.partition(|other| self.is_hidden(*other));
+        let is_usable = |other: &usize| self.servers[*other].is_usable(now);
+        let usable = others.iter().copied().find(is_usable);
+        // A hidden server is dialled whenever the search could have chosen it.
+        hidden.retain(|other| usable.is_none() || is_usable(other));
+        self.dials.append(&mut hidden);
+        self.cursor = usable.or(others.first().copied()).unwrap_or(at);
     }
 
-    /// Returns the position of the leader that a server has named.
-    fn find_leader(&mut self, leader: &NodeAddress) -> Option<usize> {
-        self.leader_address.clone_from(&leader.address);
-        self.leave_old_address(leader);
-        self.find(leader)
+    /// Whether a server's address is probably in a network that the client cannot reach.
+    fn is_hidden(&self, at: usize) -> bool {
+        self.servers[at].is_unverified()
+            && self.servers.iter().any(|server| server.is_unverified() && server.is_unreachable)
+    }
+
+    /// Returns the position of the leader that the server at `at` has named. Returns none if calls should not wait at
+    /// the leader's advertised address, because a new connection to `at` may reach the leader sooner.
+    fn follow(&mut self, at: usize, hint: &NodeAddress) -> Option<usize> {
+        self.leader_address.clone_from(&hint.address);
+        self.leave_old_address(hint);
+        let leader = self.find(hint)?;
+        if !self.servers[at].is_dedicated && self.is_hidden(leader) {
+            self.dials.push(leader);
+            return None;
+        }
+        Some(leader)
     }
 
     /// Forgets the old address of a node, because the cluster now reports another one. An address that the
@@ -542,6 +588,9 @@ impl Route {
     fn find(&mut self, node: &NodeAddress) -> Option<usize> {
         let is_same_node = |server: &Server| server.node == Some(node.node);
         let is_there = |server: &Server| *server.address == *node.address;
+        for server in self.servers.iter_mut().filter(|server| is_there(server)) {
+            server.is_dedicated &= server.answered == Some(node.node);
+        }
         let known = (0..).zip(&self.servers).filter(|(_, server)| is_same_node(server) || is_there(server));
         // Of several equally good servers, take the first one, because the caller may have named it.
         let best = known.min_by_key(|(_, server)| {

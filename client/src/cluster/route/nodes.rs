@@ -35,12 +35,12 @@ impl Route {
         self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
     }
 
-    /// Whether the client could still choose another cluster: it is bound to none, and has an untried address that is
-    /// not among the nodes in `welcome`.
+    /// Whether the client could still choose another cluster: it is bound to none, and has an address that has not
+    /// failed, and is not among the nodes in `welcome`.
     pub(crate) fn has_choice(&self, at: usize, welcome: &Welcome) -> bool {
         let is_other = |(other, server): (usize, &Server)| {
             other != at
-                && server.lost.is_none()
+                && server.failures == 0
                 && welcome.nodes.iter().all(|node| *node.address != *server.address)
         };
         self.cluster.is_none() && !welcome.nodes.is_empty() && self.servers.iter().enumerate().any(is_other)

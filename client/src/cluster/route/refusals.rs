@@ -1,57 +1,48 @@
-//! Decides where calls go after a server has refused one.
+//! Decides where calls go after a server has refused one, and whether the client
+//! [dials that address again](crate::cluster::redial).
 //!
-//! An address may lead to another node each time, for example through a load balancer. So if a refusal shows that a
-//! new connection could do better, the client gives up the present one.
+//! An address may lead to another node each time, as that of a load balancer does. So there is one rule: **if a node
+//! cannot serve a call, and the client knows no reachable leader, it dials the address again.** An address that is
+//! dedicated to one node needs no new connection.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use quorate_protocol::handshake::NodeAddress;
 use quorate_protocol::response::Refusal;
 
 use super::Route;
 
-/// How often the client connects again to an address that will probably lead to the same node.
-const RECONNECTION_INTERVAL: Duration = Duration::from_secs(1);
-
 /// What the client does after a refusal.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Detour {
     /// Whether calls now go to another server.
     pub(crate) changes_server: bool,
-    /// The connection that has brought the refusal is given up if it has this age.
-    pub(crate) reconnects_from_age: Option<Duration>,
+    /// Whether the client looks for another node at the same address.
+    pub(crate) redials: bool,
 }
 
 impl Route {
-    /// Notes that a server has refused a call.
-    pub(crate) fn refused(&mut self, at: usize, refusal: &Refusal, now: Instant) -> Detour {
-        match refusal {
-            Refusal::NotLeader { leader: Some(leader) } => {
-                let changes_server = self.not_leader(at, Some(leader));
-                let is_balanced = self.retry_via_load_balancer(at) || self.has_missed(at, leader);
-                Detour { changes_server, reconnects_from_age: is_balanced.then_some(Duration::ZERO) }
-            }
-            Refusal::NotLeader { leader: None } => {
-                // The leader's address has led to another node. If that is cut off, it never names a leader.
-                let reconnects_from_age = self.only_has_number_of_leader(at).then_some(RECONNECTION_INTERVAL);
-                Detour { changes_server: self.not_leader(at, None), reconnects_from_age }
-            }
-            Refusal::NotReady(_) => {
-                // Only a new welcome tells which cluster the node has joined.
-                let reconnects_from_age = self.is_unformed(at).then_some(Duration::ZERO);
-                Detour { changes_server: self.not_ready(at), reconnects_from_age }
+    /// Notes that a server has refused a call. Returns none if the refusal is no reason to leave the server.
+    pub(crate) fn refused(&mut self, at: usize, refusal: &Refusal, now: Instant) -> Option<Detour> {
+        let changes_server = match refusal {
+            Refusal::NotLeader { leader } => self.not_leader(at, leader.as_ref()),
+            Refusal::NotReady(_) => self.not_ready(at),
+            Refusal::Behind { .. } => {
+                self.mark_behind(at, now);
+                true
             }
             Refusal::Stopping => {
-                // A removed node says this for as long as it runs, but the address may lead to a member by now.
+                // A removed node says this for as long as it runs, and its address may pass to a new member.
+                self.servers[at].is_dedicated = false;
                 self.avoid(at, now);
-                Detour { changes_server: true, reconnects_from_age: Some(RECONNECTION_INTERVAL) }
+                true
             }
-            _ => Detour::default(),
-        }
-    }
-
-    /// Whether a server has the leader's address, which has led to another node.
-    fn has_missed(&self, at: usize, leader: &NodeAddress) -> bool {
-        *self.servers[at].address == *leader.address && self.met_instead_of(leader).is_some()
+            _ => return None,
+        };
+        // Without discovery, the leader is of no use to a read that may go only to the named servers.
+        let is_for_leader = matches!(refusal, Refusal::NotLeader { .. });
+        let leader = self.leader.map(|leader| &self.servers[leader]);
+        let knows_better = leader
+            .is_some_and(|leader| !leader.is_unreachable && (is_for_leader || self.is_for_reads(leader)));
+        Some(Detour { changes_server, redials: !knows_better && !self.servers[at].is_dedicated })
     }
 }

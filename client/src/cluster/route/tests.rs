@@ -1,6 +1,7 @@
 //! Which server a call goes to, after what the client has heard from the servers.
 
 use quorate_protocol::handshake::Limits;
+use quorate_protocol::response::Refusal;
 
 use super::*;
 
@@ -138,7 +139,10 @@ fn a_leader_that_cannot_be_reached_at_its_own_address_is_found_at_the_one_that_t
     let mut route = route(&["proxy1:1", "proxy2:1", "proxy3:1"]);
     for _ in 0..10 {
         match route.for_leader() {
-            at @ 0..3 => route.welcomed(at, &welcome(at as u8 + 1, Some(3), &[1, 2, 3])).unwrap(),
+            at @ 0..3 => {
+                route.welcomed(at, &welcome(at as u8 + 1, Some(3), &[1, 2, 3])).unwrap();
+                route.not_leader(at, Some(&node(3)));
+            }
             at => route.lost(at, None, Instant::now()), // Only the nodes can connect to `host3`.
         }
     }
@@ -323,4 +327,67 @@ fn a_follower_that_is_asked_for_the_nodes_tells_where_the_leader_is_now() {
     (report.leader, report.nodes[1]) = (Some(moved.clone()), moved);
     assert_eq!(route.note_reported_nodes(&report), Ok(false), "the leader is asked, too");
     assert!(route.addresses().any(|address| **address == *"new2:7401"));
+}
+
+const NO_LEADER: Refusal = Refusal::NotLeader { leader: None };
+
+fn formed(id: u8, leader: Option<u8>) -> Welcome {
+    Welcome { cluster_id: Some(ClusterId([1; 16])), ..welcome(id, leader, &[1, 2, 3]) }
+}
+
+fn redials(route: &mut Route, refusal: &Refusal) -> bool {
+    route.refused(0, refusal, Instant::now()).is_some_and(|detour| detour.redials)
+}
+
+#[test]
+fn only_an_address_that_may_lead_to_another_node_is_dialled_again() {
+    let mut shared = formed(1, None);
+    shared.nodes[1].address = node(1).address;
+    for (address, welcome, refusal, expected) in [
+        ("host1:7401", formed(1, None), NO_LEADER, false),
+        ("balancer:1", formed(1, None), NO_LEADER, true),
+        ("balancer:1", formed(1, None), Refusal::Overloaded("write less".into()), false),
+        ("host1:7401", shared, NO_LEADER, true),
+        ("host1:7401", welcome(1, None, &[1]), NO_LEADER, true),
+        ("host1:7401", formed(1, None), Refusal::Stopping, true),
+    ] {
+        let mut route = route(&[address]);
+        route.welcomed(0, &welcome).unwrap();
+        assert_eq!(redials(&mut route, &refusal), expected, "{address}, {welcome:?}, {refusal:?}");
+    }
+}
+
+#[test]
+fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_background() {
+    let naming = |id| Refusal::NotLeader { leader: Some(node(id)) };
+    let mut route = route(&["balancer:1"]);
+    route.welcomed(0, &formed(1, None)).unwrap();
+    assert!(!redials(&mut route, &naming(2)));
+    assert_eq!((route.for_leader(), route.take_dials()), (1, vec![]));
+
+    route.mark_unreachable(1, Instant::now());
+    assert_eq!((route.for_leader(), route.take_dials()), (0, vec![2]));
+    assert!(redials(&mut route, &naming(3)));
+    assert!(route.for_leader() == 0 && route.take_dials().contains(&2));
+
+    route.welcomed(2, &formed(3, Some(3))).unwrap();
+    assert_eq!(route.leader(), Some(2));
+    assert!(!redials(&mut route, &naming(3)));
+}
+
+#[test]
+fn a_reader_without_discovery_dials_again_although_it_knows_the_leader() {
+    for discovers in [false, true] {
+        let mut route = Route::new(&["balancer:1".to_owned()], discovers);
+        route.welcomed(0, &formed(1, Some(2))).unwrap();
+        assert_eq!(redials(&mut route, &Refusal::Stopping), !discovers);
+    }
+}
+
+#[test]
+fn a_balancer_is_asked_although_it_has_led_to_the_same_node_as_a_tunnel() {
+    let mut route = route(&["tunnel:1", "balancer:1"]);
+    (0..2).for_each(|at| route.welcomed(at, &formed(1, None)).unwrap());
+    assert!(route.not_leader(0, None));
+    assert_eq!(route.for_leader(), 1);
 }

@@ -9,28 +9,40 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_client::runtime::{Boxed, Runtime, Socket, Timer, replace};
-use quorate_protocol::handshake::Reply;
+use quorate_protocol::handshake::{Reply, Welcome};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{frame, parse};
 use simulation::Endpoint;
 pub(crate) use simulation::Simulation;
 
-use super::{asks_for_map, extension_id, node_at, unsupported, value, welcome, written};
+use super::{asks_for_map, extension_id, node, node_address, node_at, unsupported, value, welcome, written};
 
 /// The timeout of a call that a test lets time out.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// No simulated server listens here.
+pub(crate) const OUT_OF_REACH: &str = "127.0.0.1:9";
 
 #[derive(Default)]
 pub(crate) struct Server {
     port: Cell<u16>,
     connections: Cell<usize>,
+    closed: Cell<usize>,
     requests: RefCell<Vec<Vec<u8>>>,
 }
 
 impl Server {
     pub(crate) fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port.get())
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        self.connections.get()
+    }
+
+    pub(crate) fn open_connections(&self) -> usize {
+        self.connections.get() - self.closed.get()
     }
 
     /// Counts the matching requests that the server has read.
@@ -71,6 +83,7 @@ impl Simulation {
         let address = self.listen(async move |endpoint| {
             let number = shared.connections.replace(shared.connections.get() + 1);
             script(Connection { number, endpoint, server: shared.clone() }).await;
+            shared.closed.set(shared.closed.get() + 1);
         });
         server.port.set(address.port());
         server
@@ -110,6 +123,14 @@ impl Connection {
     pub(crate) async fn welcome(&self) -> &Self {
         let _hello = self.frame().await;
         self.endpoint.send(&Reply::Welcome(welcome(node_at(self.server.port.get()), 1 << 16)));
+        self
+    }
+
+    /// Welcomes the client as one of the nodes behind a load balancer. Node 9 leads, at an address that refuses.
+    pub(crate) async fn welcome_as(&self, id: u8) -> &Self {
+        let _hello = self.frame().await;
+        let leader = Some(node_address(OUT_OF_REACH));
+        self.endpoint.send(&Reply::Welcome(Welcome { leader, ..welcome(node(id), 1 << 16) }));
         self
     }
 

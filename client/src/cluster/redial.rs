@@ -1,0 +1,175 @@
+//! Looks for a better node at an address whose node cannot serve calls, as behind a load balancer.
+//!
+//! A background task dials the address for as long as calls are [refused](super::route::Route::refused) there. The old
+//! connection stays until a better node has answered, because it may be the only one that serves local reads and watches.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use quorate_protocol::NodeId;
+use quorate_protocol::handshake::Welcome;
+use quorate_protocol::response::Refusal;
+
+use crate::cluster::backoff::Backoff;
+use crate::cluster::changes::Changes;
+use crate::cluster::deadline::{Deadline, within};
+use crate::cluster::link::{Connector, Link};
+use crate::cluster::shared::Shared;
+use crate::model::lock;
+use crate::runtime::{self, Timer};
+
+/// The pause between two dials while the node names no leader. The whole cluster may then have none, and all its clients
+/// dial at once. While the node names a leader, this is the longest pause.
+const USUAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest pause at an address that keeps leading to one node without a leader.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// While the node names a leader, each dial may reach it. The pause is then this fraction of the search so far, so the
+/// client slows down at an address that never leads there.
+const SEARCH_TIME_PER_PAUSE: u32 = 16;
+
+/// Why a link's address is dialled again.
+#[derive(Default)]
+pub(crate) struct Redial {
+    state: Mutex<State>,
+    /// Is told when the refusal changes, and after each dial.
+    changed: Changes,
+}
+
+#[derive(Default)]
+struct State {
+    cause: Option<Cause>,
+    has_task: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Cause {
+    need: Need,
+    first_refused: Instant,
+    last_refused: Instant,
+}
+
+/// What another node must offer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// The present node does not lead, and has named this leader.
+    Leader(Option<NodeId>),
+    /// The present node lags behind.
+    OtherNode,
+    /// The present node serves nothing. Its successor may have the same number.
+    AnyNode,
+}
+
+impl Need {
+    fn is_met_by(self, welcome: &Welcome, present: Option<NodeId>) -> bool {
+        let leader = welcome.leader.as_ref().map(|leader| leader.node);
+        match self {
+            // A follower is better only if it knows more. The present node may have been elected since its refusal.
+            Self::Leader(named) => leader == Some(welcome.node) || ![None, named, present].contains(&leader),
+            Self::OtherNode => present != Some(welcome.node),
+            Self::AnyNode => true,
+        }
+    }
+}
+
+impl Redial {
+    /// Ends the search, because the connection has ended, or a reachable leader is known.
+    pub(crate) fn cancel(&self) {
+        lock(&self.state).cause = None;
+        self.changed.tell_all();
+    }
+
+    /// Returns the cause, unless its last refusal is older than `age_max`. In that case the task has to end.
+    fn cause_for_task(&self, age_max: Duration) -> Option<Cause> {
+        let mut state = lock(&self.state);
+        state.cause.take_if(|cause| runtime::elapsed(cause.last_refused) > age_max);
+        state.has_task = state.cause.is_some();
+        state.cause
+    }
+
+    fn need(&self) -> Option<Need> {
+        lock(&self.state).cause.map(|cause| cause.need)
+    }
+}
+
+/// Begins or prolongs the search for a node that does not give this refusal.
+pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, refusal: &Refusal) {
+    let need = match refusal {
+        Refusal::NotLeader { leader } => Need::Leader(leader.as_ref().map(|leader| leader.node)),
+        Refusal::Behind { .. } => Need::OtherNode,
+        _ => Need::AnyNode,
+    };
+    let now = runtime::now();
+    let mut state = lock(&link.redial.state);
+    // The leader serves reads, too. If the needs took turns, the search would never slow down.
+    if !matches!(need, Need::Leader(_))
+        && matches!(state.cause, Some(Cause { need: Need::Leader(Some(_)), .. }))
+    {
+        return;
+    }
+    let ongoing = state.cause.filter(|cause| cause.need == need);
+    let first_refused = ongoing.map_or(now, |cause| cause.first_refused);
+    state.cause = Some(Cause { need, first_refused, last_refused: now });
+    let has_task = std::mem::replace(&mut state.has_task, true);
+    drop(state);
+    if !has_task {
+        shared.spawn(search(shared.clone(), link.clone()));
+    } else if ongoing.is_none() {
+        link.redial.changed.tell_all();
+    }
+}
+
+/// Waits for the next dial, if the client is searching for a named leader at this link's address.
+pub(crate) async fn next_dial(link: &Link, deadline: Deadline) {
+    let changed = link.redial.changed.listen();
+    if let Some(Need::Leader(Some(_))) = link.redial.need() {
+        within(Timer::at(deadline.refreshed().connect_deadline(link.attempt_delay())), changed).await;
+    }
+}
+
+async fn search(shared: Arc<Shared>, link: Arc<Link>) {
+    let mut connector = Connector::new(link.address.clone(), &link.settings, &|| {}).in_random_rotation();
+    // An address that keeps leading to one node is probably no balancer, so each repetition doubles the pause.
+    let mut backoff = Backoff::new(PAUSE_MAX);
+    let mut last_node = None;
+    let mut pause_min = Duration::ZERO;
+    let mut dialled = link.connected_at();
+    loop {
+        let changed = link.redial.changed.listen();
+        // The task outlasts the usual pause, so that the next task cannot dial sooner than this one would.
+        let Some(cause) = link.redial.cause_for_task(USUAL_PAUSE + link.round_trip()) else { return };
+        let searched = dialled.saturating_duration_since(cause.first_refused);
+        let pause = match cause.need {
+            Need::Leader(Some(_)) if dialled < cause.first_refused => Duration::ZERO,
+            Need::Leader(Some(_)) => (searched / SEARCH_TIME_PER_PAUSE).max(pause_min).min(USUAL_PAUSE),
+            _ => USUAL_PAUSE.max(pause_min),
+        };
+        // The balancer may have chosen a silent or a distant node, so earlier handshakes go on beside the later ones.
+        let result = if runtime::now() < dialled + pause {
+            let interrupted = pin!(within(Timer::at(dialled + pause), changed));
+            let Some(result) = within(interrupted, connector.next_result()).await else { continue };
+            Some(result)
+        } else {
+            dialled = runtime::now();
+            within(Timer::after(link.attempt_delay()), connector.connect()).await
+        };
+        if let Some(Ok(connected)) = result {
+            let welcome = &connected.welcome;
+            let present = shared.note(&link, |route, at| route.answered(at)).flatten();
+            if link.redial.need().is_some_and(|need| need.is_met_by(welcome, present))
+                && shared.note_welcome(&link, welcome).is_ok()
+            {
+                shared.replace(&link, Some(connected));
+                link.drain();
+                return link.redial.cancel();
+            }
+            if last_node.replace(welcome.node) != Some(welcome.node) {
+                backoff.reset();
+            }
+        }
+        pause_min = backoff.next_pause();
+        link.redial.changed.tell_all();
+    }
+}
