@@ -159,9 +159,7 @@ impl Effects for IoEffects {
         match message {
             // A message with only a commit index is sent at the end of the iteration.
             PeerMessage::Append(Append { entries: [], round: 0, .. }) => {}
-            PeerMessage::Append(Append { round: 0, .. }) if self.gathering.is_holding() => {}
-            // All other messages are sent at once. That includes heartbeats that ask for a reply (`round` is not 0),
-            // because reads wait for the replies.
+            _ if self.gathering.holds(message) => {}
             _ => {
                 self.gathering.interrupt();
                 stream.flush(self.now);

@@ -24,6 +24,7 @@ use std::time::Duration;
 use std::vec::Drain;
 
 use quorate_protocol::Index;
+use quorate_protocol::peer::{Append, PeerMessage};
 
 use crate::log::LogCommand;
 use crate::node::Backlog;
@@ -62,7 +63,7 @@ enum Wait {
 
 /// The commands for the log that are held back, and what decides for how long.
 #[derive(Default)]
-pub(super) struct Gathering {
+pub(crate) struct Gathering {
     held: Vec<LogCommand>,
     held_bytes: usize,
     wait: Option<Wait>,
@@ -87,19 +88,25 @@ pub(super) struct Gathering {
 
 impl Gathering {
     /// The last entry that was passed on to the log thread.
-    pub(super) fn released(&self) -> Index {
+    pub(crate) fn released(&self) -> Index {
         self.released
     }
 
     /// Whether entries are held back, on their way to the log and to the followers.
-    pub(super) fn is_holding(&self) -> bool {
+    pub(crate) fn is_holding(&self) -> bool {
         self.wait.is_some()
+    }
+
+    /// Whether this message is held back with the entries. A heartbeat that asks for a reply (`round` is not 0) is
+    /// urgent, because reads wait for the replies.
+    pub(crate) fn holds(&self, message: &PeerMessage<'_>) -> bool {
+        self.is_holding() && matches!(message, PeerMessage::Append(Append { round: 0, .. }))
     }
 
     /// Decides whether this iteration holds its entries back. It runs after the node has handled the new requests,
     /// so that it can count them, and before their entries are passed on. `backlog` is `None` unless this node
     /// leads.
-    pub(super) fn decide(&mut self, now: Time, backlog: Option<Backlog>) {
+    pub(crate) fn decide(&mut self, now: Time, backlog: Option<Backlog>) {
         let waited_for_all = self.wait.take() == Some(Wait::AllWrites);
         let Some(Backlog { stored, unanswered, new }) = backlog else { return };
 
@@ -153,12 +160,12 @@ impl Gathering {
     }
 
     /// Stops holding entries back, because an urgent message or log command is queued after them.
-    pub(super) fn interrupt(&mut self) {
+    pub(crate) fn interrupt(&mut self) {
         self.wait = None;
     }
 
     /// Queues a command for the log.
-    pub(super) fn push(&mut self, command: LogCommand) {
+    pub(crate) fn push(&mut self, command: LogCommand) {
         match &command {
             LogCommand::Append { entries, .. } => self.held_bytes += entries.len(),
             _ => self.interrupt(),
@@ -167,7 +174,7 @@ impl Gathering {
     }
 
     /// Takes the queued commands, unless they are held back or there are none.
-    pub(super) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
+    pub(crate) fn release(&mut self, now: Time) -> Option<Drain<'_, LogCommand>> {
         // A large batch is worth its own sync, so it ends any wait. A wait for all writes has then failed.
         if self.held_bytes > HELD_BYTES_MAX {
             let ended_wait = self.wait.take();
@@ -201,7 +208,7 @@ impl Gathering {
     }
 
     /// The time at which the caller must begin an iteration, to end the wait. Each time is returned once.
-    pub(super) fn take_alarm(&mut self) -> Option<Time> {
+    pub(crate) fn take_alarm(&mut self) -> Option<Time> {
         let deadline = self.deadline(self.wait?)?;
         let previous = self.alarm.replace(deadline);
         (previous != Some(deadline)).then_some(deadline)

@@ -41,7 +41,7 @@ pub(crate) mod clients;
 pub(crate) mod dial;
 mod directory_writer;
 mod effects;
-mod gathering;
+pub(crate) mod gathering;
 mod in_flight;
 mod inbox;
 pub(crate) mod links;

@@ -1,6 +1,6 @@
 //! Disks that are slower than the others, or slower than an election timeout.
 
-use quorate_protocol::peer::{PeerMessage, Position, RequestVote, Vote};
+use quorate_protocol::peer::{Append, PeerMessage, Position, RequestVote, Vote};
 use quorate_protocol::response::Obstacle;
 
 use super::super::{HardState, LogCommand, Message, ProposeError};
@@ -237,6 +237,31 @@ fn a_candidate_gives_the_voters_as_long_as_its_own_disk_took() {
         iterate(&mut replica, now + disk, Input::Message { from: member(2), message: &vote });
         assert!(replica.is_leader());
     });
+}
+
+#[test]
+fn a_failed_campaign_lengthens_the_election_timeout_only_until_a_leader_is_heard() {
+    for hears_leader in [false, true] {
+        let (mut replica, mut now) = candidate_with_disk(Duration::ZERO);
+        now += 2 * ELECTION_TIMEOUT;
+        iterate(&mut replica, now, Input::Tick);
+        assert_eq!(replica.elections().pre_votes, 2);
+        if hears_leader {
+            let append =
+                Append { term: 2, previous_index: 0, previous_term: 0, commit: 0, round: 0, entries: &[] };
+            iterate(
+                &mut replica,
+                now,
+                Input::Message { from: member(2), message: &PeerMessage::Append(append) },
+            );
+        }
+        let longest_timeout = now + 2 * ELECTION_TIMEOUT;
+        while now < longest_timeout {
+            now += TICK;
+            iterate(&mut replica, now, Input::Tick);
+        }
+        assert_eq!(replica.elections().pre_votes > 2, hears_leader);
+    }
 }
 
 #[test]

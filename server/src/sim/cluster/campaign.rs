@@ -3,6 +3,7 @@
 use super::mutants::MUTANTS;
 use super::{Cluster, applications, cluster, counts, healing, locks, plan, watchers};
 use crate::sim::world::campaign::Campaign;
+use crate::sim::world::entrance::{self, Entrance};
 use crate::sim::world::machine::DISK_TIMEOUTS;
 use crate::sim::world::runtime::ClientMachine;
 use crate::sim::world::seed::{MILLISECOND, Moment, among, one_in};
@@ -14,12 +15,15 @@ const CAMPAIGN: Campaign = Campaign {
     sample: 12,
     seconds: 8,
     common_events: &["Writes", "Reads", "Repeats", "WatchedChanges", "LocksTaken", "Checkpoints"],
-    events: || [&Cluster::all_events(), counts::ALL, &[DISK_TIMEOUTS]].concat(),
+    events: || [&Cluster::all_events(), counts::ALL, &entrance::COUNTED, &[DISK_TIMEOUTS]].concat(),
     mutants: MUTANTS,
 };
 
 fn run(faulty: Moment) {
-    let (plan, workload, faults) = plan::draw();
+    let (mut plan, workload, faults) = plan::draw();
+    if one_in(4) {
+        plan.network.entrance = Entrance::draw();
+    }
     super::run(plan, workload, async move {
         cluster(|cluster| {
             workload.older.into_iter().for_each(|older| cluster.begin_with_older(older));

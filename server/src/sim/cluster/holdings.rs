@@ -109,13 +109,13 @@ impl Holdings {
         if index == 0 { Some(0) } else { self.get(index).map(|(term, _)| term) }
     }
 
-    /// Records that the log has taken all commands.
-    pub(super) fn taken(&mut self) {
+    /// Records that the log has taken all commands but the last `held`.
+    pub(super) fn taken(&mut self, held: usize) {
         // A log that restarts forgets all earlier commands.
         if let Some(restart) = self.queue.iter().rposition(|asked| matches!(asked, Asked::Restart { .. })) {
             self.queue.drain(..restart);
         }
-        self.taken = self.queue.len();
+        self.taken = self.queue.len() - held;
     }
 
     /// Whether the log was asked to truncate the entry at `index`, but has not reported this as done yet.

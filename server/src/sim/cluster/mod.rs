@@ -140,7 +140,7 @@ impl Scenario for Checks {
                 cluster.check_older(host, message);
             }
             Notice::Worked(event) => cluster.check_work(host, event),
-            Notice::LogTakes => cluster.machines[host].model.holdings.taken(),
+            Notice::LogTakes { held } => cluster.machines[host].model.holdings.taken(held),
             Notice::Refuses(refusal) => cluster.check_hello_refusal(host, refusal),
             Notice::Effects(effects) => cluster.check_effects(host, effects),
             Notice::Iterated => cluster.check_state(host),

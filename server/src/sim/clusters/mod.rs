@@ -192,8 +192,10 @@ impl<S: Clusters> World<S> {
             }
             Notice::Worked(Event::Transfer(TransferEvent::Installed(_))) => machine.count(INSTALLS),
             Notice::Worked(Event::Checkpoint(CheckpointEvent::Written(_))) => machine.count(CHECKPOINTS),
-            Notice::LogTakes if machine.drive.stalled_until > now() => machine.count(STALLED_DISKS),
-            Notice::LogTakes if machine.life.as_ref().is_some_and(|life| life.process.log.is_blocked()) => {
+            Notice::LogTakes { .. } if machine.drive.stalled_until > now() => machine.count(STALLED_DISKS),
+            Notice::LogTakes { .. }
+                if machine.life.as_ref().is_some_and(|life| life.process.log.is_blocked()) =>
+            {
                 machine.count(FULL_DISKS);
             }
             Notice::Effects(effects) => self.follow_effects(host, effects),

@@ -80,6 +80,11 @@ impl Campaign {
         self.run_seeds(self.sample);
     }
 
+    /// For the quick tier.
+    pub(crate) fn run_one(&self, seed: u64) {
+        on_large_stack(|| self.run(seed, false)).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+
     fn run_seeds(&self, seeds: u64) {
         if let Some(seed) = setting("QUORATE_SEED") {
             return on_large_stack(|| self.print_trace(seed));

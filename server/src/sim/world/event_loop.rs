@@ -2,21 +2,25 @@
 
 use std::rc::Rc;
 
+use quorate_protocol::peer::PeerMessage;
 use quorate_protocol::{Member, NodeId};
 
-use super::machine::Machine;
+use super::machine::{Life, Machine};
 use super::network::Host;
-use super::seed::{MILLISECOND, Moment, among, below, count, now};
+use super::seed::{MILLISECOND, Moment, among, below, count, count_if, micros, now};
 use super::tasks::sleep;
 use super::{Notice, Scenario, World, with};
 use crate::directory;
 use crate::disk::Disk;
+use crate::log::LogCommand;
 use crate::node::{ClientId, Event, LinkState, Request};
 use crate::sim::effects::{Effect, Stored};
 use crate::sim::process::DATA;
 
 /// Whoever waits for a fault looks again at this interval, as the fault may be ended early.
 const LOOK_AGAIN: Moment = 10 * MILLISECOND;
+
+const GATHERINGS: &str = "iterations that wait for more writes";
 
 /// What waits for a node's next iteration.
 pub(crate) enum Arrived {
@@ -29,7 +33,7 @@ pub(crate) enum Arrived {
 /// A new variant of [`Event`] does not compile until it is listed here. Then no campaign passes without it.
 macro_rules! counted_events {
     ($($variant:ident),*) => {
-        pub(super) const COUNTED: &[&str] = &[$(concat!(stringify!($variant), " events")),*];
+        pub(super) const COUNTED: &[&str] = &[GATHERINGS, $(concat!(stringify!($variant), " events")),*];
 
         fn count_event(event: &Event<'_>) {
             count(match event { $(Event::$variant { .. } => concat!(stringify!($variant), " events")),* });
@@ -47,6 +51,33 @@ impl<Model> Machine<Model> {
     fn busy_until(&self) -> Moment {
         let waits_for_disk = self.life.as_ref().is_some_and(|life| !life.outbox.is_empty());
         if waits_for_disk { Moment::MAX } else { self.paused_until }
+    }
+}
+
+impl Life {
+    fn queue_command(&mut self, command: LogCommand) {
+        self.held_commands += 1;
+        self.gathering.push(command);
+        self.release_gathered();
+    }
+
+    fn queue_message(&mut self, to: NodeId, message: Vec<u8>) {
+        if self.gathering.is_holding() && !self.gathering.holds(&PeerMessage::parse(&message).unwrap().0) {
+            self.gathering.interrupt();
+        }
+        self.held_messages.push(Effect::Send { to, message });
+        self.release_gathered();
+    }
+
+    /// Passes entries on to the log and the followers, unless the leader waits for more writes.
+    fn release_gathered(&mut self) {
+        for command in self.gathering.release(self.time()).into_iter().flatten() {
+            self.held_commands -= 1;
+            self.threads.submit_to_log(command);
+        }
+        if !self.gathering.is_holding() {
+            self.outbox.extend(self.held_messages.drain(..));
+        }
     }
 }
 
@@ -128,6 +159,8 @@ impl<S: Scenario> World<S> {
             process.handle(time, event);
             machine.clock.note_used(process.node.time(time, &process.effects));
         }
+        life.gathering.decide(time, process.node.backlog(life.gathering.released()));
+        count_if(life.gathering.is_holding(), GATHERINGS);
         let finished = process.finish_iteration(time);
         life.rests_until = time + process.node.rest(time, &process.effects).unwrap_or_default();
         if process.node.has_more_to_do() {
@@ -135,6 +168,10 @@ impl<S: Scenario> World<S> {
         }
         self.close_unfit_links(host);
         self.carry_out(host);
+        if let Some(alarm) = self.life(host).gathering.take_alarm() {
+            // The node's clock may be 1 % slow, and each alarm is set only once.
+            self.later(host, micros(alarm.saturating_sub(time)) * 102 / 100 + 2, Self::want_iteration);
+        }
         match finished {
             Ok(()) => S::notice(self, host, Notice::Iterated),
             Err(error) => self.stopped(host, &error),
@@ -150,10 +187,11 @@ impl<S: Scenario> World<S> {
                 self.machines[host].has_formed = identity.formed;
             }
             match effect {
-                Effect::Send { .. } | Effect::Respond { .. } | Effect::Store { .. } => {
+                Effect::Send { to, message } => self.life(host).queue_message(to, message),
+                Effect::Respond { .. } | Effect::Store { .. } => {
                     self.life(host).outbox.push_back(effect);
                 }
-                Effect::Log(command) => self.life(host).threads.submit_to_log(command),
+                Effect::Log(command) => self.life(host).queue_command(command),
                 Effect::ReadLog(request) => self.in_background(host, move |process| {
                     Some(Event::LogRead { to: request.to, read: process.read_log(request) })
                 }),
@@ -174,6 +212,7 @@ impl<S: Scenario> World<S> {
                 Effect::Applied { .. } | Effect::Discard { .. } => {}
             }
         }
+        self.life(host).release_gathered();
         self.flush(host);
     }
 

@@ -20,6 +20,7 @@ use super::threads::{self, Threads};
 use super::{ClusterNumber, Notice, Scenario, World, clients, with};
 use crate::directory::{DirectoryError, DirectorySettings};
 use crate::disk::simulated::{Kept, SimDisk};
+use crate::event_loop::gathering::Gathering;
 use crate::log::{LogError, LogSettings};
 use crate::node::{ClientId, Node, NodeError, NodeSettings, RecoveryError};
 use crate::replica::{Replica, Time};
@@ -27,7 +28,7 @@ use crate::sim::effects::Effect;
 use crate::sim::node::node_id;
 use crate::sim::process::{self, Process};
 
-const CLIENT_PORT: u16 = 7400;
+pub(super) const CLIENT_PORT: u16 = 7400;
 const REPLICA_PORT: u16 = 7500;
 
 pub(super) const COUNTED: [&str; 3] = [TORN_STEPS, TORN_STORES, FAILED_SYNCS];
@@ -81,6 +82,10 @@ pub(crate) struct Life {
     /// While the event loop waits for its disk: what it stores, and what it sends afterwards.
     pub(crate) outbox: VecDeque<Effect>,
     pub(crate) threads: Threads,
+    pub(super) gathering: Gathering,
+    /// What waits until the leader has gathered its writes.
+    pub(super) held_messages: Vec<Effect>,
+    pub(super) held_commands: usize,
     pub(super) is_iteration_due: bool,
     /// Until this time of its own clock, no tick wakes the node.
     pub(super) rests_until: Time,
@@ -102,6 +107,9 @@ impl Life {
             inbox: Vec::new(),
             outbox: VecDeque::new(),
             threads: Threads::default(),
+            gathering: Gathering::default(),
+            held_messages: Vec::new(),
+            held_commands: 0,
             is_iteration_due: false,
             rests_until: Time::ZERO,
             peers: Peers::default(),

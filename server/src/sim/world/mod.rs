@@ -5,6 +5,7 @@
 //!
 //! - `seed`: the time, the random numbers and the trace of a run. `tasks`: runs futures in simulated time.
 //! - `network`: links with latency, jitter and bandwidth. `stream`: the connections on them.
+//! - `entrance`: a load balancer, a firewall and silent addresses in front of a cluster.
 //! - `machine`: a node's machine, and the start and end of its process. `clock`: its wall clock. `drive`: its disk.
 //! - `event_loop`, `threads`, `peers`, `clients`: stand in for the reactor and the threads around a node.
 //! - `runtime`: gives the client library its clock, its random numbers and its sockets.
@@ -21,6 +22,7 @@ pub(super) mod campaign;
 mod clients;
 pub(super) mod clock;
 pub(super) mod drive;
+pub(super) mod entrance;
 pub(super) mod event_loop;
 pub(super) mod faults;
 pub(super) mod machine;
@@ -93,8 +95,10 @@ pub(crate) enum Notice<'a> {
     Message(Member, &'a mut Rc<[u8]>),
     /// Another thread has done some work. The event may reach the node much later.
     Worked(&'a Event<'static>),
-    /// The log has taken all commands so far.
-    LogTakes,
+    /// The log has taken all commands so far, except for the last appends that the leader holds back.
+    LogTakes {
+        held: usize,
+    },
     /// It has refused the hello of another node, or the answer to its own.
     Refuses(&'a HelloRefusal),
     /// The effects of an iteration or of a handshake, before they are carried out.

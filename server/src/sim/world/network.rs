@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::ClusterNumber;
+use super::entrance::Entrance;
 use super::seed::{MICROSECOND, MILLISECOND, Moment, SECOND, below, now, one_in, one_of};
 use super::stream::{Connections, SEND_BUFFER_BYTES};
 
@@ -42,6 +43,7 @@ pub(crate) struct NetworkPlan {
     /// others. TCP does neither, but the core must survive both.
     pub(crate) copied_in_1000: u64,
     pub(crate) overtaking_in_1000: u64,
+    pub(crate) entrance: Entrance,
 }
 
 impl Default for NetworkPlan {
@@ -57,6 +59,7 @@ impl Default for NetworkPlan {
             disturbed_in_1000: 0,
             copied_in_1000: 0,
             overtaking_in_1000: 0,
+            entrance: Entrance::default(),
         }
     }
 }
@@ -74,6 +77,7 @@ impl NetworkPlan {
             disturbed_in_1000: one_of(&[0, 5, 25, 60]),
             copied_in_1000: one_of(&[0, 0, 10, 100]),
             overtaking_in_1000: one_of(&[0, 0, 20, 200]),
+            entrance: Entrance::default(),
         }
     }
 }
@@ -130,6 +134,9 @@ pub(crate) struct Network {
     /// The machine to which each address leads.
     pub(crate) addresses: BTreeMap<SocketAddr, Host>,
     pub(super) connections: Connections,
+    /// The attempts of applications to connect, and those among them that the balancer has got.
+    pub(crate) dials: usize,
+    pub(super) balanced: usize,
 }
 
 thread_local! {

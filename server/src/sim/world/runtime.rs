@@ -15,7 +15,7 @@ use super::network::{Host, network};
 use super::seed::{Moment, any, instant, now};
 use super::stream::Stream;
 use super::tasks::{self, Task};
-use super::{ClusterNumber, Scenario, World};
+use super::{ClusterNumber, Scenario, World, entrance};
 
 /// A machine on which applications run.
 #[derive(Clone, Copy)]
@@ -52,10 +52,11 @@ impl ClientMachine {
 }
 
 impl<S: Scenario> World<S> {
-    /// Begins a client that knows all nodes of a cluster.
+    /// Begins a client that knows the [entrance] of a cluster, which is usually the list of its nodes.
     pub(crate) fn client(&self, cluster: ClusterNumber) -> Builder {
+        let nodes = self.hosts(cluster).map(|host| self.machines[host].client_address());
         Client::builder()
-            .servers(self.hosts(cluster).map(|host| self.machines[host].client_address().to_string()))
+            .servers(self.plan.network.entrance.addresses(nodes).iter().map(SocketAddr::to_string))
     }
 }
 
@@ -96,6 +97,9 @@ impl Runtime for Simulated {
 
     fn connect(&self, address: SocketAddr) -> Boxed<io::Result<Box<dyn Socket>>> {
         let from = tasks::host().expect("a client runs on a `ClientMachine`");
-        Box::pin(async move { Ok(Box::new(Stream::connect(from, address).await?) as Box<dyn Socket>) })
+        Box::pin(async move {
+            let address = entrance::pass(address).await?;
+            Ok(Box::new(Stream::connect(from, address).await?) as Box<dyn Socket>)
+        })
     }
 }

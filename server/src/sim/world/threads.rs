@@ -73,7 +73,8 @@ async fn wait_for_log_commands<S: Scenario>(host: Host) {
 impl<S: Scenario> World<S> {
     /// Returns the bytes of the new entries.
     fn take_log_commands(&mut self, host: Host) -> usize {
-        S::notice(self, host, Notice::LogTakes);
+        let held = self.life(host).held_commands;
+        S::notice(self, host, Notice::LogTakes { held });
         let life = self.life(host);
         if life.threads.log_commands.is_empty() && life.process.log.needs_mark() {
             life.process.log.push_mark();

@@ -43,7 +43,7 @@ impl Profile {
 pub(super) struct Failure {
     pub(super) began: Moment,
     pub(super) ended: Moment,
-    error: Error,
+    pub(super) error: Error,
 }
 
 pub(super) struct Application {

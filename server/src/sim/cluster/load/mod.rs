@@ -3,6 +3,7 @@
 //!
 //! - `ordinary`: a load that fits does not fail. `overload`: goodput during an overload, and the recovery from it.
 //! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many lone writes.
+//! - `routing`: clients find the leader through a load balancer, and past silent addresses.
 //! - `application`: makes the calls, and records how they end. `bottleneck`: what limits the capacity.
 //!
 //! # Omissions
@@ -15,6 +16,7 @@ mod hour;
 mod leaders;
 mod ordinary;
 mod overload;
+mod routing;
 
 use quorate_protocol::Quorums;
 

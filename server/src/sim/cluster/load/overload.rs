@@ -37,7 +37,7 @@ const SLOW_LEADERS: &str = "slowdowns of the leader's links";
 const SLOW_SYNCS: &str = "slowdowns of syncs";
 
 const CAMPAIGN: Campaign = Campaign {
-    test: "sim::cluster::load::overload",
+    test: "sim::cluster::load::overload::many",
     run,
     sample: 8,
     seconds: 8,
@@ -141,6 +141,11 @@ fn slow_down(client: ClientMachine, bytes_per_second: u64) {
             hosts.for_each(|host| cluster.machines[host].drive.plan.delay = delay);
         }),
     }
+}
+
+#[test]
+fn one_overloaded_cluster_keeps_its_goodput_and_recovers() {
+    CAMPAIGN.run_one(0);
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn run(length: Moment) {
 }
 
 /// A guard outlasts an outage of half of its TTL, which is here as long as any other call may take.
-async fn take_lock(machine: ClientMachine, timeout: Moment) -> LockGuard {
+pub(super) async fn take_lock(machine: ClientMachine, timeout: Moment) -> LockGuard {
     let lock = connect(machine).lock(locks::LOCK).ttl(Duration::from_micros(2 * timeout));
     lock.try_once().await.expect("a healthy cluster takes a write").expect("nobody else wants the lock")
 }
@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Whether all nodes run and keep up, so that any one of them may fail.
-    fn is_whole(&self) -> bool {
+    pub(super) fn is_whole(&self) -> bool {
         let recent = self.oracle.last_at(now().saturating_sub(200 * MILLISECOND));
         self.machines.iter().all(|machine| {
             machine.drive.stalled_until <= now()
@@ -160,6 +160,11 @@ impl Cluster {
             Incident::DiskStall => self.machines[host].drive.stalled_until = now() + below(2 * timeout),
         }
     }
+}
+
+#[test]
+fn one_ordinary_day_fails_no_call() {
+    CAMPAIGN.run_one(0);
 }
 
 #[test]
