@@ -31,6 +31,7 @@ jobs:
           - redis_libraries
           - shortage
           - deployments
+          - mutants
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
