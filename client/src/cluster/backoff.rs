@@ -91,6 +91,12 @@ mod tests {
     }
 
     #[test]
+    fn the_pause_after_an_overload_is_at_least_as_long_as_the_call_has_taken() {
+        let taken = Duration::from_millis(100);
+        assert!((taken..=taken * 3 / 2).contains(&pause_after_overload(taken)));
+    }
+
+    #[test]
     fn a_leader_that_is_named_for_the_first_time_ends_the_pauses() {
         let [old, new] = [1, 2].map(|node| NodeId::try_from(node).unwrap());
         let mut pauses = Pauses::new(PAUSE_MAX, 3);

@@ -288,3 +288,47 @@ fn a_watch_goes_to_the_first_server_that_answers() {
     sim.run(or(async { _ = watch.begin().await }, async { _ = Timer::after(ms(701)).await }));
     assert_eq!(servers[0].count(|operation| matches!(operation, Operation::Watch { .. })), 1);
 }
+
+#[test]
+fn a_watch_stays_at_a_silent_server_if_it_may_use_no_other() {
+    let sim = Simulation::start();
+    let leader = sim.serve(success).address();
+    let stalled = sim.script(async move |connection| {
+        connection.welcome().await.answer_next(not_leader(Some(&leader))).await;
+        let watch = parse_prefix(&connection.request().await.unwrap()).unwrap();
+        Timer::after(ms(600)).await;
+        connection.answer(watch, Outcome::Changes { through: Default::default(), changes: Vec::new() });
+        connection.hang().await;
+    });
+    let client = Client::builder().servers([stalled.address()]).discover(false).connect().unwrap();
+    sim.run(client.get("a")).unwrap();
+    sim.run(client.watch_key(b"a").begin()).unwrap();
+}
+
+#[test]
+fn the_search_of_a_distant_client_goes_on_between_two_refusals() {
+    let sim = Simulation::start();
+    let balancer = sim.script(async |connection| {
+        Timer::after(ms(600)).await;
+        if connection.number > 1 {
+            return connection.welcome_as(9).await.serve(success).await;
+        }
+        connection.welcome_as(1).await.answer_next(not_leader(Some(OUT_OF_REACH))).await;
+        connection.serve(|_| None).await;
+    });
+    let client = Client::connect([balancer.address()]).unwrap();
+    sim.run(client.get("a")).unwrap_err();
+    sim.run(client.get("a")).unwrap();
+}
+
+#[test]
+fn a_write_that_gets_no_session_reports_the_refusal_and_not_a_slow_handshake() {
+    for (refusal, expected) in [(None, Error::Deadline), (Some(NO_LEADER), Error::Refused(NO_LEADER))] {
+        let sim = Simulation::start();
+        let server = sim.script(async move |connection| {
+            Timer::after(ms(300)).await;
+            connection.welcome().await.serve(|_| refusal.clone().map(Outcome::Refused)).await;
+        });
+        assert_eq!(sim.run(Client::connect([server.address()]).unwrap().set("a", "1")), Err(expected));
+    }
+}

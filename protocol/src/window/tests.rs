@@ -315,3 +315,27 @@ fn a_disk_on_which_each_sync_is_slow_keeps_room_for_two_batches() {
     assert!(target_of_full_log(0.25, 0.25) > 0.99);
     assert!(target_of_full_log(0.002, 0.3) > 2.0 * 0.3 / FULL_TARGETS);
 }
+
+/// A window on a quick path that has taken 1,000 bytes at time zero.
+fn loaded_window(is_full: bool) -> Window {
+    let mut window = Window::new(InitialWindow { floor: 512, burst: 4000 }, Duration::ZERO);
+    if is_full {
+        window.note_full(Duration::ZERO);
+    }
+    window.enter(Duration::ZERO, 1, Work { size: 1000, timeout: TIMEOUT, is_single: true });
+    window
+}
+
+#[test]
+fn a_calm_path_takes_a_burst_and_no_more() {
+    let has_room = |size| loaded_window(false).has_room(Duration::ZERO, size, TIMEOUT);
+    assert_eq!([3000, 3001].map(has_room), [true, false]);
+}
+
+#[test]
+fn work_behind_a_stall_is_expected_to_take_at_most_one_and_a_half_targets() {
+    // The target is a third of the timeout.
+    let refuses =
+        |left_ms| loaded_window(true).refuses(TIMEOUT, Duration::from_millis(left_ms), TIMEOUT, false);
+    assert_eq!([990, 1010].map(refuses), [true, false]);
+}

@@ -79,7 +79,7 @@ fn the_status_behind_a_load_balancer_is_that_of_the_leader() {
     let cluster = hidden_cluster();
     let balancer = balancer([2, 3, 1].map(|node| cluster.addresses.client(node)));
     let builder = Client::builder().servers([balancer]).deadline(PATIENCE).connect_timeout(PATIENCE);
-    let status = smol::block_on(builder.connect().unwrap().status()).unwrap();
+    let status = smol::block_on(builder.connect().unwrap().status(false)).unwrap();
     assert_eq!(status.view().node.get(), 1);
 }
 

@@ -188,3 +188,16 @@ impl MissingHistory {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_is_that_of_the_replica_with_the_longest_history() {
+        let lost = |oldest| Refusal::HistoryLost { after: 1, oldest };
+        let mut missing = MissingHistory::default();
+        (0..).zip([7, 5, 9]).for_each(|(at, oldest)| assert!(missing.add(at, &lost(oldest))));
+        assert_eq!(missing.error, Some(Error::Refused(lost(5))));
+    }
+}

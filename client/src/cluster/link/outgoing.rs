@@ -115,3 +115,24 @@ pub(crate) fn encode_extension(
     (request.id, request.deadline_ms) = (id, deadline_ms);
     frame::encode(&request, out);
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::Consistency;
+
+    use super::*;
+
+    #[test]
+    fn an_extension_has_the_window_and_the_name_of_its_older_form() {
+        let consistency = Consistency::Local;
+        let get_many =
+            extension::Operation::GetMany { consistency, keys: extension::Keys(vec![b"a"]), values: true };
+        for (newer, older) in [
+            (get_many, Operation::Get { consistency, key: b"a" }),
+            (extension::Operation::HandOver { to: None }, Operation::HandOver { to: None }),
+        ] {
+            assert!(newer.traffic() == older.traffic());
+            assert_eq!(newer.name(), older.name());
+        }
+    }
+}

@@ -391,3 +391,22 @@ fn a_balancer_is_asked_although_it_has_led_to_the_same_node_as_a_tunnel() {
     assert!(route.not_leader(0, None));
     assert_eq!(route.for_leader(), 1);
 }
+
+#[test]
+fn an_address_that_has_led_to_two_nodes_is_dialled_again() {
+    for (earlier, expected) in [(1, false), (2, true)] {
+        let mut route = route(&["host1:7401"]);
+        [earlier, 1].into_iter().for_each(|id| route.welcomed(0, &formed(id, None)).unwrap());
+        assert_eq!(redials(&mut route, &NO_LEADER), expected);
+    }
+}
+
+#[test]
+fn a_leader_is_out_of_reach_only_until_another_address_has_led_to_it() {
+    let mut route = route(&["balancer:1"]);
+    route.welcomed(0, &formed(1, Some(2))).unwrap();
+    route.lost(1, None, Instant::now());
+    assert_eq!(route.leader_out_of_reach(), Some(1));
+    route.welcomed(0, &formed(2, Some(2))).unwrap();
+    assert_eq!(route.leader_out_of_reach(), None);
+}

@@ -188,6 +188,30 @@ fn a_retry_waits_for_its_entry_and_is_never_refused() {
 }
 
 #[test]
+fn a_client_that_disconnects_takes_only_its_own_retry_with_it() {
+    let mut world = World::formed(3, 2);
+    let session = open_session(&mut world, 1);
+    world.congest(1, write_in(session, 1, &large()));
+    [8, 9]
+        .into_iter()
+        .for_each(|client| world.request_within(1, client, 100_000, write_in(session, 1, &large())));
+    world.event(1, Event::ClientClosed(8));
+    let clients: Vec<_> = world.drain(1).iter().map(|answer| answer.client).collect();
+    assert_eq!(clients, [FLOODER, 9]);
+}
+
+#[test]
+fn the_time_that_a_single_write_has_taken_is_no_sign_of_congestion_later() {
+    let mut world = World::formed(3, 2);
+    world.congest(1, set("a", &large()));
+    world.drain(1);
+    world.stall(50); // The leader forgets that its log was late.
+    let last = world.congest(1, set("a", &large()));
+    (0..10).for_each(|id| world.request(1, 8, id, set("b", &large())));
+    assert_eq!(world.last_entry(1), last + 10);
+}
+
+#[test]
 fn two_tries_that_wait_for_room_become_one_entry() {
     let mut world = World::formed(3, 2);
     let session = open_session(&mut world, 1);

@@ -53,3 +53,21 @@ pub(super) fn ack_level(
         false => AckLevel::Copies { copies, progress: false },
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_protocol::request::Mutation;
+
+    use super::*;
+
+    #[test]
+    fn only_other_numbers_of_copies_than_the_quorum_are_tracked() {
+        let level = |copies| {
+            let options = WriteOptions { acks: Acks::Copies(copies), ..WriteOptions::default() };
+            ack_level(&options, &Write::One(Mutation::Delete { key: b"a" }), Quorums::new(3, 2).unwrap())
+                .unwrap()
+        };
+        let tracked = |copies| AckLevel::Copies { copies, progress: false };
+        assert_eq!([1, 2, 3].map(level), [tracked(1), AckLevel::Commit { copies: 2 }, tracked(3)]);
+    }
+}

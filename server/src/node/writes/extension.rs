@@ -136,3 +136,18 @@ fn check_versions(context: &Context<'_>, needed: u16, what: &str) -> Result<(), 
         None => Ok(()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_extension_is_forgotten_only_if_its_first_entry_is_truncated() {
+        for (after, kept) in [(4, None), (5, Some(5))] {
+            let first = Some(5);
+            let mut log = ExtensionInLog { first, first_of_shard_or_region: first, first_upgrade: first };
+            log.truncated(after);
+            assert_eq!([log.first, log.first_of_shard_or_region, log.first_upgrade], [kept; 3]);
+        }
+    }
+}
