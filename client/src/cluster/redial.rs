@@ -155,7 +155,13 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
             dialled = runtime::now();
             within(Timer::after(link.attempt_delay()), connector.connect()).await
         };
-        if let Some(Ok(connected)) = result {
+        let connected = result.and_then(Result::ok);
+        // A failure counts as a node of its own, because the balancer may have chosen one that is down.
+        let node = connected.as_ref().map(|connected| connected.welcome.node);
+        if std::mem::replace(&mut last_node, node) != node {
+            backoff.reset();
+        }
+        if let Some(connected) = connected {
             let welcome = &connected.welcome;
             let present = shared.note(&link, |route, at| route.answered(at)).flatten();
             if link.redial.need().is_some_and(|need| need.is_met_by(welcome, present))
@@ -164,9 +170,6 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
                 shared.replace(&link, Some(connected));
                 link.drain();
                 return link.redial.cancel();
-            }
-            if last_node.replace(welcome.node) != Some(welcome.node) {
-                backoff.reset();
             }
         }
         pause_min = backoff.next_pause();

@@ -332,3 +332,14 @@ fn a_write_that_gets_no_session_reports_the_refusal_and_not_a_slow_handshake() {
         assert_eq!(sim.run(Client::connect([server.address()]).unwrap().set("a", "1")), Err(expected));
     }
 }
+
+#[test]
+fn the_search_does_not_slow_down_at_a_balancer_that_alternates_between_a_follower_and_a_dead_node() {
+    let sim = Simulation::start();
+    let balancer = sim.script(async |connection| match connection.number {
+        20 => connection.welcome_as(9).await.serve(success).await,
+        number if number % 2 == 1 => {}
+        _ => connection.welcome_as(1).await.serve(|_| Some(not_leader(Some(OUT_OF_REACH)))).await,
+    });
+    sim.run(Client::connect([balancer.address()]).unwrap().get("a")).unwrap();
+}
