@@ -115,11 +115,11 @@ fn a_delete_causes_at_most_one_checkpoint_even_if_its_entries_are_larger_than_it
 }
 
 #[test]
-fn a_delete_does_not_make_the_files_of_the_log_long() {
+fn a_delete_counts_for_at_most_half_of_the_files_that_call_for_a_checkpoint() {
     let mut checkpoints = Checkpoints::new(0, 1, 900 << 20);
     checkpoints.found(0, |_| 900 << 20);
     assert!(!checkpoints.applied(2, 800 << 20, 0));
-    assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(800 + 900));
+    assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(800 + 900 / 2));
 }
 
 #[test]
