@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::SegmentNameNotSynced, None),
     (Mutant::CheckpointNameNotSynced, None),
     (Mutant::LogDroppedEarly, None),
-    (Mutant::VerifiedInCache, Some(29)),
+    (Mutant::VerifiedInCache, Some(41)),
     (Mutant::SessionsNotInCheckpoint, None),
     (Mutant::ReplayFromCheckpoint, None),
     (Mutant::VoteNotSynced, None),
