@@ -102,6 +102,8 @@ pub struct Window {
     rate: f64,
     counted: Duration,
     uncounted_bytes: usize,
+    /// The time that the rate averages over beyond one target, because a long sync has just ended.
+    extra_span: Seconds,
     /// The highest limit since the path was last full.
     burst: f64,
     full_until: Duration,
@@ -259,10 +261,8 @@ impl Window {
 
         // The rate is an average over about one target. Work that has missed its target corrects it at once.
         let bytes = (std::mem::take(&mut self.uncounted_bytes) + size) as f64;
-        let recent = match targets > 1.0 {
-            true => self.rate.min(load as f64 / age),
-            false => (self.rate * target + bytes) / (target + since(self.counted)),
-        };
+        let average = self.average_rate(bytes, since(self.counted), target);
+        let recent = if targets > 1.0 { self.rate.min(load as f64 / age) } else { average };
         let took = since(newest.since).max(newest.entering.as_secs_f64());
         self.rate = recent.max(newest.load as f64 / took.max(target / GROWTH_MAX));
         self.counted = now;
@@ -270,6 +270,17 @@ impl Window {
         if targets > FULL_TARGETS {
             self.note_full(now);
         }
+    }
+
+    /// Adds `bytes` that have taken the time `elapsed` to the moving average of the rate.
+    ///
+    /// The entries of one sync are applied in several steps, and only the first step brings the time of the sync. So
+    /// that time stays in the average for the later steps, whose bytes would otherwise count up to twice.
+    fn average_rate(&mut self, bytes: f64, elapsed: Seconds, target: Seconds) -> f64 {
+        let extra_span = (self.extra_span - elapsed).max(0.0);
+        self.extra_span = extra_span.max(elapsed.min(self.sync).min(target));
+        let span = target + extra_span;
+        (self.rate * span + bytes) / (span + elapsed)
     }
 
     /// The bytes on which the path may have worked during a `pause` after which `count` pieces are done.

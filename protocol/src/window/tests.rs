@@ -339,3 +339,19 @@ fn work_behind_a_stall_is_expected_to_take_at_most_one_and_a_half_targets() {
         |left_ms| loaded_window(true).refuses(TIMEOUT, Duration::from_millis(left_ms), TIMEOUT, false);
     assert_eq!([990, 1010].map(refuses), [true, false]);
 }
+
+#[test]
+fn a_sync_that_is_applied_in_steps_gives_the_same_rate_as_one_that_is_applied_at_once() {
+    let [in_steps, at_once] = [1, 6].map(|step| {
+        let (mut window, sync) =
+            (Window::new(InitialWindow::default(), Duration::ZERO), Duration::from_millis(600));
+        window.sync = sync.as_secs_f64();
+        let work = Work { size: 400_000, timeout: Duration::from_secs(2), is_single: false };
+        for round in 0..5 {
+            (0..6).for_each(|id| window.enter(round * sync, id, work));
+            (0..6 / step).for_each(|_| window.finish((round + 1) * sync, step));
+        }
+        (window.rate / 1e5).round()
+    });
+    assert_eq!((in_steps, at_once), (40.0, 40.0));
+}
