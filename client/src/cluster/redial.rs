@@ -69,7 +69,8 @@ impl Need {
             // A follower is better only if it knows more. The present node may have been elected since its refusal.
             Self::Leader(named) => leader == Some(welcome.node) || ![None, named, present].contains(&leader),
             Self::OtherNode => present != Some(welcome.node),
-            Self::AnyNode => true,
+            // A leader is ready after a moment, and its followers would only send the calls back.
+            Self::AnyNode => leader.is_none_or(|leader| leader == welcome.node || Some(leader) != present),
         }
     }
 }

@@ -11,6 +11,7 @@ use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
 use crate::cluster::link::{Connector, Link, PING_WAIT};
+use crate::cluster::redial;
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::reply::Answer;
@@ -40,8 +41,12 @@ async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, at: u
             _ if !silent.is_silent_since(heard) => return,
             Ok(Answer::Proceed(_)) => continue,
             Ok(Answer::Reply(_)) => _ = shared.note(&other, Route::leads),
-            Ok(Answer::Refused(Refusal::NotLeader { leader: Some(leader) })) => {
+            Ok(Answer::Refused(refusal @ Refusal::NotLeader { leader: Some(leader) })) => {
                 shared.note(&silent, |route, at| route.named_instead_of(at, leader));
+                // Only the path to the leader may have failed, and a load balancer has another path.
+                if shared.note(&other, |route, at| route.may_bypass(at, silent.at)) == Some(true) {
+                    redial::request(&shared, &other, refusal);
+                }
             }
             _ => {}
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_lite::future::{or, poll_once, zip};
 use quorate_client::runtime::{Runtime, Timer};
-use quorate_client::{Client, Consistency, Error, ErrorKind, Refusal};
+use quorate_client::{Client, Consistency, Error, ErrorKind, Refusal, SessionError};
 use quorate_protocol::parse_prefix;
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::Outcome;
@@ -257,7 +257,8 @@ fn the_search_behind_a_balancer_waits_for_a_leader_that_is_more_distant_than_its
 
 #[test]
 fn a_connection_is_not_replaced_by_one_to_the_same_lagging_node_or_to_a_follower_of_its_node() {
-    for (refusal, later_node) in [(Refusal::Behind { applied: 1 }, 9), (NO_LEADER, 1)] {
+    let not_ready = Refusal::NotReady("just elected".into());
+    for (refusal, later_node) in [(Refusal::Behind { applied: 1 }, 9), (NO_LEADER, 1), (not_ready, 1)] {
         let sim = Simulation::start();
         let recovery = sim.now() + TIMEOUT;
         let balancer = sim.script(async move |connection| {
@@ -268,7 +269,8 @@ fn a_connection_is_not_replaced_by_one_to_the_same_lagging_node_or_to_a_follower
                 true => Some(Outcome::Refused(refusal.clone())),
                 false => success(request),
             };
-            connection.welcome_as(9).await.serve(answer).await;
+            connection.welcome_as(9).await.answer_next(not_leader(None)).await;
+            connection.serve(answer).await;
         });
         sim.run(client([balancer.address()]).get("a")).unwrap();
         assert!(balancer.connections() > 1);
@@ -342,4 +344,40 @@ fn the_search_does_not_slow_down_at_a_balancer_that_alternates_between_a_followe
         _ => connection.welcome_as(1).await.serve(|_| Some(not_leader(Some(OUT_OF_REACH)))).await,
     });
     sim.run(Client::connect([balancer.address()]).unwrap().get("a")).unwrap();
+}
+
+#[test]
+fn a_client_returns_to_the_balancer_if_only_its_path_to_the_leader_fails() {
+    let sim = Simulation::start();
+    let partition = sim.now() + TIMEOUT;
+    let leader = sim.script(async move |connection| {
+        if connection.number == 0 {
+            or(connection.welcome().await.serve(success), Timer::at(partition)).await;
+        }
+        connection.hang().await;
+    });
+    let address = leader.address();
+    let balancer = sim.script(async move |connection| match sim.now() < partition {
+        true => connection.welcome().await.serve(|_| Some(not_leader(Some(&address)))).await,
+        false => connection.welcome_as(9).await.serve(success).await,
+    });
+    let client = Client::connect([balancer.address()]).unwrap();
+    sim.run(client.get("a")).unwrap();
+    sim.sleep(TIMEOUT);
+    sim.run(client.get("a")).unwrap();
+}
+
+#[test]
+fn a_write_is_not_repeated_in_a_new_session_that_opens_just_before_the_deadline() {
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        connection.welcome().await.answer_next(written(1)).await;
+        connection.answer_next(Outcome::Refused(SessionError::Expired.into())).await;
+        let opening = parse_prefix(&connection.request().await.unwrap()).unwrap();
+        Timer::after(ms(99)).await;
+        connection.answer(opening, written(2));
+        connection.hang().await;
+    });
+    let client = Client::connect([server.address()]).unwrap();
+    assert_eq!(sim.run(client.set("a", "1").deadline(ms(100))).unwrap_err().kind(), ErrorKind::Retryable);
 }

@@ -127,7 +127,8 @@ impl Call<'_> {
                 };
                 *slot = opening::take_slot(self.shared, &mut self.deadline, slot.ack_level).await?;
                 self.attempts.set_write_id(slot.write_id);
-                Ok(())
+                self.deadline.refresh();
+                self.check_time_for_retry()
             }
             RetryDecision::Retry => {
                 // This check must come after `attempts.failed` above, which records a lost connection.

@@ -45,4 +45,9 @@ impl Route {
             .is_some_and(|leader| !leader.is_unreachable && (is_for_leader || self.is_for_reads(leader)));
         Some(Detour { changes_server, redials: !knows_better && !self.servers[at].is_dedicated })
     }
+
+    /// Whether writes go to the `silent` server, and a new connection to the server at `at` may reach its node.
+    pub(crate) fn may_bypass(&self, at: usize, silent: usize) -> bool {
+        self.for_leader() == silent && !self.servers[at].is_dedicated
+    }
 }
