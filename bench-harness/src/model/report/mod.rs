@@ -9,6 +9,7 @@ mod distribution;
 mod effect;
 mod environment;
 mod percentile;
+mod printable;
 mod replication_model;
 #[cfg(test)]
 pub(crate) mod sample;
@@ -511,7 +512,7 @@ impl Report {
             }
             Ok(None) | Err(_) => return Err(wrong(no_report.to_owned())),
         }
-        serde_json::from_str(&text).map_err(|error| {
+        serde_json::from_str(&printable::printable(&text)).map_err(|error| {
             wrong(format!("the report is damaged ({error}): copy it again, or measure again"))
         })
     }
