@@ -355,7 +355,23 @@ pub(crate) fn dates(certificate: &CertificateDer<'static>) -> Option<Range<u64>>
     }
 }
 
-fn expires_soon(path: &Path, chain: &[CertificateDer<'static>], roots: &RootCertStore) -> Option<String> {
+/// Fails if a certificate has expired or is not valid yet, whatever its authority.
+pub(crate) fn check_dates(path: &Path, certificate: &CertificateDer<'static>) -> Result<(), TlsError> {
+    use webpki::Error::{CertExpired, CertNotValidYet};
+    let chain = slice::from_ref(certificate);
+    match verify(chain, &RootCertStore::empty(), KeyUsage::client_auth(), UnixTime::now()) {
+        Err(error @ (CertExpired { .. } | CertNotValidYet { .. })) => {
+            wrong(path, explain(&error, certificate))
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn expires_soon(
+    path: &Path,
+    chain: &[CertificateDer<'static>],
+    roots: &RootCertStore,
+) -> Option<String> {
     let now = UnixTime::now().as_secs();
     let later = UnixTime::since_unix_epoch(Duration::from_secs(now) + EXPIRY_WARNING);
     match verify(chain, roots, KeyUsage::client_auth(), later) {

@@ -10,6 +10,7 @@
 //! - `certificates`: checks a node's or client's own certificate as the other side would.
 //! - `algorithms`: names the keys and signatures that are not supported.
 //! - `expiry`: warns of certificates that expire soon.
+//! - `rotation`: decides what to log when the files change.
 //! - `session`: the bytes of one connection.
 //! - `explain`: turns errors of TLS into advice.
 //! - `host`: an ordinary certificate with a host name, for the clients of the Redis proxy.
@@ -35,6 +36,7 @@ mod files;
 #[cfg(feature = "rustls")]
 mod host;
 mod identity;
+mod rotation;
 #[cfg(feature = "rustls")]
 mod session;
 #[cfg(feature = "rustls")]
@@ -47,8 +49,9 @@ pub use expiry::{EXPIRY_WARNING, expiry_in_words, time_left};
 #[cfg(feature = "rustls")]
 pub use files::{Files, OwnFiles, exposed_secret};
 #[cfg(feature = "rustls")]
-pub use host::HostCertificate;
+pub use host::{HostCertificate, HostTls};
 pub use identity::{Identity, domain, is_client_name};
+pub use rotation::{Credentials, Notices, Rotation};
 #[cfg(feature = "rustls")]
 pub use session::Session;
 #[cfg(feature = "rustls")]

@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use quorate_protocol::NodeId;
 use quorate_protocol::frame::FrameError;
-use quorate_tls::{AUTHORITY, FIRST_BYTES, Identity, Owner, Session, Tls, TlsError, begins_session};
+use quorate_tls::{
+    AUTHORITY, FIRST_BYTES, Identity, Owner, Rotation, Session, Tls, TlsError, begins_session,
+};
 
 use super::reactor::Reactor;
 
@@ -100,14 +102,6 @@ impl TlsSettings {
         self.files.is_out_of_date()
     }
 
-    /// What happens to new connections while the files cannot be loaded.
-    fn effect_of_wrong_files(&self) -> &'static str {
-        match self.is_out_of_date() {
-            true => "no client or node can connect with TLS, because the certificate in use is not valid now",
-            false => "new connections use the certificates that were loaded before",
-        }
-    }
-
     /// What is wrong with the node's certificates, and what to do about it. `None` if nothing is.
     pub(crate) fn problem(&self) -> Option<String> {
         self.problem.lock().expect("nothing panics while it holds this lock").clone()
@@ -135,38 +129,18 @@ impl TlsSettings {
 
 /// Logs what is wrong with the certificates. Then loads them again at intervals, in another thread, and logs
 /// what has changed. Clients that ask for the node's warnings get the last problem, too. Never returns.
-///
-/// While an operator replaces one file after the other, they may not match. So an error is logged only if the
-/// next attempt finds it again, and only once.
 pub(crate) async fn keep_current(settings: TlsSettings, reactor: Rc<Reactor>) {
-    let mut told = settings.files.warning();
-    told.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let mut seen = told.clone();
+    let mut rotation = Rotation::new(&settings.files);
+    rotation.problem().inspect(|problem| tracing::warn!("{problem}"));
     loop {
-        settings.set_problem(told.as_ref());
+        settings.set_problem(rotation.problem());
         reactor.sleep(settings.look_every).await;
         let files = settings.files.clone();
-        let loaded = smol::unblock(move || files.reload()).await;
-        settings.are_files_wrong.store(loaded.is_err(), Ordering::Relaxed);
-        let problem = match loaded {
-            Ok(has_changed) => {
-                if has_changed {
-                    tracing::info!(
-                        "the certificate files have changed: new connections use the new certificates"
-                    );
-                }
-                settings.files.warning()
-            }
-            Err(error) => Some(format!("{error}; until this is right, {}", settings.effect_of_wrong_files())),
-        };
-        if let Some(problem) = problem.as_ref().filter(|_| problem == seen && problem != told) {
-            tracing::warn!("{problem}");
-            told = Some(problem.clone());
-        }
-        if problem.is_none() {
-            told = None;
-        }
-        seen = problem;
+        let reloaded = smol::unblock(move || files.reload()).await;
+        settings.are_files_wrong.store(reloaded.is_err(), Ordering::Relaxed);
+        let notices = rotation.note(&settings.files, reloaded);
+        notices.change.inspect(|change| tracing::info!("{change}"));
+        notices.problem.inspect(|problem| tracing::warn!("{problem}"));
     }
 }
 
@@ -281,31 +255,5 @@ impl From<Session> for Channel {
     /// The channel of a connection that this node has opened with TLS.
     fn from(session: Session) -> Self {
         Self { session: Some(session), first: None, is_optional: false }
-    }
-}
-
-#[cfg(all(test, feature = "tls"))]
-mod tests {
-    use std::time::SystemTime;
-
-    use super::*;
-    use crate::certificates::{Authority, Validity, save};
-
-    #[test]
-    fn a_node_promises_to_go_on_with_its_certificate_only_while_that_is_valid() {
-        let authority = Authority::new("orders", Validity::days(10)).unwrap();
-        for (days_ago, words) in [(0, "were loaded before"), (20, "is not valid now")] {
-            let from = SystemTime::now() - Duration::from_secs(days_ago * 24 * 60 * 60);
-            let files = authority.issue(&Identity::Node(1), Validity { from, days: 10 }).unwrap();
-            let parent = tempfile::tempdir().unwrap();
-            let directory = parent.path().join("node-1");
-            save(&files, &directory).unwrap();
-            let settings = TlsSettings::load(&directory, 1.try_into().unwrap(), None).unwrap();
-            assert!(
-                settings.effect_of_wrong_files().ends_with(words),
-                "{}",
-                settings.effect_of_wrong_files()
-            );
-        }
     }
 }
