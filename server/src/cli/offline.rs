@@ -1,6 +1,7 @@
 //! The subcommands, above all the offline tools. `report` turns their results into text.
 
 mod backup;
+mod differences;
 mod export;
 mod input;
 mod recover;
@@ -133,6 +134,8 @@ Exit codes:
     /// form a cluster once all of them have met. Nodes that were restored from different backups, or not at
     /// all, are refused.
     ///
+    /// The settings decide the members and the quorum. Each difference from the backup gets a warning.
+    ///
     /// This is not for one node of a cluster that still takes writes: start such a node with an empty
     /// directory instead.
     ///
@@ -148,10 +151,10 @@ Three nodes from one backup:
 
 Exit codes:
   0  done
-  1  failed, or the backup is damaged
+  1  failed, the backup is damaged, or --dry-run has a warning
   2  usage error
   3  a node runs on the directory")]
-    #[command(mut_args = usual(&["config", "in-place", "without-users", "id", "data", "replica", "quorum"]))]
+    #[command(mut_args = usual(&["config", "in-place", "dry-run", "without-users", "id", "data", "replica", "quorum"]))]
     Restore(Box<Restore>),
     /// Make a cluster of one from the only copy left: the last resort
     ///

@@ -13,8 +13,6 @@ use crate::disk::{Disk, DiskFile};
 /// A log of 256 GiB in the smallest segments has this many files.
 const FILES_MAX: usize = 1 << 18;
 
-const BLOCK_BYTES: u64 = 512;
-
 /// A disk that can only be read, and has the files of one backup.
 #[derive(Debug)]
 pub(crate) struct Archive(BTreeMap<PathBuf, Member>);
@@ -28,11 +26,18 @@ struct Member {
 }
 
 impl Archive {
+    pub(crate) const BLOCK_BYTES: u64 = 512;
+
+    /// Whether the first block of a file is the header of a tar archive.
+    pub(crate) fn has_magic(file: &File) -> bool {
+        let mut magic = [0; 5];
+        file.read_exact_at(&mut magic, 257).is_ok() && magic == *b"ustar"
+    }
+
     /// Lists an archive, and refuses one that is cut. Its backup appears as the directory `name`.
     pub(crate) fn read(file: File, name: &Path) -> Result<Self, OfflineError> {
         let refused = |why: &str| OfflineError::Damaged(format!("{} {why}", name.display()));
-        let mut magic = [0; 5];
-        if file.read_exact_at(&mut magic, 257).is_err() || magic != *b"ustar" {
+        if !Self::has_magic(&file) {
             return Err(OfflineError::WrongUse(format!(
                 "{} is neither a directory nor a tar archive: it is empty, cut, compressed or something else",
                 name.display()
@@ -77,11 +82,11 @@ fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
             return unsupported("hard links, or a file twice");
         }
         let (offset, length) = (entry.raw_file_position(), entry.size());
-        end = offset.saturating_add(length.next_multiple_of(BLOCK_BYTES));
+        end = offset.saturating_add(length.next_multiple_of(Archive::BLOCK_BYTES));
         members.push((path, Member { archive: file.clone(), offset, length }));
     }
     // Two blocks of zeros end an archive.
-    match file.length()? >= end.saturating_add(2 * BLOCK_BYTES) {
+    match file.length()? >= end.saturating_add(2 * Archive::BLOCK_BYTES) {
         true => Ok(members),
         false => Err(io::Error::other("its end is missing")),
     }

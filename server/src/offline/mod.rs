@@ -74,7 +74,7 @@ pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
-pub(crate) use replay::Replayed;
+pub(crate) use replay::{Replayed, refuse_unless_backup};
 pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;

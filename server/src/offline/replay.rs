@@ -99,7 +99,7 @@ fn last_before(entry: Index, manifest: &Manifest) -> Result<Index, OfflineError>
     }
 }
 
-fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError> {
+pub(crate) fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError> {
     let names = list_existing(disk, from)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let path = from.display();

@@ -86,6 +86,30 @@ fn a_restore_in_place_needs_its_flag_and_a_stopped_node_and_keeps_the_old_data()
 }
 
 #[test]
+fn a_pipe_that_is_no_archive_is_refused_after_its_first_block() {
+    let directory = tempfile::tempdir().unwrap();
+    let said = shell(directory.path(), 0, "head -c 1000512 /dev/zero | { tool check -; wc -c; }");
+    assert!(said.contains("nor a tar archive") && said.ends_with("\n1000000\n"), "{said}");
+}
+
+#[test]
+fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_warns() {
+    let (directory, server) = backed_up();
+    let path = directory.path();
+    let restore = "cat backup.tar | tool restore - --config node.toml --in-place";
+    let others = "--id 1 --quorum 2 --replica 1=127.0.0.1:1 --replica 2=127.0.0.1:2";
+    let warning = "the quorum is 2 in the settings, but 1 in the backup";
+    assert!(shell(path, 0, &format!("{restore} --dry-run")).contains("the settings match"));
+    assert!(shell(path, 1, &format!("{restore} --dry-run {others}")).contains(warning));
+    drop(server);
+    assert_eq!(served(path, "data"), b"later");
+    assert!(shell(path, 0, &format!("{restore} {others}")).contains(warning));
+    assert!(!shell(path, 0, restore).contains("warning"));
+    assert_eq!(served(path, "data"), b"saved");
+    assert!(shell(path, 1, &format!("{restore} --dry-run")).contains("restored here before"));
+}
+
+#[test]
 fn no_empty_cluster_starts_on_a_new_disk_whose_restore_has_failed() {
     let (directory, _server) = backed_up();
     let path = directory.path();

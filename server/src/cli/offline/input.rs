@@ -2,7 +2,7 @@
 
 use std::env;
 use std::fs::File;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -53,8 +53,7 @@ impl Input {
             ));
         }
         if !file.metadata().is_ok_and(|metadata| metadata.is_file()) {
-            let copied = tempfile::tempfile_in(scratch)
-                .and_then(|mut copy| io::copy(&mut file, &mut copy).map(|_| copy));
+            let copied = buffer(file, scratch);
             let advised =
                 |error: io::Error| io::Error::new(error.kind(), format!("{error}; a file needs no buffer"));
             file = copied.map_err(advised).map_err(failed("buffer the pipe in", scratch))?;
@@ -74,6 +73,16 @@ impl Input {
         }
         Ok(Self { disk: disk.clone(), path })
     }
+}
+
+/// Copies a pipe to a temporary file. Of anything but an archive, only the first block is read, which explains the error.
+fn buffer(mut pipe: File, scratch: &Path) -> io::Result<File> {
+    let mut copy = tempfile::tempfile_in(scratch)?;
+    io::copy(&mut (&mut pipe).take(Archive::BLOCK_BYTES), &mut copy)?;
+    if Archive::has_magic(&copy) {
+        io::copy(&mut pipe, &mut copy)?;
+    }
+    Ok(copy)
 }
 
 /// The magic numbers are from RFC 1952 and RFC 8878. `pzstd` begins with a skippable frame.
@@ -102,8 +111,14 @@ pub(super) fn data_directory(path: &Path) -> Result<PathBuf, OfflineError> {
     Ok(settings.value("data").unwrap_or(default).into())
 }
 
-/// Begins to replace the data of a node, unless the node could not read the new files.
+/// Begins to replace the data of a node.
 pub(super) fn replace<'a>(disk: &'a dyn Disk, data: &'a Path) -> Result<Replacement<'a>, OfflineError> {
+    check_owner(data)?;
+    Ok(Replacement::begin(disk, data)?)
+}
+
+/// Fails if the node could not read the files that this process makes.
+pub(super) fn check_owner(data: &Path) -> Result<(), OfflineError> {
     let owner =
         data.join(IDENTITY).metadata().or_else(|_| data.metadata()).map_or(0, |metadata| metadata.uid());
     if owner != 0 && rustix::process::geteuid().is_root() {
@@ -112,5 +127,5 @@ pub(super) fn replace<'a>(disk: &'a dyn Disk, data: &'a Path) -> Result<Replacem
             "{data} belongs to user {owner}: run this as that user, not as root"
         )));
     }
-    Ok(Replacement::begin(disk, data)?)
+    Ok(())
 }

@@ -9,15 +9,18 @@ use std::{io, iter};
 use clap::Args;
 use quorate_command_line::message;
 
-use super::input::{Input, replace};
+use super::differences::{differences, lost_learners};
+use super::input::{Input, check_owner, replace};
 use super::{report, warn_of};
 use crate::cli::configuration::Configuration;
-use crate::cli::report::describe_restored;
+use crate::cli::report::{describe_check, describe_restored};
 use crate::cli::settings::{Plan, Settings};
-use crate::cli::{PROGRAM, WrongSetting, odd_name, refuse};
+use crate::cli::{EXIT_FAILURE, PROGRAM, WrongSetting, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
-use crate::offline::{self, Changes, Contents, NewCluster, OfflineError};
+use crate::node::data_bytes_max;
+use crate::offline::{self, Changes, Checked, Contents, NewCluster, OfflineError};
+use crate::server::ServerSettings;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {
@@ -29,6 +32,9 @@ pub(in crate::cli) struct Restore {
     /// Replace the data of the stopped node. The old data is kept in its subdirectory old-1, old-2 and so on.
     #[arg(long)]
     in_place: bool,
+    /// Only check the backup, and compare it with the settings. The node may still run.
+    #[arg(long)]
+    dry_run: bool,
     /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
     /// nodes of the new cluster, or for none.
     #[arg(long)]
@@ -42,7 +48,7 @@ pub(super) fn run(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
 ) -> Result<ExitCode, OfflineError> {
-    let Restore { backup, settings, without_users, in_place, config } = restore;
+    let Restore { backup, settings, without_users, in_place, dry_run, config } = restore;
     let Plan { server, peer_address, .. } = match settings.plan() {
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
@@ -51,13 +57,13 @@ pub(super) fn run(
     if let Some(address) = &server.join {
         let error = WrongSetting(format!(
             "--join is {address}, but a restored node begins a new cluster: instead, give --quorum, and --replica \
-             for each node of the new cluster"
+             for each node of the new cluster. 'quorate-server check BACKUP' shows those of the backup"
         ));
         return Ok(refuse(&error, configuration));
     }
     // With the default settings, each node would become a cluster of its own.
     if let (true, None, None, Ok(old)) =
-        (in_place, config, peer_address, Identity::load(&**disk, &server.data))
+        (in_place, config, &peer_address, Identity::load(&**disk, &server.data))
         && old.quorums.replicas() > server.identity.quorums.replicas()
     {
         let (node, replicas) = (old.node, old.quorums.replicas());
@@ -68,18 +74,21 @@ pub(super) fn run(
     if let Some(warning) = odd_name(&server.identity.cluster) {
         message::say(PROGRAM, warning);
     }
+    if dry_run {
+        return check_only(disk, &backup, &server, peer_address.as_ref(), in_place);
+    }
     let fresh = directory::random_incarnation()?;
     let changes = Changes { without_users, ..Changes::default() };
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
     let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
-    let scratch = server.data.ancestors().find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("."));
     let advised = |error| match &replacement {
         Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
         None => error,
     };
-    let Input { disk: source, path } = Input::open_with(disk, &backup, scratch).map_err(advised)?;
+    let Input { disk: source, path } =
+        Input::open_with(disk, &backup, nearest_directory(&server.data)).map_err(advised)?;
     offline::refuse_unless_empty(&**disk, &path, &to)?;
-    let doubt = offline::check_and_judge(&*source, &path).ok().and_then(|(_, doubt)| doubt);
+    let judged = offline::check_and_judge(&*source, &path).ok();
     let cluster = NewCluster::read(&*source, &path, changes)?;
     // The copy of a pipe makes room for the new checkpoint.
     drop(source);
@@ -88,12 +97,81 @@ pub(super) fn run(
     }
     let (restored, contents) =
         cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
-    warn_of(doubt);
+    if let Some((checked, doubt)) = judged {
+        warn_of(doubt);
+        warn_of_differences(&checked, &server, peer_address.as_ref());
+    }
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
     let text = describe_restored(&server.data.display().to_string(), &restored)
         + &describe_contents(contents)
         + &old;
     report(&text, ExitCode::SUCCESS)
+}
+
+/// Checks all that needs neither the lock nor the memory of the node, which may still run.
+fn check_only(
+    disk: &Arc<dyn Disk>,
+    backup: &Path,
+    server: &ServerSettings,
+    own_address: Option<&String>,
+    in_place: bool,
+) -> Result<ExitCode, OfflineError> {
+    let free_bytes = disk.free_bytes(nearest_directory(&server.data)).unwrap_or(u64::MAX);
+    let Input { disk: source, path } = Input::open_with(disk, backup, nearest_directory(&server.data))?;
+    match in_place {
+        true => check_owner(&server.data)?,
+        false => offline::refuse_unless_empty(&**disk, &path, &server.data)?,
+    }
+    offline::refuse_unless_backup(&*source, &path)?;
+    let (checked, doubt) = offline::check_and_judge(&*source, &path)?;
+    if !checked.ok {
+        return report(&describe_check(&checked, doubt), EXIT_FAILURE.into());
+    }
+    warn_of(doubt);
+    let differs = warn_of_differences(&checked, server, own_address);
+    // Only a replay would give the exact size.
+    let data_bytes =
+        checked.checkpoints.iter().flat_map(|checkpoint| &checkpoint.whole).map(|whole| whole.bytes);
+    let lacks_space = data_bytes.max().is_some_and(|bytes| bytes > data_bytes_max(free_bytes));
+    if lacks_space {
+        let free = offline::display_bytes(free_bytes);
+        message::say(
+            PROGRAM,
+            format_args!("warning: the {free} of free disk space may be too little for this backup"),
+        );
+    }
+    let node = server.identity.node;
+    if differs || lacks_space {
+        let text = format!("node {node}: restore only if you accept these warnings; nothing was changed\n");
+        return report(&text, EXIT_FAILURE.into());
+    }
+    report(&format!("node {node}: the backup is intact, and the settings match it\n"), ExitCode::SUCCESS)
+}
+
+/// Warns of what the operator may not intend. Returns whether there was a warning.
+fn warn_of_differences(backup: &Checked, server: &ServerSettings, own_address: Option<&String>) -> bool {
+    let mut warnings = Vec::new();
+    if let Some(members) = &backup.membership {
+        let peers = server.peers.iter().map(|(node, address)| (*node, Some(address)));
+        let replicas = peers.chain([(server.identity.node, own_address)]).collect();
+        warnings = differences(members, server.identity.quorums.quorum(), replicas);
+        lost_learners(members).for_each(|note| message::say(PROGRAM, note));
+    }
+    let present = Identity::load(&*server.disk, &server.data).map(Identity::into_formed);
+    if let Ok(Identity { formed: true, origin: Some(origin), .. }) = present
+        && backup.backup.as_ref().is_some_and(|backup| backup.last == origin.index)
+    {
+        warnings.push(
+            "this backup was restored here before, and another restore undoes all writes since then".into(),
+        );
+    }
+    warnings.iter().for_each(|warning| message::say(PROGRAM, format_args!("warning: {warning}")));
+    !warnings.is_empty()
+}
+
+/// The data directory, or its nearest parent that exists.
+fn nearest_directory(data: &Path) -> &Path {
+    data.ancestors().find(|ancestor| ancestor.is_dir()).unwrap_or(Path::new("."))
 }
 
 /// Says if a new cluster is open, serves nothing yet, or shares nothing any more. The old one may have got its users
