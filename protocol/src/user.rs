@@ -36,6 +36,10 @@ pub const USERS_RANGE: Range<'static> = Range { start: USERS, end: RangeEnd::Pre
 /// The user name for a client that shows neither a token nor the certificate of a user.
 pub const ANONYMOUS: &str = "anonymous";
 
+/// A token that no user has. A cluster accepts it only if it has no users, and the Redis proxy regularly tests that.
+/// Nodes leave its refusals out of their audit log.
+pub const PROBE_TOKEN: &str = "redis-face-probe.0000000000000000000000000000000000000000000";
+
 /// The most users of a cluster.
 pub const USERS_MAX: usize = 1000;
 

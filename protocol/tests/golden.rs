@@ -669,6 +669,10 @@ fn goldens() -> Vec<Golden> {
     let timings = extension::Request::new(extension::Operation::Timings);
     goldens.push(golden("extension::Request::Timings".into(), timings));
     goldens.push(golden("extension::Response::Timings".into(), timings_response()));
+    let release = extension::Request::new(extension::Operation::Release);
+    goldens.push(golden("extension::Request::Release".into(), release));
+    let release = extension::Response::new(300, extension::Outcome::Release("0.1.6"));
+    goldens.push(golden("extension::Response::Release".into(), release));
     goldens.extend(extensions::goldens());
     goldens.extend(shards::goldens());
     goldens.extend(regions::goldens());

@@ -59,3 +59,6 @@ pub mod testing;
 pub use self::directory::{BootId, DirectorySettings};
 #[doc(inline)]
 pub use self::node::NodeSettings;
+
+/// The release of this program.
+const RELEASE: &str = env!("CARGO_PKG_VERSION");

@@ -135,6 +135,8 @@ pub enum Operation<'a> {
     },
     /// Asks for the node's rank and recent times. It needs the same right as the status.
     Timings,
+    /// Asks which release the node runs. It needs the same right as the status.
+    Release,
 }
 
 /// Up to [`limits::BATCH_MUTATIONS_MAX`] keys.
@@ -230,6 +232,8 @@ pub enum Outcome<'a> {
     Region(Box<region::Answer>),
     /// The answer to [`Operation::Timings`].
     Timings(Box<Timings>),
+    /// The answer to [`Operation::Release`], such as `0.1.6`.
+    Release(&'a str),
 }
 
 /// What a log entry does. Replicas never read a clock of their own to apply it: it has the time of its leader.

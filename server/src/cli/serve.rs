@@ -51,9 +51,11 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         tls,
         started_file,
     } = plan;
+    tracing::info!("node {} starts with release {}", server.identity.node, crate::RELEASE);
     directory::finish_replacement(&*server.disk, &server.data)
         .map_err(|error| (error.to_string(), error.kind().exit_code()))?;
     follow_takeover(&mut server);
+    check_may_join(&server).map_err(|error| (error, EXIT_WRONG_SETTING))?;
     let has_run = started_file.map_or(Ok(false), |file| started::check(file, &server.data))?;
     // Certificates that have worked may be on storage that is away for a while.
     let without_tls = if has_run { EXIT_FAILURE } else { EXIT_WRONG_SETTING };
@@ -119,6 +121,20 @@ fn follow_takeover(server: &mut ServerSettings) {
     {
         (server.identity.quorums, server.identity.leadership) = (stored.quorums, stored.leadership);
     }
+}
+
+/// Refuses `--join` for a directory that an earlier start has made for a new cluster. Joining replaces several files,
+/// which cannot be done in one step.
+fn check_may_join(server: &ServerSettings) -> Result<(), String> {
+    let ServerSettings { disk, data, join, .. } = server;
+    if join.is_some() && Identity::load(&**disk, data).is_ok_and(|stored| stored.is_unused(&**disk, data)) {
+        return Err(format!(
+            "{} was made for a new cluster, but --join needs an empty directory. This directory never joined a \
+             cluster and has no entries, so you may delete its files",
+            data.display()
+        ));
+    }
+    Ok(())
 }
 
 /// Checks that clients, replicas and metrics have a port each, and names the settings of those that share one.

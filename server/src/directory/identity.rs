@@ -38,7 +38,8 @@ use crate::replica::Membership;
 
 use super::error::{DirectoryError, failed};
 use super::small_file::SmallFile;
-use super::{IDENTITY, IDENTITY_TEMPORARY, load_members, refuse_if_not_ours};
+use super::vote::Checked;
+use super::{IDENTITY, IDENTITY_TEMPORARY, check_votes, load_members, refuse_if_not_ours};
 
 /// The version of the format for a node of an upgraded region.
 const VERSION: u32 = 5;
@@ -66,8 +67,8 @@ const FILE: SmallFile = SmallFile {
 /// the same hash.
 const CLUSTER_ID_DOMAIN: &[u8] = b"quorate cluster 2\n";
 
-/// The settings with which a data directory is created. They cannot change later (R4), except that log
-/// entries change the number of replicas and the quorum of a cluster that has formed (R27).
+/// The settings with which a data directory is created. They cannot change once the node has met all replicas (R4),
+/// except that log entries change the number of replicas and the quorum of a cluster that has formed (R27).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DirectorySettings {
     /// The cluster's name, at most [`limits::CLUSTER_NAME_BYTES_MAX`] bytes.
@@ -121,7 +122,9 @@ pub fn random_incarnation() -> io::Result<Incarnation> {
 
 /// Loads the identity of a data directory. Fails if the directory was created with settings other than
 /// `settings`. Once the cluster has formed, the number of replicas and the quorum may differ, because the log
-/// decides. An empty directory gets a new identity, with the random number `fresh` as its incarnation. The
+/// decides. A directory that never joined a cluster and has no entries takes the new settings.
+///
+/// An empty directory gets a new identity, with the random number `fresh` as its incarnation. The
 /// caller must hold the directory's lock.
 pub fn open_or_create(
     disk: &dyn Disk,
@@ -133,7 +136,9 @@ pub fn open_or_create(
     if names.iter().any(|name| name == IDENTITY) {
         let identity = Identity::load(disk, directory)?;
         let is_decided = settings.quorums != identity.quorums && identity.leaves_quorums(disk, directory);
-        identity.check(directory, settings, is_decided)?;
+        if let Some(differences) = identity.differences(settings, is_decided) {
+            return identity.correct(disk, directory, settings, differences);
+        }
         if is_decided {
             tracing::info!(
                 "the number of replicas ({}) and the quorum ({}) in the settings only apply to a new cluster. This \
@@ -307,14 +312,47 @@ impl Identity {
         self.formed || load_members(disk, directory).is_ok_and(is_configured)
     }
 
-    /// Refuses settings that differ from those with which the directory was created (R4). If `is_decided` is
-    /// true, the log decides the number of replicas and the quorum, so these may differ.
-    fn check(
-        &self,
+    /// Whether this directory has no entries, and has promised nothing to any cluster.
+    pub(crate) fn is_unused(&self, disk: &dyn Disk, directory: &Path) -> bool {
+        // A node stores the members before it votes or takes an entry (R26). The exceptions are a cluster of one, which
+        // stores none, and a restored directory.
+        let is_waiting = self.members.is_empty() && self.quorums.replicas() > 1 && self.origin.is_none();
+        // The vote gives the same answer, unless an operator has put back an old copy of the identity.
+        let has_seen_no_term = |copies: Option<[Checked; 2]>| {
+            copies.is_none_or(|copies| {
+                copies.iter().flatten().map(|vote| vote.hard_state.term).max() == Some(0)
+            })
+        };
+        is_waiting && check_votes(disk, directory, self).is_ok_and(has_seen_no_term)
+    }
+
+    /// Stores other settings in an [unused](Self::is_unused) directory. Any other directory refuses them (R4).
+    fn correct(
+        self,
+        disk: &dyn Disk,
         directory: &Path,
-        wanted: &DirectorySettings,
-        is_decided: bool,
-    ) -> Result<(), DirectoryError> {
+        settings: &DirectorySettings,
+        mut differences: String,
+    ) -> Result<Self, DirectoryError> {
+        if !self.is_unused(disk, directory) {
+            if self.origin.is_some() && !self.into_formed().formed {
+                differences += ", by a restore that you can repeat with --in-place and the new settings";
+            }
+            return Err(DirectoryError::OtherSettings { path: directory.to_owned(), differences });
+        }
+        // The incarnation stays, because the vote files and the other replicas know it.
+        let corrected = Self::new(settings.clone(), self.incarnation, None);
+        corrected.store(disk, directory)?;
+        tracing::warn!(
+            "{} was made with {differences}. The directory never joined a cluster, so it takes the new settings",
+            directory.display()
+        );
+        Ok(corrected)
+    }
+
+    /// Lists the settings that differ from those with which the directory was created. If `is_decided` is
+    /// true, the log decides the number of replicas and the quorum, so these may differ.
+    fn differences(&self, wanted: &DirectorySettings, is_decided: bool) -> Option<String> {
         let quorums = if is_decided { self.quorums } else { wanted.quorums };
         let differences: Vec<String> = [
             difference("cluster", &self.cluster, &wanted.cluster),
@@ -327,10 +365,7 @@ impl Identity {
         .into_iter()
         .flatten()
         .collect();
-        if differences.is_empty() {
-            return Ok(());
-        }
-        Err(DirectoryError::OtherSettings { path: directory.to_owned(), differences: differences.join(", ") })
+        (!differences.is_empty()).then(|| differences.join(", "))
     }
 }
 

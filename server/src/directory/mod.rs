@@ -28,7 +28,7 @@
 //! - Two operations write `identity` last: a restore from a backup, and the creation of a directory for a new
 //!   node that joins a cluster. If the creation was interrupted, it is repeated, even if the directory has
 //!   vote files already. If the restore was interrupted, a marker file remains, and the directory is refused.
-//! - A directory is used only with the settings with which it was created (R4). The number of replicas and the
+//! - A directory that has joined a cluster or has entries keeps its settings (R4). The number of replicas and the
 //!   quorum are an exception: once the cluster has formed, the log decides them.
 //! - No node begins in a directory with files of another program. Those that appear later are left alone.
 //! - A damaged file is never replaced by a new, empty one.

@@ -128,9 +128,9 @@ fn a_node_that_a_tool_keeps_from_starting_can_start_later() {
 }
 
 #[test]
-fn other_settings_are_refused_with_both_values() {
+fn other_settings_are_taken_until_the_node_has_met_all_replicas_and_then_refused_with_both_values() {
     let directory = TempDir::new().unwrap();
-    open(directory.path()).unwrap();
+    met(directory.path()).store(&RealDisk, directory.path()).unwrap();
     let quorums = |m, n| Quorums::new(m, n).unwrap();
     let others = [
         (DirectorySettings { cluster: "prod".into(), ..settings() }, r#"cluster "test", not "prod""#),
@@ -150,8 +150,25 @@ fn other_settings_are_refused_with_both_values() {
     for (other, difference) in others {
         let result = DataDirectory::open(&RealDisk, directory.path(), &other, FRESH, None);
         refused(result, 3, &[difference, "start with the settings that it was made with"]); // R4
+
+        let unused = TempDir::new().unwrap();
+        open(unused.path()).unwrap();
+        DataDirectory::open(&RealDisk, unused.path(), &other, Incarnation(99), None).unwrap();
+        assert_eq!(Identity::load(&RealDisk, unused.path()).unwrap(), Identity::new(other, FRESH, None));
     }
     open(directory.path()).unwrap();
+}
+
+#[test]
+fn a_directory_that_has_seen_a_term_or_was_restored_keeps_its_quorum() {
+    let other = DirectorySettings { quorums: Quorums::new(3, 3).unwrap(), ..settings() };
+    let [voted, restored] = [(); 2].map(|()| TempDir::new().unwrap());
+    open(voted.path()).unwrap().vote.store(crate::replica::HardState { term: 1, voted_for: None }).unwrap();
+    let origin = Some(Origin { index: 9, hash: [0; 32] });
+    Identity { origin, ..open(restored.path()).unwrap().identity }.store(&RealDisk, restored.path()).unwrap();
+    for (directory, words) in [(voted, r#"not "3": start with"#), (restored, "repeat with --in-place")] {
+        refused(DataDirectory::open(&RealDisk, directory.path(), &other, FRESH, None), 3, &[words]);
+    }
 }
 
 #[test]

@@ -53,6 +53,7 @@ fn answer_request(
         Operation::Health => {
             requester.tell_result(extension::Outcome::Health(health::of_forming(base)), effects)
         }
+        Operation::Release => requester.tell_result(extension::Outcome::Release(crate::RELEASE), effects),
         Operation::Timings => {
             let mut timings = Timings::default();
             timings.rank = Rank::Unable;

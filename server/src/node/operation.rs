@@ -36,6 +36,7 @@ pub(crate) enum Operation<'a> {
     Warnings,
     Health,
     Timings,
+    Release,
     Members,
     Admit {
         node: NodeId,
@@ -167,6 +168,7 @@ impl<'a> From<extension::Request<'a>> for Request<'a> {
         let operation = match operation {
             Sent::Health => Operation::Health,
             Sent::Timings => Operation::Timings,
+            Sent::Release => Operation::Release,
             Sent::Write { options, write } | Sent::WriteSlots { options, write } => {
                 Operation::Write { options, write }
             }

@@ -8,6 +8,8 @@ use std::process::Output;
 
 use crate::support::{Addresses, PATIENCE, PROGRAM, Server, assert_serves, client, command, wait_for};
 use crate::transcript::Shell;
+use quorate_server::directory::Identity;
+use quorate_server::disk::RealDisk;
 use rustix::process::Signal;
 
 /// Runs the program, which is expected to end by itself.
@@ -97,12 +99,36 @@ fn what_cannot_work_is_refused_as_the_transcript_says() {
     server.wait_logged("clients at");
     server.signal(Signal::TERM);
     assert_eq!(server.wait_end().code(), Some(0), "{}", server.log());
+    let join = format!("--id 1 --listen-peers {} --join {}", addresses.peer(1), addresses.client(2));
+    assert_refused(&run(&join, directory.path()), 2, &["you may delete its files"]);
+    // The settings are fixed once the node has met all replicas.
+    let data = directory.path().join("quorate-data");
+    let mut identity = Identity::load(&RealDisk, &data).unwrap();
+    identity.members = (1..=3).map(|id| (id.try_into().unwrap(), identity.incarnation)).collect();
+    identity.store(&RealDisk, &data).unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let [peer, client, taken] =
         [addresses.peer(1), addresses.client(1), taken.local_addr().unwrap()].map(|at| at.to_string());
     let variables =
         [("NODE", &*node), ("REPLICAS", &replicas), ("PEER", &peer), ("CLIENT", &client), ("TAKEN", &taken)];
     check("refusals", directory.path(), &variables);
+}
+
+#[test]
+fn a_cluster_forms_once_a_wrong_quorum_of_the_first_start_is_corrected() {
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let addresses = Addresses::take();
+    let start = |id: usize, quorum: u8| {
+        let arguments = format!("--id {id} --quorum {quorum} {} --listen 127.0.0.1:0", replicas(&addresses));
+        start(&arguments, directories[id - 1].path())
+    };
+    let [mut first, _second, wrong] = [start(1, 2), start(2, 2), start(3, 3)];
+    wrong.wait_logged("start all nodes with the same value");
+    drop(wrong);
+    let corrected = start(3, 2);
+    corrected.wait_logged("takes the new settings");
+    assert_serves(&client(first.announced_address()));
+    assert!(first.log().contains(concat!("node 1 starts with release ", env!("CARGO_PKG_VERSION"))));
 }
 
 #[test]

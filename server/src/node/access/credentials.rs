@@ -51,6 +51,11 @@ impl Credentials {
         }
     }
 
+    /// Whether the client only tests if the cluster has users, and expects to be refused.
+    pub(super) fn is_probe(&self) -> bool {
+        matches!(self, Self::Token { hash, .. } if *hash == blake3::hash(user::PROBE_TOKEN.as_bytes()))
+    }
+
     /// The user that these credentials belong to.
     pub(super) fn find(&self, users: &BTreeMap<String, Arc<User>>) -> Option<Arc<User>> {
         let user = users.get(self.name()).or_else(|| match self {

@@ -165,7 +165,9 @@ impl Access {
             true => (Cause::NoUser, client.credentials.unknown()),
             false => (Cause::NoPermission, missing.told_to(name)),
         };
-        self.audit.refused(cause, name, permissions::name(operation), client.remote);
+        if !client.credentials.is_probe() {
+            self.audit.refused(cause, name, permissions::name(operation), client.remote);
+        }
         Some(told)
     }
 
@@ -345,7 +347,11 @@ fn check_settled(now: Time, operation: &Operation<'_>, replica: &Replica) -> Res
 pub(super) fn is_about_this_node(operation: &Operation<'_>) -> bool {
     matches!(
         operation,
-        Operation::Status { .. } | Operation::Warnings | Operation::Health | Operation::Timings
+        Operation::Status { .. }
+            | Operation::Warnings
+            | Operation::Health
+            | Operation::Timings
+            | Operation::Release
     )
 }
 

@@ -61,9 +61,11 @@ pub(super) fn check<'a>(
             })?;
             may_write_any(user) // A write that has only conditions still takes a log entry.
         }
-        Operation::Status { .. } | Operation::Warnings | Operation::Health | Operation::Timings => {
-            known(user).map(|_| ())
-        }
+        Operation::Status { .. }
+        | Operation::Warnings
+        | Operation::Health
+        | Operation::Timings
+        | Operation::Release => known(user).map(|_| ()),
         // Only writes need a session, and the number of sessions is limited. So the user must be allowed to
         // write.
         Operation::OpenSession | Operation::CloseSession { .. } => may_write_any(known(user)?),
@@ -166,7 +168,7 @@ pub(super) fn name(operation: &Operation<'_>) -> &'static str {
         Operation::Read { query: Query::Key(_) | Query::Version(_) | Query::Keys { .. }, .. } => "get",
         Operation::Read { query: Query::Range(..), .. } => "scan",
         Operation::Write { .. } => "write",
-        Operation::Status { .. } | Operation::Health | Operation::Timings => "status",
+        Operation::Status { .. } | Operation::Health | Operation::Timings | Operation::Release => "status",
         Operation::Ping => "ping",
         Operation::Admit { .. } => "admit",
         Operation::HandOver { .. } => "hand-over",

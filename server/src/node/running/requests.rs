@@ -207,6 +207,7 @@ impl Running {
                 self.vitals.hear_ping(now, requester.timeout());
                 requester.tell(Outcome::Pong, effects);
             }
+            Operation::Release => requester.tell_result(extension::Outcome::Release(crate::RELEASE), effects),
             Operation::Timings => {
                 let mut timings = self.vitals.timings(now, &self.replica, base);
                 timings.usage = base.storage.usage();
