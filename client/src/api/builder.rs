@@ -29,7 +29,7 @@ use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 #[must_use]
 pub struct Builder {
     settings: Settings,

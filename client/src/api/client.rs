@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_lite::future::zip;
 use quorate_protocol::health::Health;
-use quorate_protocol::request::{Operation, Token};
+use quorate_protocol::request::{self, Operation, Token};
 use quorate_protocol::response::{Refusal, Role};
 use quorate_protocol::shard::{mark, shard_of};
 use quorate_protocol::vitals::Timings;
@@ -16,13 +16,13 @@ use crate::api::shards::routing::Routing;
 use crate::api::watch::Watch;
 use crate::cluster::call::{Call, Policy, Target};
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::Outgoing;
+use crate::cluster::link::{Link, Outgoing};
 use crate::cluster::redial;
-use crate::cluster::shared::{Handle, Shared};
+use crate::cluster::shared::{Handle, PROBE_KEY, Shared};
 use crate::model::reply::Reply;
 use crate::model::settings::Settings;
 use crate::shards::join_all;
-use crate::{Consistency, Error, ErrorKind, KeyRange, NodeStatus, SessionToken, Value, Written};
+use crate::{Consistency, Error, ErrorKind, KeyRange, NodeStatus, Reason, SessionToken, Value, Written};
 
 /// The longest time for ending the session when a client is closed. A session that cannot be ended expires
 /// later.
@@ -382,7 +382,7 @@ impl Client {
 
     /// Like [`ask`](Self::ask), but prefers the leader's answer: a node that was removed or cut off would answer,
     /// too, and may know only old facts.
-    async fn ask_leader(&self, operation: impl Outgoing + Clone) -> Result<Reply, Error> {
+    pub(super) async fn ask_leader(&self, operation: impl Outgoing + Clone) -> Result<Reply, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let ask = |deadline| self.ask(deadline, operation.clone());
         let reply = match self.handle.shared.settings.discovers {
@@ -407,10 +407,19 @@ impl Client {
         let shared = &self.handle.shared;
         let (mut asked, mut other) = (0, None);
         loop {
+            let link = shared.leader_link();
             let (status, more) =
                 match zip(self.ask(deadline, Operation::Status { histograms }), beside(deadline)).await {
                     (Ok(Reply::Status(status)), more) => (status, more),
                     (Ok(_), more) => return (Err(Error::BadAnswer), more),
+                    // A node that was removed or cut off does not know the latest users.
+                    (Err(error), _)
+                        if error.reason() == Reason::Unauthenticated
+                            && self.finds_leader_besides(&link, deadline).await =>
+                    {
+                        deadline.refresh();
+                        continue;
+                    }
                     (Err(error), more) => return other.unwrap_or((Err(error), more)),
                 };
             asked += 1;
@@ -422,6 +431,15 @@ impl Client {
             redial::next_dial(&shared.leader_link(), deadline).await;
             deadline.refresh();
         }
+    }
+
+    /// Searches for the leader with a read that needs no user. Returns whether another server than that of `link` leads.
+    async fn finds_leader_besides(&self, link: &Arc<Link>, deadline: Deadline) -> bool {
+        let shared = &self.handle.shared;
+        let read = Operation::Get { consistency: request::Consistency::Linearizable, key: PROBE_KEY };
+        shared.settings.discovers
+            && self.ask(deadline.refreshed(), read).await.is_ok()
+            && !Arc::ptr_eq(link, &shared.leader_link())
     }
 }
 

@@ -79,7 +79,12 @@ impl<'a> Deletion<'a> {
 
     /// Like [`Client::delete_range`]. Calls `tell` once for each shard, as soon as the first entry there is known.
     pub async fn delete(&self, range: KeyRange, tell: impl Fn(FirstEntry)) -> Result<u64, Error> {
-        self.client.operation(self.delete_pages(range, tell)).await
+        self.client.operation(self.visit_pages(range, Some(tell))).await
+    }
+
+    /// Counts the keys that [`delete`](Self::delete) would remove.
+    pub async fn count(&self, range: KeyRange) -> Result<u64, Error> {
+        self.client.operation(self.visit_pages(range, None::<fn(_)>)).await
     }
 
     /// After an error or an interruption, the bounds for the shards that may have deletes of which nothing was told.
@@ -87,7 +92,8 @@ impl<'a> Deletion<'a> {
         lock(&self.first_entries).values().filter(|entry| !entry.is_confirmed).copied().collect()
     }
 
-    async fn delete_pages(&self, range: KeyRange, tell: impl Fn(FirstEntry)) -> Result<u64, Error> {
+    /// Deletes the keys of a range. Without `tell`, only counts them.
+    async fn visit_pages(&self, range: KeyRange, tell: Option<impl Fn(FirstEntry)>) -> Result<u64, Error> {
         let keys = || self.client.scan(range.clone()).keys_only().consistency(Consistency::Linearizable);
         // Without an end, writers of ascending keys could keep the call busy for ever.
         let last = match keys().reverse().items_per_page(1).next().await {
@@ -106,8 +112,12 @@ impl<'a> Deletion<'a> {
             goes_on = page.items.iter().all(|item| is_within(&item.key));
             let mut found: Vec<_> = page.items.iter().map(|item| &item.key[..]).collect();
             found.retain(|key| is_within(key) && !user::is_reserved(key));
+            let Some(tell) = &tell else {
+                removed += found.len() as u64;
+                continue;
+            };
             let written = self.delete_page(&found).await?;
-            self.confirm(&written).into_iter().for_each(&tell);
+            self.confirm(&written).into_iter().for_each(tell);
             removed += written.iter().map(|written| u64::from(written.existed().unwrap_or(0))).sum::<u64>();
         }
         Ok(removed)

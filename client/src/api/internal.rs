@@ -3,10 +3,12 @@
 //! The calls of the Redis proxy return boxed futures. An `async fn` would be compiled in the program, where the
 //! client's own small functions cannot be inlined into it.
 
-use quorate_protocol::extension::{Expiry, Record, WriteResult};
+use quorate_protocol::extension::{Expiry, Keys, Operation, Record, WriteResult};
+use quorate_protocol::request::Consistency;
 use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
+use super::client::of_older_server;
 pub use super::deletion::{Deletion, FirstEntry};
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
@@ -14,7 +16,9 @@ use super::steps::Steps;
 pub use super::steps::{Action, Step};
 pub use super::update::write_batches;
 use super::{CallFuture, Data};
+use crate::cluster::call::{Call, Policy, Target};
 pub use crate::cluster::deadline::{Deadline, within};
+use crate::cluster::shared::PROBE_KEY;
 use crate::model::credentials::AccessToken;
 pub use crate::model::lock;
 use crate::model::reply::{Records, Reply};
@@ -62,6 +66,24 @@ pub async fn find_owner(write: WriteCall<'_>) -> Result<ShardId, Error> {
 pub async fn quorum_of(client: &Client, shard: ShardId) -> Result<u8, Error> {
     let status = client.handle.routing.status(shard, client.deadline).await?;
     Ok(status.view().quorums.quorum())
+}
+
+/// The release of the node that answers [`Client::status`]. Nodes before 0.1.6 refuse this as unsupported.
+pub async fn release(client: &Client) -> Result<String, Error> {
+    match client.ask_leader(Operation::Release).await? {
+        Reply::Release(release) => Ok(release.into()),
+        _ => Err(Error::BadAnswer),
+    }
+}
+
+/// Asks the leader of a shard whether it knows the client's user.
+pub async fn check_user(client: &Client, shard: ShardId) -> Result<(), Error> {
+    // This read needs a user, but no permission. Only a leader answers or refuses it.
+    let keys = Keys(vec![PROBE_KEY]);
+    let read = Operation::GetMany { consistency: Consistency::Linearizable, keys, values: false };
+    let shared = client.handle.routing.at(shard);
+    let mut call = Call::new(&shared, Deadline::after(client.deadline), Policy::Harmless(Target::Leader));
+    call.run(&read).await.map(drop).map_err(of_older_server)
 }
 
 /// Waits until no session is being opened in any shard.

@@ -199,6 +199,7 @@ pub(crate) enum Reply {
     Warnings(String),
     Health(Box<Health>),
     Timings(Box<Timings>),
+    Release(Box<str>),
     Shard(Box<shard::Answer>),
     Region(Box<quorate_protocol::region::Answer>),
     /// A page of some slots, and the last key that it covers if more follow.
@@ -220,6 +221,7 @@ impl Reply {
         Some(match outcome {
             extension::Outcome::Health(health) => Self::Health(health.into()),
             extension::Outcome::Timings(timings) => Self::Timings(timings),
+            extension::Outcome::Release(release) => Self::Release(release.into()),
             extension::Outcome::Written { receipt, result, found } => match (result.released(), found) {
                 (None, _) => Self::Added(receipt, result),
                 (result, None) => Self::Written(Written { receipt, result }),

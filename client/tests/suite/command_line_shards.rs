@@ -197,6 +197,23 @@ fn users_hold_in_all_shards_and_a_missed_shard_is_named() {
 }
 
 #[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_denial_that_has_missed_a_shard_is_completed_by_a_second_run() {
+    let (mut shards, first, _) = two_shards(1);
+    let root = &add("", &first, &["root", "--admin"]);
+    let app = &add(root, &first, &["app", "--write", "a"]);
+    let deny = ["users", "deny", "app", "--write", "a"];
+    shards[1].kill(node(1)).unwrap();
+    waits(root, &first, &deny.join(" "), 5, &["does not hold yet in shard 2"]);
+    waits(root, &first, &deny.join(" "), 1, &["shard 2 could not be asked"]);
+    shards[1].restart(node(1)).unwrap();
+    quorate_as(app, &first, &["set", "a", "1"]).printed();
+    quorate_as(root, &first, &deny).printed();
+    refused(app, &first, &["set", "a", "2"]);
+    assert!(refused(root, &first, &deny).ends_with("shows its permissions\n"));
+}
+
+#[test]
 fn an_added_shard_gets_the_users_and_is_reached_with_the_same_certificates() {
     let directory = tempfile::tempdir().unwrap();
     let (path, authority) = (directory.path(), Authority::new("test", Validity::days(30)).unwrap());

@@ -11,7 +11,7 @@ use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::{Item, Outcome, Versioned};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::commands::{end, start};
+use crate::commands::{end, quorate_fed, start};
 use crate::fake::{Fake, Peer, extension_id, token, unsupported, written};
 use crate::programs::{PATIENCE, servers};
 
@@ -90,4 +90,17 @@ fn each_shard_has_its_own_lower_bound() {
     let begun = poll_fn(|_| if deletion.unconfirmed().is_empty() { Poll::Pending } else { Poll::Ready(()) });
     smol::block_on(smol::future::or(deleting, begun));
     assert_eq!(deletion.unconfirmed().iter().map(ToString::to_string).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn the_refusal_of_an_undo_of_shared_keys_says_what_works_instead() {
+    let clusters = [(); 2].map(|()| crate::shards::builder(1).start().unwrap());
+    let named =
+        ["eu", "us"].iter().zip(&clusters).map(|(name, cluster)| (name.to_string(), cluster.addresses()));
+    smol::block_on(crate::shards::connect(&clusters[0]).regions().add(named.collect(), Some(b"s/"))).unwrap();
+    let import = |arguments: &[&str]| quorate_fed(&servers(&clusters[0]), arguments, "local\t1\ns/a\t1\n");
+    let refusal = import(&["import", "--if-absent"]).code(1);
+    let said = String::from_utf8_lossy(&refusal.get_output().stderr);
+    assert!(said.contains("at line 2") && said.contains("import without --if-absent"), "{said}");
+    import(&["import"]).success();
 }

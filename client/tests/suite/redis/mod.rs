@@ -7,6 +7,7 @@ mod commands;
 mod databases;
 mod failover;
 mod hot_keys;
+mod logins;
 mod process;
 mod regions;
 mod scripts;
@@ -49,6 +50,12 @@ impl Proxy {
             redis::Client::open(format!("redis://{}", self.address)).unwrap().get_connection().unwrap();
         connection.set_read_timeout(Some(PATIENCE)).unwrap();
         connection
+    }
+
+    /// Reads the log up to a line with these words. Standard error must be a pipe.
+    fn wait_logged(&mut self, words: &str) -> String {
+        let mut lines = BufReader::with_capacity(1, self.process.stderr.as_mut().unwrap()).lines();
+        lines.find_map(|line| line.ok().filter(|line| line.contains(words))).expect("the proxy runs")
     }
 
     pub(crate) fn connect(&self) -> Raw {

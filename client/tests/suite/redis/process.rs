@@ -32,7 +32,7 @@ fn address(socket: &TcpListener) -> String {
 }
 
 /// Starts a proxy that serves HTTP, and returns it with that address.
-fn with_http(mut command: Command) -> (Proxy, String) {
+pub(super) fn with_http(mut command: Command) -> (Proxy, String) {
     let mut process = command.args(["--http", "127.0.0.1:0"]).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
     let mut next = || lines.next().unwrap().unwrap().rsplit(' ').next().unwrap().to_owned();
@@ -54,7 +54,7 @@ fn at_once(proxy: &Proxy, send: impl FnOnce()) {
 }
 
 /// Returns the status of the answer, and its body.
-fn request(http: &str, line: &str) -> (u16, String) {
+pub(super) fn request(http: &str, line: &str) -> (u16, String) {
     let (mut connection, mut answer) = (Raw::connect(http), String::new());
     connection.send(format!("{line} HTTP/1.1\r\nHost: face\r\n\r\n"));
     connection.0.read_to_string(&mut answer).unwrap();
@@ -124,7 +124,7 @@ fn a_proxy_without_a_node_warns_and_is_alive_but_not_ready() {
     assert_eq!(metric(&http, "unavailable_total"), 1);
     assert_eq!([request(&http, "GET /livez").0, request(&http, "GET /readyz").0], [200, 503]);
     let (code, said) = stop(&mut proxy, Signal::TERM);
-    assert!(code == Some(0) && said.contains("commands fail until a node answers"), "{said}");
+    assert!(code == Some(0) && said.contains("commands fail until a leader answers"), "{said}");
 }
 
 #[test]

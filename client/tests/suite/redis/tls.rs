@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
+use std::ops::Range;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -10,12 +11,13 @@ use futures_rustls::rustls::pki_types::CertificateDer;
 use futures_rustls::rustls::{self, ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use tempfile::TempDir;
 
+use super::process::{observed, request};
 use super::{Proxy, small};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 
 const NAME: &str = "redis.example";
 
-type Encrypted = StreamOwned<ClientConnection, TcpStream>;
+pub(super) type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
 /// A certificate that is its own authority, and its files.
 pub(super) struct Host {
@@ -27,33 +29,46 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new() -> Self {
-        let (made, directory) =
-            (rcgen::generate_simple_self_signed([NAME.into()]).unwrap(), TempDir::new().unwrap());
+        Self::valid_in(2000..4000)
+    }
+
+    fn valid_in(years: Range<i32>) -> Self {
+        let mut params = rcgen::CertificateParams::new([NAME.into()]).unwrap();
+        params.not_before = rcgen::date_time_ymd(years.start, 1, 1);
+        params.not_after = rcgen::date_time_ymd(years.end, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let (made, directory) = (params.self_signed(&key).unwrap(), TempDir::new().unwrap());
         let [certificate, key] =
-            [("host.pem", made.cert.pem()), ("host-key.pem", made.signing_key.serialize_pem())].map(
-                |(name, text)| {
-                    let path = format!("{}/{name}", directory.path().display());
-                    fs::write(&path, text).unwrap();
-                    path
-                },
-            );
-        Self { der: made.cert.der().clone(), certificate, key, _directory: directory }
+            [("host.pem", made.pem()), ("host-key.pem", key.serialize_pem())].map(|(name, text)| {
+                let path = format!("{}/{name}", directory.path().display());
+                fs::write(&path, text).unwrap();
+                path
+            });
+        Self { der: made.der().clone(), certificate, key, _directory: directory }
     }
 
     pub(super) fn options(&self) -> [&str; 4] {
         ["--certificate", &self.certificate, "--key", &self.key]
     }
 
-    /// Connects as a client that trusts only this certificate.
-    #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
+    fn copy_over(&self, other: &Self) {
+        fs::copy(&self.certificate, &other.certificate).unwrap();
+        fs::copy(&self.key, &other.key).unwrap();
+    }
+
     fn connect(&self, proxy: &Proxy) -> io::Result<Encrypted> {
+        self.encrypt(TcpStream::connect(&proxy.address)?)
+    }
+
+    /// Begins TLS as a client that trusts only this certificate.
+    #[allow(deprecated, reason = "only because ring has no post-quantum algorithms")]
+    pub(super) fn encrypt(&self, mut socket: TcpStream) -> io::Result<Encrypted> {
         let mut roots = RootCertStore::empty();
         roots.add(self.der.clone()).unwrap();
         let config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
         let config = Arc::new(config.with_no_client_auth());
         let mut session = ClientConnection::new(config, NAME.try_into().unwrap()).unwrap();
-        let mut socket = TcpStream::connect(&proxy.address)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         session.complete_io(&mut socket)?;
         Ok(StreamOwned::new(session, socket))
@@ -99,6 +114,24 @@ fn new_files_are_used_once_they_belong_together_and_open_connections_stay() {
     let renewed = wait_for("the new certificate", || new.connect(&proxy).ok());
     assert!(old.connect(&proxy).is_err());
     assert_eq!([open, renewed].map(|client| converse(client, b"PING\r\n")), ["+PONG\r\n+OK\r\n"; 2]);
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_certificate_with_wrong_dates_makes_the_proxy_unready_and_replaces_no_valid_one() {
+    let (files, valid) = (Host::valid_in(2000..2001), Host::new());
+    let cluster = crate::shards::builder(1).start().unwrap();
+    let (mut proxy, http) = observed(&cluster, &files.options());
+    proxy.wait_logged("host.pem has expired");
+    assert_eq!(request(&http, "GET /readyz").0, 503);
+    valid.copy_over(&files);
+    proxy.wait_logged("the proxy is ready");
+    for (years, words) in [(2000..2001, "has expired"), (3000..3001, "is not valid yet")] {
+        Host::valid_in(years).copy_over(&files);
+        assert!(proxy.wait_logged(words).contains("stays in use"));
+        assert_eq!(converse(valid.connect(&proxy).unwrap(), b""), "+OK\r\n");
+        assert_eq!(request(&http, "GET /readyz").0, 200);
+    }
 }
 
 #[test]

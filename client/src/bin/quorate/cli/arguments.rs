@@ -187,6 +187,9 @@ pub(super) enum Command {
         /// log entry, for an undo with `quorate-server export --before`
         #[arg(long, conflicts_with_all = ["key", "acks", "Conditions"])]
         prefix: Option<OsString>,
+        /// With --prefix: only count the keys, and delete nothing. JSON has the number in `would_delete`
+        #[arg(long, requires = "prefix", conflicts_with = "key")]
+        dry_run: bool,
         #[command(flatten)]
         conditions: Conditions,
         #[command(flatten)]

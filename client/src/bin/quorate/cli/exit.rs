@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use quorate_client::{Error, ErrorKind, IncrementError, Reason, Refusal, SessionError, Unknown, Why};
 use quorate_command_line::message;
 
+use super::token;
+
 /// The program's name. Every message on standard error begins with it.
 pub(super) const PROGRAM: &str = "quorate";
 
@@ -93,7 +95,7 @@ impl From<Error> for Failure {
             }
             Error::Refused(Refusal::NotLeader { leader: None }) => "; `quorate status` says which",
             Error::Deadline => "; allow more time with --timeout, or ask `quorate status` who leads",
-            _ => "",
+            error => token::advice(error),
         };
         Self { exit: exit_of(&error), message: format!("{error}{advice}") }
     }

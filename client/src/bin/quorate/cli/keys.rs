@@ -56,6 +56,7 @@ pub(super) async fn increment(
 pub(super) async fn delete_prefix(
     client: &Client,
     prefix: &[u8],
+    dry_run: bool,
     format: Format,
     out: &mut impl Write,
 ) -> Result<u64, Failure> {
@@ -64,6 +65,11 @@ pub(super) async fn delete_prefix(
         return Err(Failure::new(Exit::WrongUse, message));
     }
     let deletion = Deletion::new(client);
+    if dry_run {
+        let keys = deletion.count(quorate_client::prefix(prefix).into()).await.map_err(read_failure)?;
+        output::would_delete(out, format, keys, client.session_token())?;
+        return Ok(keys);
+    }
     let advice = Advice(&deletion);
     let deleted = async {
         deletion.delete(quorate_client::prefix(prefix).into(), say).await.map_err(|error| match error {

@@ -104,6 +104,9 @@ async fn run(arguments: &mut Arguments, out: &mut impl Write) -> Result<ExitCode
     }
     arguments.tls.as_deref().map(check_tls).transpose()?;
     let token = token::find(arguments.token_file.as_deref())?;
+    if token.is_none() {
+        token::note_missing();
+    }
     arguments.decode()?;
     if arguments.regions.leaderless.is_some() || arguments.regions.rounds.is_some() {
         return regions::leaderless::run(arguments, token.as_deref(), out).await.map(|()| ExitCode::SUCCESS);
@@ -181,11 +184,12 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
                     .map(drop),
             }
         }
-        Command::Delete { prefix: Some(prefix), .. } => {
-            arguments.hint_if_none(keys::delete_prefix(client, prefix.as_bytes(), format, out).await?);
+        Command::Delete { prefix: Some(prefix), dry_run, .. } => {
+            arguments
+                .hint_if_none(keys::delete_prefix(client, prefix.as_bytes(), *dry_run, format, out).await?);
             Ok(())
         }
-        Command::Delete { key, prefix: None, conditions, acknowledged } => {
+        Command::Delete { key, prefix: None, conditions, acknowledged, .. } => {
             let call = || client.delete(key.as_deref().unwrap_or_default().as_bytes());
             let written =
                 write::run(client, Kind::Delete, call, conditions.get(), *acknowledged, format, out).await?;

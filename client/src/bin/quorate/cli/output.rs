@@ -308,6 +308,19 @@ pub(super) fn deleted(
     }
 }
 
+/// Prints the result of `delete --prefix --dry-run`.
+pub(super) fn would_delete(
+    out: &mut impl Write,
+    format: Format,
+    keys: u64,
+    token: SessionToken,
+) -> io::Result<()> {
+    match format {
+        Format::Text => writeln!(out, "would delete {}", count(keys, "key")),
+        Format::Json => writeln!(out, "{}", json!({ "would_delete": keys, "token": token.to_string() })),
+    }
+}
+
 /// Prints that a lock is held. There is no text for this, so that all output is that of the command.
 pub(super) fn locked(
     out: &mut impl Write,

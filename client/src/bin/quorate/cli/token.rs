@@ -3,8 +3,9 @@
 use std::env;
 use std::fmt::Display;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_client::internal;
+use quorate_client::{Error, Reason, internal};
 use quorate_command_line::text;
 use quorate_protocol::user::has_token;
 use quorate_tls::exposed_secret;
@@ -21,6 +22,23 @@ const FILE_BYTES_MAX: u64 = 4 << 10;
 pub(super) const MISPLACED: &str = "an argument has the access token of a user, and others may see it there: put it into \
                                     a file, and add --token-file FILE; a user's name is only the part before \
                                     the last dot";
+
+/// Whether this command runs without a token. Errors become messages in many places that do not know the arguments.
+static IS_MISSING: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn note_missing() {
+    IS_MISSING.store(true, Ordering::Relaxed);
+}
+
+/// What to append to the message of an error that a token could have prevented.
+pub(super) fn advice(error: &Error) -> &'static str {
+    match error.reason() {
+        Reason::Unauthenticated | Reason::NotAllowed if IS_MISSING.load(Ordering::Relaxed) => {
+            "; if you have a token, set QUORATE_TOKEN or add --token-file FILE"
+        }
+        _ => "",
+    }
+}
 
 /// Returns the token in a file, or else the one in the environment; none if neither is given. Errors never
 /// contain the token.

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use async_io::{Async, Timer};
 use futures_lite::future;
+use quorate_tls::{HostTls, Tls};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use smol::channel::Sender;
 use socket2::{SockRef, TcpKeepalive};
 
 use super::connection;
 use super::proxy::{Peer, Proxy};
-use super::tls::Certificate;
+use super::tls;
 
 /// The most clients that may be connected, as in Redis. A further client gets an error.
 pub(crate) const CONNECTIONS_MAX: u64 = 10_000;
@@ -34,7 +35,12 @@ const KEEPALIVE: TcpKeepalive =
 
 pub(crate) struct Listener {
     pub(crate) proxy: Rc<Proxy>,
-    pub(crate) certificate: Option<Certificate>,
+    pub(crate) address: SocketAddr,
+    /// The certificate that Redis clients see.
+    pub(crate) certificate: Option<HostTls>,
+    /// The certificates for the connections to nodes.
+    pub(crate) cluster_tls: Option<Tls>,
+    pub(crate) failed_handshakes: Cell<u64>,
     pub(crate) connections_max: u64,
     /// Unlike the count of the proxy, this includes connections during their handshake.
     pub(crate) open: Cell<u64>,
@@ -73,11 +79,6 @@ impl Listener {
         }
     }
 
-    /// Whether the cluster has refused the proxy's own user.
-    pub(crate) fn demands_login(&self) -> bool {
-        self.proxy.users.without_login().is_none()
-    }
-
     async fn serve(&self, stream: Async<TcpStream>) -> io::Result<()> {
         let socket = stream.get_ref();
         socket.set_nodelay(true)?;
@@ -88,7 +89,10 @@ impl Listener {
         // The state of TLS is on the heap, so that the tasks of other connections need no room for it.
         match &self.certificate {
             Some(certificate) => {
-                let stream = Box::pin(certificate.accept(stream)).await.map(Box::new)?;
+                let stream = Box::pin(tls::accept(certificate, stream))
+                    .await
+                    .map(Box::new)
+                    .inspect_err(|_| self.failed_handshakes.update(|failed| failed + 1))?;
                 connection::serve(proxy, stream, peer).await;
             }
             None => connection::serve(proxy, stream, peer).await,

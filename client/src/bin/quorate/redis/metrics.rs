@@ -14,6 +14,7 @@ use quorate_client::internal::within;
 use smol::Task;
 
 use super::listener::{Listener, accept};
+use super::readiness;
 
 /// The most HTTP connections. A further one closes the oldest, so that idle ones cannot delay a health check.
 const CONNECTIONS_MAX: usize = 16;
@@ -21,8 +22,8 @@ const CONNECTIONS_MAX: usize = 16;
 /// The longest time that a connection may last.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long `/readyz` waits for a node.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long `/readyz` waits for a leader.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The bounds of a request's head. A longer one is refused.
 const HEAD_BYTES_MAX: usize = 8 << 10;
@@ -71,10 +72,12 @@ async fn answer(mut stream: Async<TcpStream>, listener: Rc<Listener>) -> io::Res
 async fn page(path: &str, listener: &Listener) -> (&'static str, String) {
     match path {
         "/metrics" => ("200 OK", metrics(listener)),
-        "/readyz" if listener.proxy.users.own.client.with_deadline(PING_TIMEOUT).ping().await.is_err() => {
-            ("503 Service Unavailable", "no node answers: 'quorate status' says why\n".into())
-        }
-        "/livez" | "/readyz" => ("200 OK", "ok\n".into()),
+        "/livez" => ("200 OK", "ok\n".into()),
+        "/readyz" => match within(Timer::after(READINESS_TIMEOUT), readiness::check(listener)).await {
+            Some(Ok(())) => ("200 OK", "ok\n".into()),
+            Some(Err(obstacle)) => ("503 Service Unavailable", format!("{obstacle}\n")),
+            None => ("503 Service Unavailable", "no leader answers: 'quorate status' says why\n".into()),
+        },
         _ => ("404 Not Found", "the pages are /metrics, /livez and /readyz\n".into()),
     }
 }
@@ -101,7 +104,7 @@ fn metrics(listener: &Listener) -> String {
     if let Some(certificate) = &listener.certificate {
         all.push((
             "failed_handshakes_total",
-            certificate.failed_handshakes.get(),
+            listener.failed_handshakes.get(),
             "Connections on which TLS did not begin",
         ));
         let name = "certificate_expiry_timestamp_seconds";

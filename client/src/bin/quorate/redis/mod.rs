@@ -26,10 +26,12 @@ pub(crate) mod listener;
 pub(crate) mod metrics;
 mod overlay;
 pub(crate) mod proxy;
+pub(crate) mod readiness;
 mod refusals;
 mod scripts;
 pub(crate) mod tls;
 mod users;
+mod verdict;
 
 use quorate_client::redis::{hash, resp};
 

@@ -7,16 +7,15 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use event_listener::Event;
-use quorate_client::Error;
 use quorate_client::internal::within;
+use quorate_client::{Builder, Error};
 use smol::LocalExecutor;
 use smol::channel::Sender;
 
 use super::counts::Counts;
 use super::engine::{Common, Layout};
-use super::errors;
 use super::refusals::Refusals;
-use super::users::{MakeBuilder, Users};
+use super::users::Users;
 
 /// How long connections may take to answer what they have received, when the proxy stops.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
@@ -62,11 +61,11 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// `builder` gives the settings of a client with a token. `own_token` is for the connections that do not log in.
+    /// `builder` has the settings of a client, without a token. `own_token` is for the connections that do not log in.
     pub(crate) fn new(
         executor: Rc<LocalExecutor<'static>>,
         settings: Settings,
-        builder: MakeBuilder,
+        builder: Builder,
         own_token: Option<&str>,
         warnings: Sender<String>,
     ) -> Result<Rc<Self>, Error> {
@@ -93,18 +92,22 @@ impl Proxy {
         }))
     }
 
-    /// Asks the cluster whether it takes the connections that do not log in. Fails if it cannot be asked.
-    pub(crate) async fn check_cluster(&self) -> Result<(), Error> {
-        match self.users.own.check().await {
-            // Without the map, no other shard could be reached once the first has failed.
-            Ok(()) => {
-                _ = self.users.own.client.shards().map().await;
-                self.advise(&self.users.own.layout());
-                Ok(())
-            }
-            Err(error) if errors::is_unauthenticated(&error) => Ok(()),
-            Err(error) => Err(error),
+    /// Asks the cluster for its map. Without the map, no other shard could be reached once the first has failed.
+    pub(crate) async fn learn_layout(&self) {
+        if let Some(own) = self.users.without_login() {
+            _ = own.client.shards().map().await;
+            self.advise(&own.layout());
         }
+    }
+
+    /// Regularly asks whether the users of open connections are still valid. Never returns.
+    pub(crate) async fn keep_users_current(&self) {
+        self.users.keep_current().await;
+    }
+
+    /// Uses another token for the connections that do not log in, if a leader accepts it.
+    pub(crate) async fn replace_token(&self, token: &str) -> Result<(), Error> {
+        self.users.replace_own(token).await
     }
 
     /// Says once what the default order costs, when the cluster turns out to have shards.
@@ -117,7 +120,7 @@ impl Proxy {
     }
 
     /// Logs a line, unless too many wait for standard error.
-    pub(super) fn log(&self, line: String) {
+    pub(crate) fn log(&self, line: String) {
         _ = self.warnings.try_send(line);
     }
 

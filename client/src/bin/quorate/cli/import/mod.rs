@@ -30,7 +30,7 @@ use std::io::{self, Read, Write};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::future;
-use quorate_client::{Client, Error, Refusal, WriteCall, internal};
+use quorate_client::{Client, Error, Reason, Refusal, WriteCall, internal};
 use quorate_command_line::database::Database;
 use quorate_protocol::request;
 use smol::Task;
@@ -103,7 +103,7 @@ fn bad_line(number: u64, first: u64, reason: &str) -> Failure {
 fn write_failure(first: u64, error: Error) -> Failure {
     let written = written_before(first, true);
     let reason = match may_concern_one_line(&error) {
-        true => format!("the import was refused at line {first}: {error}"),
+        true => format!("the import was refused at line {first}: {error}{}", super::token::advice(&error)),
         false => reason(&error),
     };
     let message = format!("{reason}; {written}: continue with line {first}");
@@ -438,10 +438,28 @@ async fn write_absent(client: &Client, pairs: &[Pair]) -> Sent {
     for result in internal::join_all(calls).await {
         match result {
             Ok(met) => (sent.done, sent.existed) = (sent.done + 1, sent.existed + usize::from(met.is_err())),
-            Err(error) => return Sent { error: Some(error), ..sent },
+            Err(error) => {
+                let error = explain_if_shared(client, &pairs[sent.done].key, error).await;
+                return Sent { error: Some(error), ..sent };
+            }
         }
     }
     sent
+}
+
+/// Replaces the refusal of a condition on a key that regions share, because its advice does not help an undo.
+async fn explain_if_shared(client: &Client, key: &[u8], error: Error) -> Error {
+    if may_concern_one_line(&error)
+        && error.reason() == Reason::Other
+        && let Ok(Some(roster)) = client.regions().roster().await
+        && key.starts_with(&roster.prefix)
+    {
+        return internal::bad_request(
+            "--if-absent does not work for keys that regions share: stop the writers of these keys in all regions, \
+             remove the lines of the keys that exist, and import without --if-absent",
+        );
+    }
+    error
 }
 
 fn set<'a>(client: &'a Client, Pair { key, value, attributes }: &'a Pair) -> WriteCall<'a> {

@@ -4,7 +4,7 @@ use quorate_protocol::response::{ElectionStatus, FollowerStatus, MessageCounts, 
 
 use super::super::safety::count;
 use super::summary::{checkpoint_words, entries_words};
-use super::{Answer, QueriedServer, obstacle, wrapped};
+use super::{Answer, QueriedServer, obstacle, releases, wrapped};
 
 /// Returns one block of text for each node that has answered.
 pub(super) fn text(asked: &[QueriedServer]) -> String {
@@ -16,6 +16,7 @@ fn block(server: &str, answer: &Answer) -> String {
     let status = &answer.status.view();
     let mut block = format!("\nnode {} of the cluster {:?}, {server}\n", status.node, status.cluster);
     let mut line = |label: &str, text: String| block += &wrapped(&format!("  {label:10} "), &text);
+    line("release", releases::of(answer));
     if let Some(health) = &answer.health {
         line("directory", format!("incarnation {}", health.incarnation));
         health.problems.iter().for_each(|problem| line("problem", problem.text.clone()));

@@ -12,6 +12,7 @@ pub(super) fn node(QueriedServer { server, answer, .. }: &QueriedServer) -> Json
     match answer {
         Ok(answer) => {
             let mut status = status_json(server, &answer.status.view());
+            status["release"] = json!(answer.release);
             status["warnings"] = json!(answer.warnings);
             status["incarnation"] =
                 json!(answer.health.as_ref().map(|health| health.incarnation.to_string()));

@@ -7,6 +7,7 @@ mod details;
 mod goal;
 mod json;
 mod overview;
+mod releases;
 mod rows;
 mod slow;
 mod summary;
@@ -20,7 +21,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use async_net::TcpStream;
-use quorate_client::internal::Deadline;
+use quorate_client::internal::{self, Deadline};
 use quorate_client::{
     Builder, Client, Configuration, Error, ErrorKind, Health, NodeId, NodeSet, NodeStatus, Obstacle, Problem,
     ProblemKind, Reason, Refusal, Role, Status, Timings,
@@ -30,8 +31,8 @@ use serde_json::Value as Json;
 use smol::{Timer, future};
 
 use super::arguments::{Arguments, Format};
-use super::builder;
 use super::exit::{Exit, Failure};
+use super::{builder, token};
 
 use self::overview::Overview;
 pub(super) use self::overview::show_shards;
@@ -78,6 +79,8 @@ struct Answer {
     health: Option<Health>,
     /// `None` if the node runs a release before 0.1.4.
     timings: Option<Timings>,
+    /// `None` if the node runs a release before 0.1.6.
+    release: Option<String>,
 }
 
 impl Answer {
@@ -121,6 +124,9 @@ pub(super) async fn run(
         (Format::Text, None) if !has_answer && refusal.is_some() => {}
         (Format::Text, None) => {
             write!(out, "{}", summary::text(&nodes))?;
+            if releases::differ(&nodes) {
+                write!(out, "{}", releases::text(&nodes))?;
+            }
             if verbose {
                 write!(out, "{}", details::text(&nodes))?;
             }
@@ -217,7 +223,7 @@ async fn ask(server: String, builder: Builder, timeout: Duration) -> (QueriedSer
     let mut refusal = None;
     let answer = async {
         answer(builder).await.map_err(|error| {
-            let reason = error.to_string();
+            let reason = format!("{error}{}", token::advice(&error));
             refusal = match error {
                 _ if error.kind() != ErrorKind::Refused => None,
                 Error::Refused(_) => Some(Failure::new(Exit::Refused, reason)),
@@ -239,13 +245,14 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
     let status = client.status(false).await?;
     // Release 0.1.0 knows none of these requests, and 0.1.1 only the first.
     let warnings = supported(client.with_deadline(deadline.refresh()).warnings().await)?;
-    let (health, timings) = match warnings {
+    let (health, timings, release) = match warnings {
         Some(_) => {
             let client = client.with_deadline(deadline.refresh());
-            let (health, timings) = future::zip(client.health(), client.timings()).await;
-            (supported(health)?, supported(timings)?)
+            let state = future::zip(client.health(), client.timings());
+            let ((health, timings), release) = future::zip(state, internal::release(&client)).await;
+            (supported(health)?, supported(timings)?, supported(release)?)
         }
-        None => (None, None),
+        None => (None, None, None),
     };
     let members = match health.as_ref().and_then(|health| health.problem(ProblemKind::Outvoted)) {
         Some(_) => None, // Such a node would refuse the request.
@@ -264,6 +271,7 @@ async fn answer(builder: Builder) -> Result<Answer, Error> {
         warnings: warnings.unwrap_or_default(),
         health,
         timings,
+        release,
     })
 }
 

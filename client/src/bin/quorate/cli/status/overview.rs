@@ -18,7 +18,7 @@ use super::super::exit::{Exit, Failure};
 use super::super::safety::{count, numbered, size};
 use super::super::shards::{move_json, move_words};
 use super::summary::{self, Verdict, answers};
-use super::{COLUMNS, QueriedServer, details, supported, survey, wrapped};
+use super::{COLUMNS, QueriedServer, details, releases, supported, survey, wrapped};
 
 /// The nodes of this many shards are asked at once. Each node takes a connection.
 const SHARDS_AT_ONCE: usize = 64;
@@ -120,9 +120,15 @@ impl Overview {
 
     /// The text of `quorate status`.
     pub(super) fn status(&self, verbose: bool) -> String {
+        let is_mixed = releases::differ(self.shards.iter().flat_map(|shard| &shard.nodes));
         let shard = |Shard { id, slots, nodes, .. }: &Shard| {
+            let releases = if is_mixed { releases::text(nodes) } else { String::new() };
             let details = if verbose { details::text(nodes) } else { String::new() };
-            format!("\nshard {id}, {}\n{}{details}", count(slots.len() as u64, "slot"), summary::text(nodes))
+            format!(
+                "\nshard {id}, {}\n{}{releases}{details}",
+                count(slots.len() as u64, "slot"),
+                summary::text(nodes)
+            )
         };
         let asked = self.shards.iter().filter(|shard| shard.health().0 != NOT_ASKED);
         self.verdict() + &self.notes() + &asked.map(shard).collect::<String>()

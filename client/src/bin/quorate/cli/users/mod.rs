@@ -38,14 +38,14 @@ pub(super) async fn run(
         return Ok(output::users(out, format, &changes::all(&newest).await?)?);
     };
     let first = shards.as_ref().map(Shards::first).transpose()?;
-    let make = async || match change {
-        UsersChange::Remove { name, .. }
-            if shards.as_ref().is_some_and(|shards| shards.is_left_over(name)) =>
-        {
-            Ok(Changed::Removed(name.clone()))
-        }
-        _ => {
-            changes::make(first.as_ref().map_or(client, |(_, first)| first), change, arguments.dry_run).await
+    let make = async || {
+        let made =
+            changes::make(first.as_ref().map_or(client, |(_, first)| first), change, arguments.dry_run).await;
+        match (made, &shards) {
+            (Err(refusal), Some(shards)) if refusal.exit == Exit::Refused => {
+                shards.resume(change, refusal).await
+            }
+            (made, _) => made,
         }
     };
     if arguments.dry_run {

@@ -6,8 +6,10 @@ use quorate_client::{Client, Error, Refusal};
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::key_of;
 
+use super::super::arguments::UsersChange;
 use super::super::exit::{Exit, Failure, say};
 use super::super::safety::numbered;
+use super::changes::{self, Changed};
 
 /// The shards whose users a command is about.
 pub(super) struct Shards<'a> {
@@ -57,22 +59,56 @@ impl<'a> Shards<'a> {
         Ok((first.shard(), internal::client_at(self.client, first)))
     }
 
-    /// Whether a user was removed, but not from all shards.
-    pub(super) fn is_left_over(&self, name: &str) -> bool {
+    /// Takes the lowest shard's refusal of a change. If an earlier run has revoked the same thing, but has missed a
+    /// shard, returns the result of that run, so that the caller completes it.
+    pub(super) async fn resume(&self, change: &UsersChange, refusal: Failure) -> Result<Changed, Failure> {
+        let (UsersChange::Remove { name, .. }
+        | UsersChange::Deny { name, .. }
+        | UsersChange::NewToken { name, drop_old: true, .. }
+        | UsersChange::NewToken { name, drop_new: true, .. }) = change
+        else {
+            return Err(refusal);
+        };
+        let Some((newest, newest_users)) = self.survey.newest_users() else { return Err(refusal) };
+        let dry_run_at =
+            async |seen| changes::make(&internal::client_at(self.client, seen), change, true).await;
+        // If only the write was refused, as for the last administrator, the lowest shard still lacks the change.
+        if dry_run_at(newest).await.is_ok() {
+            return Err(refusal);
+        }
         let key = key_of(name);
-        self.survey.newest_users().is_some_and(|(_, newest)| !newest.records.contains_key(&key))
-            && self
-                .survey
-                .members()
-                .flat_map(|seen| &seen.users)
-                .any(|users| users.records.contains_key(&key))
+        for seen in self.survey.members() {
+            if seen
+                .users
+                .as_ref()
+                .is_ok_and(|users| users.records.get(&key) != newest_users.records.get(&key))
+                && let Ok(changed) = dry_run_at(seen).await
+            {
+                return Ok(changed);
+            }
+        }
+        let (_, missed) = self.reached_and_missed();
+        if missed.is_empty() {
+            return Err(refusal);
+        }
+        let Failure { exit, message } = refusal;
+        let missed = numbered("shard", missed);
+        Err(Failure::new(
+            exit,
+            format!(
+                "{message}; but {missed} could not be asked, and may differ: run this again when all shards are up"
+            ),
+        ))
+    }
+
+    fn reached_and_missed(&self) -> (Vec<ShardId>, Vec<ShardId>) {
+        let is_reached = |shard: &ShardId| self.survey.member(*shard).is_some_and(|seen| seen.users.is_ok());
+        self.survey.shards().map(|shard| shard.0).partition(is_reached)
     }
 
     /// Says for a dry run which shards a change would reach.
     pub(super) fn steps(&self) -> impl Iterator<Item = String> {
-        let is_reached = |shard: &ShardId| self.survey.member(*shard).is_some_and(|seen| seen.users.is_ok());
-        let (reached, missed): (Vec<_>, Vec<_>) =
-            self.survey.shards().map(|shard| shard.0).partition(is_reached);
+        let (reached, missed) = self.reached_and_missed();
         let steps =
             [("do so in", reached), ("miss", missed)].into_iter().filter(|(_, shards)| !shards.is_empty());
         steps.map(|(what, shards)| format!("{what} {}", numbered("shard", shards)))

@@ -11,7 +11,22 @@ use crate::redis::resp::{self, Reply, Version};
 const FROM_ELSEWHERE: &str =
     "a client on another machine must log in over TLS, unless `quorate redis` runs with --trust-network";
 
+const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
+
+const NO_USERS: &str = "ERR the cluster has no users: add one with 'quorate users add'";
+
 impl Session<'_> {
+    /// Logs the client out if its user has gone. A client without a login follows the proxy's own token.
+    pub(super) fn update_user(&mut self) {
+        let Some(user) = &self.user else { return };
+        let users = &self.proxy.users;
+        if !self.has_logged_in {
+            self.user = users.without_login();
+        } else if user.refused.get().is_some() || users.is_cluster_open() && !self.proxy.trusts(&self.peer) {
+            self.user = None;
+        }
+    }
+
     pub(super) fn check_login(&mut self, command: &Command) -> Result<(), Reply> {
         if self.user.is_some() || matches!(command.name(), "auth" | "hello" | "quit" | "reset") {
             return Ok(());
@@ -21,6 +36,9 @@ impl Session<'_> {
 
     /// Lets the client act as the proxy itself, if it may.
     fn go_without_login(&mut self) -> Result<(), Reply> {
+        if self.has_logged_in {
+            return Err(Reply::error(LOGGED_OUT));
+        }
         if !self.proxy.trusts(&self.peer) {
             return Err(Reply::error(format!("NOAUTH Authentication required: {FROM_ELSEWHERE}")));
         }
@@ -48,15 +66,15 @@ impl Session<'_> {
             return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));
         }
         let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
-        if !is_trusted && !proxy.users.exist().await? {
-            return Err(refused(Reply::error(
-                "ERR the cluster has no users: add one with 'quorate users add'",
-            )));
+        let user = match is_trusted {
+            true => proxy.users.log_in(&token).await.map(Some),
+            false => proxy.users.log_in_with_proof(&token).await,
+        };
+        if user.as_ref().is_err_and(is_unauthenticated) {
+            return Err(refused(WRONG_PASSWORD));
         }
-        match proxy.users.log_in(&token).await {
-            Err(error) if is_unauthenticated(&error) => return Err(refused(WRONG_PASSWORD)),
-            user => self.user = Some(user?),
-        }
+        self.user = Some(user?.ok_or_else(|| refused(Reply::error(NO_USERS)))?);
+        self.has_logged_in = true;
         Ok(())
     }
 

@@ -62,6 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     async fn serve_commands(&mut self) -> io::Result<()> {
         let mut is_ending = false;
         loop {
+            // The pipeline is empty here, so all its commands have one user.
+            self.session.update_user();
             let mut bytes = 0;
             let pause = self.fill_pipeline(&mut bytes);
             self.stream.deadline = match self.session.user {

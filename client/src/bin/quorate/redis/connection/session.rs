@@ -72,6 +72,8 @@ pub(super) struct Session<'a> {
     pub(super) id: u64,
     /// None while the client has to log in.
     pub(super) user: Option<Rc<User>>,
+    /// Whether the client has logged in. It then never acts as the proxy, even after its user has gone.
+    pub(super) has_logged_in: bool,
     pub(super) version: Version,
     pub(super) name: Option<Bytes>,
     pub(super) copies: Copies,
@@ -87,6 +89,7 @@ impl<'a> Session<'a> {
             peer,
             id: proxy.counts.connections_total.get(),
             user,
+            has_logged_in: false,
             version: Version::default(),
             name: None,
             copies: Copies::default(),
@@ -106,7 +109,7 @@ impl<'a> Session<'a> {
 
     /// None if scripts are switched off.
     pub(super) fn scripts(&self) -> Option<&Scripts> {
-        self.user.as_ref()?.scripts.as_ref()
+        self.user.as_ref()?.scripts.as_deref()
     }
 
     pub(super) fn bytes_held(&self) -> usize {

@@ -227,7 +227,7 @@ impl<'a> Group<'a> {
         let user = self.user;
         Runner {
             overlay: Overlay::new(snapshot),
-            scripts: user.scripts.as_ref(),
+            scripts: user.scripts.as_deref(),
             counts: &user.common.counts,
             room: user.common.counts.room(),
             began: Instant::now(),

@@ -1,14 +1,16 @@
 //! [`User`]: the client of one token, with its scripts, cursors and lanes. Groups never mix users.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future;
+use quorate_client::shards::HOME;
 use quorate_client::{Builder, Client, Error, internal};
-use quorate_protocol::shard::{Map, Request, slot_of};
+use quorate_protocol::shard::{Map, Request, ShardId, slot_of};
 use smol::LocalExecutor;
 
 use super::Unit;
@@ -21,6 +23,7 @@ use crate::redis::cursors::Cursors;
 use crate::redis::errors::is_unauthenticated;
 use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
+use crate::redis::verdict::Verdict;
 
 /// How long a login waits for the first shard before it also asks the others.
 const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
@@ -46,8 +49,8 @@ pub(in crate::redis) struct Common {
 pub(in crate::redis) struct User {
     pub(in crate::redis) client: Client,
     /// None if scripts are switched off.
-    pub(in crate::redis) scripts: Option<Scripts>,
-    pub(in crate::redis) cursors: Cursors,
+    pub(in crate::redis) scripts: Option<Rc<Scripts>>,
+    pub(in crate::redis) cursors: Rc<Cursors>,
     pub(in crate::redis) keyspace_stats: KeyspaceStats,
     pub(super) common: Common,
     pub(super) lanes: Lanes,
@@ -56,20 +59,23 @@ pub(in crate::redis) struct User {
     /// When the cluster has last refused a write across slots, although the map had one owner for all.
     pub(super) met_shards: Cell<Option<Instant>>,
     pub(super) met_old_nodes: Cell<Option<Instant>>,
-    /// When the cluster has last said that there is no such user; none if it has taken a call since.
+    /// When a leader has last said that there is no such user; none if one has accepted the user since.
     pub(in crate::redis) refused: Cell<Option<Instant>>,
+    /// Whether the cluster is known to have had users when it accepted the token.
+    pub(in crate::redis) is_proven: Cell<bool>,
+    verdict: Verdict<Result<ShardId, Error>>,
 }
 
 impl User {
-    pub(in crate::redis) fn new(common: &Common, builder: Builder) -> Result<Rc<Self>, Error> {
+    pub(in crate::redis) fn new(common: &Common, builder: Builder) -> Result<Self, Error> {
         let (client, driver) = builder.build()?;
         common.executor.spawn(driver).detach();
-        let scripts = common.runs_scripts.then(Scripts::default);
+        let scripts = common.runs_scripts.then(Rc::default);
         let common = common.clone();
-        Ok(Rc::new(Self {
+        Ok(Self {
             client,
             scripts,
-            cursors: Cursors::default(),
+            cursors: Rc::default(),
             keyspace_stats: KeyspaceStats::default(),
             common,
             lanes: Lanes::default(),
@@ -78,7 +84,9 @@ impl User {
             met_shards: Cell::default(),
             met_old_nodes: Cell::default(),
             refused: Cell::default(),
-        }))
+            is_proven: Cell::default(),
+            verdict: Verdict::new(),
+        })
     }
 
     pub(in crate::redis) fn layout(&self) -> Layout {
@@ -104,31 +112,64 @@ impl User {
 
     /// Records the time if a call has failed because the cluster does not know the user.
     pub(super) fn note(&self, error: &Error) {
-        if is_unauthenticated(error) {
+        // One of several shards may only have missed a change of the users.
+        if is_unauthenticated(error) && !self.client.is_sharded() {
             self.refused.set(Some(Instant::now()));
         }
     }
 
-    /// Asks the cluster whether it knows the user.
-    pub(in crate::redis) async fn check(&self) -> Result<(), Error> {
-        let first = async { self.client.status(false).await.map(drop) };
-        let checked = future::or(first, self.check_at_any_shard()).await;
-        checked.map(|()| self.refused.set(None)).inspect_err(|error| self.note(error))
+    /// Asks a leader whether it knows the user. Returns the shard that has answered.
+    pub(in crate::redis) async fn check(&self) -> Result<ShardId, Error> {
+        let ask = async {
+            let (first, others) = self.shards();
+            future::or(self.ask_first(first), self.ask_any(others)).await
+        };
+        self.verdict.since(Instant::now(), ask).await
     }
 
-    /// Asks all shards whether they know the user. Returns only when a shard has accepted or refused the user.
-    async fn check_at_any_shard(&self) -> Result<(), Error> {
+    /// Finds out whether the user is still valid, for its open connections.
+    pub(in crate::redis) async fn refresh(&self) {
+        let (first, others) = self.shards();
+        let answered = match self.ask_first(first).await {
+            Err(error) if !is_unauthenticated(&error) && !others.is_empty() => self.check().await,
+            answered => answered,
+        };
+        // Without a new map, the checks of an idle user could go to a shard that was removed.
+        if let Ok(shard) = answered {
+            _ = internal::router(&self.client).report(shard, Request::Report, self.client.deadline()).await;
+        }
+    }
+
+    /// The lowest shard that serves keys, and the others.
+    fn shards(&self) -> (ShardId, BTreeSet<ShardId>) {
+        let map = internal::router(&self.client).map();
+        let mut shards =
+            BTreeSet::from_iter(map.iter().flat_map(|map| map.owners()).map(|(_, owner)| owner.shard));
+        (shards.pop_first().unwrap_or(HOME), shards)
+    }
+
+    /// A change of the users reaches the lowest shard first, so only that shard's verdict logs connections out.
+    async fn ask_first(&self, shard: ShardId) -> Result<ShardId, Error> {
+        let verdict = internal::check_user(&self.client, shard).await;
+        match &verdict {
+            Ok(()) => self.refused.set(None),
+            Err(error) if is_unauthenticated(error) => self.refused.set(Some(Instant::now())),
+            Err(_) => {}
+        }
+        verdict.map(|()| shard)
+    }
+
+    /// Asks these shards whether they know the user. Returns only when a shard has accepted or refused the user.
+    async fn ask_any(&self, shards: BTreeSet<ShardId>) -> Result<ShardId, Error> {
         Timer::after(FIRST_SHARD_WAIT).await;
-        let router = internal::router(&self.client);
-        let Some(map) = router.map() else { return future::pending().await };
-        let ask = |(shard, _)| Box::pin(router.report(shard, Request::Report, self.client.deadline()));
-        let mut asked: Vec<_> = map.shards().map(ask).collect();
+        let ask = async |shard| internal::check_user(&self.client, shard).await.map(|()| shard);
+        let mut asked: Vec<_> = shards.into_iter().map(ask).map(Box::pin).collect();
         future::poll_fn(|cx| {
             let mut checked = Poll::Pending;
-            asked.retain_mut(|report| {
-                let Poll::Ready(report) = report.as_mut().poll(cx) else { return true };
-                if report.as_ref().err().is_none_or(is_unauthenticated) {
-                    checked = Poll::Ready(report.map(drop));
+            asked.retain_mut(|verdict| {
+                let Poll::Ready(verdict) = verdict.as_mut().poll(cx) else { return true };
+                if verdict.as_ref().err().is_none_or(is_unauthenticated) {
+                    checked = Poll::Ready(verdict);
                 }
                 false
             });

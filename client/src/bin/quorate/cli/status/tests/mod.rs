@@ -13,7 +13,7 @@ use quorate_protocol::response::{
 };
 use quorate_protocol::{ClusterId, Durability, Leadership, Member, Quorums, frame};
 
-use super::{Answer, COLUMNS, Format, NoAnswer, QueriedServer, details, json, summary};
+use super::{Answer, COLUMNS, Format, NoAnswer, QueriedServer, details, json, releases, summary};
 
 fn id(node: u8) -> NodeId {
     node.try_into().unwrap()
@@ -113,6 +113,7 @@ fn answered(status: Status<'_>) -> QueriedServer {
             warnings: Vec::new(),
             health: Some(health),
             timings: None,
+            release: Some("0.1.6".into()),
         }),
     }
 }
@@ -481,4 +482,21 @@ fn a_leader_that_has_refused_a_large_value_still_takes_writes_that_fit() {
         with_room(900 << 10).starts_with("takes only writes that fit: memory full at node 1, with 900.0 KiB")
     );
     assert!(with_room(0).starts_with("takes no writes: memory full at node 1"));
+}
+
+#[test]
+fn a_node_that_an_upgrade_has_missed_is_named() {
+    let mut asked = [1, 2, 3].map(|node| answered(status(node)));
+    assert!(!releases::differ(asked.iter().chain([&silent(4)])));
+    asked[2].answer.as_mut().unwrap().release = None;
+    assert!(releases::differ(&asked));
+    assert_eq!(
+        releases::text(&asked),
+        "releases differ: 0.1.5 or earlier at node 3; 0.1.6 at nodes 1 and 2\n"
+    );
+    assert!(details::text(&asked).contains("\n  release    0.1.5 or earlier\n"));
+    assert_eq!(
+        asked.map(|asked| json::node(&asked)["release"].to_string()),
+        [r#""0.1.6""#, r#""0.1.6""#, "null"]
+    );
 }

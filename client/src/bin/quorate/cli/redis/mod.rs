@@ -2,25 +2,25 @@
 //!
 //! The exit code is 0 after a signal, 1 if it cannot listen, and 2 for a wrong setting.
 
+mod credentials;
+
 use std::cell::Cell;
-use std::future::pending;
 use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use async_io::Async;
 use futures_lite::FutureExt;
-use quorate_client::Client;
-use quorate_tls::{EXPIRY_WARNING, expiry_in_words, exposed_secret, time_left};
+use quorate_tls::{Credentials, HostTls, Owner, Tls, TlsError};
 use smol::{LocalExecutor, channel};
 
 use super::arguments::{Arguments, RedisArguments};
 use super::exit::{Exit, Failure, say};
 use super::signals::StopSignals;
 use crate::redis::listener::{self, CONNECTIONS_MAX, Listener};
-use crate::redis::metrics;
 use crate::redis::proxy::{Order, Proxy, Settings};
-use crate::redis::tls::Certificate;
+use crate::redis::{metrics, readiness};
 
 /// How many warnings may wait for standard error. Further ones are dropped, so that the proxy never waits.
 const WARNINGS_MAX: usize = 256;
@@ -33,7 +33,13 @@ pub(super) async fn run(
     if arguments.shard.is_some() {
         return Err(Failure::new(Exit::WrongUse, "the proxy serves all shards: leave out --shard"));
     }
-    let certificate = certificate(redis)?;
+    let wrong = |error: TlsError| Failure::new(Exit::WrongUse, error.to_string());
+    let files = redis.certificate.as_ref().zip(redis.key.as_ref());
+    let certificate =
+        files.map(|(file, key)| HostTls::load_at_start(file, key)).transpose().map_err(wrong)?;
+    certificate.iter().flat_map(Credentials::warning).for_each(say);
+    let cluster_tls = arguments.tls.as_ref().map(|directory| Tls::load(directory, Owner::Client));
+    let cluster_tls = cluster_tls.transpose().map_err(wrong)?;
     let connections_max = listener::allow_connections();
     let socket = bind("--listen", redis.listen)?;
     let http = redis.http.map(|address| bind("--http", address)).transpose()?;
@@ -53,40 +59,52 @@ pub(super) async fn run(
     let proxy = proxy(&executor, arguments, redis, token, warn.clone())?;
     let listener = Rc::new(Listener {
         proxy: proxy.clone(),
+        address: redis.listen,
         certificate,
+        cluster_tls,
+        failed_handshakes: Cell::default(),
         connections_max,
         open: Cell::default(),
         refused: Cell::default(),
     });
     let _http = http.map(|socket| executor.spawn(metrics::run(socket, listener.clone())));
     let serve = async {
-        if let Err(error) = proxy.check_cluster().await {
-            say(format_args!("commands fail until a node answers: {}", Failure::from(error).message));
-        } else if token.is_some() && listener.demands_login() {
-            say(
-                "the cluster refuses the token, so all clients must log in: get one with 'quorate users new-token'",
-            );
+        let obstacle = readiness::check(&listener).await.err();
+        match &obstacle {
+            Some(obstacle) => say(obstacle),
+            None => proxy.learn_layout().await,
         }
         // The proxy serves even if standard output is closed.
         let _ = io::stdout().write_all(lines.as_bytes());
-        // The listener gets its own task. Otherwise it would try to accept whenever the executor wakes.
+        // These get their own tasks. Otherwise they would be polled whenever the executor wakes.
+        let token_file = arguments.token_file.clone().zip(token.map(String::from));
+        let _upkeep = executor.spawn(keep_current(listener.clone(), token_file, obstacle));
         let (listener, warn) = (listener.clone(), warn.clone());
         executor.spawn(async move { listener.run(socket, &warn).await }).await;
-    };
-    let follow_files = async {
-        match &listener.certificate {
-            Some(certificate) => certificate.follow_files(&warn).await,
-            None => pending().await,
-        }
     };
     let tell = async {
         while let Ok(warning) = warnings.recv().await {
             smol::unblock(|| say(warning)).await;
         }
     };
-    executor.run(stop.asked().or(serve).or(follow_files).or(tell)).await;
+    executor.run(stop.asked().or(serve).or(tell)).await;
     executor.run(proxy.stop()).await;
     Ok(())
+}
+
+/// Follows the changes of files, users and readiness. Never returns.
+async fn keep_current(
+    listener: Rc<Listener>,
+    token_file: Option<(PathBuf, String)>,
+    obstacle: Option<readiness::Obstacle>,
+) {
+    let Listener { proxy, certificate, cluster_tls, .. } = &*listener;
+    credentials::follow_certificates(proxy, certificate.as_ref(), HostTls::reload)
+        .or(credentials::follow_certificates(proxy, cluster_tls.as_ref(), Tls::reload))
+        .or(credentials::follow_token(proxy, token_file))
+        .or(proxy.keep_users_current())
+        .or(readiness::log_changes(&listener, obstacle))
+        .await;
 }
 
 fn proxy(
@@ -96,14 +114,7 @@ fn proxy(
     token: Option<&str>,
     warn: channel::Sender<String>,
 ) -> Result<Rc<Proxy>, Failure> {
-    let servers = arguments.servers.clone();
-    let tls = arguments.tls.clone();
-    let timeout = arguments.timeout;
-    let builder = move |token: Option<&str>| {
-        let builder = Client::builder().servers(&servers).deadline(timeout);
-        let builder = tls.iter().fold(builder, |builder, directory| builder.tls(directory));
-        token.into_iter().fold(builder, |builder, token| builder.token(token))
-    };
+    let builder = super::builder(arguments, None).servers(&arguments.servers);
     let settings = Settings {
         order: if redis.order == "slot" { Order::Slot } else { Order::Connection },
         splits_across_slots: redis.split_across_slots,
@@ -111,18 +122,7 @@ fn proxy(
         runs_scripts: !redis.no_scripts,
         trusts_network: redis.trust_network,
     };
-    Ok(Proxy::new(executor.clone(), settings, Box::new(builder), token, warn)?)
-}
-
-fn certificate(redis: &RedisArguments) -> Result<Option<Certificate>, Failure> {
-    let (Some(file), Some(key)) = (&redis.certificate, &redis.key) else { return Ok(None) };
-    let loaded =
-        Certificate::load(file, key).map_err(|error| Failure::new(Exit::WrongUse, error.to_string()))?;
-    exposed_secret(key).iter().for_each(say);
-    if let Some(left) = loaded.expiry().map(time_left).filter(|left| *left < EXPIRY_WARNING) {
-        say(format_args!("{} {}: copy a new certificate over it", file.display(), expiry_in_words(left)));
-    }
-    Ok(Some(loaded))
+    Ok(Proxy::new(executor.clone(), settings, builder, token, warn)?)
 }
 
 fn bind(option: &str, address: SocketAddr) -> Result<Async<TcpListener>, Failure> {

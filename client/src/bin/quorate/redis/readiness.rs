@@ -1,0 +1,85 @@
+//! Decides whether the proxy can serve its clients, for `/readyz` and the log.
+
+use std::mem::discriminant;
+use std::time::Duration;
+
+use async_io::Timer;
+use quorate_client::{Error, ErrorKind};
+use quorate_tls::Credentials;
+
+use super::errors::is_unauthenticated;
+use super::listener::Listener;
+use super::users::Users;
+
+/// The pause between two checks for the log.
+const CHECK_PAUSE: Duration = Duration::from_secs(2);
+
+/// Why the proxy cannot serve its clients.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("the certificate of {0} has expired or is not valid yet: replace its files")]
+    OutOfDate(&'static str),
+    #[error("commands fail until a leader answers: {0}; 'quorate status' says more")]
+    NoLeader(Error),
+    #[error(
+        "the cluster refuses the token of the proxy, so all clients must log in: write a valid token into the file of \
+         --token-file, or restart the proxy with one"
+    )]
+    TokenRefused,
+    #[error("the cluster refuses the proxy: {0}; correct that, and restart the proxy")]
+    Refused(Error),
+    #[error(
+        "no client can log in at this address: that needs --certificate, and a cluster with users. In a private \
+         network, add --trust-network"
+    )]
+    NoLogins,
+}
+
+impl From<Error> for Obstacle {
+    fn from(error: Error) -> Self {
+        match error.kind() {
+            _ if is_unauthenticated(&error) => Self::TokenRefused,
+            ErrorKind::Refused => Self::Refused(error),
+            _ => Self::NoLeader(error),
+        }
+    }
+}
+
+pub(crate) async fn check(listener: &Listener) -> Result<(), Obstacle> {
+    let Listener { proxy, address, certificate, cluster_tls, .. } = listener;
+    if certificate.as_ref().is_some_and(Credentials::is_out_of_date) {
+        return Err(Obstacle::OutOfDate("--certificate"));
+    }
+    if cluster_tls.as_ref().is_some_and(Credentials::is_out_of_date) {
+        return Err(Obstacle::OutOfDate("--tls"));
+    }
+    let ip = address.ip().to_canonical();
+    let trusts_some = proxy.settings.trusts_network || ip.is_loopback() || ip.is_unspecified();
+    check_leader(&proxy.users).await?;
+    let admits_some = trusts_some || certificate.is_some() && proxy.users.existed_recently().await?;
+    if admits_some { Ok(()) } else { Err(Obstacle::NoLogins) }
+}
+
+/// Checks that a leader answers, and accepts the proxy's token. A proxy without a token may be meant only for logins.
+async fn check_leader(users: &Users) -> Result<(), Error> {
+    if !users.has_own_token && users.without_login().is_none() {
+        // Unlike the proxy's own user, this question leaves no line in the audit log.
+        return users.existed_recently().await.map(drop);
+    }
+    match users.own().check().await {
+        Err(error) if is_unauthenticated(&error) && !users.has_own_token => Ok(()),
+        checked => checked.map(drop),
+    }
+}
+
+/// Logs each change of the readiness. `logged` is the obstacle at the start. Never returns.
+pub(crate) async fn log_changes(listener: &Listener, mut logged: Option<Obstacle>) {
+    loop {
+        Timer::after(CHECK_PAUSE).await;
+        let obstacle = check(listener).await.err();
+        if obstacle.as_ref().map(discriminant) != logged.as_ref().map(discriminant) {
+            listener.proxy.log(obstacle.as_ref().map_or("the proxy is ready".into(), Obstacle::to_string));
+        }
+        logged = obstacle;
+    }
+}

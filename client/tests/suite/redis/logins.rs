@@ -1,0 +1,145 @@
+//! Logins while users, tokens and nodes change.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+
+use quorate_client::Client;
+use quorate_server::testing::TestCluster;
+use socket2::{Domain, Socket, Type};
+
+use super::process::{request, with_http};
+use super::tls::{Encrypted, Host};
+use super::{Proxy, kinds};
+use crate::programs::users::{add, quorate_as};
+use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
+use crate::shards::builder;
+
+/// A cluster with an administrator. Clients without a token still have all permissions.
+struct Site {
+    cluster: TestCluster,
+    root: String,
+}
+
+impl Site {
+    fn start(replicas: u8) -> Self {
+        let cluster = builder(replicas).start().unwrap();
+        Self { root: add("", &servers(&cluster), &["root", "--admin"]), cluster }
+    }
+
+    fn administer(&self, line: &str) -> String {
+        let words: Vec<_> = line.split(' ').collect();
+        quorate_as(&self.root, &servers(&self.cluster), &words).printed().trim().into()
+    }
+}
+
+/// Connects from an address of this machine that is no loopback address, so the proxy does not trust the client.
+fn connect_as_remote(proxy: &Proxy, host: &Host) -> BufReader<Encrypted> {
+    let addresses = String::from_utf8(Command::new("hostname").arg("-I").output().unwrap().stdout).unwrap();
+    let own = addresses.split(' ').find_map(|ip| format!("{ip}:0").parse::<SocketAddr>().ok());
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.bind(&own.expect("the machine has an IPv4 address").into()).unwrap();
+    socket.connect(&proxy.address.parse::<SocketAddr>().unwrap().into()).unwrap();
+    BufReader::new(host.encrypt(socket.into()).unwrap())
+}
+
+fn ask(client: &mut BufReader<Encrypted>, command: &str) -> String {
+    write!(client.get_mut(), "{command}\r\n").unwrap();
+    client.lines().next().unwrap().unwrap()
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn no_other_machine_has_access_while_the_cluster_has_lost_its_users() {
+    let (site, host) = (Site::start(1), Host::new());
+    site.administer("users remove anonymous");
+    let proxy = Proxy::start(&site.cluster, &host.options());
+    let log_in = |token: &str| ask(&mut connect_as_remote(&proxy, &host), &format!("AUTH {token}"));
+    let mut open = connect_as_remote(&proxy, &host);
+    assert_eq!(ask(&mut open, &format!("AUTH {}", site.root)), "+OK");
+    site.administer("users remove root --open-cluster");
+    wait_for("the logout", || ask(&mut open, "SET a 1").starts_with("-NOAUTH").then_some(()));
+    assert!(log_in(&site.root).contains("has no users"));
+
+    // New logins notice both changes at once.
+    let site = Site { root: add("", &servers(&site.cluster), &["root", "--admin"]), ..site };
+    site.administer("users remove anonymous");
+    assert_eq!(log_in(&site.root), "+OK");
+    site.administer("users remove root --open-cluster");
+    assert!(log_in(&"x".repeat(43)).contains("has no users"));
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn the_proxy_takes_a_new_token_from_its_file_only_if_the_cluster_accepts_it() {
+    let (site, file) = (Site::start(1), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, site.administer("users add app --read a --write a")).unwrap();
+    let mut command = quorate(&servers(&site.cluster), &["redis", "--listen", "127.0.0.1:0"]);
+    command.arg("--token-file").arg(file.path()).stderr(Stdio::piped());
+    let (mut proxy, http) = with_http(command);
+    let mut raw = proxy.connect();
+    let script = format!("EVALSHA {} 0", &raw.ask("SCRIPT LOAD 'return 7'")[1..]);
+    for wrong in [String::new(), format!("app.{}", "x".repeat(43))] {
+        fs::write(&file, wrong).unwrap();
+        assert!(!proxy.wait_logged("stays in use").contains("xxx"));
+        assert_eq!(raw.ask("SET a 0"), "+OK");
+    }
+    fs::write(&file, site.administer("users new-token app")).unwrap();
+    proxy.wait_logged("commands use the new token");
+    site.administer("users new-token app --drop-old");
+    assert_eq!(raw.ask(&format!("INCR a ; {script}")), ":1 ; :7");
+
+    let late = site.administer("users new-token app");
+    site.administer("users new-token app --drop-old");
+    assert_eq!(request(&http, "GET /readyz").0, 503);
+    proxy.wait_logged("the cluster refuses the token");
+    fs::write(&file, late).unwrap();
+    proxy.wait_logged("the proxy is ready");
+    assert_eq!((request(&http, "GET /readyz").0, &*raw.ask("INCR a")), (200, ":2"));
+}
+
+#[test]
+fn a_removed_node_that_lacks_a_new_user_has_no_say() {
+    let site = Site::start(3);
+    site.administer("members remove 1");
+    let app = site.administer("users add app --write a");
+    let proxy = Proxy::start(&site.cluster, &[]);
+    assert_eq!(proxy.connect().ask(&format!("AUTH {app} ; SET a 1")), "+OK ; +OK");
+    let client = Client::builder().servers(site.cluster.addresses()).token(app).deadline(PATIENCE);
+    smol::block_on(client.connect().unwrap().status(false)).unwrap();
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_removed_user_is_logged_out_and_does_not_get_the_permissions_of_the_proxy() {
+    let site = Site::start(1);
+    let app = site.administer("users add app");
+    let proxy = Proxy::start(&site.cluster, &[]);
+    let mut raw = proxy.connect();
+    assert_eq!(raw.ask(&format!("AUTH {app} ; EVAL 'return 1' 0")), "+OK ; :1");
+    site.administer("users remove app");
+    wait_for("the logout", || raw.ask("EVAL 'return 1' 0").starts_with("-NOAUTH").then_some(()));
+    let replies = raw.ask(&format!("HELLO 2 ; SET a 1 ; AUTH {} ; SET a 1", site.root));
+    assert_eq!(kinds(&replies), ["-NOAUTH", "-NOAUTH", "+OK", "+OK"]);
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn an_outage_makes_the_proxy_unready_and_logs_no_user_out() {
+    let (mut site, host) = (Site::start(3), Host::new());
+    site.administer("users remove anonymous");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", &servers(&site.cluster), "redis", "--listen", "127.0.0.1:0"]);
+    command.args(host.options()).stderr(Stdio::piped());
+    let (mut proxy, http) = with_http(command);
+    let (mut open, login) = (connect_as_remote(&proxy, &host), format!("AUTH {}", site.root));
+    wait_for("the login", || (ask(&mut open, &login) == "+OK").then_some(()));
+    let killed = [(); 2].map(|()| site.cluster.kill_leader().unwrap());
+    proxy.wait_logged("commands fail until a leader answers");
+    assert_eq!(request(&http, "GET /readyz").0, 503);
+    assert_eq!(ask(&mut connect_as_remote(&proxy, &host), &login), "+OK");
+    site.cluster.restart(killed[1]).unwrap();
+    proxy.wait_logged("the proxy is ready");
+    wait_for("a write", || (ask(&mut open, "SET a 1") == "+OK").then_some(()));
+}
