@@ -193,7 +193,7 @@ pub enum Refusal {
     },
     /// Too few replicas can be reached to commit a write.
     #[error(
-        "{have} of the {need} replicas that a write needs are reachable: bring back {} more",
+        "{have} of the {need} nodes that a write needs are reachable: bring back {} more",
         .need.saturating_sub(*.have)
     )]
     NoQuorum {
@@ -220,8 +220,8 @@ pub enum Refusal {
     Blocked(Obstacle),
     /// The request gives a log position ([`Token`]), and the replica has not yet applied the log that far.
     #[error(
-        "the replica that answered has only writes up to entry {applied}, but the given position needs a later one: \
-         try again, or ask another replica"
+        "the node that answered has only writes up to entry {applied}, but the given position needs a later one: \
+         try again, or ask another node"
     )]
     Behind {
         /// The last entry that the replica has applied.
@@ -318,7 +318,7 @@ pub enum Obstacle {
 fn leader_words(leader: &Option<NodeAddress>) -> String {
     match leader {
         Some(hint) => format!(": ask node {} at {}", hint.node, hint.address),
-        None => ", and knows none: an election is under way, or too few replicas can be reached to hold one"
+        None => ", and knows none: an election is under way, or too few nodes can be reached to hold one"
             .to_owned(),
     }
 }

@@ -76,7 +76,7 @@ pub enum Error {
     /// Every replica that may serve the watch already has [`limits::WATCHES_MAX`] watches of this client, or
     /// the 64 that releases before 0.1.2 accept.
     #[error(
-        "a replica serves at most {max} watches of one client (64 before release 0.1.2): drop a watch, or create \
+        "a node serves at most {max} watches of one client (64 before release 0.1.2): drop a watch, or create \
          another client",
         max = limits::WATCHES_MAX
     )]
@@ -139,7 +139,7 @@ pub enum Why {
     #[error("too few members have taken the write: {0}")]
     TooFew(Arc<str>),
     /// A change of several clusters was begun, and could not be ended.
-    #[error("it is done in part: {0}")]
+    #[error("the change is partly done: {0}")]
     InPart(Arc<str>),
 }
 

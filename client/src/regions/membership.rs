@@ -85,7 +85,9 @@ impl Plan {
         match clocks.iter().min().zip(clocks.iter().max()) {
             Some(((early, one), (late, other))) if late - early > allowed_ms && !self.copying.is_empty() => {
                 let seconds = (late - early) / 1000;
-                refuse(format!("the clocks of {one} and {other} differ by {seconds} s: set them, as by NTP"))
+                refuse(format!(
+                    "the clocks of {one} and {other} differ by {seconds} s: synchronise them with NTP"
+                ))
             }
             _ => Ok(()),
         }

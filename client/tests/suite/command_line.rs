@@ -144,8 +144,8 @@ fn the_result_of_a_write_counts_although_nobody_reads_it() {
 fn the_errors_of_a_hand_over_tell_what_to_do() {
     let (configured, _refused) = always(Refusal::BadRequest("the leader is configured".into()));
     assert!(error(&quorate(&configured, &["hand-over"]).code(1)).contains("configured"));
-    let (alone, _refused) = always(Refusal::NotReady("no other replica became leader".into()));
-    assert!(error(&ends_with(4, &alone, &["hand-over"])).contains("no other replica became leader"));
+    let (alone, _refused) = always(Refusal::NotReady("no other node became leader".into()));
+    assert!(error(&ends_with(4, &alone, &["hand-over"])).contains("no other node became leader"));
     let silent = Fake::start();
     let hanging = crate::fake::cluster::cluster(3, 2);
     hanging.lock().hangs_at_change = true;
@@ -169,7 +169,7 @@ fn exit_codes_tell_errors_apart() {
     let gone = nobody();
     assert!(error(&ends_with(4, &gone, &["get", "a"])).contains(&gone));
     let (no_quorum, _refused) = always(Refusal::NoQuorum { have: 1, need: 2 });
-    assert!(error(&ends_with(4, &no_quorum, &["set", "a", "1"])).contains("1 of the 2 replicas"));
+    assert!(error(&ends_with(4, &no_quorum, &["set", "a", "1"])).contains("1 of the 2 nodes"));
     let (overloaded, _refused) = always(Refusal::Overloaded("too much".into()));
     ends_with(4, &overloaded, &["set", "a", "1"]);
     let (behind, _refused) = always(Refusal::Behind { applied: 3 });

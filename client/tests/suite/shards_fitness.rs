@@ -109,7 +109,7 @@ fn the_source_keeps_its_keys_until_the_standby_of_the_target_has_them() {
     let error = block_on(shards.move_slots(&Slots::from(0..4000), 2)).unwrap_err();
     assert!(error.to_string().contains("node 2 of shard 2 lacks them"), "{error}");
     assert_eq!((ask(&first, Request::Report).keys, text_of(&client, "b")), (1, Some("1".into())));
-    assert!(refusal(&client).contains("shard 2 is not well"));
+    assert!(refusal(&client).contains("shard 2 is not healthy"));
     second.lock().unwrap().restart(standby).unwrap();
     block_on(client.shards().repair(&[], false)).unwrap();
     assert_eq!(ask(&first, Request::Report).keys, 0);

@@ -242,7 +242,7 @@ fn a_refused_repair_leaves_the_lost_shard_its_place_and_an_open_move_its_target(
 fn a_dry_run_prints_the_plan_and_writes_nothing() {
     let ([first, second], third) = (two_shards(), builder(1).shard(3).start().unwrap());
     for (line, said) in [
-        (&*format!("add {}", servers(&third)), "be shard 3"),
+        (&*format!("add {}", servers(&third)), "as shard 3"),
         ("move 0-9 --to 2", "would move 10 slots from shard 1 to shard 2"),
         ("remove 2", "to shard 1\nwould remove shard 2"),
         ("repair", "nothing has to be repaired"),
@@ -261,11 +261,11 @@ fn a_dry_run_of_users_or_members_checks_the_change_and_writes_nothing() {
         (&second, "users new-token root", 0, "would give user root a new token"),
         (&plain, "users allow root --read a", 0, "do everything, read a"),
         (&plain, "users remove root --format json", 0, r#"{"steps":["remove user root"]}"#),
-        (&first, "--shard 2 members add 2=127.0.0.1:1", 0, "would let writes need 1 of 2"),
+        (&first, "--shard 2 members add 2=127.0.0.1:1", 0, "so that writes need 1 of 2"),
         (&first, "members remove 1", 1, "no voting member would be left"),
         (&plain, "members remove 3", 0, "would remove node 3"),
         (&plain, "members replace 4=127.0.0.1:1", 1, "not a member"),
-        (&plain, "quorum 3", 0, "would let writes need 3 of 3"),
+        (&plain, "quorum 3", 0, "so that writes need 3 of 3"),
     ] {
         changes_nothing(&[&first, &second], &[at], &format!("{line} --dry-run"), code, said);
     }

@@ -112,7 +112,7 @@ impl HostTls {
 
 impl Credentials for HostTls {
     const CHANGED: &str = "new connections use the new certificate";
-    const KEPT: &str = "the certificate from before stays in use";
+    const KEPT: &str = "the previous certificate stays in use";
 
     fn is_out_of_date(&self) -> bool {
         check_dates(&self.certificate, &self.lock().own).is_err()

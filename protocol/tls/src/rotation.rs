@@ -77,7 +77,7 @@ impl Rotation {
         };
         let problem = match reloaded {
             Ok(_) => credentials.warning(),
-            Err(error) => Some(format!("{error}; until this is right, {effect}")),
+            Err(error) => Some(format!("{error}; until this is fixed, {effect}")),
         };
         // While an operator replaces one file after the other, the files may not match. So a problem is logged only
         // once a second reload has found it.
@@ -113,7 +113,7 @@ mod tests {
         let mut rotation = Rotation::new(valid);
         for _ in 0..2 {
             let logged = [(); 3].map(|()| rotation.note(valid, Err("wrong")).problem);
-            assert_eq!(logged, [None, Some("wrong; until this is right, kept".into()), None]);
+            assert_eq!(logged, [None, Some("wrong; until this is fixed, kept".into()), None]);
             let notices = rotation.note(valid, Ok::<_, &str>(true));
             assert_eq!(notices, Notices { change: Some("changed"), problem: None });
             assert_eq!(rotation.problem(), None);

@@ -88,7 +88,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind the leader"
-          action: "Look whether its disk, the network or its CPU is slow: docs/monitoring.md#alerts"
+          action: "Check whether the disk, network or CPU of that node is slow: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskFull
         # A leader may refuse writes for the disk of a follower.
@@ -115,7 +115,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A checkpoint of {{ $labels.instance }} has failed, so its log grows"
-          action: "The node's log names the cause, and it tries again by itself: docs/monitoring.md#alerts"
+          action: "The node's log names the cause, and the node retries by itself: docs/monitoring.md#alerts"
 
       - alert: QuorateDiskStalled
         expr: quorate_obstacle{kind="disk-stalled"} == 1
@@ -154,7 +154,7 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One of 100 log syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
+          summary: "The 99th percentile of log syncs of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           action: "Find what else uses the disk, or move the data to a faster one: docs/monitoring.md#alerts"
 
       - alert: QuorateFrequentElections
@@ -247,8 +247,8 @@ groups:
         for: 30m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.job }} has got {{ $value | humanize }} tombstones in an hour, and has removed none"
-          action: "Bring back the region that is away, or remove it: docs/monitoring.md#alerts"
+          summary: "{{ $labels.job }} has gained {{ $value | humanize }} tombstones in an hour, and has removed none"
+          action: "Bring back the unreachable region, or remove it: docs/monitoring.md#alerts"
 
       - alert: QuorateRegionFills
         expr: max by (job) (quorate_region_problem{kind="fills"}) == 1

@@ -9,7 +9,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The Redis proxy {{ $labels.instance }} does not answer"
-          action: "Read the end of its log, and start it again: docs/monitoring.md#redis-proxy"
+          action: "Read the end of the proxy's log, and restart the proxy: docs/monitoring.md#redis-proxy"
 
       - alert: QuorateRedisCommandsFail
         # Two windows are shorter than "for", so two failures raise no alarm.
@@ -18,11 +18,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The Redis proxy {{ $labels.instance }} answers UNAVAILABLE or UNKNOWN"
-          action: "Run 'quorate status' on its machine: docs/monitoring.md#redis-proxy"
+          action: "Run 'quorate status' on the proxy's machine: docs/monitoring.md#redis-proxy"
 
       - alert: QuorateRedisCertificateExpires
         expr: quorate_redis_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: { severity: warning }
         annotations:
           summary: "The certificate of the Redis proxy {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          action: "Give it a new certificate. It needs no restart: docs/monitoring.md#redis-proxy"
+          action: "Give the proxy a new certificate. It needs no restart: docs/monitoring.md#redis-proxy"

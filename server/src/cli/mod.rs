@@ -58,8 +58,8 @@ const EXIT_FAILURE: u8 = 1;
 const EXIT_WRONG_SETTING: u8 = 2;
 const EXIT_DISK: u8 = 5;
 
-/// A replica of Quorate, a replicated key-value store. Without options it is a cluster of one, which keeps
-/// its data in ./quorate-data and serves clients on 127.0.0.1:7401
+/// A node of Quorate, a replicated key-value store. Without options it is a cluster of one, which keeps its data in
+/// ./quorate-data and serves clients on 127.0.0.1:7401
 #[derive(Parser, Debug)]
 #[command(
     name = PROGRAM,
@@ -67,7 +67,7 @@ const EXIT_DISK: u8 = 5;
     after_long_help = AFTER_HELP,
     mut_args = usual(&["config", "id", "data", "listen", "replica", "quorum", "tls"]),
     args_conflicts_with_subcommands = true,
-    subcommand_help_heading = "Tools, instead of running a replica"
+    subcommand_help_heading = "Tools, instead of running a node"
 )]
 struct Command {
     /// A TOML file with settings, named like the flags: id = 1. Flags and environment variables override it
@@ -83,7 +83,7 @@ struct Command {
 }
 
 const AFTER_HELP: &str = "\
-Three replicas on this machine; a write is acknowledged when two have stored it:
+Three nodes on this machine; a write is acknowledged when two have stored it:
 
   quorate-server local --replicas 3 --quorum 2
 

@@ -53,8 +53,8 @@ pub(super) enum Tool {
     /// checkpoints. It does not stop at the first problem. Traces of a crash that the next start repairs are
     /// notes, not errors.
     #[command(after_help = "\
-Checkpoints of two replicas at the same entry have the same BLAKE3 hash if the
-replicas hold the same data.
+Checkpoints of two nodes at the same entry have the same BLAKE3 hash if the
+nodes hold the same data.
 
 The directory of a running node is refused, because it changes while it is read:
 check a backup instead. No node can start on the directory while it is checked.
@@ -99,15 +99,15 @@ Exit codes:
     /// output, without disturbing the node. Everything copied is verified. The manifest is written last:
     /// without it the backup is not finished, and restore refuses it.
     ///
-    /// With --every, the command makes a backup whenever the newest one is as old as the interval, until
-    /// SIGTERM or Ctrl-C. A restart makes no extra backup. TO is then a directory that holds all backups,
-    /// each named by its time. Each is checked before an older one is removed. A failure is logged, and the
-    /// next try follows after 5 s, and at last every 15 minutes. With --once, or under systemd with Type=notify, a
-    /// failure ends the command.
+    /// With --every, the command makes a backup whenever the newest one is as old as the interval, until SIGTERM or
+    /// Ctrl-C. A restart makes no extra backup. TO is then a directory that holds all backups, each named by its
+    /// time. Each is checked before an older one is removed. A failure is logged, and the next try follows after 5
+    /// s, and eventually every 15 minutes. With --once, or under systemd with Type=notify, a failure ends the
+    /// command.
     ///
-    /// If the directory shows that it may lack acknowledged writes, for example because its node was removed,
-    /// the backup is made with a warning. With --every, its name then ends with -doubtful, and it replaces no
-    /// good backup. A learner gets only the warning.
+    /// If the directory shows that it may lack acknowledged writes, for example because its node was removed, the
+    /// backup is made with a warning. With --every, such a possibly incomplete backup gets the suffix -doubtful,
+    /// and replaces no good backup. A learner gets only the warning.
     #[command(after_help = "\
 Back up the leader, as a follower may hold less. The backup may be moved or
 copied as a directory, and 'quorate-server check TO' verifies it at any time.
@@ -163,7 +163,7 @@ Exit codes:
     /// everything that the copy has, also the entries that are not known to be committed. The files of the copy
     /// are kept, and no node can start on them meanwhile.
     #[command(after_help = "\
-If two or more copies are left, back up the one that holds most, and restore the
+If two or more copies are left, back up the one with the newest data, and restore the
 backup: 'quorate-server check DIR' shows the last entry of each and its term.
 
 Exit codes:

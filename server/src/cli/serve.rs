@@ -151,7 +151,7 @@ fn check_ports(
     };
     let uses = [
         Some(("clients", listen, format!("--listen {listen}"))),
-        peers.map(|peers| ("replicas", peers, given_for_peers(peers))),
+        peers.map(|peers| ("nodes", peers, given_for_peers(peers))),
         http.map(|http| ("metrics", http, format!("--http {http}"))),
     ];
     let uses: Vec<_> = uses.into_iter().flatten().collect();
@@ -197,7 +197,7 @@ fn log_settings(server: &ServerSettings, clients: SocketAddr) {
         ),
         None => tracing::info!(
             "node {node} of the cluster \"{cluster}\" listens for clients at {clients}, and keeps its data \
-             in {data}. A write is acknowledged when {n} of {m} replicas hold it (--durability {durability}); \
+             in {data}. A write is acknowledged when {n} of {m} nodes hold it (--durability {durability}); \
              {}; {}",
             writes_stop(quorums),
             leader_lost(quorums, *leadership),
@@ -270,7 +270,7 @@ fn unencrypted_warning(tls: Option<&TlsSettings>, mut addresses: Vec<SocketAddr>
 fn writes_stop(quorums: Quorums) -> String {
     match quorums.replicas() - quorums.quorum() {
         0 if quorums.replicas() == 1 => "there is no other copy".into(),
-        0 => "writes stop while any replica is unreachable".into(),
+        0 => "writes stop while any node is unreachable".into(),
         spare => format!("writes continue while at most {spare} of the followers are unreachable"),
     }
 }
@@ -282,16 +282,16 @@ fn leader_lost(quorums: Quorums, leadership: Leadership) -> String {
         Leadership::Configured(leader) => {
             format!("node {leader} always leads, and while it is down, there are no writes")
         }
-        Leadership::Elected if m == 1 => "this node is the only replica".into(),
+        Leadership::Elected if m == 1 => "this is the only node".into(),
         Leadership::Elected if e == m => {
             "no other node can replace a dead leader, so writes wait until it is back".into()
         }
         Leadership::Elected if n > e => format!(
-            "{e} of {m} replicas can elect a leader, but a new leader serves writes and up-to-date reads only \
+            "{e} of {m} nodes can elect a leader, but a new leader serves writes and up-to-date reads only \
              if {n} are reachable"
         ),
         Leadership::Elected => {
-            format!("an election needs {e} of {m} replicas, so it still works with {} of them down", m - e)
+            format!("an election needs {e} of {m} nodes, so it still works with {} of them down", m - e)
         }
     }
 }

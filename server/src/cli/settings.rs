@@ -61,9 +61,9 @@ const HISTORY_BYTES_MIN: usize = 4 << 20;
 /// All settings. Each can be set by flag, environment variable or file.
 #[derive(Args, Clone, Debug)]
 pub(super) struct Settings {
-    #[command(flatten, next_help_heading = "This replica")]
+    #[command(flatten, next_help_heading = "This node")]
     replica: ReplicaSettings,
-    #[command(flatten, next_help_heading = "The cluster: the same for all replicas")]
+    #[command(flatten, next_help_heading = "The cluster: the same for all nodes")]
     cluster: ClusterSettings,
     #[command(flatten, next_help_heading = "Encryption")]
     tls: TlsFlags,
@@ -79,10 +79,10 @@ pub(super) struct Settings {
 
 #[derive(Args, Clone, Debug)]
 struct ReplicaSettings {
-    /// This replica's number, from 1 to 63
+    /// This node's number, from 1 to 63
     #[arg(long, value_name = "ID", env = "QUORATE_ID")]
     id: Option<Number<u8>>,
-    /// Take the number at the end of the host name, plus 1, as this replica's number: quorate-0 is replica 1
+    /// Take the number at the end of the host name, plus 1, as this node's number: quorate-0 is node 1
     #[arg(
         long,
         action = ArgAction::Set,
@@ -93,24 +93,24 @@ struct ReplicaSettings {
         value_name = "BOOL"
     )]
     id_from_hostname: bool,
-    /// The directory for this replica's data
+    /// The directory for this node's data
     #[arg(long, value_name = "DIR", env = "QUORATE_DATA", default_value = DATA)]
     data: PathBuf,
-    /// For supervisors: a file that the replica creates once it runs. While it exists, the replica does not start
-    /// without its data
+    /// For supervisors: a file that the node creates once it runs. While it exists, the node does not start without
+    /// its data
     #[arg(long, value_name = "FILE", env = "QUORATE_STARTED_FILE")]
     started_file: Option<PathBuf>,
-    /// The address at which this replica listens for clients
+    /// The address at which this node listens for clients
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_LISTEN", default_value = "127.0.0.1:7401")]
     listen: String,
-    /// The address at which this replica listens for the others, if that is not its own --replica address
+    /// The address at which this node listens for other nodes, if that is not its own --replica address
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_LISTEN_PEERS")]
     listen_peers: Option<String>,
-    /// Join a running cluster: the address at which clients reach any of its replicas. All settings of the
-    /// cluster come from there, and later from the data directory. Needs --id and --listen-peers
+    /// Join a running cluster: the address at which clients reach any of its nodes. All settings of the cluster
+    /// come from there, and later from the data directory. Needs --id and --listen-peers
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_JOIN")]
     join: Option<String>,
-    /// The address at which clients reach this replica, if that is not the address of --listen
+    /// The address at which clients reach this node, if that is not the address of --listen
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ADVERTISE")]
     advertise: Option<String>,
     /// How many clients can be connected at a time
@@ -120,26 +120,25 @@ struct ReplicaSettings {
 
 #[derive(Args, Clone, Debug)]
 struct ClusterSettings {
-    /// The address at which the others reach a replica. Give this flag once for each replica, this one
-    /// included. Once the cluster has formed, 'quorate members' changes the replicas
+    /// The address at which other nodes reach a node. Give this flag once for each node, this one included. Once
+    /// the cluster has formed, 'quorate members' changes the members
     #[arg(long, value_name = "ID=HOST:PORT", env = "QUORATE_REPLICAS", value_delimiter = ',')]
     replica: Vec<String>,
-    /// How many replicas, the leader included, must have stored a write before it is acknowledged
+    /// How many nodes, the leader included, must have stored a write before it is acknowledged
     #[arg(long, value_name = "N", env = "QUORATE_QUORUM")]
     quorum: Option<Number<u8>>,
-    /// The replica that always leads. While it is down, there are no writes [default: the replicas elect a
-    /// leader]
+    /// The node that always leads. While it is down, there are no writes [default: the nodes elect a leader]
     #[arg(long, value_name = "ID", env = "QUORATE_LEADER")]
     leader: Option<Number<u8>>,
     /// When a write counts as stored: synced to the disk (fsync), or in the operating system's cache, which a
     /// power cut empties (os)
     #[arg(long, value_enum, value_name = "HOW", env = "QUORATE_DURABILITY", default_value = "fsync")]
     durability: DurabilityName,
-    /// The number of the shard that these replicas are to be, from 1 to 4095. With 2 or more, they serve no key
-    /// until 'quorate shards add' has added them
+    /// The number of the shard that these nodes are to be, from 1 to 4095. With 2 or more, they serve no key until
+    /// 'quorate shards add' has added them
     #[arg(long, value_name = "NUMBER", env = "QUORATE_SHARD", default_value = "1")]
     shard: Number<ShardId>,
-    /// These empty replicas replace a lost shard. Even as shard 1, they serve no key before 'quorate shards repair'
+    /// These empty nodes replace a lost shard. Even as shard 1, they serve no key before 'quorate shards repair'
     #[arg(
         long,
         action = ArgAction::Set,
@@ -150,7 +149,7 @@ struct ClusterSettings {
         value_name = "BOOL"
     )]
     stand_in: bool,
-    /// The cluster's name. Replicas and clients of another cluster are refused
+    /// The cluster's name. Nodes and clients of another cluster are refused
     #[arg(long, value_name = "NAME", env = "QUORATE_CLUSTER", default_value = CLUSTER)]
     cluster: String,
 }
@@ -160,21 +159,21 @@ struct TimingSettings {
     /// Milliseconds between two heartbeats of the leader
     #[arg(long, value_name = "MS", env = "QUORATE_HEARTBEAT_MS", default_value_t = Number::ms(DEFAULTS.node.heartbeat))]
     heartbeat_ms: Number,
-    /// Milliseconds without a heartbeat after which a replica starts an election. The actual time is random,
-    /// from this value up to twice as long
+    /// Milliseconds without a heartbeat after which a node starts an election. The actual time is random, from this
+    /// value up to twice as long
     #[arg(long, value_name = "MS", env = "QUORATE_ELECTION_TIMEOUT_MS", default_value_t = Number::ms(DEFAULTS.node.election_timeout))]
     election_timeout_ms: Number,
-    /// Milliseconds for which a leader answers reads without asking the others again; 0: it always asks. All
-    /// replicas need the same value, and clocks that drift apart by less than a tenth of it. Not for virtual
-    /// machines that are paused, snapshotted or moved while they run: reads may be stale then [default: 0, or
-    /// with --join the value that the cluster had]
+    /// Milliseconds for which a leader answers reads without asking the others again; 0: it always asks. All nodes
+    /// need the same value, and clocks that drift apart by less than a tenth of it. Not for virtual machines that
+    /// are paused, snapshotted or moved while they run: reads may be stale then [default: 0, or with --join the
+    /// value that the cluster had]
     #[arg(long, value_name = "MS", env = "QUORATE_LEASE_MS")]
     lease_ms: Option<Number>,
     /// Milliseconds after which a client's unused session ends; at least 16 heartbeats
     #[arg(long, value_name = "MS", env = "QUORATE_SESSION_TIMEOUT_MS", default_value_t = Number::ms(DEFAULTS.node.session_timeout))]
     session_timeout_ms: Number,
-    /// A replica whose data directory was replaced may vote again as soon as it has caught up. Without this
-    /// flag, it may vote only after 'quorate admit'
+    /// A node whose data directory was replaced may vote again as soon as it has caught up. Without this flag, it
+    /// may vote only after 'quorate admit'
     #[arg(
         long,
         action = ArgAction::Set,
@@ -192,27 +191,27 @@ struct DiskSettings {
     /// Milliseconds without an answer of the disk after which writes are refused
     #[arg(long, value_name = "MS", env = "QUORATE_DISK_STALL_MS", default_value_t = Number::ms(DEFAULTS.node.disk_stall))]
     disk_stall_ms: Number,
-    /// Milliseconds without an answer of the disk after which the replica stops
+    /// Milliseconds without an answer of the disk after which the node stops
     #[arg(long, value_name = "MS", env = "QUORATE_DISK_TIMEOUT_MS", default_value_t = Number::ms(DEFAULTS.node.disk_timeout))]
     disk_timeout_ms: Number,
     /// Size of a log file in MiB [default: 64, or less if memory is short]
     #[arg(long, value_name = "MIB", env = "QUORATE_SEGMENT_MIB")]
     segment_mib: Option<Number>,
-    /// MiB of log entries between two checkpoints, or the size of the data if that is more. Log files of four times
-    /// that size also cause a checkpoint. Set it to let undo reach further back, at the cost of disk space [default:
-    /// a checkpoint after 128 MiB of finished log files, or after the size of the data if that is more]
+    /// MiB of log entries between two checkpoints. A higher value lets undo reach further back, but needs more disk
+    /// space. If the data is larger than this value, the size of the data is the interval. A checkpoint also begins
+    /// when the log files have grown by four times the interval [default: a checkpoint after 128 MiB of finished
+    /// log files, or after the size of the data if that is more]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB")]
     checkpoint_mib: Option<Number>,
     /// MiB a second at which a checkpoint is written, unless memory runs short; 0: no limit [default: 16, or
     /// up to twice as fast as the log grows]
     #[arg(long, value_name = "MIB", env = "QUORATE_CHECKPOINT_MIB_PER_SECOND")]
     checkpoint_mib_per_second: Option<Number>,
-    /// MiB a second at which a checkpoint is sent to a replica that needs older entries than the log has; 0:
-    /// no limit
+    /// MiB a second at which a checkpoint is sent to a node that needs older entries than the log has; 0: no limit
     #[arg(long, value_name = "MIB", env = "QUORATE_TRANSFER_MIB_PER_SECOND", default_value_t = Number::mib(DEFAULTS.node.transfer_bytes_per_second))]
     transfer_mib_per_second: Number,
-    /// MiB of log to keep for replicas that are behind, in addition to the log that a restart needs [default: 4096
-    /// for a replica that is catching up; for an absent one, about the size of the data]
+    /// MiB of log to keep for nodes that are behind, in addition to the log that a restart needs [default: 4096 for
+    /// a node that is catching up; for an absent one, about the size of the data]
     #[arg(long, value_name = "MIB", env = "QUORATE_LOG_RETENTION_MIB")]
     log_retention_mib: Option<Number>,
 }
@@ -231,8 +230,8 @@ struct MachineSettings {
     /// have been silent longest lose their connection [default: 256, or less if memory is short]
     #[arg(long, value_name = "MIB", env = "QUORATE_UNFINISHED_MIB")]
     unfinished_mib: Option<Number>,
-    /// Microseconds for which a replica polls for more traffic before its thread sleeps. Writes are faster,
-    /// but a CPU core is busy. The default is 0 where a cgroup limits the CPU
+    /// Microseconds for which a node polls for more traffic before its thread sleeps. Writes are faster, but a CPU
+    /// core is busy. The default is 0 where a cgroup limits the CPU
     #[arg(long, value_name = "US", env = "QUORATE_BUSY_POLL_US", default_value_t = Number(DEFAULTS.busy_poll.as_micros() as u32))]
     busy_poll_us: Number,
 }
@@ -342,7 +341,7 @@ impl Settings {
         server.listen_peers = self.replica.listen_peers;
         if let (Some(address), None, None) = (&server.listen_peers, &peer_address, &server.join) {
             return wrong(format!(
-                "--listen-peers is {address}, but there is no other replica: give --replica for every node, \
+                "--listen-peers is {address}, but there is no other node: give --replica for every node, \
                  this one included, or --join"
             ));
         }
@@ -390,7 +389,7 @@ impl Settings {
         match self.replica.id {
             Some(id) => node_id("--id", id.0),
             None if self.cluster.replica.is_empty() => node_id("--id", 1),
-            None => wrong("--id is missing: say which of the replicas this one is"),
+            None => wrong("--id is missing: say which of the nodes this one is"),
         }
     }
 }
@@ -456,14 +455,14 @@ impl ClusterSettings {
             None if replicas == 1 => 1,
             None => {
                 return wrong(format!(
-                    "--quorum is missing: say how many of the {replicas} replicas must hold a write before it is \
+                    "--quorum is missing: say how many of the {replicas} nodes must hold a write before it is \
                      acknowledged"
                 ));
             }
         };
         if quorum > 1 && self.replica.is_empty() {
             return wrong(format!(
-                "--quorum is {quorum}, but there is no other replica: give --replica for every node, \
+                "--quorum is {quorum}, but there is no other node: give --replica for every node, \
                  this one included"
             ));
         }
@@ -475,7 +474,7 @@ impl ClusterSettings {
         let leader = node_id("--leader", leader.0)?;
         if !nodes.contains(leader) {
             return wrong(format!(
-                "--leader is {leader}, which is none of the replicas {nodes:?}: give one of them"
+                "--leader is {leader}, which is none of the nodes {nodes:?}: give one of them"
             ));
         }
         Ok(Leadership::Configured(leader))

@@ -22,7 +22,7 @@ pub(super) fn check(started: PathBuf, data: &Path) -> Result<bool, Failure> {
         record();
         return Ok(false);
     };
-    let advice = format!("To start all the same, remove {}", started.display());
+    let advice = format!("To start anyway, remove {}", started.display());
     if !identity.try_exists().unwrap_or(true) {
         let data = data.display();
         return Err((

@@ -186,7 +186,7 @@ impl DirectoryError {
     /// another node leads: otherwise the old one may have the only copy of some writes.
     pub(crate) const REPLACE: &str = "keep the directory aside. While another node leads, start this one with an \
                                       empty directory, and run 'quorate admit'. If none can lead, restore a \
-                                      backup of the node that holds most as a new cluster";
+                                      backup of the node with the newest data as a new cluster";
 
     /// Whether a file operation failed only because disk space or another resource ran out. A failed sync
     /// does not count, because it is then unknown what the disk holds.

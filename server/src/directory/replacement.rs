@@ -79,7 +79,7 @@ impl<'a> Replacement<'a> {
         let reserved = self.disk.create(&path).and_then(|file| file.allocate(bytes.max(1)));
         reserved
             .and(self.disk.remove(&path))
-            .map_err(failed("reserve room for the new node in", self.directory))
+            .map_err(failed("reserve disk space for the new node in", self.directory))
     }
 
     /// The directories with the bulk of the old data, also that of earlier replacements.

@@ -91,7 +91,7 @@ fn answer_hello(
     // A replica may have connected to the port for clients by mistake. Its role is checked before its
     // protocol version, because replicas use a newer version, and an error about that would mislead.
     if ReplicaHello::parse(body).is_ok_and(|sender| sender.hello.role != Role::Client) {
-        return Err(HelloRefusal::WrongRole("clients; replicas have a port of their own".into()));
+        return Err(HelloRefusal::WrongRole("clients; nodes have a port of their own".into()));
     }
 
     let hello = Hello::parse(body)?;

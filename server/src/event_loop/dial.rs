@@ -109,17 +109,17 @@ impl fmt::Display for Failures {
 /// The error at one address.
 #[derive(Debug, thiserror::Error)]
 enum AddressError {
-    #[error("the replica cannot be reached: {0}")]
+    #[error("the node cannot be reached: {0}")]
     Io(#[from] io::Error),
     #[error("the connection failed: {0}")]
     Stream(#[from] StreamError),
-    #[error("the replica did not answer in time")]
+    #[error("the node did not answer in time")]
     Deadline,
-    #[error("the replica refused this node: {0}")]
+    #[error("the other node refused this node: {0}")]
     Refused(HelloRefusal),
-    #[error("the program that answers is no replica: correct the address")]
+    #[error("the program that answers is not a Quorate node: correct the address")]
     Malformed,
-    #[error("this node refuses that replica: {0}")]
+    #[error("this node refuses the other node: {0}")]
     NotOurs(HelloRefusal),
     #[error("node {0} answers instead of the expected one: correct the address")]
     OtherNode(NodeId),
@@ -181,7 +181,7 @@ impl PeerDialer {
             };
             let dialing = async { self.dial_at(&other, event_loop).await.ok() };
             if let Some(link) = future::or(dialing, late).await {
-                tracing::info!(node = %self.node, "a replica has moved: it answers at {other}, not {known}");
+                tracing::info!(node = %self.node, "a node has moved: it answers at {other}, not {known}");
                 return Ok(link);
             }
         }
@@ -355,7 +355,7 @@ impl OwnAddresses {
         let any = if others.iter().any(SocketAddr::is_ipv4) { "0.0.0.0" } else { "[::]" };
         self.for_peers.iter().all(|address| address.ip().is_loopback()).then(|| {
             format!(
-                "other machines cannot connect to this node: it listens for replicas only at {}, which is a \
+                "other machines cannot connect to this node: it listens for other nodes only at {}, which is a \
                  loopback address, but node {node} is on another machine, at {}; add --listen-peers \
                  {any}:{port} (the loopback address may come from /etc/hosts)",
                 joined(&self.for_peers),
@@ -428,7 +428,7 @@ mod tests {
             smol::block_on(one_after_another(&[refusing, other], attempt)).unwrap_err().to_string();
         assert_eq!(
             failures,
-            "at [::1]:7502 the replica cannot be reached: connection refused; at 127.0.0.1:7502 node 3 \
+            "at [::1]:7502 the node cannot be reached: connection refused; at 127.0.0.1:7502 node 3 \
              answers instead of the expected one: correct the address"
         );
     }

@@ -42,7 +42,7 @@ pub(crate) async fn keep_links(event_loop: Rc<EventLoop>, dialer: impl Fn(NodeId
         let mut members = event_loop.members.addresses.borrow().clone();
         members.remove(&own);
         for node in match_links_to_members(&mut links, &members, begin) {
-            tracing::info!(%node, "ended the link to a replica: it is no longer a member, or has a new address");
+            tracing::info!(%node, "ended the link to a node: it is no longer a member, or has a new address");
             event_loop.remove_peer(node);
             event_loop.node.borrow_mut().note_link(node, None);
             if !members.contains_key(&node) {
@@ -128,7 +128,7 @@ impl EventLoop {
     pub(super) fn close_links_to_older_replicas(&self) {
         let older = self.node.borrow().too_old_replicas();
         for node in older.iter() {
-            tracing::warn!("closed the connections with a replica: {}", self.too_old_message(node));
+            tracing::warn!("closed the connections with a node: {}", self.too_old_message(node));
             self.close_accepted(node);
             self.remove_peer(node);
         }

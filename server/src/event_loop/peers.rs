@@ -37,7 +37,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
         let replica_connected = event_loop.replica_connected.listen();
         match dialer.dial(&event_loop).await {
             Ok(Link { address, remote, stream, receiver, incarnation, version }) => {
-                tracing::info!(%node, address = %remote, "connected to a replica");
+                tracing::info!(%node, address = %remote, "connected to a node");
                 let connected = event_loop.now();
                 warnings = WarningLimiter::default();
                 event_loop.note_version(node, version);
@@ -57,7 +57,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 }
                 tracing::warn!(
                     %node, address = %remote,
-                    "lost the link to a replica, connecting again: {error}"
+                    "lost the link to a node, connecting again: {error}"
                 );
                 event_loop.reactor.sleep(pause).await;
             }
@@ -66,7 +66,7 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 if warnings.is_due(event_loop.now(), &error.to_string()) {
                     tracing::warn!(
                         %node, address = dialer.address,
-                        "cannot connect to a replica, trying again: {error}"
+                        "cannot connect to a node, trying again: {error}"
                     );
                 }
                 // The pause ends early if a replica connects to this node: it may have restarted, and writes may be
@@ -161,7 +161,7 @@ async fn receive_messages(
         if let Some(reason) = error {
             tracing::warn!(
                 node = %from.node,
-                "closed the connection from a replica, which connects again: {reason}"
+                "closed the connection from a node, which connects again: {reason}"
             );
             stream.close();
             return StreamError::Closed;
@@ -189,7 +189,7 @@ fn check_replica_hello(
             other => other.into(),
         })?;
     let Role::Replica(identity) = hello.role else {
-        return Err(HelloRefusal::WrongRole("replicas; clients have a port of their own".into()));
+        return Err(HelloRefusal::WrongRole("nodes; clients have a port of their own".into()));
     };
     let cluster = event_loop.cluster();
     if hello.cluster != cluster {

@@ -22,7 +22,7 @@ pub(crate) async fn keep_checking_clients(event_loop: Rc<EventLoop>, demands_tls
             must_warn = false;
             tracing::warn!(
                 "the cluster has users, but this node takes connections without TLS: a program that reaches the \
-                 port for replicas can pose as a node, and gets all data without an access token. Give all nodes \
+                 port for nodes can pose as a node, and gets all data without an access token. Give all nodes \
                  --tls DIR, and leave out --tls-optional"
             );
         }

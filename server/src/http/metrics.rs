@@ -62,7 +62,8 @@ fn render_node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
     // A follower takes entries beyond its limits, but would refuse writes as the leader.
     let room = Room::of(health);
     let found = status.obstacle.or(health.problem(ProblemKind::Obstacle).map(|_| Obstacle::MemoryFull));
-    let mut obstacles = text.gauge("quorate_obstacle", "Whether this keeps the node from taking writes.");
+    let mut obstacles =
+        text.gauge("quorate_obstacle", "Whether this obstacle keeps the node from taking writes.");
     for (kind, obstacle) in [
         ("disk-full", Obstacle::DiskFull),
         ("memory-full", Obstacle::MemoryFull),
@@ -73,7 +74,7 @@ fn render_node(text: &mut Exposition, status: &Status<'_>, health: &Health) {
     }
     let mut blocking = text.gauge(
         "quorate_disk_blocks_writes",
-        "Whether writes are refused as this member has no room for checkpoints. Only the leader has it.",
+        "Whether writes are refused as this member lacks disk space for checkpoints. Only the leader reports it.",
     );
     if status.role == Role::Leader {
         let blockers = room.blockers(status.node);
@@ -152,7 +153,7 @@ fn render_certificates(text: &mut Exposition, of_node: Option<CertificateMetrics
     for (name, help, expiry) in [
         (
             "quorate_certificate_expiry_timestamp_seconds",
-            "When the certificate of this node expires, in seconds since 1970. Only nodes with TLS have it.",
+            "When the certificate of this node expires, in seconds since 1970. Only nodes with TLS report it.",
             of_node.and_then(|certificate| certificate.expiry),
         ),
         (
@@ -172,8 +173,11 @@ fn render_certificates(text: &mut Exposition, of_node: Option<CertificateMetrics
 
 fn render_connections(text: &mut Exposition, clients: &ClientMetrics) {
     text.gauge("quorate_client_connections", "Connections of clients.").value(clients.connections);
-    text.gauge("quorate_client_connections_limit", "At this number, further clients are refused.")
-        .value(clients.connections_max);
+    text.gauge(
+        "quorate_client_connections_limit",
+        "The connection limit, at which further clients are refused.",
+    )
+    .value(clients.connections_max);
 }
 
 fn render_quorums(text: &mut Exposition, status: &Status<'_>, room: Room) {
@@ -185,7 +189,7 @@ fn render_quorums(text: &mut Exposition, status: &Status<'_>, room: Room) {
     needed.labelled(&[("kind", "election")], quorums.election_quorum());
     let mut healthy = text.gauge(
         "quorate_healthy_voters",
-        "How many voting members would store a write now, this node included. Only the leader has it.",
+        "How many voting members would store a write now, this node included. Only the leader reports it.",
     );
     if status.role == Role::Leader {
         let others = status.followers.iter().filter(|follower| follower.voting && follower.reachable);
@@ -288,7 +292,11 @@ fn render_store(text: &mut Exposition, status: &Status<'_>, (expiring, expired):
         ("quorate_expiring_keys", "The number of keys that have an expiry.", expiring),
         ("quorate_store_bytes", "The size of all keys and values.", status.store_bytes),
         ("quorate_memory_bytes", "The memory that the store takes, as estimated.", status.memory_bytes),
-        ("quorate_memory_limit_bytes", "Above this, writes are refused.", status.memory_bytes_max),
+        (
+            "quorate_memory_limit_bytes",
+            "The memory limit, above which writes are refused.",
+            status.memory_bytes_max,
+        ),
         ("quorate_sessions", "The number of sessions of clients.", status.sessions),
         ("quorate_session_results", "Results of writes that are kept for sessions.", status.session_results),
         ("quorate_watches", "The number of watches at this node.", status.watches),
@@ -306,8 +314,10 @@ fn render_shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics
     if let Some(origin) = shard.origin {
         slots.labelled(&[("origin", origin.to_string().as_str())], shard.slots);
     }
-    let mut waits =
-        text.gauge("quorate_shard_waiting", "Whether the shard serves no key until this command.");
+    let mut waits = text.gauge(
+        "quorate_shard_waiting",
+        "Whether the shard serves no key until this 'quorate shards' command is run.",
+    );
     for (command, wait) in [("add", ShardWait::Add), ("repair", ShardWait::Repair)] {
         waits.labelled(&[("command", command)], u8::from(shard.wait == Some(wait)));
     }
@@ -317,8 +327,11 @@ fn render_shard(text: &mut Exposition, shard: &ShardMetrics, calls: &CallMetrics
         .value(shard.move_pages);
     text.gauge("quorate_shard_sweeping", "Whether the shard removes keys of slots that it does not own.")
         .value(u8::from(shard.is_sweeping));
-    text.counter("quorate_shard_moved_total", "Requests that were refused as those of another shard.")
-        .value(calls.moved);
+    text.counter(
+        "quorate_shard_moved_total",
+        "Requests that were refused because another shard owns the slot.",
+    )
+    .value(calls.moved);
     let mut batches = text.counter("quorate_shard_batches_across_slots_total", "Batches with several slots.");
     batches.labelled(&[("outcome", "accepted")], shard.batches_across_slots);
     batches.labelled(&[("outcome", "refused")], calls.across_slots);

@@ -18,7 +18,7 @@ use crate::net::tls::TlsSettings;
 const INDEX: &str = "\
 /metrics  this node's metrics for Prometheus
 /livez    200 if the program works, whatever its cluster and its disk do; if not, restart it
-/readyz   200 if this node votes, knows a leader, is at most a second behind, and is no slow follower
+/readyz   200 if this node votes, knows a leader, is at most a second behind, and is not a slow follower
 /leader   200 if this node leads
 /replica  200 if this node follows a leader, and is at most a second behind
 ";

@@ -35,7 +35,7 @@ impl Response {
     }
 
     pub(super) fn malformed(error: &dyn Display) -> Self {
-        Self::new(400, format!("this is no HTTP/1.1 request: {error}\n"))
+        Self::new(400, format!("this is not an HTTP/1.1 request: {error}\n"))
     }
 
     pub(super) fn head_too_long() -> Self {

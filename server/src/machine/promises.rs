@@ -57,7 +57,7 @@ fn of_disk(data: &Path, mount: &Mount) -> Option<String> {
     (!is_local).then(|| {
         format!(
             "{data} is on {kind}, which is not a local file system: its locks may let a second machine use \
-             this directory at the same time, and a full disk may stop this replica; use a local ext4 or XFS"
+             this directory at the same time, and a full disk may stop this node; use a local ext4 or XFS"
         )
     })
 }

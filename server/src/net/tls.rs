@@ -232,7 +232,7 @@ impl Channel {
             None => "no member of this cluster".to_owned(),
         };
         Err(format!(
-            "a replica says that it is node {node}, but has the certificate of {holder}: give each node a --tls \
+            "a peer says that it is node {node}, but has the certificate of {holder}: give each node a --tls \
              directory of its own"
         ))
     }

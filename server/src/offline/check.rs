@@ -30,16 +30,15 @@ pub use summary::{CurrentMember, IdentitySummary, MemberSummary, MembershipSumma
 
 const START_REFUSED_ADVICE: &str = "no node starts with this directory (exit code 4): put back the file from a copy of \
                        the directory; if there is none, keep the directory aside; while another node leads, \
-                       start this replica with an empty directory, and otherwise restore the copy that holds most";
+                       start this node with an empty directory, and otherwise restore the copy with the newest data";
 const REFUSES_ALONE: &str = "no node starts with this directory (exit code 4): put back the file from a copy \
                              of the directory; if there is none, keep the directory, and try 'quorate-server recover' \
                              first, as it may save newer writes. If that fails, restore a backup into an empty \
                              directory";
 const LOG_REPAIR_ADVICE: &str =
-    "the next start sets the log aside, and gets its entries from the other replicas";
-const LOST_VOTE: &str =
-    "this replica's term and vote are lost, so it does not vote under this identity again";
-const LOST_VOTE_ALONE: &str = "this replica's term and vote are lost, so no node starts with this directory \
+    "the next start sets the log aside, and gets its entries from the other nodes";
+const LOST_VOTE: &str = "this node's term and vote are lost, so it does not vote under this identity again";
+const LOST_VOTE_ALONE: &str = "this node's term and vote are lost, so no node starts with this directory \
                                (exit code 4): make a backup of the directory, and restore the backup into an \
                                empty directory";
 const BAD_BACKUP: &str = "this backup cannot be restored: use another copy of it, or another backup";

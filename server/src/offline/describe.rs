@@ -146,7 +146,7 @@ pub(super) fn result(result: WriteResult) -> String {
             Some(revision) => format!("condition {step} failed, as the key was at revision {revision}"),
         },
         WriteResult::Counted(sum) => format!("done, the sum is {sum}"),
-        WriteResult::NotANumber => "failed, as the value was no number".into(),
+        WriteResult::NotANumber => "failed, as the value was not a number".into(),
         WriteResult::Overflow => "failed, as the sum would not fit into 64 bits".into(),
         WriteResult::WrongKind => "failed, as the value was of another kind".into(),
         WriteResult::Moved => "sent on, as its slot was in another shard".into(),

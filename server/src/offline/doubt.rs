@@ -37,7 +37,7 @@ pub(crate) enum Doubt {
     NotFormed,
     #[error("the node was removed from the cluster, and gets none of its later writes")]
     Removed,
-    #[error("the node is no member of the cluster: it gets no writes, unless it is just being added")]
+    #[error("the node is not a member of the cluster: it gets no writes, unless it is just being added")]
     NoMember,
     #[error("a newer data directory has replaced this one, so this one may lack acknowledged writes")]
     Replaced,

@@ -338,7 +338,7 @@ impl Replica {
             return;
         };
         self.note(format!(
-            "enough replicas answer again, and no other leader was elected: this node leads term {} again",
+            "enough nodes answer again, and no other leader was elected: this node leads term {} again",
             self.hard_state.term
         ));
         self.lead();

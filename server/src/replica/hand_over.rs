@@ -29,13 +29,13 @@ pub enum HandOverError {
     #[error("the leader is fixed by --leader, so leadership cannot be transferred")]
     Configured,
     /// This cluster has no such node.
-    #[error("there is no node {0} in this cluster: name another replica, or let the leader choose")]
+    #[error("there is no node {0} in this cluster: name another node, or let the leader choose")]
     Unknown(NodeId),
     /// The requested node is this node, which leads already.
     #[error("node {0} leads already")]
     LeadsAlready(NodeId),
     /// Too few replicas could vote for another leader.
-    #[error("{have} of the {need} replicas needed to elect a leader are reachable: start more of them first")]
+    #[error("{have} of the {need} nodes needed to elect a leader are reachable: start more of them first")]
     TooFewVoters {
         /// How many replicas could vote now. This node counts if its disk can store a vote.
         have: u8,
@@ -43,7 +43,7 @@ pub enum HandOverError {
         need: u8,
     },
     /// No follower is reachable, or the requested one is not.
-    #[error("no other replica that could lead is reachable: start one first")]
+    #[error("no other node that could lead is reachable: start one first")]
     Unreachable,
 }
 
@@ -157,7 +157,7 @@ impl Replica {
         let term = self.hard_state.term;
         self.note(match needs {
             0 => format!("asked node {to} to start an election"),
-            _ => format!("asked node {to} whether {needs} replicas would vote for it"),
+            _ => format!("asked node {to} whether {needs} nodes would vote for it"),
         });
         self.send_small(to, PeerMessage::TimeoutNow(TimeoutNow { term, needs }));
     }

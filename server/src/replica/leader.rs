@@ -307,7 +307,7 @@ impl Replica {
         let too_few = reached.into_iter().find(|(heard, needed)| *heard < usize::from(*needed));
         if let Some((heard, needed)) = too_few {
             let reason = format!(
-                "this node reaches {heard} of the {needed} replicas that a leader needs, itself included"
+                "this node reaches {heard} of the {needed} nodes that a leader needs, itself included"
             );
             self.fall_silent(now, &reason);
         }

@@ -244,7 +244,7 @@ pub enum ProposeError {
     #[error("this node is not the leader: ask the leader")]
     NotLeader,
     /// Too few replicas are reachable.
-    #[error("{have} of the {need} replicas that a write needs are reachable: start more of them first")]
+    #[error("{have} of the {need} nodes that a write needs are reachable: start more of them first")]
     NoQuorum {
         /// Reachable replicas, this node included.
         have: u8,
@@ -252,7 +252,7 @@ pub enum ProposeError {
         need: u8,
     },
     /// This leader was elected just now, and does not know yet which replicas are reachable.
-    #[error("the leader was elected just now, and has not heard from the other replicas yet: try again")]
+    #[error("the leader was elected just now, and has not heard from the other nodes yet: try again")]
     JustElected,
     /// Too many bytes wait for other replicas, for this node's disk, or to be applied.
     #[error(
@@ -296,7 +296,7 @@ pub enum AdmitError {
     Busy,
     /// Too few voting replicas are reachable to commit the admission.
     #[error(
-        "{have} of the {need} voting replicas needed to admit a replica are reachable: start more of them first"
+        "{have} of the {need} voting nodes needed to admit a node are reachable: start more of them first"
     )]
     NoQuorum {
         /// How many voting replicas are reachable, this node included.
@@ -330,8 +330,8 @@ pub enum ConfigureError {
     Busy,
     /// Too few voting replicas are reachable to commit the change.
     #[error(
-        "{have} of the {need} voting replicas needed for this change are reachable: start more of them first. \
-         If too few replicas are left for writes, lower the quorum with 'quorate quorum'"
+        "{have} of the {need} voting nodes needed for this change are reachable: start more of them first. \
+         If too few nodes are left for writes, lower the quorum with 'quorate quorum'"
     )]
     NoQuorum {
         /// How many voting replicas are reachable, this node included.

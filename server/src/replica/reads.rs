@@ -66,7 +66,9 @@ pub enum ReadError {
     NotLeader,
     /// The first entry of the leader's term is not committed, and too few replicas are reachable to commit it
     /// (R15).
-    #[error("the new leader serves no reads until enough replicas run and have room: see 'quorate status'")]
+    #[error(
+        "the new leader serves no reads until enough nodes run and have free space: see 'quorate status'"
+    )]
     NotReady,
 }
 

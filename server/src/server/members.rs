@@ -61,19 +61,19 @@ pub(super) fn log_peer_addresses(settings: &ServerSettings, listening: &[SocketA
     let (own, addresses) = (settings.identity.node, &settings.node.replica_addresses);
     let others: Vec<NodeId> = settings.node.nodes.iter().filter(|node| *node != own).collect();
     if others.is_empty() && !listening.is_empty() {
-        tracing::info!("listening at {} for replicas that join this cluster", joined(listening));
+        tracing::info!("listening at {} for nodes that join this cluster", joined(listening));
     }
     let known: Vec<_> =
         others.iter().filter_map(|node| Some(format!("node {node} at {}", addresses.get(node)?))).collect();
     if !known.is_empty() {
         match listening {
             [] => tracing::warn!(
-                "connecting to {}, but the other replicas cannot connect to this one: restart it with --replica \
+                "connecting to {}, but the other nodes cannot connect to this one: restart it with --replica \
                  {own}=HOST:PORT",
                 joined(&known)
             ),
             _ => tracing::info!(
-                "listening for the other replicas at {}, and connecting to {}",
+                "listening for the other nodes at {}, and connecting to {}",
                 joined(listening),
                 joined(&known)
             ),

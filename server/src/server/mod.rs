@@ -182,7 +182,7 @@ pub enum ServerError {
     },
     /// This replica has no address that other replicas could tell clients.
     #[error(
-        "clients cannot connect to {0}: add --advertise with the HOST:PORT at which they reach this replica"
+        "clients cannot connect to {0}: add --advertise with the HOST:PORT at which they reach this node"
     )]
     Advertise(SocketAddr),
     /// The data directory cannot be used.

@@ -38,7 +38,7 @@ pub(crate) enum ProbeError {
     Refused(Refusal),
     #[error("the program that answers has closed the connection: its log may say why")]
     Closed,
-    #[error("the program that answers is no member of a cluster: correct the address")]
+    #[error("the program that answers is not a member of a cluster: correct the address")]
     Malformed,
     #[error("the connection cannot be encrypted: {0}")]
     Tls(#[from] TlsError),

@@ -94,7 +94,7 @@ fn what_cannot_work_is_refused_as_the_transcript_says() {
     let replicas = replicas(&addresses);
     let node = format!("--id 1 --quorum 2 {replicas}");
     let mut server = start(&format!("{node} --listen 127.0.0.1:0"), directory.path());
-    // The server waits for the other replicas, so it stores only its identity.
+    // The server waits for the other nodes, so it stores only its identity.
     wait_for("the identity", || directory.path().join("quorate-data/identity").exists().then_some(()));
     server.wait_logged("clients at");
     server.signal(Signal::TERM);
@@ -157,7 +157,7 @@ fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_writte
         (format!("{two} --listen ::1:0"), "not of the form HOST:PORT"),
         (format!("{two} --listen 0.0.0.0:0"), "add --advertise"),
         (three("--id 4 --quorum 2"), "there is no --replica 4=HOST:PORT: add it"),
-        (three("--id 1 --quorum 2 --leader 9"), "--leader is 9, which is none of the replicas"),
+        (three("--id 1 --quorum 2 --leader 9"), "--leader is 9, which is none of the nodes"),
         (
             three(&format!("--id 1 --quorum 2 --replica 1={}", addresses.peer(4))),
             "--replica is given twice for node 1",
@@ -166,8 +166,8 @@ fn a_wrong_setting_ends_with_code_2_and_what_to_change_before_anything_is_writte
         (three("--id 1 --quorum 2 --replica 4=nowhere"), "not of the form HOST:PORT"),
         ("--id 64".into(), "a number from 1 to 63"),
         ("--id 1 --id-from-hostname".into(), "leave one of them out"),
-        ("--quorum 2".into(), "there is no other replica: give --replica"),
-        ("--listen-peers 127.0.0.1:0".into(), "there is no other replica: give --replica"),
+        ("--quorum 2".into(), "there is no other node: give --replica"),
+        ("--listen-peers 127.0.0.1:0".into(), "there is no other node: give --replica"),
         (three("--id 1 --quorum 2 --listen-peers here"), "not of the form HOST:PORT"),
         ("--listen here".into(), "not of the form HOST:PORT"),
         ("--listen 127.0.0.1:0 --advertise here".into(), "not of the form HOST:PORT"),

@@ -317,7 +317,7 @@ fn a_node_that_joins_does_not_ask_for_the_address_of_a_removed_founder() {
     remove_third(&client);
     let leader = wait_for("the leader", || smol::block_on(client.members()).ok()).identity.node;
     let mut new = join_process(&cluster, 4, leader.get());
-    new.wait_logged("listening for the other replicas");
+    new.wait_logged("listening for the other nodes");
     assert!(!stop_process(&mut new).contains("is not known"));
 }
 
@@ -337,8 +337,8 @@ fn the_first_log_line_has_the_stored_quorum_and_not_that_of_the_settings() {
     let (mut cluster, _client) = three_processes("3");
     stop_process(cluster.server(1));
     let server = start_process(&cluster, 1, "2");
-    server.wait_logged(" replicas hold it");
-    assert!(server.log().contains("when 3 of 3 replicas hold it"), "{}", server.log());
+    server.wait_logged(" nodes hold it");
+    assert!(server.log().contains("when 3 of 3 nodes hold it"), "{}", server.log());
 }
 
 #[test]

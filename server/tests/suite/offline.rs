@@ -357,7 +357,7 @@ fn wrong_use_is_told_before_anything_is_written() {
         ("backup empty new", 2, "not a data directory"),
         ("restore empty --data new", 2, "is not a backup"),
         ("restore data --data new", 2, "is a data directory, not a backup"),
-        ("restore data --data new --quorum 2", 2, "there is no other replica"),
+        ("restore data --data new --quorum 2", 2, "there is no other node"),
         ("restore data --data new --config new.toml", 2, "new.toml has quorum at line 2"),
         ("restore data --config joined.toml", 2, "joined.toml has join at line 2"),
     ] {

@@ -116,7 +116,7 @@ fn a_replica_says_whom_it_waits_for_while_its_cluster_forms() {
     command.args(["--replica", &format!("1={}", here.peer(1)), "--replica", &format!("2={other}")]);
     let server = Server::start(command, &directory.path().join("log"));
     for said in [
-        format!("listening for the other replicas at {}, and connecting to node 2 at {other}", here.peer(1)),
+        format!("listening for the other nodes at {}, and connecting to node 2 at {other}", here.peer(1)),
         "a new cluster begins when all of its nodes are connected: waiting for node 2".to_owned(),
     ] {
         wait_for(&said, || server.log().contains(&said).then_some(()));

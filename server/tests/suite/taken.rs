@@ -81,7 +81,7 @@ fn a_second_process_with_the_leaders_number_is_refused_until_the_leader_has_gone
     let leader = wait_for("a leader", || (1..=3).find(|node| scene.leads(*node)));
     let others: Vec<u8> = (1..=3).filter(|node| *node != leader).collect();
     wait_for("all links", || {
-        let connected = |server: &Server| server.log().matches("connected to a replica").count() == 2;
+        let connected = |server: &Server| server.log().matches("connected to a node").count() == 2;
         scene.servers.iter().all(connected).then_some(())
     });
     let before = scene.upheavals(leader);

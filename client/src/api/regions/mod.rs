@@ -264,5 +264,5 @@ impl std::fmt::Debug for Regions {
 
 /// The error of a call about regions to a cluster that is none.
 pub fn no_region() -> Error {
-    Error::bad_request("this cluster is no region: add it with 'quorate regions add'")
+    Error::bad_request("this cluster is not a region: add it with 'quorate regions add'")
 }

@@ -30,7 +30,7 @@ pub fn command(words: &[&[u8]], out: &mut Vec<u8>) {
 
 /// The bytes are no [`Reply`], so nothing after them can be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("the bytes are no reply of Redis")]
+#[error("the data is not a Redis reply")]
 pub struct Malformed;
 
 /// The part of a reply that has come so far.

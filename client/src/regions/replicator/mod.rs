@@ -89,7 +89,7 @@ pub(super) async fn state(network: &dyn Network, at: ClusterIndex) -> Result<Sta
 }
 
 fn no_region() -> Error {
-    Error::bad_request("it is no region: add it with 'quorate regions add'")
+    Error::bad_request("the cluster is not a region: add it with 'quorate regions add'")
 }
 
 /// One direction of replication between two regions.

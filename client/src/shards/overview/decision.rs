@@ -141,7 +141,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
     let (shard, report) = (new.shard(), &new.report);
     survey.check(|flaw| flaw.kind < FlawKind::NotAdded)?;
     if new.state().is_none() && shard == 1 && !survey.is_member(new) {
-        return refuse("these nodes are no new shard: start them with --shard and a free number".into());
+        return refuse("these nodes are not a new shard: start them with --shard and a free number".into());
     }
     let plain = || survey.seen.iter().find(|cluster| cluster.shard() == 1);
     let Some(first) = survey.first().and_then(|first| survey.member(first)).or_else(plain) else {
@@ -171,7 +171,7 @@ fn add(survey: &Survey, is_forced: bool) -> Result<Plan, Error> {
         known => known.map_or(0, |location| location.version),
     };
     if !map.locate(shard, &Location { version, ..location(new) }) {
-        return refuse("the map has no room for more addresses: remove a shard first".into());
+        return refuse("the shard map cannot hold more addresses: remove a shard first".into());
     }
     let newest = survey.newest_users().map_or(first, |(cluster, _)| cluster);
     if let (Ok(own), Ok(others)) = (&new.users, &newest.users)

@@ -77,7 +77,7 @@ pub(crate) fn check(survey: &Survey, inspection: &Inspection, moves: &[PlannedMo
         .filter(|warning| said.insert(*warning))
         .collect();
     let way_back = survey.way_back(|_, standing| standing == Standing::Leaving);
-    let text = format!("{}. To move all the same, use --force{way_back}", all.join(". Also, "));
+    let text = format!("{}. To move anyway, use --force{way_back}", all.join(". Also, "));
     match lasting.iter().any(Option::is_some) {
         true => Err(Refusal::BadRequest(text).into()),
         false if all.is_empty() => Ok(()),
@@ -112,7 +112,7 @@ impl Side<'_> {
             }
         })?;
         let shard = self.seen.shard();
-        Some(format!("shard {shard} is not well ({why}): see `quorate --shard {shard} status`"))
+        Some(format!("shard {shard} is not healthy ({why}): see `quorate --shard {shard} status`"))
     }
 
     fn durability_objection(&self, source: &Self) -> Option<String> {
@@ -128,7 +128,7 @@ impl Side<'_> {
         ];
         let lacks = lacks.into_iter().flatten().reduce(|all, more| all + " and " + &more)?;
         Some(format!(
-            "shard {} survives less than shard {}: give it {lacks}",
+            "shard {} tolerates fewer failures than shard {}: give it {lacks}",
             self.seen.shard(),
             source.seen.shard()
         ))
@@ -140,7 +140,7 @@ impl Side<'_> {
             let shard = self.seen.shard();
             (gain > free).then(|| {
                 format!(
-                    "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has room for \
+                    "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has capacity for \
                      {free:.1} MiB. {remedy}, or add a shard"
                 )
             })
@@ -189,7 +189,7 @@ pub(super) fn clocks_differ(one: &Seen, other: &Seen) -> Option<String> {
     (ms > CLOCK_TOLERANCE_MS).then(|| {
         format!(
             "the clocks of shards {one} and {other} differ by {seconds} s, so keys and locks that move would expire at \
-             the wrong time: set them, as by NTP"
+             the wrong time: synchronise them with NTP"
         )
     })
 }

@@ -98,7 +98,7 @@ fn a_replicator_goes_on_where_a_killed_one_has_stopped_and_ends_at_a_signal_or_w
     }
 
     run(eu, "regions remove us");
-    from_us.says("this cluster is no region");
+    from_us.says("this cluster is not a region");
     assert_eq!(from_us.child.wait().unwrap().code(), Some(1));
 }
 
@@ -173,7 +173,7 @@ fn a_lost_region_is_a_row_and_once_it_is_back_its_removal_spares_its_successor()
     let problems = shown["problems"].to_string();
     assert!(problems.contains(&advice) && problems.contains("writes that reach no other region"), "{shown}");
     run(&us, "regions remove us");
-    assert!(run(&us, "regions").contains("no region"));
+    assert!(run(&us, "regions").contains("not a region"));
     assert_eq!(json(&eu, "regions")["regions"][1]["state"], "serving");
 }
 
@@ -249,7 +249,7 @@ fn new_regions_join_those_of_the_servers_and_never_form_a_second_group() {
         json(eu, &format!("{add} --dry-run"))["steps"][1],
         "copy the shared keys to regions ap and sa"
     );
-    assert!(run(ap, "regions").contains("no region"));
+    assert!(run(ap, "regions").contains("not a region"));
 
     _ = ["set s/a 1", &add].map(|line| run(eu, line));
     assert_eq!([ap, sa].map(|cluster| run(cluster, "get s/a")), ["1\n"; 2]);

@@ -86,7 +86,7 @@ fn wrong_use_is_refused_with_its_reason() {
     is_refused(block_on(right.set("local", "1")), "only keys that begin with \"shared/\"");
     is_refused(block_on(right.clock_offset(HOUR_MICROS).set("shared/a", "1")), "ms ahead");
     let (_clusters, others) = clusters::<2>();
-    is_refused(block_on(store(&others, Mode::OneRound).set("shared/a", "1")), "it is no region");
+    is_refused(block_on(store(&others, Mode::OneRound).set("shared/a", "1")), "the cluster is not a region");
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn a_removed_region_hands_over_its_writes_and_is_an_ordinary_cluster() {
     assert_eq!([&eu, &us, &asia].map(|client| text_of(client, "shared/a").unwrap()), ["1"; 3]);
     assert_eq!(states(&us).len(), 2);
     assert_eq!(asia.increment("shared/a", 1).wait().unwrap(), 2);
-    is_refused(block_on(asia.regions().exchange()), "is no region");
+    is_refused(block_on(asia.regions().exchange()), "is not a region");
     is_refused(block_on(eu.regions().remove("asia", false)), "there is no region \"asia\"");
 }
 
@@ -181,7 +181,7 @@ fn a_cluster_has_shards_or_is_a_region_but_not_both() {
     let shards = builder(1).start_shards(2).unwrap();
     is_refused(
         block_on(eu.regions().add(vec![("asia".into(), shards[0].addresses())], None)),
-        "it has shards",
+        "the cluster has shards",
     );
     let empty = builder(1).shard(2).start().unwrap();
     is_refused(block_on(eu.shards().add(empty.addresses())), "region");

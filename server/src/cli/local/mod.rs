@@ -82,8 +82,8 @@ pub(super) struct Local {
     /// The directory for the data and the logs of all nodes
     #[arg(long, value_name = "DIR", default_value = "cluster")]
     data: PathBuf,
-    /// The port for the clients of node 1. The other nodes take the next ones, and the ports for replicas are
-    /// 100 higher. Once shards have users, always start them with the same port. 0: any free ports
+    /// The port for the clients of node 1. The other nodes take the next ones, and the peer ports are 100 higher.
+    /// Once shards have users, always start them with the same port. 0: any free ports
     #[arg(long, value_name = "PORT", default_value = "7401")]
     port: Number<u16>,
 }

@@ -19,7 +19,7 @@ pub(super) async fn arrange(leaders: &[SocketAddr], is_new: bool) -> Result<Stri
     let (reports, map) = match relocate(&asked).await {
         // The cluster has users, or a node that was added by hand leads.
         Err(ProbeError::Refused(Refusal::BadRequest(_) | Refusal::NotLeader { .. })) => {
-            let advice = "The shards cannot be asked how they are. Keep their ports as they were.\n\
+            let advice = "The status of the shards cannot be read. Keep their ports as they were.\n\
                           'quorate shards' shows them, and 'quorate shards add HOST:PORT' adds a new one.\n\n";
             return Ok(advice.into());
         }

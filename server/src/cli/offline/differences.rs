@@ -26,7 +26,7 @@ pub(super) fn differences(
             (None, address) => {
                 let place = address.as_ref().map(|address| format!(" at {address}")).unwrap_or_default();
                 found.push(format!(
-                    "node {node}{place} votes in the backup, but is no replica in the settings"
+                    "node {node}{place} votes in the backup, but has no --replica in the settings"
                 ));
             }
             (Some(Some(given)), Some(stored)) if given != stored => {
@@ -37,7 +37,7 @@ pub(super) fn differences(
             _ => {}
         }
     }
-    let added = |node| format!("node {node} is a replica in the settings, but has no vote in the backup");
+    let added = |node| format!("node {node} has a --replica in the settings, but has no vote in the backup");
     found.extend(replicas.keys().map(added));
     found
 }
@@ -77,8 +77,8 @@ mod tests {
         let expected = [
             "the quorum is 2 in the settings, but 3 in the backup",
             "node 2 is at host-9:1 in the settings, but at host-2:1 in the backup",
-            "node 3 at host-3:1 votes in the backup, but is no replica in the settings",
-            "node 4 is a replica in the settings, but has no vote in the backup",
+            "node 3 at host-3:1 votes in the backup, but has no --replica in the settings",
+            "node 4 has a --replica in the settings, but has no vote in the backup",
         ];
         assert_eq!(compare(&backup(true), 2, [(1, 1), (2, 9), (4, 4)]), expected);
     }

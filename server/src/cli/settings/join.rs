@@ -9,7 +9,7 @@ impl Settings {
     pub(super) fn check_join(&self) -> Result<(), WrongSetting> {
         let Some(address) = &self.replica.join else { return Ok(()) };
         let Some(id) = self.replica.id else {
-            return wrong("--id is missing: --join needs a number that no other replica of the cluster has");
+            return wrong("--id is missing: --join needs a number that no other node of the cluster has");
         };
         let ClusterSettings { replica, quorum, leader, durability, cluster, shard: _, stand_in: _ } =
             &self.cluster;
@@ -20,16 +20,16 @@ impl Settings {
             ("--leader", leader.is_some()),
             ("--durability", matches!(durability, DurabilityName::Os)),
             ("--cluster", cluster != CLUSTER),
-            ("--replica for another replica", !replica.iter().all(is_own)),
+            ("--replica for another node", !replica.iter().all(is_own)),
         ];
         if let Some((flag, _)) = given.into_iter().find(|(_, is_given)| *is_given) {
             return wrong(format!(
-                "--join is {address}, so this replica takes the settings of the cluster from there: leave out {flag}"
+                "--join is {address}, so this node takes the settings of the cluster from there: leave out {flag}"
             ));
         }
         match self.replica.listen_peers.is_none() && replica.is_empty() {
             true => wrong(
-                "--join needs an address at which the other replicas can reach this node: add --listen-peers HOST:PORT",
+                "--join needs an address at which the other nodes can reach this node: add --listen-peers HOST:PORT",
             ),
             false => Ok(()),
         }

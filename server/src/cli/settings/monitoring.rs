@@ -11,7 +11,7 @@ use crate::server::ServerSettings;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct MonitoringSettings {
-    /// The address at which this replica serves metrics and health checks over HTTP [default: none]
+    /// The address at which this node serves metrics and health checks over HTTP [default: none]
     #[arg(long, value_name = "HOST:PORT", env = "QUORATE_HTTP")]
     http: Option<String>,
     /// Log each request that takes at least this many milliseconds, and what it waited for; 0: log none

@@ -101,7 +101,7 @@ impl LeadershipTransfers {
                             "node {node} has not caught up in time (entries behind: {entries}): wait for it, or let \
                              the leader choose another node"
                         )),
-                        _ => not_ready("no other replica became leader: try again"),
+                        _ => not_ready("no other node became leader: try again"),
                     }
                 }
                 Some(_) if replica.term() == *term && now < *until => return true,

@@ -152,7 +152,7 @@ impl Formation {
             tracing::warn!(
                 "node {own} had another data directory before, so it has no vote for now: once it has caught \
                  up with the leader, make it a voting member again with 'quorate admit {own}'. If no leader \
-                 can be elected, restore the data of the node that holds most as a new cluster"
+                 can be elected, restore a backup of the node with the newest data as a new cluster"
             );
             self.identity = joined;
         }
@@ -310,7 +310,7 @@ fn advice_on_origins(mut nodes: [(NodeId, bool, Option<Origin>); 2]) -> String {
         true => format!(
             "node {kept} may have writes that no backup has, so keep its data. Start node {node} with its \
              earlier data directory, or with --join and an empty one. If no leader can be elected then, \
-             restore a new backup of the node that holds most"
+             restore a new backup of the node with the newest data"
         ),
         false => format!("to form a new cluster, restore node {node} from the same backup as node {kept}"),
     }

@@ -208,7 +208,7 @@ fn propose(context: &mut Context<'_>, writes: &mut Writes, step: Step) -> Result
         return Err(Refusal::BadRequest("a key, a value or a revision in the step is over its limit".into()));
     }
     if context.base.storage.store.region().is_some() {
-        return Err(Refusal::BadRequest("it is a region, and such a cluster cannot have shards".into()));
+        return Err(Refusal::BadRequest("the cluster is a region, so it cannot have shards".into()));
     }
     context.base.check_disk(context.now, context.replica)?;
     let (growth, storage) = (Store::growth_by(&step), &mut context.base.storage);

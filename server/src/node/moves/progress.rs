@@ -63,7 +63,8 @@ impl Progress {
             tracing::info!("this node belongs to shard {shard}, which owns {slots} slots");
             if base.shard != 1 && base.shard != shard {
                 tracing::warn!(
-                    "--shard is {}, but the data is that of shard {shard}, and the data counts: correct --shard or --data",
+                    "--shard is {}, but the data is that of shard {shard}, and the data takes precedence: \
+                     correct --shard or --data",
                     base.shard
                 );
             }

@@ -135,10 +135,10 @@ impl Source<'_> {
                 Refusal::NotReady(format!("it must store an entry before this read, but {}", Obstacle::DiskFull))
             }
             Condition::Confirmed(_) if replica.is_leader() => Refusal::NotReady(
-                "too few replicas have confirmed in time that it still leads: try again".into(),
+                "too few nodes have confirmed in time that it still leads: try again".into(),
             ),
             Condition::Removed(..) if replica.is_leader() => Refusal::NotReady(
-                "a key has expired, and too few replicas have stored that in time: try again, or make a local read \
+                "a key has expired, and too few nodes have stored that in time: try again, or make a local read \
                  (--read local), which may show expired keys".into(),
             ),
             _ => self.context.not_leader(),

@@ -198,7 +198,7 @@ impl Regions {
                     requester.refuse(Refusal::BadRequest(why.into()), effects);
                 }
                 None => {
-                    let why = "it does not share keys with that region: see 'quorate regions'";
+                    let why = "the cluster does not share keys with that region: see 'quorate regions'";
                     requester.refuse(Refusal::BadRequest(why.into()), effects);
                 }
             }
@@ -364,9 +364,9 @@ fn check_and_trim_step(store: &Store, step: &mut Step, now: Timestamp) -> Result
                 false => Ok(()),
             }
         }
-        (Some(own), Step::Join { .. }) if own.stage() == Stage::Left => {
-            Err(Refusal::NotReady("it was a region, and still removes its timestamps: try again".into()))
-        }
+        (Some(own), Step::Join { .. }) if own.stage() == Stage::Left => Err(Refusal::NotReady(
+            "its cluster was a region, and still removes its timestamps: try again".into(),
+        )),
         (Some(own), Step::Merge(page)) => {
             drop_known_from_page(store, own, page);
             Ok(())
@@ -381,13 +381,13 @@ fn check_and_trim_step(store: &Store, step: &mut Step, now: Timestamp) -> Result
         }
         (Some(_), _) => Ok(()),
         (None, Step::Join { .. }) if store.shard().is_some() => {
-            refuse("it has shards, and such a cluster cannot be a region")
+            refuse("the cluster has shards, so it cannot be a region")
         }
-        (None, Step::Join { roster, is_first: false, .. }) if store.has_keys_in(&roster.prefix) => {
-            refuse("it has keys with the shared prefix, which only the first region may have: delete them")
-        }
+        (None, Step::Join { roster, is_first: false, .. }) if store.has_keys_in(&roster.prefix) => refuse(
+            "the cluster has keys with the shared prefix, which only the first region may have: delete them",
+        ),
         (None, Step::Join { .. }) => Ok(()),
-        (None, _) => refuse("it is no region: see 'quorate regions'"),
+        (None, _) => refuse("the cluster is not a region: see 'quorate regions'"),
     }
 }
 

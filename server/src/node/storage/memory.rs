@@ -187,7 +187,7 @@ impl MemoryLimit {
                 tracing::error!(bytes, limit, "writes are refused, because {}", Obstacle::MemoryFull);
             }
         } else if self.full_at.take_if(|at| now.saturating_sub(*at) >= RECOVERY_REPORT_DELAY).is_some() {
-            tracing::info!("the memory has room for writes again");
+            tracing::info!("there is enough free memory for writes again");
         }
     }
 

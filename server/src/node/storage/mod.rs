@@ -153,9 +153,11 @@ impl Storage {
             LogEvent::Durable(durable) => return Ok(Some(durable)),
             LogEvent::Truncated { .. } | LogEvent::Dropped { .. } => {}
             LogEvent::Blocked(error) => {
-                tracing::error!("no room for the log, so writes are refused: free some disk space ({error})");
+                tracing::error!(
+                    "no free space for the log, so writes are refused: free some disk space ({error})"
+                );
             }
-            LogEvent::Resumed => tracing::info!("the log has room for writes again"),
+            LogEvent::Resumed => tracing::info!("the log has free space for writes again"),
             LogEvent::Failed(error) => return Err(error.into()),
         }
         Ok(None)

@@ -33,7 +33,7 @@ impl Storage {
         let (saved, room) = (self.store.saved_bytes(), self.room_for_saved(1.0));
         if saved > room {
             tracing::warn!(
-                "a checkpoint is given up, because the keys that have changed meanwhile take too much memory. The \
+                "a checkpoint is cancelled, because the keys that have changed meanwhile take too much memory. The \
                  next one may slow writes down. If this repeats, raise --memory-mib"
             );
             self.pressure = Pressure::GivenUp;

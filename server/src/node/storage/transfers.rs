@@ -61,7 +61,7 @@ impl Storage {
         if entry <= checkpoint {
             tracing::warn!(
                 %to, entry, checkpoint,
-                "this node cannot read a log entry that a replica needs, so it sends the newest checkpoint \
+                "this node cannot read a log entry that another node needs, so it sends the newest checkpoint \
                  instead; check this node's disk"
             );
             return LogRead::Dropped;
@@ -108,7 +108,7 @@ impl Storage {
                         to = %to.node,
                         index,
                         bytes,
-                        "a replica needs entries that this node's log no longer has: sending it a checkpoint"
+                        "another node needs entries that this node's log no longer has: sending it a checkpoint"
                     );
                     // The transfer may have ended while the file was being opened. `close_sent_checkpoints` then
                     // closes the file.
@@ -127,7 +127,7 @@ impl Storage {
                 self.checkpoints.resume();
                 tracing::error!(
                     index,
-                    "no room for the checkpoint that the leader sends: free some disk space ({error})"
+                    "no free space for the checkpoint that the leader sends: free some disk space ({error})"
                 );
                 self.space.was_full |= error.is_disk_full();
                 Some(Input::PartBlocked { index, obstacle: Obstacle::DiskFull })
@@ -161,7 +161,7 @@ impl Storage {
                 if self.checkpoints.made_room(newest) {
                     tracing::info!(
                         newest,
-                        "to make room for the next one, this node keeps only its newest checkpoint"
+                        "to free disk space for the next one, this node keeps only its newest checkpoint"
                     );
                     self.drop_log(replica, false, effects);
                 }
@@ -239,7 +239,7 @@ impl Storage {
             tracing::info!(
                 node = %from,
                 index = ack.index,
-                "a replica has caught up by loading a checkpoint"
+                "another node has caught up by loading a checkpoint"
             );
         }
     }
@@ -255,7 +255,7 @@ impl Storage {
             {
                 tracing::info!(
                     %node, index = sent.index, first,
-                    "a replica was receiving a checkpoint, but the log no longer has the entries after that \
+                    "another node was receiving a checkpoint, but the log no longer has the entries after that \
                      checkpoint: sending a newer one instead"
                 );
                 superseded.push(node);

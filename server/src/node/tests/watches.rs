@@ -341,7 +341,7 @@ fn watches_of_a_connection_and_of_a_node_are_bounded() {
         (0..per_client).for_each(|id| world.request(1, client, id, watch(None)));
     }
     world.request(1, 17, 0, watch(None));
-    assert!(matches!(end(&mut world, 1, 0), Refusal::Overloaded(why) if why.contains("another replica")));
+    assert!(matches!(end(&mut world, 1, 0), Refusal::Overloaded(why) if why.contains("another node")));
     assert_eq!(world.status(1).status().watches, 100_000);
     let long = "k".repeat(limits::KEY_BYTES_MAX + 2);
     world.request(1, 18, 0, watch_prefix(&long));

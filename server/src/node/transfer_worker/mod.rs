@@ -295,7 +295,7 @@ impl TransferWorker {
             }
             Err(damage) => {
                 tracing::error!(
-                    "this node does not remove its older checkpoint to make room, because \
+                    "this node does not remove its older checkpoint to free disk space, because \
                      the newest one is damaged: check the disk, and free some space or restart the node, which removes \
                      the damaged file ({}: {damage})",
                     path.display()

@@ -66,7 +66,7 @@ impl Placement {
         ack_level: AckLevel,
     ) -> Result<Intake, Refusal> {
         if self.new_stage > applied {
-            return Err(Refusal::NotReady("it is joining or leaving its regions: try again".into()));
+            return Err(Refusal::NotReady("its cluster is joining or leaving the regions: try again".into()));
         }
         if let Some(own) = store.region() {
             check_shared(store, own, write)?;
@@ -164,12 +164,13 @@ pub(crate) fn check_copied(store: &Store, query: &Query<'_>) -> Result<(), Refus
 /// The region, if it shares this key and has all that is needed to answer for it.
 pub(crate) fn serving_region<'a>(store: &'a Store, key: &[u8]) -> Result<&'a Region, Refusal> {
     let why = match store.region().map(|own| (own, own.stage())) {
-        None | Some((_, Stage::Left)) => "it is no region: add it with 'quorate regions add'".into(),
+        None | Some((_, Stage::Left)) => {
+            "the cluster is not a region: add it with 'quorate regions add'".into()
+        }
         Some((own, _)) if !own.shares(key) => format!("only {} are shared", keys_with(&own.roster().prefix)),
         Some((own, Stage::Serving)) => return Ok(own),
         Some((_, Stage::Copying)) => {
-            let why =
-                "it is a new region, and lacks keys of the others: run 'quorate regions add' to its end";
+            let why = "its region is new, and lacks keys of the others: run 'quorate regions add' until it completes";
             return Err(Refusal::NotReady(why.into()));
         }
         Some((own, _)) if own.is_earlier_copy() => {

@@ -377,7 +377,7 @@ fn a_takeover_in_place_notices_a_quota_that_the_free_space_does_not_show() {
     let replacement = Replacement::begin(&*disk, &data).unwrap();
     let found = Survivor::in_place(&*disk, &data, &replacement).unwrap();
     let error = found.recover_contents(&disk, Incarnation(99), Some(&replacement)).err().unwrap();
-    assert!(error.to_string().contains("reserve room for the new node"), "{error}");
+    assert!(error.to_string().contains("reserve disk space for the new node"), "{error}");
 }
 
 #[test]

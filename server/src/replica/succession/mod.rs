@@ -164,7 +164,7 @@ impl Replica {
                 ((attempts + 1, now), self.succession.tried + 1);
             self.begin_leadership_transfer(now, Some(to));
             self.note(format!(
-                "transferring leadership to node {to}: it ranks {successor_rank}, and this node {rank}"
+                "transferring leadership to node {to}: its rank is {successor_rank}, and this node's is {rank}"
             ));
         }
     }

@@ -70,11 +70,10 @@ pub(super) struct Arguments {
     )]
     pub(super) tls: Option<PathBuf>,
 
-    /// Time limit of the command, for example 500ms, 2s or 1m. For `scan`, `export`, `import`,
-    /// `delete --prefix` and moves of slots it counts from the last progress, and is ten times as long in an
-    /// overload. For `watch` it applies to each connection to a node, for `lock` and `wait` to each request, and
-    /// for a change of the members to each step. A write of one key has it once to connect and open a session,
-    /// and once for the write
+    /// Time limit of the command, for example 500ms, 2s or 1m. For `scan`, `export`, `import`, `delete --prefix`
+    /// and moves of slots it counts from the last progress, and is ten times as long in an overload. For `watch` it
+    /// applies to each connection to a node, for `lock` and `wait` to each request, and for a change of the members
+    /// to each step. For a write of one key, the limit applies twice: to opening a session, and to the write
     #[arg(long, default_value = "2s", value_parser = duration, global = true, help_heading = EVERYWHERE)]
     pub(super) timeout: Duration,
 
@@ -174,7 +173,7 @@ pub(super) enum Command {
     },
     /// Remove a key, or all keys with a prefix
     ///
-    /// It is no error if there is none.
+    /// An absent key is not an error.
     #[command(
         override_usage = "quorate delete [OPTIONS] <KEY>\n       quorate delete [OPTIONS] --prefix <PREFIX>"
     )]
@@ -210,8 +209,8 @@ pub(super) enum Command {
     },
     /// Add to a counter, exactly once, and print the sum
     ///
-    /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is no whole number or
-    /// the sum does not fit into 64 bits. JSON has `key`, and the sum in `number`.
+    /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is not an integer or the
+    /// sum does not fit into 64 bits. JSON has `key`, and the sum in `number`.
     Increment {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -225,7 +224,7 @@ pub(super) enum Command {
     },
     /// Give a key a value if it has the expected revision
     ///
-    /// The exit code is 1 if it has not.
+    /// The exit code is 1 if the revision differs.
     Cas {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -346,11 +345,11 @@ pub(super) enum Command {
     },
     /// Wait until nodes are up, or until one may be stopped
     ///
-    /// Without options, waits until all members are up, connected, have caught up, and have disk space. Memory at its limit does not
-    /// hold it up. The condition must last for a second.
+    /// Without options, waits until all members are up, connected, have caught up, and have disk space. The command
+    /// does not wait for free memory. The condition must last for a second.
     ///
-    /// The exit code is 4 if the time is over. It is 1 if waiting cannot help: the node is no member, or there are no
-    /// writes without it. JSON has `node` and `verdict`.
+    /// The exit code is 4 after a timeout. It is 1 if waiting cannot help: the node is not a member, or writes
+    /// would stop without that node. JSON has `node` and `verdict`.
     Wait(WaitArguments),
     /// Let a node with a new data directory vote again
     ///
@@ -454,8 +453,8 @@ pub(super) enum Command {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct WaitArguments {
-    /// Wait until the others have caught up, and can elect a leader and commit in time without this node. It
-    /// reserves nothing, so stop one node at a time
+    /// Wait until the others have caught up, and can elect a leader and commit in time without this node. The
+    /// command reserves nothing, so stop one node at a time
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..=63), conflicts_with = "up")]
     pub(super) may_stop: Option<u8>,
     /// Wait only until this node is up, connected, and has caught up
@@ -501,8 +500,8 @@ pub(super) struct WatchArguments {
     /// begin with the next change]
     #[arg(long, value_name = "POSITION", value_parser = |text: &str| text.parse::<WatchPosition>().or(Err(InvalidToken)))]
     pub(super) after: Option<WatchPosition>,
-    /// First print each key that is there as a `set`, and then a line `current`. No change is missed in
-    /// between. If the nodes lose the history that it needs, it prints what differs, and `current` again
+    /// First print each key that is there as a `set`, and then a line `current`. No change is missed in between. If
+    /// the nodes lose the history that the watch needs, the watch prints what differs, and `current` again
     #[arg(long, conflicts_with = "after")]
     pub(super) with_current: bool,
     /// End after N changes; the keys of --with-current count, too

@@ -86,7 +86,7 @@ impl From<Error> for Failure {
             error if advises_to_read(error) => "",
             Error::OutcomeUnknown(_) => "; read the key before writing again",
             Error::Refused(Refusal::Behind { .. }) => {
-                "; allow more time with --timeout; if no replica ever reaches that entry, the position is from \
+                "; allow more time with --timeout; if no node ever reaches that entry, the position is from \
                  another cluster"
             }
             // The other reasons bring their own advice.

@@ -87,7 +87,11 @@ fn metrics(listener: &Listener) -> String {
     let counts = &listener.proxy.counts;
     let mut all = vec![
         ("connections", listener.open.get(), "Open connections of Redis clients"),
-        ("connections_limit", listener.connections_max, "At this number, further clients are refused"),
+        (
+            "connections_limit",
+            listener.connections_max,
+            "The connection limit, at which further clients are refused",
+        ),
         ("accepted_total", counts.connections_total.get(), "Connections that were served"),
         ("refused_total", listener.refused.get(), "Connections that were refused at the limit"),
         ("commands_total", counts.commands.get(), "Commands of clients"),

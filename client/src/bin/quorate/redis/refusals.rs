@@ -53,7 +53,7 @@ const REASONS: [Reason; 15] = [
     Reason {
         label: "not_atomic",
         starts: &["ERR Command not allowed inside", "ERR This Redis command is not allowed"],
-        remedy: "send SCAN, KEYS, FLUSHDB, SELECT, WAIT and their like outside transactions and scripts",
+        remedy: "send SCAN, KEYS, FLUSHDB, SELECT, WAIT and similar commands outside transactions and scripts",
     },
     Reason {
         label: "no_scripts",

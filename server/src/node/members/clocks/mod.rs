@@ -121,7 +121,9 @@ impl Clocks {
         if before.is_some() != self.reported.is_some() {
             match self.problem() {
                 Some(problem) => tracing::warn!("{}", problem.text),
-                None => tracing::info!("this node's clock no longer differs from those that it can read"),
+                None => tracing::info!(
+                    "this node's clock no longer differs from the clocks of the nodes that it reaches"
+                ),
             }
         }
     }

@@ -150,11 +150,11 @@ impl Watches {
         }
         let why = if self.table.len() >= WATCHES_MAX {
             format!(
-                "the node that answered already serves {WATCHES_MAX} watches, its limit: ask another replica"
+                "the node that answered already serves {WATCHES_MAX} watches, its limit: ask another node"
             )
         } else if self.table.bytes() + watch.bytes() > RANGES_BYTES_MAX {
             let mib = RANGES_BYTES_MAX >> 20;
-            format!("the node that answered has {mib} MiB of watched ranges, its limit: ask another replica")
+            format!("the node that answered has {mib} MiB of watched ranges, its limit: ask another node")
         } else {
             return Ok(());
         };
@@ -174,7 +174,7 @@ impl Watches {
         range::check(range).map_err(|error| Refusal::BadRequest(error.to_string()))?;
         if !store.history().is_kept() {
             return Err(Refusal::Unsupported(
-                "it keeps no changes for watches; ask another replica, or restart it with a --watch-history-mib \
+                "it keeps no changes for watches; ask another node, or restart it with a --watch-history-mib \
                  above 0"
                     .into(),
             ));

@@ -163,7 +163,7 @@ impl Start<'_> {
         }
         let directory = self.open_directory()?;
         tracing::error!(
-            "{}. This node moves the log to the directory 'damaged', and the other replicas send its entries \
+            "{}. This node moves the log to the directory 'damaged', and the other nodes send its entries \
              again: check the disk",
             error.damage()
         );

@@ -26,7 +26,7 @@ pub(super) fn unrepaired_log(last: Index, index: Index) {
     };
     tracing::warn!(
         last,
-        "this node's log was damaged, and is not repaired yet: the other replicas send the missing \
+        "this node's log was damaged, and is not repaired yet: the other nodes send the missing \
          entries{until}"
     );
 }

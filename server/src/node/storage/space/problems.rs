@@ -21,7 +21,7 @@ impl Storage {
             Lack::Nothing => self.space.is_low.then_some("new data may be refused")?.into(),
             lack @ Lack::Growth => format!("it {} while it leads", lack.effect()),
             lack @ Lack::Checkpoint => {
-                format!("a checkpoint does not fit, and it {} while it leads", lack.effect())
+                format!("a checkpoint does not fit, and the node {} while it leads", lack.effect())
             }
         };
         // Deletes do not reach a follower that has dropped out.

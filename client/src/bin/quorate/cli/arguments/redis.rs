@@ -29,8 +29,8 @@ pub(in crate::cli) struct RedisArguments {
     /// Treat clients on other machines like those on this one: they need neither TLS nor a login
     #[arg(long, env = "QUORATE_REDIS_TRUST_NETWORK")]
     pub(in crate::cli) trust_network: bool,
-    /// With shards: within what the commands of a connection keep their order. `slot` is as in a Redis Cluster,
-    /// and lets a pipeline run at all shards at once
+    /// With shards: the scope in which a connection's commands stay in order. `slot` is as in a Redis Cluster, and
+    /// lets a pipeline run at all shards at once
     #[arg(long, env = "QUORATE_REDIS_ORDER", default_value = "connection", value_parser = ["connection", "slot"])]
     pub(in crate::cli) order: String,
     /// Split MSET, and transactions without WATCH, if they are too large or span shards. They are then atomic

@@ -25,8 +25,8 @@ Examples:
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct RegionOptions {
-    /// For `get`, `set` and `delete` of a shared key: write to W and read from R of the regions, so that none of
-    /// them is needed. Give --servers an address of each
+    /// For `get`, `set` and `delete` of a shared key: write to W and read from R of the regions, so that no single
+    /// region is needed. Give --servers an address of each
     ///
     /// JSON has `copies` and `superseded` for a write, and `key` and `value` for a read.
     #[arg(long, value_name = "W,R", value_parser = quorums, global = true, help_heading = HEADING)]
@@ -49,7 +49,7 @@ pub(in crate::cli) enum RegionsCommand {
     ///
     /// Only one of the first regions may have shared keys already. To add further ones, name only those, and give
     /// --servers a present region. All regions must be within reach. If the command was interrupted or has failed,
-    /// run it again: it continues. To take it back, remove the new regions.
+    /// run it again: it continues. To undo the change, remove the new regions.
     Add {
         /// A name, and the addresses at which the other regions reach the nodes as clients
         #[arg(value_name = "NAME=HOST:PORT,…", required = true, value_parser = named)]
@@ -101,8 +101,8 @@ pub(in crate::cli) enum RegionsCommand {
         name: String,
         /// Remove it even if it does not answer, or its data is an earlier copy. Its unsent writes are lost
         ///
-        /// JSON then has `lost_ms`, how far back its writes may be lost, and `lost_since_ms`, the same as a Unix time.
-        /// They are null if that is unknown.
+        /// JSON then has `lost_ms`, how far back its writes may be lost, and `lost_since_ms`, that moment as a Unix
+        /// time. They are null if that is unknown.
         #[arg(long)]
         force: bool,
         #[command(flatten)]

@@ -24,13 +24,13 @@ pub(in crate::cli) enum ShardsCommand {
     /// Start its nodes with `quorate-server --shard N`, where N is a free number from 2 on, and with the name and
     /// the CA of this cluster. The shard gets the users of this cluster.
     ///
-    /// With the address of a shard that is being removed, this calls the removal off.
+    /// With the address of a shard that is being removed, this cancels the removal.
     #[command(after_help = "Example:\n  quorate shards add 10.0.0.4:7401")]
     Add {
         /// The address at which clients reach a node of the new shard
         #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = server)]
         nodes: Vec<String>,
-        /// Add it although this machine does not reach the addresses that the shards advertise
+        /// Add the shard even if this machine does not reach the addresses that the shards advertise
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -68,13 +68,13 @@ pub(in crate::cli) enum ShardsCommand {
         #[command(flatten)]
         force: Force,
     },
-    /// Call off open moves, give all shards the same users and addresses, and let restored shards serve
+    /// Cancel open moves, give all shards the same users and addresses, and let restored shards serve
     ///
     /// The newest users win. After a restore, each slot goes to the shard that has its newest keys. A shard that was
     /// replaced stops serving.
     ///
-    /// If any shard has run on, name one, here or in --servers. Restored shards alone become a cluster of their own,
-    /// and leave the original as it is.
+    /// If any shards have kept running, name one, here or in --servers. Restored shards alone become a cluster of
+    /// their own, and leave the original as it is.
     #[command(after_help = "Example:\n  quorate shards repair 10.0.0.4:7401")]
     Repair {
         /// One address of each shard that was restored from a backup, has new addresses, or is empty and replaces a lost one
@@ -100,8 +100,8 @@ pub(in crate::cli) enum ShardsCommand {
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(in crate::cli) struct Force {
-    /// Move although the target is not fit, or applications send batches across slots. Without this, the command
-    /// names all that speaks against the move
+    /// Move even if the target fails its checks, or applications send batches across slots. Without this, the
+    /// command lists the reasons against the move
     #[arg(long)]
     pub(in crate::cli) force: bool,
 }

@@ -53,18 +53,18 @@ pub(in crate::cli) enum UsersChange {
     },
     /// Print a second access token for a user; the old token stays valid
     ///
-    /// Once all clients have the new token, end the old one with `--drop-old`.
+    /// Once all clients have the new token, revoke the old one with `--drop-old`.
     NewToken {
         /// The name of the user
         #[arg(value_parser = user_name)]
         name: String,
-        /// Make no token, but end the old one, so that only the newest stays valid
+        /// Make no token, but revoke the old one, so that only the newest stays valid
         #[arg(long)]
         drop_old: bool,
-        /// Make no token, but end the newest one, for example because you did not get its text
+        /// Make no token, but revoke the newest one, for example because you did not get its text
         #[arg(long, conflicts_with = "drop_old")]
         drop_new: bool,
-        /// Make no token, but end all: the clients of this user show a certificate with its name instead
+        /// Make no token, but revoke all: the clients of this user show a certificate with its name instead
         #[arg(long, conflicts_with_all = ["drop_old", "drop_new"])]
         drop_all: bool,
     },

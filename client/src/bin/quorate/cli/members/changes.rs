@@ -26,7 +26,7 @@ pub(super) async fn add(client: &Client, nodes: &[MemberAddress], learner: bool)
     let with_way_back = |Failure { exit, message }| {
         Failure::new(
             exit,
-            format!("{message}. To take it back: `quorate members remove {}`", numbers.join(" ")),
+            format!("{message}. To undo the change: `quorate members remove {}`", numbers.join(" ")),
         )
     };
     for new in &learners {

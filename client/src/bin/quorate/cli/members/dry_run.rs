@@ -29,7 +29,7 @@ pub(super) async fn of_members(client: &Client, change: &MembersChange) -> Resul
         }
         MembersChange::Replace { node: new } => {
             check_known(&present, new)?;
-            steps.push(format!("let the node at {} be node {}", new.address, new.node));
+            steps.push(format!("use the node at {} as node {}", new.address, new.node));
         }
     }
     steps.push(describe_resulting_quorum(voters, present.quorums().quorum())?);
@@ -43,5 +43,5 @@ pub(super) async fn of_quorum(client: &Client, quorum: u8) -> Result<Vec<String>
 fn describe_resulting_quorum(voters: u8, quorum: u8) -> Result<String, Failure> {
     let quorums =
         Quorums::new(voters, quorum).map_err(|error| Failure::new(Exit::Refused, error.to_string()))?;
-    Ok(format!("let {}", survival(quorums)))
+    Ok(format!("change the cluster so that {}", survival(quorums)))
 }

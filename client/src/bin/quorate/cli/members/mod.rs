@@ -60,7 +60,7 @@ pub(super) async fn set_quorum(
     let change = ConfigurationChange::SetQuorum(quorum);
     let failure = |error: Error| match exit_of(&error) {
         Exit::Unknown => {
-            let advice = "If a node is down, `quorate quorum` with the earlier n takes the change back";
+            let advice = "If a node is down, `quorate quorum` with the earlier n undoes the change";
             Failure::new(Exit::Unknown, format!("{error}; {RUN_AGAIN}. {advice}"))
         }
         _ => error.into(),

@@ -68,11 +68,11 @@ fn down_max(quorums: Quorums) -> u8 {
 pub(super) fn survival(quorums: Quorums) -> String {
     let (all, needed) = (quorums.replicas(), quorums.quorum());
     let goes_on = match (all, down_max(quorums)) {
-        (1, _) => return "writes need the only voting member: they stop while it is down".into(),
-        (_, 0) if needed == all => "they stop while any 1 is down".into(),
-        (_, 0) => "they stop while the leader is down".into(),
-        (_, 1) => "writes go on while any 1 is down".into(),
-        (_, down) => format!("writes go on while any {down} are down"),
+        (1, _) => return "writes need the only voting member: they stop if it is down".into(),
+        (_, 0) if needed == all => "they stop if any member is down".into(),
+        (_, 0) => "they stop if the leader is down".into(),
+        (_, 1) => "they continue with one member down".into(),
+        (_, down) => format!("they continue with {down} members down"),
     };
     format!("writes need {needed} of {all} voting members: {goes_on}")
 }
@@ -171,13 +171,13 @@ mod tests {
     #[test]
     fn the_result_says_for_each_quorum_what_the_cluster_survives() {
         for (m, n, expected) in [
-            (1, 1, "writes need the only voting member: they stop while it is down"),
-            (2, 1, "writes need 1 of 2 voting members: they stop while the leader is down"),
-            (2, 2, "writes need 2 of 2 voting members: they stop while any 1 is down"),
-            (3, 2, "writes need 2 of 3 voting members: writes go on while any 1 is down"),
-            (3, 3, "writes need 3 of 3 voting members: they stop while any 1 is down"),
-            (5, 2, "writes need 2 of 5 voting members: writes go on while any 1 is down"),
-            (5, 3, "writes need 3 of 5 voting members: writes go on while any 2 are down"),
+            (1, 1, "writes need the only voting member: they stop if it is down"),
+            (2, 1, "writes need 1 of 2 voting members: they stop if the leader is down"),
+            (2, 2, "writes need 2 of 2 voting members: they stop if any member is down"),
+            (3, 2, "writes need 2 of 3 voting members: they continue with one member down"),
+            (3, 3, "writes need 3 of 3 voting members: they stop if any member is down"),
+            (5, 2, "writes need 2 of 5 voting members: they continue with one member down"),
+            (5, 3, "writes need 3 of 5 voting members: they continue with 2 members down"),
         ] {
             assert_eq!(survival(Quorums::new(m, n).unwrap()), expected);
         }

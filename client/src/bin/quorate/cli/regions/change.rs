@@ -77,7 +77,10 @@ async fn make(change: &RegionsChange<'_>) -> Result<(), Failure> {
     let advice = match new.is_empty() {
         true => RUN_AGAIN.to_owned(),
         false => {
-            format!("{RUN_AGAIN}; or take it back with `quorate regions remove` of {}", new.join(", then "))
+            format!(
+                "{RUN_AGAIN}; or undo the change with `quorate regions remove` of {}",
+                new.join(", then ")
+            )
         }
     };
     let failure = |error: Error| match exit_of(&error) {

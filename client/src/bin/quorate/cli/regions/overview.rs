@@ -21,7 +21,7 @@ const EARLIER_COPY: &str = "earlier copy";
 
 pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write) -> Result<(), Failure> {
     let Some(roster) = regions.roster().await? else {
-        let text = "the cluster is no region: `quorate regions add --help` says how to share keys";
+        let text = "the cluster is not a region: `quorate regions add --help` says how to share keys";
         return Ok(writeln!(out, "{}", if format == Format::Json { r#"{"regions":[]}"# } else { text })?);
     };
     let reports = regions.reports().await?;
@@ -68,8 +68,9 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
             let asked_at = listed.asked_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             let ahead_ms = report.now as i64 - asked_at.as_millis() as i64;
             if ahead_ms.unsigned_abs() > AHEAD_MAX / 1000 {
-                problems
-                    .push(format!("the clocks of {name} and of this machine differ: set them, as by NTP"));
+                problems.push(format!(
+                    "the clocks of {name} and of this machine differ: synchronise them with NTP"
+                ));
             }
             json["clock_ahead_ms"] = ahead_ms.into();
             (json["tombstones"], json["conflicts"]) = (own.tombstones.into(), own.conflicts.into());
@@ -131,7 +132,7 @@ fn notes_on(name: &str, survey: &Survey) -> impl Iterator<Item = String> {
     let notes = [
         (
             !survey.is_upgraded && !is_alone,
-            "goes by the rules of release 0.1.2 until its nodes and its replicator are newer".into(),
+            "follows the rules of release 0.1.2 until its nodes and its replicator are upgraded".into(),
         ),
         (survey.conditions == Conditions::Local, "decides conditions by its own copy".into()),
         (survey.stamps_ahead_ms > SKEW_MS_MAX, ahead),
@@ -196,6 +197,6 @@ fn mixed_conditions(all: &[RegionReport]) -> Option<String> {
     let (name, servers) = (&refusing.name, refusing.addresses.join(","));
     Some(format!(
         "{name} refuses conditions, but {local} does not: run `quorate regions add {name}={servers} --conditions local`, \
-         or the same with `refused`"
+         or that command with `--conditions refused`"
     ))
 }

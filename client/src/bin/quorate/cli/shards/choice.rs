@@ -70,7 +70,11 @@ async fn only_one(client: &Client) -> Result<Client, Failure> {
             return Ok(internal::client_at(client, only));
         }
         ([only], Some(silent)) => {
-            format!("{} does not answer, and is no known node of shard {}", silent.addresses[0], only.shard())
+            format!(
+                "{} does not answer, and is not a known node of shard {}",
+                silent.addresses[0],
+                only.shard()
+            )
         }
         _ => "the addresses lead to different clusters".into(),
     };
@@ -90,7 +94,7 @@ pub(in crate::cli) async fn spread_members(chosen: &Client, command: &Command) {
         && let Err(error) = shards.spread().await
     {
         say(format_args!("not all shards know the new members: {error}"));
-        say("when all shards are up, run `quorate shards repair HOST:PORT` with an address of this one");
+        say("when all shards are up, run `quorate shards repair HOST:PORT` with an address of this shard");
     }
 }
 

@@ -60,10 +60,10 @@ fn steps(task: &Task, survey: &Survey, plan: &Plan) -> Vec<String> {
         steps.push(format!("tell shard {} at {} {what}", seen.shard(), seen.address()));
     }
     match (plan.added, &plan.hindrance) {
-        (Some(shard), _) => steps.push(format!("let the cluster at {} be shard {shard}", at(shard))),
+        (Some(shard), _) => steps.push(format!("add the cluster at {} as shard {shard}", at(shard))),
         (_, Some(error)) => steps.push(format!("then fail: {error}")),
         _ => steps.extend(survey.moves().map(|moving| {
-            let verb = if plan.calls_off(moving) { "call off" } else { "complete" };
+            let verb = if plan.calls_off(moving) { "cancel" } else { "complete" };
             format!("{verb} the open move of {}", move_words(moving.id.from, moving.to, &moving.slots))
         })),
     }

@@ -241,7 +241,7 @@ fn deny(name: &str, user: &mut User, permissions: &[Right]) -> Result<(), Failur
 fn add_token(name: &str, user: &mut User, token: TokenHash) -> Result<(), Failure> {
     if user.tokens.len() >= TOKENS_MAX {
         return refused(format!(
-            "user \"{name}\" already has {TOKENS_MAX} tokens: first end the old one with 'quorate users new-token \
+            "user \"{name}\" already has {TOKENS_MAX} tokens: first revoke the old one with 'quorate users new-token \
              {name} --drop-old', or the new one with '--drop-new'"
         ));
     }
@@ -253,7 +253,7 @@ fn drop_old_token(name: &str, user: &mut User) -> Result<(), Failure> {
     // A success would let an operator believe that a stolen token has ended.
     if user.tokens.len() < 2 {
         return refused(format!(
-            "user \"{name}\" has no second token, so none was ended. If its only token must end, first \
+            "user \"{name}\" has no second token, so none was revoked. To revoke its only token, first \
              make another with 'quorate users new-token {name}'"
         ));
     }
@@ -264,7 +264,7 @@ fn drop_old_token(name: &str, user: &mut User) -> Result<(), Failure> {
 fn drop_newest_token(name: &str, user: &mut User) -> Result<(), Failure> {
     if user.tokens.len() < 2 {
         return refused(format!(
-            "user \"{name}\" has no second token: to end the only one, use '--drop-all'"
+            "user \"{name}\" has no second token: to revoke the only one, use '--drop-all'"
         ));
     }
     user.tokens.pop();
