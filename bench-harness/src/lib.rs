@@ -23,3 +23,8 @@ pub mod model;
 pub mod run;
 pub mod systems;
 pub mod views;
+
+/// Makes `cargo test` compile the Rust of the repository's README, which a published crate could not include.
+#[cfg(doctest)]
+#[doc = include_str!("../../README.md")]
+struct FrontPage;

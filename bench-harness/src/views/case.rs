@@ -93,8 +93,8 @@ fn write_faults(document: &mut Document, row: &Row<'_>) {
         "from the fault until followers caught up",
     ];
     document.table("Injected faults, and what each did to the writes", header, lines);
-    document.text("If a fault stopped the writes, the time lasts until they went on, even if another fault came first. For that other \
-         fault it counts from then on. Refused writes, and those with an unknown outcome, count for the latest fault.",
+    document.text("A fault's downtime lasts until writes resume, even if another fault comes first. The downtime of \
+         that other fault counts from then on. Refused writes, and those with an unknown outcome, count for the latest fault.",
     );
 }
 

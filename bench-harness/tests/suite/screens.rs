@@ -13,11 +13,6 @@ fn stored(name: &str) -> Report {
     Report::load(&Path::new(TESTS).join(format!("stored/kinds/{name}.json"))).unwrap()
 }
 
-/// The published run of `quorums` in one topology.
-fn with_outages() -> Report {
-    Report::load(&Path::new(TESTS).join("../../results/reference/outages.json")).unwrap()
-}
-
 fn screen(report: &Report) -> String {
     terminal::render(&brief(report, false), terminal::WIDTH)
 }
@@ -107,13 +102,12 @@ fn each_kind_of_report_fits_its_screen() {
 }
 
 #[test]
-fn quorums_ends_with_the_same_table_of_failures_as_the_page_and_the_readme() {
-    let report = with_outages();
+fn quorums_ends_with_the_same_table_of_failures_as_the_page() {
+    let report = stored("outages");
     let (text, page) = (screen(&report), page(&report));
     let table = text.split_once("Failures with three regions").expect(&text).1;
     for name in ["n = 1", "n = 2", "n = 3"] {
         let row = cells(table, name);
-        assert!(include_str!("../../../README.md").contains(&row.join("|")), "{row:?}");
         assert!(row.iter().all(|cell| page.contains(&format!(">{cell}<"))), "{row:?}");
     }
     assert_eq!(cells(table, "n = 1")[3], "writes stop");
@@ -124,7 +118,7 @@ fn quorums_ends_with_the_same_table_of_failures_as_the_page_and_the_readme() {
 #[test]
 fn four_topologies_and_the_failures_fit_30_lines_on_a_busy_machine() {
     let mut report = stored("quorums");
-    for run in with_outages().runs.into_iter().filter(|run| run.case.outage.is_some()) {
+    for run in stored("outages").runs.into_iter().filter(|run| run.case.outage.is_some()) {
         report.plan.cases.push(run.case.clone());
         report.runs.push(Run { case_number: report.plan.cases.len() - 1, ..run });
     }

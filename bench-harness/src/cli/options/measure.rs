@@ -61,7 +61,7 @@ pub struct Measure {
     #[arg(long, value_name = "N[,N…]|all", help_heading = "Cluster")]
     pub quorum: Option<Quorum>,
 
-    /// What a replica must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
+    /// What a node must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
     /// operating system
     #[arg(long, value_name = "fsync|os[,…]", default_value = "fsync", value_parser = parse_durabilities,
         help_heading = "Cluster")]
@@ -85,7 +85,7 @@ pub struct Measure {
     #[arg(long, value_name = "T", value_parser = parse_duration, help_heading = "Cluster")]
     pub lease: Option<Duration>,
 
-    /// How long servers poll for events before they sleep; 0s: not at all [default: the server's, 150us]
+    /// How long nodes poll for events before they sleep; 0s: not at all [default: the server's, 150us]
     #[arg(long, value_name = "T[,T…]", value_parser = parse_times, help_heading = "Cluster")]
     pub busy_poll: Option<List<Duration>>,
 

@@ -92,7 +92,7 @@ Examples:
   bench-harness --scenario catch-up --backlog 64MiB
       how long a follower takes to drain a backlog
   bench-harness --quorum all --scenario leader-kill
-      how long writes stop when the leader is killed
+      the downtime when the leader is killed
   bench-harness --quorum all --scenario leader-disk-loss --rate 1k
       how many acknowledged writes each quorum loses with the leader's disk
   bench-harness --scenario overload --fail-if 'recovery>5s'
@@ -136,7 +136,7 @@ Exit codes:
   1    a run failed, or writes were lost that the quorum had to keep
   2    usage error
   3    a condition of --fail-if is true
-  101  a fault of the harness itself
+  101  a bug in the harness
   130  interrupted, by Ctrl-C, SIGTERM or SIGHUP
 
 Results are saved after each run, in the directory of --output: report.json,

@@ -41,7 +41,7 @@ pub struct Predict {
     #[arg(long, value_name = "ID")]
     pub leader: Option<u8>,
 
-    /// How long a sync takes on the disks of the replicas, such as 1ms [default: measured on this machine]
+    /// How long a sync takes on the disks of the nodes, such as 1ms [default: measured on this machine]
     #[arg(long, value_name = "T", value_parser = parse_duration, conflicts_with_all = ["from", "data_dir"])]
     pub sync: Option<Duration>,
 
@@ -49,7 +49,7 @@ pub struct Predict {
     #[arg(long, value_name = "REPORT", conflicts_with = "data_dir")]
     pub from: Option<PathBuf>,
 
-    /// Where to measure how long a sync takes; choose a directory on a disk like that of the replicas
+    /// Where to measure how long a sync takes; choose a directory on a disk like that of the nodes
     /// [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,

@@ -99,7 +99,7 @@ pub struct QuorumSweep {
     #[arg(long, value_name = "LIMITS", help_heading = "Cluster")]
     pub volume: Option<Volume>,
 
-    /// What a replica must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
+    /// What a node must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
     /// operating system
     #[arg(long, value_name = "fsync|os", default_value = "fsync", value_parser = durability_text::parse,
         help_heading = "Cluster")]

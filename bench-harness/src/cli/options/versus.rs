@@ -89,7 +89,7 @@ pub struct ClusterOptions {
     #[arg(long, value_name = "N", default_value_t = 2, help_heading = "Cluster")]
     pub quorum: u8,
 
-    /// What a replica must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
+    /// What a node must do to hold a write: "fsync", sync it to its disk, or "os", hand it to the
     /// operating system
     #[arg(long, value_name = "fsync|os", default_value = "fsync", value_parser = durability_text::parse,
         help_heading = "Cluster")]

@@ -42,7 +42,7 @@ pub enum Scenario {
     LeaderDiskLoss,
     /// The load is 5 times as high for the second quarter of the run. By default it fills 70 % of links of 1MB/s
     Overload,
-    /// The leader's links have a fifth of their bandwidth for the second quarter of the run, so it should give way. The
+    /// The leader's links have a fifth of their bandwidth for the second quarter of the run, so it should step down. The
     /// defaults are those of overload
     SlowLeader,
 }

@@ -63,7 +63,7 @@ async fn try_connections(
         for ping in wave? {
             if ping.await.is_err_and(|error| is_for_connections(&error)) {
                 bail!(
-                    "node {node} has no room for {}: choose fewer --clients, or restart it with a larger --connections",
+                    "node {node} cannot accept {}: choose fewer --clients, or restart it with a larger --connections",
                     counted(needed.into(), "more connection")
                 );
             }
