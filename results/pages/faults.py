@@ -7,8 +7,8 @@ from .report import Report, number
 from .stores import STORES
 
 FAULTS = {
-    "leader-kill": "The leader's process dies",
-    "leader-pause": "The leader falls silent",
+    "leader-kill": "The leader crashes",
+    "leader-pause": "The leader hangs",
     "catch-up": "A follower pauses at full load",
     "slow-leader": "The leader's links slow down",
     "overload": "The load exceeds the links",
@@ -40,14 +40,10 @@ def recovery(report: Report) -> str:
 
 
 def overload(report: Report) -> str:
-    succeeded, offered = goodput(report)
+    succeeded, _ = goodput(report)
     value_kib, link_mb = map(number, report.find(r"(?s)(\S+)KiB values.*?link 2 = (\S+)MB/s").groups())
     share = number(succeeded) * value_kib * 1024 / (link_mb * 1e6)
-    return (
-        f"Offered {offered} writes/s of {value_kib:g} KiB, a cluster acknowledges {succeeded}, which is "
-        f"{'about all that' if share >= REACHED_SHARE else f'{100 * share:.0f} % of what'} its links of "
-        f"{link_mb:g} MB/s carry, and afterwards {recovery(report)}."
-    )
+    return f"During the overload, acknowledged values fill {100 * share:.0f} % of the links' {link_mb:g} MB/s."
 
 
 def leader_changes(report: Report) -> str:
@@ -65,7 +61,7 @@ def row(fault: str, report: Report) -> list[str]:
         rate, after = "–", "followers stay behind" if time == "never" else f"followers catch up within {time}"
     cells = [downtime(report), figures["write p99"], rate, figures["failed (share)"]]
     # The long commands would otherwise push a unit into the next line.
-    return [fault, *(cell.replace(" ", "\N{NO-BREAK SPACE}") for cell in cells), after, report.source]
+    return [fault, *(cell.replace(" ", "\N{NO-BREAK SPACE}") for cell in cells), markdown.rounded(after), report.source]
 
 
 def table(reports: Mapping[str, Report]) -> str:
@@ -88,10 +84,10 @@ def surge_outcome(report: Report, store: str) -> str:
 
 
 def surge(report: Report) -> str:
-    text = "\n".join(surge_outcome(report, store) for store in report.rows())
+    text = "\n".join(markdown.rounded(surge_outcome(report, store)) for store in report.rows())
     planned = number(report.find(r"([\d,]+) calls/s")[1]) * number(report.find(r"load at (\S+) times")[1])
     offered = {STORES[store]: number(goodput(report, store)[1]) for store in report.rows()}
     if spared := [store for store, rate in offered.items() if rate < REACHED_SHARE * planned]:
         text += f"\n\nThe load generator sent fewer than {planned:,.0f} writes/s to {markdown.listed(spared)}."
-        text += " So the counts of calls differ between the stores."
+        text += " The stores therefore received different numbers of calls."
     return text

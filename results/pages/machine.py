@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from statistics import median
 from typing import Any
 
+from .markdown import rounded
 from .report import Report, ReportError
 
 
@@ -14,10 +15,9 @@ def commit(environment: Any) -> str:
 def description(report: Report) -> str:
     host = report.data["environment"]
     return (
-        f"Quorate {host['version']}, commit {commit(host)}, profile `{host['profile']}`, "
-        f"measured on {host['time'][:10]}. "
-        f"{'Virtual machine' if host['virtual_machine'] else 'Machine'}: {host['cores']} cores of {host['cpu']}, "
-        f"{host['memory_bytes'] / 2**30:.0f} GiB RAM, {host['os']} {host['kernel']}, {host['file_system']}."
+        f"Quorate {host['version']} was built with the profile `{host['profile']}`, and measured on {host['time'][:10]}. "
+        f"The {'virtual ' if host['virtual_machine'] else ''}machine has {host['cores']} cores of {host['cpu']}, "
+        f"{host['memory_bytes'] / 2**30:.0f} GiB of RAM, {host['os']} {host['kernel']} and {host['file_system']}."
     )
 
 
@@ -28,9 +28,9 @@ def syncs(quorums: Report) -> str:
     syncs_us = [node["log"]["sync_us"]["p50"] for run in runs for node in run["nodes"] if node["log"]]
     if not syncs_us:
         raise ReportError(f"the report '{quorums.name}' lacks the nodes' sync times at n = 2 on one machine")
-    return (
-        f"A sync took {quorums.data['environment']['fsync']['p50_us']:,} µs alone, "
-        f"and {median(syncs_us):,.0f} µs in the run of n = 2 on one machine."
+    return rounded(
+        f"A sync took {quorums.data['environment']['fsync']['p50_us']:,} µs on the idle machine, "
+        f"and {median(syncs_us):,.0f} µs under the load of the first table."
     )
 
 

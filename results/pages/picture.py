@@ -6,7 +6,7 @@ from pathlib import Path
 from .report import ReportError
 
 CHARTS = ("Writes per second", "Latency")
-# The room for a title above a chart, and for a caption below it.
+# The space for a title above a chart, and for a caption below it.
 MARGIN_PX = 24
 
 

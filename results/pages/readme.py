@@ -2,38 +2,27 @@
 
 from collections.abc import Mapping
 
-from . import faults, markdown, stores
-from .report import Report, number, without_brackets
+from . import markdown, quorums, stores
+from .report import Report, without_brackets
 
-# The reports that only README.md shows.
-OWN_REPORTS = ("readme", "outages")
-
-
-def outages(report: Report) -> str:
-    """The last table of `bench-harness quorums`."""
-    rows = report.table("^Failures with")[""]
-    return markdown.table(["", *rows["n = 1"]], [[name, *row.values()] for name, row in rows.items()])
+COMPARED = ("quorate", "redis", "etcd")
 
 
-def headline(reports: Mapping[str, Report]) -> str:
-    versus, redis = reports["versus"], reports["redis"]
-    writes, reads = versus.rows(), redis.rows()["reads/s at 64 × 1"]
-    clients, host = versus.find(r"\d+ clients")[0], versus.data["environment"]
+def outages(reports: Mapping[str, Report]) -> str:
+    rows = quorums.outages(reports)
+    return markdown.table(["quorum", *rows["n = 1"]], [[name, *row.values()] for name, row in rows.items()])
+
+
+def headline(versus: Report) -> str:
+    writes, cores = versus.rows(), versus.data["environment"]["cores"]
+    heads = [versus.find(r"\d+ clients")[0], *(stores.with_version(versus, store) for store in COMPARED)]
     rows = [
-        [f"{figure}, {clients}", *(without_brackets(writes[store][figure]) for store in ("quorate", "redis", "etcd"))]
+        [figure, *(without_brackets(writes[store][figure]) for store in COMPARED)]
         for figure in ("writes/s", "median write", "p99")
     ]
-    rows.append(["reads/s, 64 clients", reads["Quorate"], reads["Redis"], "not measured"])
     rows.append(["a failover keeps acknowledged writes", "yes", "not if a lagging replica is promoted", "yes"])
-    lines = [
-        markdown.table(["", "Quorate", "Redis", "etcd"], rows),
-        "",
-        "Two of three servers sync each write. Reads are linearizable in Quorate, and from a single server in Redis.",
-        f"All servers and the load shared {host['cores']} cores of {host['cpu']} and one disk.",
-    ]
-    disk = max((without_brackets(row[stores.RATIO]) for row in stores.disk(redis)), key=number, default="1")
-    if number(disk) > 1:
-        lines.append(f"Quorate writes up to {disk} × as many bytes to disk as Redis.")
-    killed, silent = (faults.downtime(reports[name]) for name in ("leader-kill", "leader-pause"))
-    lines += ["", f"There, writes pause for {killed} after a crash of Quorate's leader, and for {silent} after a hang."]
-    return "\n".join(lines)
+    return (
+        f"{markdown.table(heads, rows)}\n\n"
+        f"Two of three nodes sync each write. All nodes and clients shared {cores} cores and one disk "
+        f"([report](results/reference/{versus.name}.md))."
+    )

@@ -1,6 +1,6 @@
 """A stored report, as the harness shows it.
 
-Figures stay the text that the harness prints, so a page and the report that it links to always agree.
+Pages round the text that the harness prints, so a page and the report that it links to always agree.
 """
 
 import re
@@ -72,7 +72,7 @@ class Report:
     @property
     def summary(self) -> str:
         """What the harness prints without --verbose."""
-        return self.markdown.partition("\n#")[0]
+        return self.markdown.partition("### ")[2].partition("\n#")[0]
 
     def find(self, pattern: str) -> re.Match[str]:
         if not (found := re.search(pattern, self.markdown, re.MULTILINE)):

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from string import Template
 
-from . import faults, machine, markdown, quorums, readme, stores
+from . import faults, machine, markdown, quorums, stores
 from .report import Report, without_brackets
 
 
@@ -26,22 +26,14 @@ def scale_table(report: Report) -> str:
 
 
 def page(reports: Mapping[str, Report]) -> str:
-    shown = [report for report in reports.values() if report.name not in readme.OWN_REPORTS]
+    repeated = [report for report in reports.values() if report.data["plan"]["repeats"] > 1]
     models = ("median write in the slowest site", "visible everywhere", "stale reads", "lost writes", "conflicts")
     text = Template(Path(__file__).with_suffix(".template").read_text(encoding="utf-8")).substitute(
-        {f"{report.name}_source": report.source for report in shown},
-        advice=quorums.advice(reports["quorums"]),
-        cost_of_2=quorums.cost(reports["quorums"], "n = 2"),
-        cost_of_3=quorums.cost(reports["quorums"], "n = 3"),
-        lag_near=quorums.lag(reports["quorums"], "one machine"),
-        lag_far=quorums.lag(reports["quorums"], "three regions"),
-        downtime_killed=faults.downtime(reports["leader-kill"]),
-        downtime_silent=faults.downtime(reports["leader-pause"]),
+        {f"{report.name}_source": report.source for report in reports.values()},
         overload=faults.overload(reports["overload"]),
-        redis_verdict=stores.redis_verdict(reports["redis"]),
         machine=machine.description(reports["quorums"]),
         syncs=machine.syncs(reports["quorums"]),
-        repeats=machine.repeats(shown),
+        repeats=machine.repeats(repeated),
         quorums_load=quorums.load(reports["quorums"]),
         quorums=quorums.table(reports["quorums"]),
         faults=faults.table(reports),
@@ -50,7 +42,9 @@ def page(reports: Mapping[str, Report]) -> str:
         surge=faults.surge(reports["surge"]),
         margin=f"{100 * stores.MARGIN:.0f} %",
         redis=stores.redis_table(reports["redis"]),
-        redis_limits=" ".join(reports["redis"].remarks("The load generator")),
+        redis_limits=stores.generator_limits(reports["redis"]),
+        cpu=stores.cpu_table(reports["redis"]),
+        single_write_disk=stores.single_write_disk(reports["redis"]),
         versus=stores.table(reports["versus"]),
         redis_guarantee=stores.redis_guarantee(reports["versus"]),
         tls=excerpt(reports["tls"], "connections", "writes/s", "median write", "adds", "p99"),
@@ -61,4 +55,4 @@ def page(reports: Mapping[str, Report]) -> str:
         scale_values=reports["scale"].find(r"(\S+) values")[1],
         scale_limits=" ".join(reports["scale"].remarks("The CPUs")),
     )
-    return "".join(f"{line.rstrip()}\n" for line in text.replace("\n\n\n", "\n\n").splitlines())
+    return "\n".join(line.rstrip() for line in re.sub(r"\n{3,}", "\n\n", text).splitlines())

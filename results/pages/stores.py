@@ -1,9 +1,11 @@
 """Quorate beside Redis at many loads, and beside all other stores at one."""
 
 from collections.abc import Iterator
+from statistics import median
+from typing import Any
 
 from . import markdown
-from .report import Report, ReportError, Row, Section, number, without_brackets
+from .report import Report, ReportError, Section, number, without_brackets
 
 STORES = {
     "quorate": "Quorate",
@@ -28,25 +30,53 @@ def loads(redis: Report) -> Iterator[tuple[str, Section]]:
         yield title.partition(", for ")[0].split(" at ")[-1].removeprefix("one server with "), figures
 
 
-def speed(redis: Report, figure: str) -> str:
-    """Such as `1.0 to 2.6 times as fast`, over all loads at which the harness judges the figure."""
+def ratios(redis: Report, figure: str) -> list[str]:
+    """Quorate ÷ Redis at each load at which the harness judges the figure."""
     rows = [figures[figure] for _, figures in loads(redis) if figure in figures and figures[figure][STANDING] != "–"]
-    if not (ratios := [number(row[RATIO]) for row in rows]):
+    if not rows:
         raise ReportError(f"the report '{redis.name}' judges '{figure}' at no load")
-    return f"{min(ratios):.1f} to {max(ratios):.1f} times as fast"
+    return [row[RATIO] for row in rows]
 
 
-def disk(redis: Report) -> list[Row]:
-    return [figures["disk/write"] for _, figures in loads(redis) if "disk/write" in figures]
+def generator_limits(redis: Report) -> str:
+    limits = [line.partition(", so ")[2].split(" may do more ") for line in redis.remarks("The load generator needed")]
+    sentences = [f"For {store}, these are {rates}" for store, rates in limits]
+    start = "Rates at which the load generator needed a whole core are lower bounds."
+    return " ".join([start, *sentences]) if sentences else ""
 
 
-def redis_verdict(redis: Report) -> str:
-    verdict = (
-        f"Quorate writes {speed(redis, 'writes/s')}, depending on the load. "
-        f"It reads {speed(redis, 'reads/s')} as a single Redis."
-    )
-    most = max((number(row[RATIO]) for row in disk(redis)), default=1.0)
-    return verdict + (f" It writes up to {most:.1f} times as much to disk." if is_loss("disk/write", most) else "")
+def unpipelined_runs(redis: Report, store: str, clients: int, calls: str) -> list[Any]:
+    load = {"clients": clients, "in_flight": 1, "reads": float(calls == "reads")}
+    system = store if store == "quorate" else {"peer": store}
+    if not (runs := [run for run in redis.runs(system=system) if load.items() <= run["case"]["load"].items()]):
+        raise ReportError(f"the report '{redis.name}' lacks {calls} of {store} with {clients} clients")
+    return runs
+
+
+def cpu_us(run: Any, calls: str) -> list[float]:
+    """The CPU time per call of the leader, of all followers, and of the load generator."""
+    nodes = [[node["usage"] for node in run["nodes"] if node["leader"] == leads] for leads in (True, False)]
+    return [
+        1e6 * sum(usage["cpu_user_s"] + usage["cpu_system_s"] for usage in usages) / run[calls]["acknowledged"]
+        for usages in (*nodes, [run["harness"]])
+    ]
+
+
+def cpu_table(redis: Report) -> str:
+    rows = []
+    for calls, clients in (("reads", 64), ("writes", 1000)):
+        for store in ("quorate", "redis"):
+            runs = [cpu_us(run, calls) for run in unpipelined_runs(redis, store, clients, calls)]
+            cells = [f"{median(times):.0f} µs" if any(times) else "none" for times in zip(*runs, strict=True)]
+            rows.append([f"{STORES[store]}, {calls} at {clients:,} × 1", *cells])
+    return markdown.table(["CPU time per call", "leader", "followers", "load generator"], rows)
+
+
+def single_write_disk(redis: Report) -> str:
+    leaders = [
+        node for run in unpipelined_runs(redis, "quorate", 1, "writes") for node in run["nodes"] if node["leader"]
+    ]
+    return f"{median(node['disk_bytes_per_write'] for node in leaders) / 1024:.1f} KiB"
 
 
 def ratio(figures: Section, figure: str) -> str:
@@ -73,6 +103,12 @@ def redis_table(redis: Report) -> str:
     return markdown.table(["load", "Quorate", "Redis", "ratio", "ratio of p99", "ratio of disk"], redis_rows(redis))
 
 
+def with_version(versus: Report, store: str) -> str:
+    if store in OWN:
+        return f"{STORES[store]} {versus.data['environment']['version']}"
+    return versus.find(rf"^- ({STORES[store]} \S+):")[1]
+
+
 def table(versus: Report) -> str:
     """A figure of Quorate or its proxy is bold if it loses to any other store."""
     figures, rows = ("writes/s", "median write", "p99"), versus.rows()
@@ -82,10 +118,7 @@ def table(versus: Report) -> str:
         others = (number(rows[other][figure]) for other in STORES if other not in OWN)
         return markdown.bold_if(store in OWN and any(is_loss(figure, number(text) / other) for other in others), text)
 
-    def name(store: str) -> str:
-        return STORES[store] if store in OWN else versus.find(rf"^- ({STORES[store]} \S+):")[1]
-
-    lines = [[name(store), *(cell(store, figure) for figure in figures)] for store in STORES]
+    lines = [[with_version(versus, store), *(cell(store, figure) for figure in figures)] for store in STORES]
     return markdown.table(["store", *figures], lines)
 
 
