@@ -26,6 +26,8 @@ pub struct LogWindow {
     pub window: Window,
     /// The shortest timeouts of this period and of the last one. A period lasts until it has one.
     timeouts: [Duration; 2],
+    /// The longest timeouts of the same two periods.
+    longest_timeouts: [Duration; 2],
     period_ends: Duration,
     /// The batch that measures the latency, and when it has entered.
     probe: Option<(u64, Duration)>,
@@ -35,7 +37,13 @@ impl Default for LogWindow {
     fn default() -> Self {
         let mut window = Window::new(INITIAL_WINDOW, Duration::ZERO);
         window.queue_delay_max = QUEUE_DELAY.as_secs_f64();
-        Self { window, timeouts: [Duration::MAX; 2], period_ends: Duration::ZERO, probe: None }
+        Self {
+            window,
+            timeouts: [Duration::MAX; 2],
+            longest_timeouts: [Duration::ZERO; 2],
+            period_ends: Duration::ZERO,
+            probe: None,
+        }
     }
 }
 
@@ -43,6 +51,7 @@ impl LogWindow {
     /// Notes the timeout of a new write.
     pub fn note_timeout(&mut self, timeout: Duration) {
         self.timeouts[0] = self.timeouts[0].min(timeout);
+        self.longest_timeouts[0] = self.longest_timeouts[0].max(timeout);
     }
 
     fn timeout(&self) -> Duration {
@@ -68,6 +77,7 @@ impl LogWindow {
         window.queue_delay_max = queue.max(QUEUE_DELAY).as_secs_f64().min(super::QUEUE_DELAY_MAX);
         if now >= self.period_ends && self.timeouts[0] < Duration::MAX {
             self.timeouts = [Duration::MAX, self.timeouts[0]];
+            self.longest_timeouts = [Duration::ZERO, self.longest_timeouts[0]];
             self.period_ends = now + MEMORY;
         }
     }
@@ -79,7 +89,21 @@ impl LogWindow {
 
     /// The load up to which a write may enter now.
     pub fn limit(&self, now: Duration, has_waited: bool) -> usize {
-        if has_waited && self.needs_probe(now) { 0 } else { self.window.limit(now, self.timeout()) }
+        if has_waited && self.needs_probe(now) {
+            return 0;
+        }
+        // After a change of leader, the retries of a flood have little time left. A larger burst for them would
+        // congest the links for all other clients.
+        let timeout = self.timeout();
+        self.window.limit(now, timeout, self.longest_timeouts.into_iter().fold(timeout, Duration::max))
+    }
+
+    /// Like [`Window::refuses`], for a write that waits before the log.
+    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration, is_flood: bool) -> bool {
+        // A log that drains for a probe is empty afterwards, so its present delay predicts nothing. A light client's
+        // write then waits only for the probe and for its own commit.
+        let fits_after_probe = !is_flood && self.needs_probe(now) && left > 2 * self.window.latency();
+        !fits_after_probe && self.window.refuses(now, left, timeout, is_flood)
     }
 
     /// Adds a batch that ends with the entry `last`.

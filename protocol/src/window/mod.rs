@@ -171,21 +171,26 @@ impl Window {
     pub fn has_room(&self, now: Duration, size: usize, timeout: Duration) -> bool {
         let load = self.load + size;
         let is_calm = || load <= self.initial.burst && !self.is_full(now) && self.age(now) < NOISE;
-        self.load == 0 || is_calm() || load <= self.limit(now, timeout)
+        self.load == 0 || is_calm() || load <= self.limit(now, timeout, timeout)
     }
 
-    /// The load up to which work with this timeout may enter now.
-    fn limit(&self, now: Duration, timeout: Duration) -> usize {
+    /// The load up to which work with this timeout may enter now. The first burst suits the `longest` timeout on the path.
+    fn limit(&self, now: Duration, timeout: Duration, longest: Duration) -> usize {
         let (age, target) = (self.age(now).as_secs_f64(), self.target(timeout));
         let limit = if age > LATE_TARGETS * target {
             0.0
         } else if self.is_full(now) || age > self.latency + NOISE.as_secs_f64() {
             self.rate * target
         } else {
-            let haste = GROWTH_ROUND_TRIPS * self.distance / timeout.as_secs_f64();
+            let haste = GROWTH_ROUND_TRIPS * self.distance / longest.as_secs_f64();
             self.burst.max(self.initial.burst as f64 * (1.0 + haste * haste))
         };
         self.initial.floor.max(limit as usize)
+    }
+
+    /// Whether waiting work was recently refused.
+    pub fn is_refusing(&self, now: Duration) -> bool {
+        now < self.refusing.0
     }
 
     /// Decides whether to refuse waiting work that has only this time `left`. Only a flood is refused early.

@@ -355,3 +355,25 @@ fn a_sync_that_is_applied_in_steps_gives_the_same_rate_as_one_that_is_applied_at
     });
     assert_eq!((in_steps, at_once), (40.0, 40.0));
 }
+
+#[test]
+fn a_short_timeout_enlarges_the_first_burst_only_if_no_write_has_a_longer_one() {
+    let burst_kib = |timeouts_ms: &[u64]| {
+        let mut log = LogWindow::default();
+        log.window.distance = 0.05;
+        timeouts_ms.iter().for_each(|ms| log.note_timeout(Duration::from_millis(*ms)));
+        log.limit(Duration::ZERO, false) >> 10
+    };
+    assert_eq!([&[2000][..], &[500, 2000], &[500]].map(burst_kib), [320, 320, 1280]);
+}
+
+#[test]
+fn a_log_that_drains_for_a_probe_refuses_no_light_write_that_fits_into_the_empty_log() {
+    let refuses = |(probe_due, left_ms, is_flood)| {
+        let mut log = LogWindow::default();
+        log.window = Window { probe_due, latency: 0.05, ..loaded_window(true) };
+        log.refuses(TIMEOUT / 2, Duration::from_millis(left_ms), TIMEOUT, is_flood)
+    };
+    let cases = [(0.0, 900, false), (0.0, 90, false), (0.0, 900, true), (9.0, 900, false)];
+    assert_eq!(cases.map(refuses), [false, true, true, true]);
+}

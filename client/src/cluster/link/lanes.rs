@@ -222,8 +222,11 @@ impl ConnectionState {
         let is_wanted = self.slots.is_held(id);
         let left = deadline.at.saturating_duration_since(now);
         let is_hopeless = is_wanted && may_refuse && lane.window.refuses(time, left, timeout, true);
-        // A request that has waited can afford less of a queue. So a flood gives way to other clients on its link.
-        let timeout = left.clamp(timeout / 2, timeout);
+        // A request that has waited can afford less of a queue. So a flood yields to other clients on its link.
+        // Reads may have waited for a stalled server instead, which no ping shows once the round trip has risen. So
+        // they count as a flood only after a refusal.
+        let is_flood = at == WRITE_LANE || lane.window.is_refusing(time);
+        let timeout = if is_flood { left.clamp(timeout / 2, timeout) } else { timeout };
         if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
             if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
                 self.ping(now);

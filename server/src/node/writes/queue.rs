@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::Index;
 use quorate_protocol::response::Refusal;
-use quorate_protocol::window::{LogWindow, Window};
+use quorate_protocol::window::LogWindow;
 
 use super::HeldWrite;
 use super::turns::Turns;
@@ -176,7 +176,7 @@ impl WriteQueue {
         let verdict = if !takes_writes(context) {
             // Waiting would not help. The write goes on to the check that refuses it with the real cause.
             Verdict::Proceed
-        } else if would_miss_deadline(&mut self.log.window, context.now, &requester, is_flood) {
+        } else if would_miss_deadline(&mut self.log, context.now, &requester, is_flood) {
             Verdict::TooLate
         } else if !is_batch_full && self.try_admit(context, bytes, limit) {
             self.has_waited = true;
@@ -198,7 +198,7 @@ impl WriteQueue {
     /// Takes the writes that can no longer commit in time, wherever they are in the queue.
     pub(crate) fn take_too_late_writes(&mut self, now: Time) -> Vec<HeldWrite> {
         let hopeless = self.waiting.take_all(now, |write, is_flood| {
-            would_miss_deadline(&mut self.log.window, now, &write.requester, is_flood)
+            would_miss_deadline(&mut self.log, now, &write.requester, is_flood)
         });
         hopeless.iter().for_each(|write| self.release_memory(write));
         hopeless
@@ -326,10 +326,10 @@ impl WriteQueue {
 }
 
 /// Whether a waiting write is cancelled, or has too little time left to commit.
-fn would_miss_deadline(window: &mut Window, now: Time, requester: &Requester, is_flood: bool) -> bool {
+fn would_miss_deadline(log: &mut LogWindow, now: Time, requester: &Requester, is_flood: bool) -> bool {
     requester.deadline.is_some_and(|deadline| {
         deadline == CANCELLED_DEADLINE
-            || window.refuses(now, deadline.saturating_sub(now), requester.timeout(), is_flood)
+            || log.refuses(now, deadline.saturating_sub(now), requester.timeout(), is_flood)
     })
 }
 
