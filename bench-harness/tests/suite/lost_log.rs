@@ -63,7 +63,7 @@ fn lose(remove: impl Fn(&Path)) {
     remove(&data.join("log"));
     let checked = check(&RealDisk, &data).unwrap();
     let act = checked.findings.iter().find(|finding| finding.file.starts_with("log")).map(|found| &found.act);
-    assert!(act.is_some_and(|act| act.contains("gets its entries from the other replicas")), "{checked:?}");
+    assert!(act.is_some_and(|act| act.contains("gets its entries from the other nodes")), "{checked:?}");
 
     cluster.restart(holder).unwrap();
     cluster.restart(lacking).unwrap();

@@ -12,9 +12,10 @@ use super::log_output::{Failure, LogOutput, run_with_log};
 use super::settings::{MemoryBound, Plan};
 use super::signals::stop_request;
 use super::{EXIT_DISK, EXIT_FAILURE, EXIT_WRONG_SETTING, allocator, notify, started};
-use crate::directory::{self, DirectorySettings, Identity};
+use crate::directory::{self, DirectoryError, DirectorySettings, Identity};
+use crate::disk::Disk;
 use crate::net::address::joined;
-use crate::node::{CheckpointInterval, NodeError};
+use crate::node::{CheckpointInterval, NodeError, RecoveryError};
 use crate::replica::Membership;
 use crate::server::{self, ExtendedSettings, Resolver, ServerError, ServerSettings, TlsSettings};
 
@@ -55,7 +56,6 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
     directory::finish_replacement(&*server.disk, &server.data)
         .map_err(|error| (error.to_string(), error.kind().exit_code()))?;
     follow_takeover(&mut server);
-    check_may_join(&server).map_err(|error| (error, EXIT_WRONG_SETTING))?;
     let has_run = started_file.map_or(Ok(false), |file| started::check(file, &server.data))?;
     // Certificates that have worked may be on storage that is away for a while.
     let without_tls = if has_run { EXIT_FAILURE } else { EXIT_WRONG_SETTING };
@@ -70,6 +70,7 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
     server.connections_max = raise_descriptor_limit(&server);
     let shutdown = stop_request(log, "acknowledged writes are kept")
         .map_err(|error| (format!("cannot wait for signals: {error}"), EXIT_FAILURE))?;
+    let disk = server.disk.clone();
     let run = || {
         let listeners = server.listen(&listen, peer_address.as_deref())?;
         let listeners = match &http {
@@ -107,6 +108,10 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         )
     };
     run().map_err(|error| {
+        if is_refused_by_unused_directory(&error, &*disk) {
+            let advice = "This directory has no entries and no vote, so you may delete its files";
+            return (format!("{error}. {advice}"), EXIT_WRONG_SETTING);
+        }
         if exit_code(&error) == EXIT_DISK && !matches!(error, ServerError::Node(NodeError::DiskTimeout(_))) {
             started::record_failure(&error.to_string());
         }
@@ -123,18 +128,13 @@ fn follow_takeover(server: &mut ServerSettings) {
     }
 }
 
-/// Refuses `--join` for a directory that an earlier start has made for a new cluster. Joining replaces several files,
-/// which cannot be done in one step.
-fn check_may_join(server: &ServerSettings) -> Result<(), String> {
-    let ServerSettings { disk, data, join, .. } = server;
-    if join.is_some() && Identity::load(&**disk, data).is_ok_and(|stored| stored.is_unused(&**disk, data)) {
-        return Err(format!(
-            "{} was made for a new cluster, but --join needs an empty directory. This directory never joined a \
-             cluster and has no entries, so you may delete its files",
-            data.display()
-        ));
-    }
-    Ok(())
+/// Whether a directory has refused the settings, although nothing would be lost with that directory.
+fn is_refused_by_unused_directory(error: &ServerError, disk: &dyn Disk) -> bool {
+    let ServerError::Recovery(RecoveryError::Directory(DirectoryError::OtherSettings { path, .. })) = error
+    else {
+        return false;
+    };
+    Identity::load(disk, path).is_ok_and(|stored| stored.is_unused(disk, path))
 }
 
 /// Checks that clients, replicas and metrics have a port each, and names the settings of those that share one.

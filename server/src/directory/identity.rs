@@ -312,11 +312,11 @@ impl Identity {
         self.formed || load_members(disk, directory).is_ok_and(is_configured)
     }
 
-    /// Whether this directory has no entries, and has promised nothing to any cluster.
+    /// Whether this directory has no entries, and its node has never voted.
     pub(crate) fn is_unused(&self, disk: &dyn Disk, directory: &Path) -> bool {
-        // A node stores the members before it votes or takes an entry (R26). The exceptions are a cluster of one, which
-        // stores none, and a restored directory.
-        let is_waiting = self.members.is_empty() && self.quorums.replicas() > 1 && self.origin.is_none();
+        // A node stores that its cluster has formed before it votes or takes an entry (R26). The exceptions are a
+        // cluster of one, and a restored directory.
+        let is_waiting = !self.formed && self.quorums.replicas() > 1 && self.origin.is_none();
         // The vote gives the same answer, unless an operator has put back an old copy of the identity.
         let has_seen_no_term = |copies: Option<[Checked; 2]>| {
             copies.is_none_or(|copies| {
@@ -334,7 +334,9 @@ impl Identity {
         settings: &DirectorySettings,
         mut differences: String,
     ) -> Result<Self, DirectoryError> {
-        if !self.is_unused(disk, directory) {
+        // Other nodes may have formed the cluster with the members that this node has stored. A cluster of one is
+        // what a start without any settings asks for, and could not be corrected afterwards.
+        if !self.is_unused(disk, directory) || !self.members.is_empty() || settings.quorums.replicas() == 1 {
             if self.origin.is_some() && !self.into_formed().formed {
                 differences += ", by a restore that you can repeat with --in-place and the new settings";
             }

@@ -100,7 +100,9 @@ fn what_cannot_work_is_refused_as_the_transcript_says() {
     server.signal(Signal::TERM);
     assert_eq!(server.wait_end().code(), Some(0), "{}", server.log());
     let join = format!("--id 1 --listen-peers {} --join {}", addresses.peer(1), addresses.client(2));
-    assert_refused(&run(&join, directory.path()), 2, &["you may delete its files"]);
+    for arguments in [&join, ""] {
+        assert_refused(&run(arguments, directory.path()), 2, &["you may delete its files"]);
+    }
     // The settings are fixed once the node has met all replicas.
     let data = directory.path().join("quorate-data");
     let mut identity = Identity::load(&RealDisk, &data).unwrap();

@@ -185,7 +185,7 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
     });
     let is_apart = region.map(|(name, prefix)| {
         format!(
-            "This was region {name}, but the new cluster is no region: its keys that begin with \"{}\" are shared \
+            "This was region {name}, but the new cluster is not a region: its keys that begin with \"{}\" are shared \
              no more. To share them again, run 'quorate regions remove {name} --force' at another region, delete them \
              here, and run 'quorate regions add {name}=HOST:PORT' there. If no other region is left, keep them.\n",
             prefix.escape_ascii()
