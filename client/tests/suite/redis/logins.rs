@@ -6,12 +6,15 @@ use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
 use quorate_client::Client;
+use quorate_server::certificates::{Authority, Validity, save};
 use quorate_server::testing::TestCluster;
+use quorate_tls::Identity;
 use socket2::{Domain, Socket, Type};
 
 use super::process::{request, with_http};
 use super::tls::{Encrypted, Host};
 use super::{Proxy, kinds};
+use crate::command_line_shards::waits;
 use crate::programs::users::{add, quorate_as};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
 use crate::shards::builder;
@@ -142,4 +145,69 @@ fn an_outage_makes_the_proxy_unready_and_logs_no_user_out() {
     site.cluster.restart(killed[1]).unwrap();
     proxy.wait_logged("the proxy is ready");
     wait_for("a write", || (ask(&mut open, "SET a 1") == "+OK").then_some(()));
+}
+
+#[test]
+fn a_forbidden_command_logs_no_connection_out_if_the_certificate_of_the_proxy_names_no_user() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, authority) = (directory.path(), Authority::new("test", Validity::days(30)).unwrap());
+    for (name, identity) in [("node-1", Identity::Node(1)), ("web", Identity::Client("web".into()))] {
+        save(&authority.issue(&identity, Validity::days(30)).unwrap(), &path.join(name)).unwrap();
+    }
+    let cluster = builder(1).tls(path).start().unwrap();
+    let command = |token: &str, line: &str| {
+        let mut command = quorate_as(token, &servers(&cluster), &line.split(' ').collect::<Vec<_>>());
+        command.env("QUORATE_TLS", path.join("web"));
+        command
+    };
+    let root = command("", "users add root --admin").printed();
+    command(&root, "users allow anonymous --read k").printed();
+    command(&root, "users deny anonymous --admin").printed();
+    let proxy = Proxy::of(command("", "redis --listen 127.0.0.1:0"));
+    let mut raw = proxy.connect();
+    assert!(raw.ask("GET other").starts_with("-NOAUTH"));
+    assert_eq!(raw.ask("GET k"), "$-1");
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_token_that_was_revoked_while_it_had_no_connection_does_not_log_in_during_an_outage() {
+    let mut site = Site::start(1);
+    let [idle, first, second] =
+        ["idle", "first", "second"].map(|name| site.administer(&format!("users add {name}")));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", &servers(&site.cluster), "redis", "--listen", "127.0.0.1:0"]);
+    let proxy = Proxy::of(command);
+    let log_in = |token: &str| {
+        let mut raw = proxy.connect();
+        wait_for("the login", || (raw.ask(&format!("AUTH {token}")) == "+OK").then_some(()));
+        raw
+    };
+    log_in(&idle);
+    site.administer("users remove idle");
+    // The second logout shows that a whole round of checks has passed.
+    for (name, token) in [("first", first), ("second", second)] {
+        let mut raw = log_in(&token);
+        site.administer(&format!("users remove {name}"));
+        wait_for("the logout", || raw.ask("PING").starts_with("-NOAUTH").then_some(()));
+    }
+    site.cluster.kill_leader().unwrap();
+    assert!(proxy.connect().ask(&format!("AUTH {idle}")).starts_with("-UNAVAILABLE"));
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_shard_that_has_missed_the_first_user_admits_no_other_machine_and_logs_no_user_out() {
+    let (mut shards, host) = (builder(1).start_shards(2).unwrap(), Host::new());
+    let node = shards[1].kill_leader().unwrap();
+    let root = waits("", &servers(&shards[0]), "users add root --admin", 5, &[]);
+    let proxy = Proxy::start(&shards[0], &host.options());
+    let mut open = connect_as_remote(&proxy, &host);
+    assert_eq!(ask(&mut open, &format!("AUTH {}", root.trim())), "+OK");
+    shards[1].restart(node).unwrap();
+    shards[0].pause(node).unwrap();
+    let made_up = format!("AUTH {}", "x".repeat(43));
+    assert!(ask(&mut connect_as_remote(&proxy, &host), &made_up).contains("has no users"));
+    assert_eq!(ask(&mut open, "PING"), "+PONG");
+    shards[0].resume(node).unwrap();
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_io::Timer;
 use quorate_client::{Error, ErrorKind};
+use quorate_protocol::user::RESERVED;
 use quorate_tls::Credentials;
 
 use super::errors::is_unauthenticated;
@@ -62,13 +63,17 @@ pub(crate) async fn check(listener: &Listener) -> Result<(), Obstacle> {
 
 /// Checks that a leader answers, and accepts the proxy's token. A proxy without a token may be meant only for logins.
 async fn check_leader(users: &Users) -> Result<(), Error> {
-    if !users.has_own_token && users.without_login().is_none() {
-        // Unlike the proxy's own user, this question leaves no line in the audit log.
-        return users.existed_recently().await.map(drop);
+    if users.has_own_token {
+        return users.own().check().await.result;
     }
-    match users.own().check().await {
-        Err(error) if is_unauthenticated(&error) && !users.has_own_token => Ok(()),
-        checked => checked.map(drop),
+    match users.valid().first() {
+        Some(user) => user
+            .check()
+            .await
+            .result
+            .or_else(|error| if is_unauthenticated(&error) { Ok(()) } else { Err(error) }),
+        // This read needs no user, so it leaves no line in the audit log.
+        None => users.own().client.get(RESERVED).await.map(drop),
     }
 }
 

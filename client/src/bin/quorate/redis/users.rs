@@ -1,6 +1,6 @@
 //! [`Users`]: finds the user of a login. The cluster enforces the permissions.
 //!
-//! No verdict lasts. Each login asks a leader, and a background task asks again for the open connections. While no
+//! No verdict lasts. Each login asks a leader, and a background task asks again for all known tokens. While no
 //! leader answers, the last verdict holds, so an outage logs no connection out.
 
 use std::cell::{Cell, RefCell};
@@ -10,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::zip;
-use quorate_client::internal::{join_all, router, within};
-use quorate_client::{Builder, Error, ErrorKind};
+use quorate_client::internal::{check_user, join_all, router, within};
+use quorate_client::{Builder, Error, ErrorKind, Reason};
+use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::PROBE_TOKEN;
 use smol::lock::Semaphore;
 
-use super::engine::{Common, User};
-use super::errors::is_unauthenticated;
+use super::engine::{Answer, Common, User};
 use super::verdict::Verdict;
 
 /// The most tokens in use. A cluster has no more, unless it has no users and takes any token.
@@ -31,8 +31,9 @@ const TRY_TIME_MIN: Duration = Duration::from_millis(10);
 /// The shortest time between two repetitions of a question that no login needs to be new.
 const CHECK_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause between two checks of the users that have open connections.
-const REFRESH_PAUSE: Duration = Duration::from_secs(2);
+/// The pause between two checks of all known tokens. It grows with their number, which bounds the rate of checks.
+const REFRESH_PAUSE_MIN: Duration = Duration::from_secs(2);
+const REFRESH_PAUSE_PER_TOKEN: Duration = Duration::from_millis(5);
 
 /// How long the login with a known token waits for a leader. After that, the last verdict counts.
 const KNOWN_TOKEN_WAIT: Duration = Duration::from_millis(500);
@@ -43,7 +44,7 @@ pub(super) struct Users {
     pub(super) has_own_token: bool,
     of_tokens: RefCell<HashMap<String, Rc<User>>>,
     tries: Semaphore,
-    exist: Verdict<Result<bool, Error>>,
+    probe: Verdict<Result<Option<ShardId>, Error>>,
     /// Whether a leader has last said that the cluster has no users.
     is_cluster_open: Cell<bool>,
     /// The settings of all clients, without a token.
@@ -59,7 +60,7 @@ impl Users {
             has_own_token: own_token.is_some(),
             of_tokens: RefCell::default(),
             tries: Semaphore::new(CONCURRENT_LOGINS_MAX),
-            exist: Verdict::new(),
+            probe: Verdict::new(),
             is_cluster_open: Cell::new(false),
             builder,
             common,
@@ -81,7 +82,8 @@ impl Users {
 
     /// Gives the proxy another token, if a leader accepts it. Commands that have begun end with the old token.
     pub(super) async fn replace_own(&self, token: &str) -> Result<(), Error> {
-        let mut new = self.try_token(token).await?;
+        let (mut new, answer) = self.try_token(token).await?;
+        answer.result?;
         // Clients do not notice the change, so they would not load their scripts again.
         new.scripts.clone_from(&self.own().scripts);
         new.cursors.clone_from(&self.own().cursors);
@@ -99,26 +101,46 @@ impl Users {
         }
     }
 
-    /// Regularly asks whether the users with open connections are still valid. Never returns.
+    /// Regularly asks whether the known tokens are still valid. Never returns.
     pub(super) async fn keep_current(&self) {
         loop {
-            Timer::after(REFRESH_PAUSE).await;
+            let tokens = self.of_tokens.borrow().len() as u32;
+            Timer::after(REFRESH_PAUSE_MIN.max(tokens * REFRESH_PAUSE_PER_TOKEN)).await;
             self.of_tokens.borrow_mut().retain(|_, user| user.refused.get().is_none());
-            let in_use = self.in_use();
-            let refresh_users = join_all(in_use.iter().map(|user| user.refresh()).collect());
+            // Users without connections are checked, too, as a login during an outage relies on their last verdict.
+            let users = self.valid();
+            let refresh = async |user: &Rc<User>| self.end_if_replaced(user, &user.refresh().await);
             // A cluster that has lost its users still accepts their tokens.
             let refresh_existence = async {
-                if in_use.iter().any(|user| user.is_proven.get()) {
+                if users.iter().any(|user| user.is_proven.get()) {
                     _ = self.existed_recently().await;
                 }
             };
-            zip(refresh_users, refresh_existence).await;
+            zip(join_all(users.iter().map(refresh).collect()), refresh_existence).await;
         }
     }
 
-    fn in_use(&self) -> Vec<Rc<User>> {
+    /// The users that the cluster has not refused, beginning with the proxy's own.
+    pub(super) fn valid(&self) -> Vec<Rc<User>> {
         let of_tokens = self.of_tokens.borrow();
-        of_tokens.values().filter(|user| has_connections(user)).cloned().chain(self.without_login()).collect()
+        let all = [self.own()].into_iter().chain(of_tokens.values().cloned());
+        all.filter(|user| user.refused.get().is_none()).collect()
+    }
+
+    /// Ends the logins of a user whose cluster was replaced by a restore. The new cluster may lack that user.
+    fn end_if_replaced(&self, user: &User, checked: &Result<(), Error>) {
+        let is_replaced = checked.as_ref().is_err_and(|error| error.reason() == Reason::ClusterReplaced);
+        if is_replaced && !std::ptr::eq(user, &*self.own()) {
+            user.refused.set(Some(Instant::now()));
+        }
+    }
+
+    /// Waits briefly for the answer to a question. The question then goes on, because other logins share it.
+    async fn wait_briefly<T: 'static>(&self, question: impl Future<Output = T> + 'static) -> Option<T> {
+        let mut task = self.common.executor.spawn(question);
+        let answer = within(Timer::after(KNOWN_TOKEN_WAIT), &mut task).await;
+        task.detach();
+        answer
     }
 
     /// Returns the user of a token, if the cluster takes it.
@@ -126,27 +148,23 @@ impl Users {
         let known =
             || self.of_tokens.borrow().get(token).filter(|user| user.refused.get().is_none()).cloned();
         if let Some(user) = known() {
-            return match within(Timer::after(KNOWN_TOKEN_WAIT), user.check()).await {
-                Some(Err(error)) if error.kind() == ErrorKind::Refused => {
-                    // After a restore, for example, only a new client can use the token.
-                    if !is_unauthenticated(&error) {
-                        user.refused.set(Some(Instant::now()));
-                    }
-                    Err(error)
-                }
-                _ => Ok(user),
-            };
+            let asked = user.clone();
+            let checked =
+                self.wait_briefly(async move { asked.check().await.result }).await.unwrap_or(Ok(()));
+            self.end_if_replaced(&user, &checked);
+            return checked.err().filter(|error| error.kind() == ErrorKind::Refused).map_or(Ok(user), Err);
         }
         let permit = within(Timer::after(self.own().client.deadline()), self.tries.acquire());
         let _permit = permit.await.ok_or(Error::Deadline)?;
         if let Some(user) = known() {
             return Ok(user);
         }
-        let new = self.try_token(token).await?;
+        let (new, answer) = self.try_token(token).await?;
+        answer.result?;
         let user = known().unwrap_or_else(|| new.into());
         let mut of_tokens = self.of_tokens.borrow_mut();
         if of_tokens.len() >= TOKENS_MAX {
-            of_tokens.retain(|_, user| has_connections(user));
+            of_tokens.retain(|_, user| Rc::strong_count(user) > 1);
         }
         of_tokens.insert(token.into(), user.clone());
         Ok(user)
@@ -154,62 +172,61 @@ impl Users {
 
     /// Like [`log_in`](Self::log_in), for a client that the proxy does not trust. Returns none if the cluster has no
     /// users, because it then accepts any token.
-    pub(super) async fn log_in_with_proof(&self, token: &str) -> Result<Option<Rc<User>>, Error> {
-        if self.is_cluster_open() && !self.exist(Instant::now()).await? {
+    pub(super) async fn log_in_with_proof(self: &Rc<Self>, token: &str) -> Result<Option<Rc<User>>, Error> {
+        if self.is_cluster_open() && self.shard_with_users(Instant::now()).await?.is_none() {
             return Ok(None);
         }
         let user = self.log_in(token).await?;
         if user.is_proven.get() {
-            within(Timer::after(KNOWN_TOKEN_WAIT), self.existed_recently()).await;
+            let users = self.clone();
+            self.wait_briefly(async move { users.existed_recently().await }).await;
         } else {
             // An answer from before the login would admit a made-up token just after the last user has gone.
-            user.is_proven.set(self.exist(Instant::now()).await?);
+            let Some(shard) = self.shard_with_users(Instant::now()).await? else { return Ok(None) };
+            // The shard that has accepted the token may be one that has missed the first user.
+            check_user(&user.client, shard).await?;
+            user.is_proven.set(true);
         }
-        Ok(Some(user).filter(|user| user.is_proven.get() && !self.is_cluster_open()))
+        Ok(Some(user).filter(|_| !self.is_cluster_open()))
     }
 
     /// Whether the cluster had users within the last second.
     pub(super) async fn existed_recently(&self) -> Result<bool, Error> {
         let now = Instant::now();
-        self.exist(now.checked_sub(CHECK_PAUSE).unwrap_or(now)).await
+        Ok(self.shard_with_users(now.checked_sub(CHECK_PAUSE).unwrap_or(now)).await?.is_some())
     }
 
-    /// Whether the cluster has users, according to a question that was asked no earlier than `since`.
-    async fn exist(&self, since: Instant) -> Result<bool, Error> {
+    /// Returns a shard that has refused an unknown token no earlier than `since`; none if the shard has accepted it.
+    async fn shard_with_users(&self, since: Instant) -> Result<Option<ShardId>, Error> {
         let ask = async {
             // A new client reaches the cluster that new logins reach, also after a restore.
-            let exist = match self.try_token(PROBE_TOKEN).await {
-                Ok(_) => false,
-                Err(error) if is_unauthenticated(&error) => true,
-                Err(error) => return Err(error),
-            };
-            self.is_cluster_open.set(!exist);
-            Ok(exist)
+            let (_, answer) = self.try_token(PROBE_TOKEN).await?;
+            if !answer.is_verdict() {
+                return answer.result.and(Ok(None));
+            }
+            if answer.is_final {
+                self.is_cluster_open.set(answer.result.is_ok());
+            }
+            Ok(answer.result.is_err().then_some(answer.shard))
         };
-        self.exist.since(since, ask).await
+        self.probe.since(since, ask).await
     }
 
-    /// Connects with a token, and returns its user if a leader accepts it.
-    async fn try_token(&self, token: &str) -> Result<User, Error> {
+    /// Connects with a token, and asks a leader about it.
+    async fn try_token(&self, token: &str) -> Result<(User, Answer), Error> {
         let user = User::new(&self.common, self.builder.clone().token(token))?;
         // The user begins with the map of another one, as the shard at the named addresses may be down.
-        let map_of = |user: &Rc<User>| router(&user.client).map();
-        let newest = self.in_use().iter().find_map(map_of);
         if let Some(map) =
-            newest.or_else(|| self.of_tokens.borrow().values().chain([&self.own()]).find_map(map_of))
+            self.valid().iter().chain([&self.own()]).find_map(|other| router(&other.client).map())
         {
             router(&user.client).learn(&map);
         }
-        zip(user.check(), Timer::after(TRY_TIME_MIN)).await.0?;
-        Ok(user)
+        let (answer, _) = zip(user.check(), Timer::after(TRY_TIME_MIN)).await;
+        Ok((user, answer))
     }
 
     pub(super) async fn close(&self) {
         let all: Vec<_> = self.of_tokens.take().into_values().chain([self.own()]).collect();
         join_all(all.iter().map(|user| user.client.close()).collect()).await;
     }
-}
-
-fn has_connections(user: &Rc<User>) -> bool {
-    Rc::strong_count(user) > 1
 }

@@ -17,7 +17,7 @@ struct TokenFile;
 
 impl Credentials for TokenFile {
     const CHANGED: &str = "the token file has changed: commands use the new token";
-    const KEPT: &str = "the token from before stays in use";
+    const KEPT: &str = "the previous token stays in use";
 }
 
 /// Reloads certificates, if there are any. Never returns.

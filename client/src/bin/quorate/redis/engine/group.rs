@@ -134,7 +134,6 @@ pub(super) async fn run<'a>(user: &'a User, jobs: &mut [Job], ticket: Option<Tic
             }
         }
         Err(error) => {
-            user.note(&error);
             for job in jobs {
                 let own = job.units.len().min(count);
                 job.fail(counts, own, &error);

@@ -63,7 +63,7 @@ pub(in crate::redis) struct User {
     pub(in crate::redis) refused: Cell<Option<Instant>>,
     /// Whether the cluster is known to have had users when it accepted the token.
     pub(in crate::redis) is_proven: Cell<bool>,
-    verdict: Verdict<Result<ShardId, Error>>,
+    verdict: Verdict<Answer>,
 }
 
 impl User {
@@ -110,16 +110,8 @@ impl User {
         }
     }
 
-    /// Records the time if a call has failed because the cluster does not know the user.
-    pub(super) fn note(&self, error: &Error) {
-        // One of several shards may only have missed a change of the users.
-        if is_unauthenticated(error) && !self.client.is_sharded() {
-            self.refused.set(Some(Instant::now()));
-        }
-    }
-
-    /// Asks a leader whether it knows the user. Returns the shard that has answered.
-    pub(in crate::redis) async fn check(&self) -> Result<ShardId, Error> {
+    /// Asks a leader whether it knows the user. Concurrent callers share one request.
+    pub(in crate::redis) async fn check(&self) -> Answer {
         let ask = async {
             let (first, others) = self.shards();
             future::or(self.ask_first(first), self.ask_any(others)).await
@@ -128,16 +120,18 @@ impl User {
     }
 
     /// Finds out whether the user is still valid, for its open connections.
-    pub(in crate::redis) async fn refresh(&self) {
+    pub(in crate::redis) async fn refresh(&self) -> Result<(), Error> {
         let (first, others) = self.shards();
-        let answered = match self.ask_first(first).await {
-            Err(error) if !is_unauthenticated(&error) && !others.is_empty() => self.check().await,
-            answered => answered,
-        };
-        // Without a new map, the checks of an idle user could go to a shard that was removed.
-        if let Ok(shard) = answered {
-            _ = internal::router(&self.client).report(shard, Request::Report, self.client.deadline()).await;
+        let mut answer = self.ask_first(first).await;
+        if !answer.is_verdict() && !others.is_empty() {
+            answer = self.check().await;
         }
+        answer.result?;
+        // Without a new map, the checks of an idle user could go to a shard that was removed.
+        _ = internal::router(&self.client)
+            .report(answer.shard, Request::Report, self.client.deadline())
+            .await;
+        Ok(())
     }
 
     /// The lowest shard that serves keys, and the others.
@@ -148,33 +142,52 @@ impl User {
         (shards.pop_first().unwrap_or(HOME), shards)
     }
 
-    /// A change of the users reaches the lowest shard first, so only that shard's verdict logs connections out.
-    async fn ask_first(&self, shard: ShardId) -> Result<ShardId, Error> {
-        let verdict = internal::check_user(&self.client, shard).await;
-        match &verdict {
-            Ok(()) => self.refused.set(None),
-            Err(error) if is_unauthenticated(error) => self.refused.set(Some(Instant::now())),
-            Err(_) => {}
+    async fn ask_first(&self, shard: ShardId) -> Answer {
+        let answer =
+            Answer { shard, is_final: true, result: internal::check_user(&self.client, shard).await };
+        if answer.is_verdict() {
+            self.refused.set(answer.result.is_err().then(Instant::now));
         }
-        verdict.map(|()| shard)
+        answer
     }
 
     /// Asks these shards whether they know the user. Returns only when a shard has accepted or refused the user.
-    async fn ask_any(&self, shards: BTreeSet<ShardId>) -> Result<ShardId, Error> {
+    async fn ask_any(&self, shards: BTreeSet<ShardId>) -> Answer {
         Timer::after(FIRST_SHARD_WAIT).await;
-        let ask = async |shard| internal::check_user(&self.client, shard).await.map(|()| shard);
+        let ask = async |shard| Answer {
+            shard,
+            is_final: false,
+            result: internal::check_user(&self.client, shard).await,
+        };
         let mut asked: Vec<_> = shards.into_iter().map(ask).map(Box::pin).collect();
         future::poll_fn(|cx| {
             let mut checked = Poll::Pending;
-            asked.retain_mut(|verdict| {
-                let Poll::Ready(verdict) = verdict.as_mut().poll(cx) else { return true };
-                if verdict.as_ref().err().is_none_or(is_unauthenticated) {
-                    checked = Poll::Ready(verdict);
+            asked.retain_mut(|answer| {
+                let Poll::Ready(answer) = answer.as_mut().poll(cx) else { return true };
+                if answer.is_verdict() {
+                    checked = Poll::Ready(answer);
                 }
                 false
             });
             checked
         })
         .await
+    }
+}
+
+/// The result of asking a shard's leader whether it knows a user.
+#[derive(Clone)]
+pub(in crate::redis) struct Answer {
+    pub(in crate::redis) shard: ShardId,
+    /// Whether this is the lowest shard. The others may have missed a change of the users, so their verdicts log no
+    /// connection out.
+    pub(in crate::redis) is_final: bool,
+    pub(in crate::redis) result: Result<(), Error>,
+}
+
+impl Answer {
+    /// Whether the leader has accepted or refused the user.
+    pub(in crate::redis) fn is_verdict(&self) -> bool {
+        self.result.as_ref().err().is_none_or(is_unauthenticated)
     }
 }
