@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import re
 import subprocess
+import textwrap
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,16 +15,37 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 VERSION = re.findall(r'(?m)^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text())[0]
 RELEASED = "0.1.3"
 STEPS = "sudo ssh mv quorate quorate-server kubectl docker"
+# Each script runs in a new shell, which lacks the variable that the manual's backup has set.
+NEWEST_BACKUP = "backup=$(ls -t backup-*.tar | head -n 1)\n"
 
 
-def block(page: str, heading: str, number: int = 1) -> str:
-    print(f"{time.strftime('%T')} {page}: {heading} ({number})")
+def steps(page: str, heading: str, *phrases: str) -> str:
+    """A script of the blocks below a heading, which ends at the first that fails.
+
+    Each phrase selects the one block that contains it. Without phrases, all blocks run. A block of settings becomes
+    the command that writes them.
+    """
+    print(f"{time.strftime('%T')} {page}: {heading} {list(phrases)}")
     section = re.split(r"(?m)^##+ ", (REPOSITORY / f"docs/{page}.md").read_text().split(f"# {heading}\n")[1])[0]
-    return str(re.findall(r"(?ms)^```(?:ba)?sh\n(.*?)^```", section)[number - 1])
+    blocks = []
+    for language, indented in re.findall(r"(?ms)^ *```(sh|bash|toml)\n(.*?)^ *```", section):
+        text = textwrap.dedent(indented)
+        blocks.append(f"sudo tee /etc/quorate/main.toml <<'END'\n{text}END\n" if language == "toml" else text)
+    require(blocks, f"{page} has no commands below {heading}")
+
+    def select(phrase: str) -> str:
+        found = [block for block in blocks if phrase in block]
+        require(len(found) == 1, f"{len(found)} blocks below {heading} contain {phrase!r}")
+        return found[0]
+
+    return "".join(f"{{\n{block}}} || exit\n" for block in list(map(select, phrases)) or blocks)
 
 
-def fail_each_step(machine: Machine, script: str, check: Callable[[], None]) -> str:
-    """Runs a block with its first step failing, then its second, and at last none. Returns the last output."""
+def fail_each_step(machine: Machine, script: str, check: Callable[[], None], done_before: str | None = None) -> str:
+    """Runs a script with its first step failing, then its second, and at last none. Returns the last output.
+
+    The last run may fail with the words `done_before`, if the script refuses to repeat what an earlier run completed.
+    """
     machine.run(
         f"mkdir -p ~/failing; rm -f ~/failing/*; for step in {STEPS}; do ln -s /share/step ~/failing/$step; done"
     )
@@ -34,7 +56,8 @@ def fail_each_step(machine: Machine, script: str, check: Callable[[], None]) -> 
             break
         require(done.returncode != 0, f"this succeeds although step {step + 1} has failed:\n{said}")
         check()
-    require(step > 0 and done.returncode == 0, f"this fails after {step} runs with a failing step:\n{said}")
+    is_complete = done.returncode == 0 or (done_before is not None and done_before in done.stderr)
+    require(step > 0 and is_complete, f"this fails after {step} runs with a failing step:\n{said}")
     check()
     print(f"  each of {step} steps has failed once")
     return done.stdout

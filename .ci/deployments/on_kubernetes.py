@@ -1,7 +1,7 @@
 """The manifests, on three machines: an upgrade of what the last release has deployed, and the life of a new cluster."""
 
 from machines import Machine, Network, eventually, require
-from manual import RELEASED, VERSION, await_status, block, fail_each_step, load, never_empty_or_open
+from manual import NEWEST_BACKUP, RELEASED, VERSION, await_status, fail_each_step, load, never_empty_or_open, steps
 
 PAGE = "kubernetes"
 DIRECTORY = "~/server/packaging/kubernetes"
@@ -20,17 +20,17 @@ class Namespace:
     def pods(self, field: str) -> set[str]:
         return set(self.desk.run(f"kubectl get pod quorate-{{0,1,2}} -o jsonpath='{{.items[*].{field}}}'").split())
 
-    def moves_data(self, script: str) -> None:
+    def moves_data(self, script: str, done_before: str | None = None) -> None:
         def check() -> None:
             never_empty_or_open(self.desk, self.servers)
             self.desk.run("kubectl get pod -o name | grep -E 'manage|restore' | xargs -r kubectl delete || true")
 
-        fail_each_step(self.desk, script, check)
+        fail_each_step(self.desk, script, check, done_before)
 
 
 def upgrade_on_one_machine(desk: Machine) -> None:
     desk.run("cp -r /share/old/server ~; kubectl cordon kube2 kube3")
-    desk.paste(block(PAGE, "Install", 1))
+    desk.paste(f"cd {DIRECTORY}\n" + steps(PAGE, "Install", "certificates init", "certificates issue"))
     space = Namespace(desk, "released")
     desk.run("""kubectl apply -k .
         kubectl wait statefulset quorate --for=jsonpath='{.status.availableReplicas}'=3 --timeout=10m
@@ -41,7 +41,7 @@ def upgrade_on_one_machine(desk: Machine) -> None:
         # This was the upgrade in the manual of that release.
         desk.run("kubectl apply -f quorate.yaml; kubectl delete pod quorate-2")
         eventually("a node without TLS ends", lambda: "QUORATE_TLS" in desk.attempt("kubectl logs quorate-2").stdout)
-        desk.paste(block(PAGE, "Install", 2).replace("../kubernetes-production", "."))
+        desk.paste(steps(PAGE, "Upgrade").replace("../kubernetes-production", "."))
     require(space.pods("spec.containers[0].image") == {f"quorate:{VERSION}"}, "an old node runs")
     require(space.pods("spec.nodeName") == {"kube1"}, "the nodes were to share a machine")
     log = desk.run("kubectl logs -l app.kubernetes.io/name=quorate --tail=-1")
@@ -51,7 +51,7 @@ def upgrade_on_one_machine(desk: Machine) -> None:
 
 def rotate(desk: Machine, space: Namespace) -> None:
     before = space.pods("metadata.uid")
-    desk.paste(block(PAGE, "Upgrade") + block(PAGE, "Install", 2))
+    desk.paste(steps(PAGE, "Rotate certificates"))
     served = f"openssl s_client -connect {space.servers[0]} | openssl x509 | cmp - tls/node-1/certificate.pem"
     eventually("the new certificate is in use", lambda: desk.works(served))
     require(space.pods("metadata.uid") == before, "new certificates have replaced a pod")
@@ -59,34 +59,34 @@ def rotate(desk: Machine, space: Namespace) -> None:
 
 def production(desk: Machine) -> None:
     space = Namespace(desk, "production")
-    desk.paste(block(PAGE, "Install", 2))
-    desk.paste(block(PAGE, "Install", 3))
+    desk.paste(steps(PAGE, "Install", "apply"))
+    desk.paste(steps(PAGE, "Install", "add root", "create secret", "add spare", "remove anonymous", "status"))
     desk.run("quorate set greeting hello; seq -f '%g\t'$(printf %01000d 0) 20000 | ./manage quorate import")
     require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
     with load(desk):
         rotate(desk, space)
-        space.moves_data(block(PAGE, "Replace a dead disk", 1))
+        space.moves_data(steps(PAGE, "Replace a dead disk", "delete job", "delete pvc"))
         await_status(desk, "not admitted")
-        admit = block(PAGE, "Replace a dead disk", 2)
+        admit = steps(PAGE, "Replace a dead disk", "admit", "wait\n")
         eventually("node 3 is admitted", lambda: desk.works(admit))
         desk.run("""kubectl create job now --from cronjob/quorate-backup
             kubectl wait job now --for condition=complete --timeout 5m""")
-        space.moves_data(block(PAGE, "Back up", 1))
-        space.moves_data(block(PAGE, "Back up", 2))
+        space.moves_data(steps(PAGE, "Back up", "fetch", "check"))
+        space.moves_data(steps(PAGE, "Back up", "--history", "check"))
     desk.run("quorate set greeting later")
     with load(desk, may_fail=True):
-        space.moves_data(block(PAGE, "Restore", 1))
+        space.moves_data(NEWEST_BACKUP + steps(PAGE, "Restore"), done_before="restored here before")
     require(desk.run("quorate get greeting --timeout 60s") == "hello", "this is not the backup")
     desk.run("kubectl delete namespace production --wait=false")
 
 
 def restore_elsewhere_and_grow(desk: Machine) -> None:
     space = Namespace(desk, "elsewhere")
-    desk.paste(block(PAGE, "Restore", 2))
-    require("start empty" in desk.attempt(block(PAGE, "Install", 2)).stderr, "an empty cluster starts")
-    desk.paste(block(PAGE, "Restore", 1))
+    desk.paste(steps(PAGE, "Restore into a new namespace"))
+    require("start empty" in desk.attempt(steps(PAGE, "Install", "apply")).stderr, "an empty cluster starts")
+    desk.paste(NEWEST_BACKUP + steps(PAGE, "Restore"))
     require(len(space.pods("spec.nodeName")) == 3, "nodes share a machine")
-    desk.paste("cd\n" + block("../server/packaging/kubernetes-shards/README", "Shards in Kubernetes"))
+    desk.paste("cd\n" + steps("../server/packaging/kubernetes-shards/README", "Shards in Kubernetes"))
     desk.run("kubectl wait job -l app.kubernetes.io/name=quorate-grow --for condition=complete --timeout 10m")
     require(len(desk.run("quorate export --timeout 60s").splitlines()) == 20_002, "keys are missing")
     for file in "redis-face", "exchange":

@@ -1,7 +1,9 @@
 """The image, with podman in place of Docker."""
 
 from machines import Machine, Network, require
-from manual import RELEASED, VERSION, block, fail_each_step, load
+from manual import NEWEST_BACKUP, RELEASED, VERSION, fail_each_step, load, steps
+
+RECOVERY = "deploying", "Back up and restore a container"
 
 
 def run(network: Network) -> None:
@@ -11,14 +13,15 @@ def run(network: Network) -> None:
     def never_empty() -> None:
         require("is absent" not in machine.attempt("quorate get greeting").stderr, "the cluster is empty")
 
-    machine.paste(block("deploying", "Containers", 1))
+    machine.paste(steps("deploying", "Containers", "--detach", "greeting"))
     require("chmod" not in machine.run("docker logs quorate 2>&1"), "the data is open to all accounts")
     with load(machine):
-        fail_each_step(machine, block("deploying", "Containers", 2), never_empty)
+        fail_each_step(machine, steps(*RECOVERY, "mktemp"), never_empty)
     machine.run("quorate set greeting later")
-    fail_each_step(machine, block("deploying", "Containers", 3), never_empty)
+    for phrase in "--dry-run", "--in-place <", "docker start", "quorate wait":
+        fail_each_step(machine, NEWEST_BACKUP + steps(*RECOVERY, phrase), never_empty)
     require(machine.run("quorate get greeting --timeout 60s") == "hello", "this is not the backup")
-    machine.paste(block("deploying", "Containers", 4))
+    machine.paste(steps("deploying", "Containers", "bench-harness"))
 
     def count(version: str, volumes: str = "") -> str:
         """Starts a new container with a settings file, and increments a key."""

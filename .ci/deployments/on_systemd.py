@@ -3,16 +3,18 @@
 import re
 
 from machines import Machine, Network, eventually, require
-from manual import RELEASED, VERSION, await_status, block, fail_each_step, load, never_empty_or_open
+from manual import NEWEST_BACKUP, RELEASED, VERSION, await_status, fail_each_step, load, never_empty_or_open, steps
 
 RECOVERY = "backup-and-recovery"
+DISASTER = "disaster-recovery"
+DEPLOY = "deploying", "Three machines"
 DATA = "/var/lib/quorate/main"
 
 
 def own(script: str, node: Machine) -> str:
-    """Gives the settings in a block the node's own number and addresses, as the manual says."""
-    script = re.sub(r'(?m)^(listen.* = ")10\.0\.0\.1', rf"\g<1>{node.address}", script)
-    return script.replace("id = 1", f"id = {node.name[-1]}")
+    """Gives a script the node's own number and addresses, as the manual says."""
+    script = re.sub(r'(?m)^((?:listen.*|http) = ")10\.0\.0\.1', rf"\g<1>{node.address}", script)
+    return script.replace("id = 1", f"id = {node.name[-1]}").replace("node-1/", f"node-{node.name[-1]}/")
 
 
 def mount_new_disk(node: Machine) -> None:
@@ -33,20 +35,19 @@ class Site:
         for machine in self.desk, *self.nodes, self.standby:
             machine.run("cp /share/*/*.deb .")
             version = VERSION if machine is self.standby else RELEASED
-            machine.paste(block("deploying", "Three machines", 2).replace(VERSION, version))
-        self.desk.paste(block("deploying", "Three machines", 3))
+            machine.paste(steps(*DEPLOY, "apt install").replace(VERSION, version))
+        self.desk.paste(steps(*DEPLOY, "certificates init", "certificates issue", "scp -r"))
         for node in self.nodes:
-            node.paste(block("deploying", "Three machines", 4))
-            node.paste(own(block("deploying", "Three machines", 5), node))
-        self.desk.paste(block("deploying", "Three machines", 6))
+            node.paste(own(steps(*DEPLOY, "sudo install", "id = 1", "systemctl"), node))
+        self.desk.paste(steps(*DEPLOY, "export", "greeting", "status"))
         self.desk.profile = "export QUORATE_TLS=~/ca QUORATE_SERVERS=10.0.0.1:7401,10.0.0.2:7401,10.0.0.3:7401"
-        self.desk.paste(block("security", "Users", 1) + block("security", "Users", 2))
+        self.desk.paste(steps("security", "Users"))
         self.desk.profile += " QUORATE_TOKEN=$(cat ~/root.token)"
 
     def upgrade(self) -> None:
         for machine in self.desk, *self.nodes:
-            machine.paste(block("changing-a-cluster", "Restart and upgrade", 1))
-        self.desk.paste(block("changing-a-cluster", "Restart and upgrade", 2))
+            machine.paste(steps("changing-a-cluster", "Restart and upgrade", "apt install"))
+        self.desk.paste(steps("changing-a-cluster", "Restart and upgrade", "--may-stop", "grep release"))
         for node in self.nodes:
             require(VERSION in node.run("sudo /proc/$(pidof quorate-server)/exe --version"), "an old node runs")
             log = node.run("sudo journalctl -u quorate@main")
@@ -63,10 +64,10 @@ class Site:
         self.desk.run("quorate wait")
 
     def back_up(self) -> None:
-        self.moves_data(self.desk, block(RECOVERY, "Backup and recovery"))
+        self.moves_data(self.desk, steps(RECOVERY, "Back up"))
         node = self.nodes[1]
         node.run(f"sudo sed -i 's|{DATA}|/srv/data|' /etc/quorate/main.toml; sudo mkdir /srv/data")
-        require(not node.works(block(RECOVERY, "Back up by schedule")), "the unit starts without a backup")
+        require(not node.works(steps(RECOVERY, "Back up by schedule", "enable")), "the unit starts without a backup")
         require(not node.works("systemctl is-active quorate-backup@main"), "the unit is active without a backup")
         node.run(f"sudo mount --bind {DATA} /srv/data")
         eventually("the unit tries again", lambda: node.works("systemctl is-active quorate-backup@main"))
@@ -88,28 +89,30 @@ class Site:
             entry = desk.run(f"{mistake} 2>&1 | grep -oP 'begin at log entry \\K[0-9]+'")
             desk.run(f"echo SET job/1 newer | {send}")
             expected = desk.run(f"quorate export {keys}").splitlines() + before[1:]
-            self.moves_data(desk, block(RECOVERY, "Undo a mistake", 1).replace("job/", keys).replace("812", entry))
-            desk.paste(block(RECOVERY, "Undo a mistake", 2))
+            undo = steps(RECOVERY, "Undo a mistake", "--history", "--before", "import")
+            self.moves_data(desk, undo.replace("job/", keys).replace("812", entry))
             after = desk.run(f"quorate export {keys}").splitlines()
             require(len(after) == 1000 and after == expected, "the keys differ after the undo")
 
     def restore(self) -> None:
-        self.moves_data(self.desk, block(RECOVERY, "Restore"))
+        shell = NEWEST_BACKUP + steps(RECOVERY, "Restore", "on_all()")
+        for phrase in "check", "install -d", "--dry-run", "main.toml\n", "enable", "wait":
+            self.moves_data(self.desk, shell + steps(RECOVERY, "Restore", phrase))
         require(self.desk.run("quorate get greeting; quorate export job/") == "hello", "this is not the backup")
         self.nodes[2].run(f"sudo quorate-server check {DATA}/old-1")
 
     def take_over(self) -> None:
         desk, standby = self.desk, self.standby
-        desk.run("quorate-server certificates issue ca --node 4 --out tls; scp -r tls ca root.token 10.1.0.1:")
+        desk.run("quorate-server certificates issue ca --node 4 --out node-4; scp -r node-4 ca root.token 10.1.0.1:")
         standby.profile = desk.profile + " QUORATE_SERVERS=10.1.0.1:7401"
         mount_new_disk(standby)
-        standby.paste(block("deploying", "Three machines", 4))
-        standby.paste(block(RECOVERY, "Set up a standby"))
-        watch = block(RECOVERY, "Watch what it lacks")
+        standby.paste(own(steps(*DEPLOY, "sudo install"), standby))
+        standby.paste(steps(DISASTER, "Set up a standby"))
+        watch = steps(DISASTER, "Monitor the standby's lag")
         eventually("the standby has caught up", lambda: standby.works(watch))
         token = "quorate lock job -- printenv QUORATE_FENCING_TOKEN"
         with load(desk):
-            takeover = block(RECOVERY, "Take over")
+            takeover = steps(DISASTER, "Take over")
             require(not standby.works(takeover.replace("--confirm quorate", "--confirm other")), "any name counts")
             require(not standby.works("systemctl is-active quorate@main"), "a refused takeover starts a node")
             self.moves_data(standby, takeover)
@@ -117,15 +120,18 @@ class Site:
             for side in desk, standby:
                 await_status(side, "split brain: after")
         for node in self.nodes:
-            node.paste(block(RECOVERY, "Keep the old cluster out"))
+            node.paste(steps(DISASTER, "Keep the old cluster out"))
         await_status(standby, "well")
 
     def go_back(self) -> None:
-        require(not self.nodes[2].works(own(block(RECOVERY, "Return", 1), self.nodes[2])), "old data has started")
+        require(not self.nodes[2].works(steps(DISASTER, "Return", "main-old")), "a mount point was moved")
+        require(not self.nodes[2].works(steps(DISASTER, "Return", "enable --now")), "old data has started")
         self.nodes[2].run(f"sudo umount {DATA}")
         for node in self.nodes:
-            self.moves_data(node, own(block(RECOVERY, "Return", 1), node))
-        self.moves_data(self.desk, block(RECOVERY, "Return", 2))
+            for phrase in "main-old", "id = 1", "enable --now":
+                self.moves_data(node, own(steps(DISASTER, "Return", phrase), node))
+        for phrase in "add 1=", "quorum 2", "remove 4", "add 4=":
+            self.moves_data(self.desk, steps(DISASTER, "Return", "export", phrase))
         await_status(self.desk, "all 4 nodes are up")
 
 

@@ -1,4 +1,4 @@
-# The nodes of ../kubernetes on separate machines, with daily backups. docs/deploying.md has the commands.
+# The nodes of ../kubernetes on separate machines, with daily backups. docs/kubernetes.md has the commands.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

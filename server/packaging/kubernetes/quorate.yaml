@@ -157,7 +157,7 @@ spec:
               port: http
             periodSeconds: 2
             timeoutSeconds: 2
-          # All keys and values are in memory. The limit must leave room above --memory-mib: docs/limits.md#memory.
+          # All keys and values are in memory. The limit needs a margin above --memory-mib: docs/limits.md#memory.
           # Where a limit allows less than two CPUs, a node does not poll for traffic: it is slower then.
           resources:
             requests:
