@@ -90,6 +90,10 @@ pub(super) fn run(
     offline::refuse_unless_empty(&**disk, &path, &to)?;
     let judged = offline::check_and_judge(&*source, &path).ok();
     let cluster = NewCluster::read(&*source, &path, changes)?;
+    if let Some((checked, doubt)) = judged {
+        warn_of(doubt);
+        warn_of_differences(&checked, &server, peer_address.as_ref());
+    }
     // The copy of a pipe makes room for the new checkpoint.
     drop(source);
     if let Some(replacement) = &replacement {
@@ -97,10 +101,6 @@ pub(super) fn run(
     }
     let (restored, contents) =
         cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
-    if let Some((checked, doubt)) = judged {
-        warn_of(doubt);
-        warn_of_differences(&checked, &server, peer_address.as_ref());
-    }
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
     let text = describe_restored(&server.data.display().to_string(), &restored)
         + &describe_contents(contents)
