@@ -211,3 +211,20 @@ fn a_shard_that_has_missed_the_first_user_admits_no_other_machine_and_logs_no_us
     assert_eq!(ask(&mut open, "PING"), "+PONG");
     shards[0].resume(node).unwrap();
 }
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn a_shard_that_has_missed_a_user_does_not_refuse_its_known_token_while_the_lowest_shard_stalls() {
+    let mut shards = builder(1).start_shards(2).unwrap();
+    let root = add("", &servers(&shards[0]), &["root", "--admin"]);
+    let node = shards[1].kill_leader().unwrap();
+    let login = format!("AUTH {}", waits(&root, &servers(&shards[0]), "users add app", 5, &[]).trim());
+    let proxy = Proxy::start(&shards[0], &[]);
+    let mut raw = proxy.connect();
+    assert_eq!(raw.ask(&login), "+OK");
+    shards[1].restart(node).unwrap();
+    assert!(raw.ask("GET a").starts_with("-NOAUTH the token"));
+    shards[0].pause(node).unwrap();
+    assert_eq!(raw.ask(&format!("PING ; {login}")), "+PONG ; +OK");
+    shards[0].resume(node).unwrap();
+}

@@ -38,6 +38,9 @@ const REFRESH_PAUSE_PER_TOKEN: Duration = Duration::from_millis(5);
 /// How long the login with a known token waits for a leader. After that, the last verdict counts.
 const KNOWN_TOKEN_WAIT: Duration = Duration::from_millis(500);
 
+/// How long the lowest shard may take to confirm that the cluster has lost or gained its users.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(2);
+
 pub(super) struct Users {
     /// The proxy's own user, for the connections that do not log in.
     own: RefCell<Rc<User>>,
@@ -149,8 +152,8 @@ impl Users {
             || self.of_tokens.borrow().get(token).filter(|user| user.refused.get().is_none()).cloned();
         if let Some(user) = known() {
             let asked = user.clone();
-            let checked =
-                self.wait_briefly(async move { asked.check().await.result }).await.unwrap_or(Ok(()));
+            let answer = self.wait_briefly(async move { asked.check().await }).await;
+            let checked = answer.filter(|answer| answer.is_final).map_or(Ok(()), |answer| answer.result);
             self.end_if_replaced(&user, &checked);
             return checked.err().filter(|error| error.kind() == ErrorKind::Refused).map_or(Ok(user), Err);
         }
@@ -200,7 +203,12 @@ impl Users {
     async fn shard_with_users(&self, since: Instant) -> Result<Option<ShardId>, Error> {
         let ask = async {
             // A new client reaches the cluster that new logins reach, also after a restore.
-            let (_, answer) = self.try_token(PROBE_TOKEN).await?;
+            let (probe, mut answer) = self.try_token(PROBE_TOKEN).await?;
+            // A distant lowest shard never answers first, but it has to confirm a change.
+            if !answer.is_final && answer.result.is_ok() != self.is_cluster_open() {
+                let confirmed = within(Timer::after(CONFIRMATION_WAIT), probe.ask_first()).await;
+                answer = confirmed.filter(Answer::is_verdict).unwrap_or(answer);
+            }
             if !answer.is_verdict() {
                 return answer.result.and(Ok(None));
             }

@@ -113,16 +113,26 @@ impl User {
     /// Asks a leader whether it knows the user. Concurrent callers share one request.
     pub(in crate::redis) async fn check(&self) -> Answer {
         let ask = async {
-            let (first, others) = self.shards();
-            future::or(self.ask_first(first), self.ask_any(others)).await
+            let (_, others) = self.shards();
+            let patience =
+                Timer::after(if others.is_empty() { Duration::ZERO } else { self.client.deadline() });
+            let ask_first = async {
+                let answer = self.ask_first().await;
+                // A shard that was just restored fails at once, while the others still serve the user.
+                if !answer.is_verdict() {
+                    patience.await;
+                }
+                answer
+            };
+            future::or(ask_first, self.ask_any(others)).await
         };
         self.verdict.since(Instant::now(), ask).await
     }
 
     /// Finds out whether the user is still valid, for its open connections.
     pub(in crate::redis) async fn refresh(&self) -> Result<(), Error> {
-        let (first, others) = self.shards();
-        let mut answer = self.ask_first(first).await;
+        let (_, others) = self.shards();
+        let mut answer = self.ask_first().await;
         if !answer.is_verdict() && !others.is_empty() {
             answer = self.check().await;
         }
@@ -142,7 +152,9 @@ impl User {
         (shards.pop_first().unwrap_or(HOME), shards)
     }
 
-    async fn ask_first(&self, shard: ShardId) -> Answer {
+    /// Asks the lowest shard, whose verdict is final.
+    pub(in crate::redis) async fn ask_first(&self) -> Answer {
+        let (shard, _) = self.shards();
         let answer =
             Answer { shard, is_final: true, result: internal::check_user(&self.client, shard).await };
         if answer.is_verdict() {
