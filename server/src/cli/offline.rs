@@ -114,7 +114,7 @@ copied as a directory, and 'quorate-server check TO' verifies it at any time.
 
 A backup on another machine:
 
-  ssh NODE quorate-server backup DIR - > "$(mktemp backup-XXXX.tar)"
+  ssh NODE quorate-server backup DIR - > $(mktemp backup-XXXX.tar)
 
 A backup every 6 hours, and those of the last week:
 

@@ -108,8 +108,7 @@ fn run(plan: Plan, log: &LogOutput) -> Result<(), Failure> {
         )
     };
     run().map_err(|error| {
-        if is_refused_by_unused_directory(&error, &*disk) {
-            let advice = "This directory has no entries and no vote, so you may delete its files";
+        if let Some(advice) = advice_on_unused_directory(&error, &*disk) {
             return (format!("{error}. {advice}"), EXIT_WRONG_SETTING);
         }
         if exit_code(&error) == EXIT_DISK && !matches!(error, ServerError::Node(NodeError::DiskTimeout(_))) {
@@ -128,13 +127,20 @@ fn follow_takeover(server: &mut ServerSettings) {
     }
 }
 
-/// Whether a directory has refused the settings, although nothing would be lost with that directory.
-fn is_refused_by_unused_directory(error: &ServerError, disk: &dyn Disk) -> bool {
+/// Says what may be deleted, if a directory without entries and votes has refused the settings.
+fn advice_on_unused_directory(error: &ServerError, disk: &dyn Disk) -> Option<&'static str> {
     let ServerError::Recovery(RecoveryError::Directory(DirectoryError::OtherSettings { path, .. })) = error
     else {
-        return false;
+        return None;
     };
-    Identity::load(disk, path).is_ok_and(|stored| stored.is_unused(disk, path))
+    let stored = Identity::load(disk, path).ok().filter(|stored| stored.is_unused(disk, path))?;
+    Some(match stored.members.is_empty() {
+        true => "This directory has no entries and no vote, so you may delete its files",
+        // The other nodes may have stored this directory as a member, and would refuse a new one.
+        false => {
+            "If all nodes still wait for the cluster to form, you may delete the data directories of all nodes"
+        }
+    })
 }
 
 /// Checks that clients, replicas and metrics have a port each, and names the settings of those that share one.

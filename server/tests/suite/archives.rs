@@ -104,7 +104,9 @@ fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_wa
     drop(server);
     assert_eq!(served(path, "data"), b"later");
     assert!(shell(path, 0, &format!("{restore} {others}")).contains(warning));
-    assert!(!shell(path, 0, &format!("{restore} && tool restore backup.tar --data trial")).contains("warning"));
+    assert!(
+        !shell(path, 0, &format!("{restore} && tool restore backup.tar --data trial")).contains("warning")
+    );
     assert_eq!(served(path, "data"), b"saved");
     assert!(shell(path, 1, &format!("{restore} --dry-run")).contains("restored here before"));
 }
