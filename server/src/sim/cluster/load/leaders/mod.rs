@@ -53,7 +53,7 @@ const CAMPAIGN: Campaign = Campaign {
     // The links here drain too soon for `CongestedLeaderObeyed`, which `replica/tests/successors.rs` finds.
     mutants: &[
         (Mutant::LateLeaderStays, Some(10)),
-        (Mutant::IdleLinksTrusted, Some(215)),
+        (Mutant::IdleLinksTrusted, Some(327)),
         (Mutant::NoHysteresis, Some(14)),
     ],
 };
