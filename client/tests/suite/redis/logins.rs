@@ -106,6 +106,11 @@ fn the_proxy_takes_a_new_token_from_its_file_only_if_the_cluster_accepts_it() {
 fn a_removed_node_that_lacks_a_new_user_has_no_say() {
     let site = Site::start(3);
     site.administer("members remove 1");
+    let removed = Client::builder().servers(&site.cluster.addresses()[..1]).discover(false);
+    let removed = removed.deadline(PATIENCE).connect().unwrap();
+    wait_for("the removed node knows no leader", || {
+        smol::block_on(removed.status(false)).unwrap().view().leader.is_none().then_some(())
+    });
     let app = site.administer("users add app --write a");
     let proxy = Proxy::start(&site.cluster, &[]);
     assert_eq!(proxy.connect().ask(&format!("AUTH {app} ; SET a 1")), "+OK ; +OK");
