@@ -112,6 +112,16 @@ fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_wa
 }
 
 #[test]
+fn a_dry_run_fails_for_a_backup_that_may_lack_writes_and_a_restore_only_warns() {
+    let (directory, server) = backed_up();
+    drop(server);
+    let path = directory.path();
+    shell(path, 0, "touch data/diverged && tool backup data diverged");
+    assert!(shell(path, 1, "tool restore diverged --data new --dry-run").contains("accept these warnings"));
+    assert!(shell(path, 0, "tool restore diverged --data new").contains("warning"));
+}
+
+#[test]
 fn no_empty_cluster_starts_on_a_new_disk_whose_restore_has_failed() {
     let (directory, _server) = backed_up();
     let path = directory.path();

@@ -127,6 +127,7 @@ fn check_only(
     if !checked.ok {
         return report(&describe_check(&checked, doubt), EXIT_FAILURE.into());
     }
+    let may_lack_writes = doubt.is_some();
     warn_of(doubt);
     let differs = warn_of_differences(&checked, server, own_address);
     // Only a replay would give the exact size.
@@ -141,7 +142,7 @@ fn check_only(
         );
     }
     let node = server.identity.node;
-    if differs || lacks_space {
+    if may_lack_writes || differs || lacks_space {
         let text = format!("node {node}: restore only if you accept these warnings; nothing was changed\n");
         return report(&text, EXIT_FAILURE.into());
     }
