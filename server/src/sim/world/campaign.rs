@@ -92,10 +92,10 @@ impl Campaign {
         let began = Instant::now();
         let first = setting("QUORATE_SIM_FIRST").unwrap_or(0);
         let seeds = setting("QUORATE_SIM_SEEDS").unwrap_or(seeds);
-        let Totals { counts, simulated, failures } = self.run_on_all_processors(first..first + seeds);
+        let Totals { counts, simulated, hash, failures } = self.run_on_all_processors(first..first + seeds);
         counts.iter().for_each(|(what, count)| println!("{count:>10} {what}"));
         println!(
-            "{seeds} seeds from {first}: {:.0} simulated seconds in {:.1?}",
+            "{seeds} seeds from {first}: {:.0} simulated seconds in {:.1?}, trace hash {hash:08x}",
             seconds(simulated),
             began.elapsed()
         );
@@ -189,6 +189,8 @@ fn on_large_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 struct Totals {
     counts: BTreeMap<&'static str, u64>,
     simulated: Moment,
+    /// The sum of the traces' hashes, which does not depend on the order in which the seeds end.
+    hash: u32,
     failures: BTreeMap<u64, String>,
 }
 
@@ -197,6 +199,7 @@ impl Totals {
         self.simulated += seed::now();
         match ran {
             Ok(trace) => {
+                self.hash = self.hash.wrapping_add(trace.hash);
                 trace
                     .counts
                     .into_iter()

@@ -20,7 +20,7 @@ pub(crate) struct Trace {
     /// How often each kind of event has happened.
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// A hash of all packets, and of their times.
-    hash: u32,
+    pub(super) hash: u32,
 }
 
 thread_local! {
