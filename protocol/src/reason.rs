@@ -2,13 +2,18 @@
 //!
 //! [`Refusal`] cannot get new variants, so some reasons travel as text. This file makes those texts and reads them.
 //! Released clients look for their words, so they never change. `tests/golden/reasons.rs` pins them.
+//! Two other facts travel as text, and are parsed here too: a split brain, and what a full disk makes a leader refuse.
 //!
-//! Only the beginning of a text counts. No refusal begins with a key, a name or a prefix, so these cannot fake a
+//! Only the beginning of a refusal counts. No refusal begins with a key, a name or a prefix, so these cannot fake a
 //! reason.
 
 use std::num::NonZeroUsize;
 
+use crate::NodeId;
+use crate::handshake::HelloRefusal;
+use crate::health::Problem;
 use crate::response::{Obstacle, Refusal};
+use crate::room::Lack;
 use crate::user::ANONYMOUS;
 
 /// Why a call has failed. Later releases may give a variant of its own to a case that is
@@ -219,4 +224,41 @@ pub fn too_many_watches(max: usize) -> Refusal {
 /// The refusal of a request that the node cannot parse, perhaps because a later release has added it.
 pub fn unknown_operation() -> Refusal {
     Refusal::Unsupported("it does not know this operation, or a value in the request is out of range".into())
+}
+
+/// Marks the refusal [`split_brain`]. Earlier releases could not decode a new variant of [`HelloRefusal`].
+const SPLIT_BRAIN: &str = "split brain: ";
+
+/// The refusal with which `node` answers a member of the cluster that it has taken over from.
+#[doc(hidden)]
+pub fn split_brain(node: NodeId) -> HelloRefusal {
+    HelloRefusal::OtherSettings(format!(
+        "{SPLIT_BRAIN}node {node} has taken over as a new cluster, which gets no writes of the old one. Stop the \
+         old nodes, or node {node} if that was a drill"
+    ))
+}
+
+/// The explanation for the operator, if `message` quotes the refusal [`split_brain`].
+#[doc(hidden)]
+pub fn split_brain_explanation(message: &str) -> Option<&str> {
+    message.split_once(SPLIT_BRAIN).map(|(_, explanation)| explanation)
+}
+
+impl Lack {
+    /// What a leader does about this lack. Other releases read these phrases, so they must not change.
+    pub fn effect(self) -> &'static str {
+        match self {
+            Self::Nothing => "still takes writes",
+            Self::Growth => "refuses new data",
+            Self::Checkpoint => "refuses to set keys",
+        }
+    }
+
+    /// The lack whose [effect](Self::effect) the problem's text names.
+    pub(crate) fn of_problem(problem: &Problem) -> Self {
+        [Self::Checkpoint, Self::Growth]
+            .into_iter()
+            .find(|lack| problem.text.contains(lack.effect()))
+            .unwrap_or_default()
+    }
 }

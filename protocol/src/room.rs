@@ -1,7 +1,7 @@
 //! What a node lacks disk space for, and which nodes make a leader refuse writes.
 //!
 //! Only nodes decide that, by the rule with which they refuse. `status`, `wait` and the metrics read it here from the
-//! nodes' problems. A problem has no field for it, so its text has a fixed phrase, as in release 0.1.4.
+//! nodes' problems. A problem has no field for it, so its text has a fixed phrase, which [`crate::reason`] parses.
 
 use crate::health::{Health, ProblemKind};
 use crate::{NodeId, NodeSet};
@@ -16,25 +16,6 @@ pub enum Lack {
     Growth,
     /// The next checkpoint does not fit.
     Checkpoint,
-}
-
-impl Lack {
-    /// What a leader does about it. Other releases read these phrases, so they must not change.
-    pub fn effect(self) -> &'static str {
-        match self {
-            Self::Nothing => "still takes writes",
-            Self::Growth => "refuses new data",
-            Self::Checkpoint => "refuses to set keys",
-        }
-    }
-
-    fn reported(health: &Health, kind: ProblemKind) -> Self {
-        let text = health.problem(kind).map_or("", |problem| &problem.text);
-        [Self::Checkpoint, Self::Growth]
-            .into_iter()
-            .find(|lack| text.contains(lack.effect()))
-            .unwrap_or_default()
-    }
 }
 
 /// What a node reports about disk space. The default says that none is lacking.
@@ -52,10 +33,11 @@ impl Room {
     /// Reads a node's report.
     pub fn of(health: &Health) -> Self {
         let followers = health.problem(ProblemKind::FollowerDiskFull).map(|problem| problem.nodes);
+        let lack = |kind| health.problem(kind).map_or(Lack::Nothing, Lack::of_problem);
         Self {
-            own: Lack::reported(health, ProblemKind::DiskLow),
+            own: lack(ProblemKind::DiskLow),
             followers: followers.unwrap_or_default(),
-            quorum: Lack::reported(health, ProblemKind::FollowerDiskFull),
+            quorum: lack(ProblemKind::FollowerDiskFull),
         }
     }
 

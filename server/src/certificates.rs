@@ -161,7 +161,11 @@ impl Authority {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         // The certificate's common name gets no quotes, because programs that show it add their own.
-        params.distinguished_name = common_name(&identity.to_string().replace('"', ""));
+        let subject = match identity {
+            Identity::Node(node) => format!("node {node}"),
+            Identity::Client(client) => format!("the client {}", client.replace('"', "")),
+        };
+        params.distinguished_name = common_name(&subject);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         validity.apply(&mut params);

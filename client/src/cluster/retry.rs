@@ -21,7 +21,7 @@ use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::{SequenceNumber, SessionId, limits};
 
-use crate::model::error::{Appended, Error, Unknown, Why, is_failure_at, passes};
+use crate::model::error::{Appended, Error, LinkError, Unknown, Why, passes};
 
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -138,13 +138,43 @@ pub(crate) enum TryFailure {
     /// The leader has the write in its log, but did not see it committed in time.
     Uncommitted(Appended),
     /// Nothing was sent. Holds the reason.
-    Unsent(Arc<str>),
+    Unsent(Arc<LinkError>),
     /// Nothing was sent, because the limit on calls in flight was reached.
     Full,
     /// The connection ended after the call was sent. Holds the reason.
-    Lost(Arc<str>),
+    Lost(Arc<LinkError>),
     /// No answer came in time.
     Late,
+}
+
+impl TryFailure {
+    /// The error of a call that ends with this failure, and has certainly changed nothing.
+    fn to_error(&self) -> Error {
+        match self {
+            Self::Refused(refusal) => Error::Refused(refusal.clone()),
+            Self::Unsent(error) | Self::Lost(error) => Error::Unreachable(error.text()),
+            Self::Full => Error::InFlight,
+            Self::Late | Self::Uncommitted(_) => Error::Deadline,
+        }
+    }
+
+    /// Ranks failures by how useful they are to the caller. An answer is more useful than silence, and silence more
+    /// than a missing connection. A refusal that only names the leader has the lowest rank, because the call then
+    /// goes to that leader.
+    fn usefulness(&self) -> u8 {
+        match self {
+            Self::Unsent(_) | Self::Lost(_) | Self::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
+            Self::Full | Self::Late | Self::Uncommitted(_) => 1,
+            Self::Refused(_) => 2,
+        }
+    }
+
+    /// Whether this failure only redirects to a leader that the `earlier` failure reports as unreachable.
+    fn redirects_to_unreachable(&self, earlier: &Self) -> bool {
+        let Self::Refused(Refusal::NotLeader { leader: Some(leader) }) = self else { return false };
+        let (Self::Unsent(error) | Self::Lost(error)) = earlier else { return false };
+        error.address.as_deref() == Some(leader.address.as_str())
+    }
 }
 
 /// What to do after a try.
@@ -175,9 +205,9 @@ pub(crate) struct Attempts {
     /// from an old leader that does not know the new one. The second one ends the call, unless an earlier try
     /// may have been carried out.
     lacks_quorum: bool,
-    /// The error to return if time runs out: the latest one, unless an earlier one is more useful. Boxed, as
+    /// The failure to report if time runs out: the latest one, unless an earlier one is more useful. Boxed, as
     /// most calls have none.
-    best_error: Option<Box<Error>>,
+    best_failure: Option<Box<TryFailure>>,
 }
 
 impl Attempts {
@@ -189,7 +219,7 @@ impl Attempts {
             appended: None,
             is_committed: false,
             lacks_quorum: false,
-            best_error: None,
+            best_failure: None,
         }
     }
 
@@ -218,25 +248,22 @@ impl Attempts {
     }
 
     /// Decides what to do after a try without a result.
-    pub(crate) fn failed(&mut self, failed: TryFailure) -> RetryDecision {
-        match failed {
+    pub(crate) fn failed(&mut self, failure: TryFailure) -> RetryDecision {
+        match failure {
             TryFailure::Refused(refusal) => self.refused(refusal),
-            TryFailure::Unsent(how) => self.retry(Error::Unreachable(how)),
-            TryFailure::Full => self.retry(Error::InFlight),
-            TryFailure::Lost(how) => {
-                self.may_have_happened(Why::ConnectionLost(how.clone()), Error::Unreachable(how))
-            }
-            TryFailure::Late => self.may_have_happened(Why::Deadline, Error::Deadline),
+            TryFailure::Unsent(_) | TryFailure::Full => self.retry(failure),
+            TryFailure::Lost(ref error) => self.may_have_happened(Why::ConnectionLost(error.text()), failure),
+            TryFailure::Late => self.may_have_happened(Why::Deadline, failure),
             TryFailure::Uncommitted(appended) => {
                 self.is_appended(Some(appended));
-                self.may_have_happened(Why::Uncommitted, Error::Deadline)
+                self.may_have_happened(Why::Uncommitted, failure)
             }
         }
     }
 
     /// Returns the error for a call that has run out of time.
     pub(crate) fn out_of_time(&self) -> Error {
-        self.or_unknown(self.best_error.as_deref().cloned().unwrap_or(Error::Deadline))
+        self.or_unknown(self.best_failure.as_deref().map_or(Error::Deadline, TryFailure::to_error))
     }
 
     /// Returns the error for a call that cannot continue. This is `error` if the call was certainly not
@@ -271,7 +298,7 @@ impl Attempts {
         let is_first_without_quorum =
             matches!(refusal, Refusal::NoQuorum { .. }) && !std::mem::replace(&mut self.lacks_quorum, true);
         if passes(&refusal) || is_first_without_quorum || self.unknown.is_some() {
-            return self.retry(Error::Refused(refusal));
+            return self.retry(TryFailure::Refused(refusal));
         }
         RetryDecision::Fail(Error::Refused(refusal))
     }
@@ -288,9 +315,9 @@ impl Attempts {
         }
     }
 
-    fn may_have_happened(&mut self, why: Why, if_harmless: Error) -> RetryDecision {
+    fn may_have_happened(&mut self, why: Why, failure: TryFailure) -> RetryDecision {
         match self.policy {
-            RetryPolicy::Harmless => self.retry(if_harmless),
+            RetryPolicy::Harmless => self.retry(failure),
             RetryPolicy::InSession(_) | RetryPolicy::Idempotent => {
                 self.unknown = Some(why);
                 RetryDecision::Retry
@@ -301,34 +328,14 @@ impl Attempts {
         }
     }
 
-    fn retry(&mut self, error: Error) -> RetryDecision {
-        let replaces =
-            |best: &Error| usefulness(best) <= usefulness(&error) && !redirects_to_unreachable(&error, best);
-        if self.best_error.as_deref().is_none_or(replaces) {
-            self.best_error = Some(error.into());
+    fn retry(&mut self, failure: TryFailure) -> RetryDecision {
+        let replaces = |best: &TryFailure| {
+            best.usefulness() <= failure.usefulness() && !failure.redirects_to_unreachable(best)
+        };
+        if self.best_failure.as_deref().is_none_or(replaces) {
+            self.best_failure = Some(Box::new(failure));
         }
         RetryDecision::Retry
-    }
-}
-
-/// Ranks errors by how useful they are to the caller. An answer is more useful than silence, and silence more
-/// than a missing connection. A refusal that only names the leader has the lowest rank, because the call then
-/// goes to that leader.
-fn usefulness(error: &Error) -> u8 {
-    match error {
-        Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => 0,
-        Error::Deadline | Error::InFlight => 1,
-        _ => 2,
-    }
-}
-
-/// Whether `error` only redirects to a leader that the `earlier` error reports as unreachable.
-fn redirects_to_unreachable(error: &Error, earlier: &Error) -> bool {
-    match (error, earlier) {
-        (Error::Refused(Refusal::NotLeader { leader: Some(leader) }), Error::Unreachable(why)) => {
-            is_failure_at(&leader.address, why)
-        }
-        _ => false,
     }
 }
 
@@ -337,12 +344,11 @@ mod tests {
     use quorate_protocol::handshake::NodeAddress;
 
     use super::*;
-    use crate::model::error::failure_at;
 
     const WRITE_ID: WriteId = WriteId { session: 5, sequence: 1 };
 
     fn lost() -> TryFailure {
-        TryFailure::Lost("it broke".into())
+        TryFailure::Lost(LinkError::in_client("it broke"))
     }
 
     fn not_ready() -> TryFailure {
@@ -359,10 +365,10 @@ mod tests {
             leader: Some(NodeAddress { node: 1.try_into().unwrap(), address: address.into() }),
         };
         let mut attempts = Attempts::new(RetryPolicy::Never);
-        let expired = failure_at("a:7401", "its certificate has expired");
+        let expired = LinkError::at("a:7401", "its certificate has expired");
         attempts.failed(TryFailure::Unsent(expired.clone()));
         attempts.failed(TryFailure::Refused(not_leader("a:7401")));
-        assert_eq!(attempts.out_of_time(), Error::Unreachable(expired));
+        assert_eq!(attempts.out_of_time(), Error::Unreachable(expired.text()));
         attempts.failed(TryFailure::Refused(not_leader("a:740")));
         assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("a:740")), "another node leads now");
     }
@@ -464,7 +470,10 @@ mod tests {
         );
         attempts.set_write_id(WriteId { session: 9, sequence: 1 });
         assert_eq!(attempts.out_of_time(), Error::Deadline);
-        assert_eq!(attempts.failed(TryFailure::Unsent("it is not there".into())), RetryDecision::Retry);
+        assert_eq!(
+            attempts.failed(TryFailure::Unsent(LinkError::in_client("it is not there"))),
+            RetryDecision::Retry
+        );
         assert_eq!(attempts.out_of_time(), Error::Unreachable("it is not there".into()));
     }
 
@@ -486,7 +495,10 @@ mod tests {
     #[test]
     fn a_write_without_a_session_is_sent_again_only_if_it_was_not_sent() {
         let mut attempts = Attempts::new(RetryPolicy::Never);
-        assert_eq!(attempts.failed(TryFailure::Unsent("no connection".into())), RetryDecision::Retry);
+        assert_eq!(
+            attempts.failed(TryFailure::Unsent(LinkError::in_client("no connection"))),
+            RetryDecision::Retry
+        );
         assert!(matches!(attempts.failed(lost()), RetryDecision::Fail(error) if is_unknown(&error)));
     }
 
@@ -517,7 +529,7 @@ mod tests {
     #[test]
     fn an_answer_says_more_than_silence_and_that_more_than_that_nobody_is_there() {
         let refused = |reason: &str| Refusal::NotReady(reason.into());
-        let unsent = || TryFailure::Unsent("it is not there".into());
+        let unsent = || TryFailure::Unsent(LinkError::in_client("it is not there"));
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         let mut then = |failed| {
             assert_eq!(attempts.failed(failed), RetryDecision::Retry);

@@ -18,7 +18,7 @@ use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
 use crate::cluster::{redial, silence, trace};
-use crate::model::error::{Error, failure_at};
+use crate::model::error::{Error, LinkError};
 use crate::model::lock;
 use crate::model::reply::{Answer, NodeStatus};
 use crate::model::settings::Settings;
@@ -329,7 +329,8 @@ impl Shared {
 
     /// Returns the error for a call that has run out of time without an answer from any server.
     pub(crate) fn why_silent(self: &Arc<Self>) -> Error {
-        self.explain(self.leader_link().why_unreachable().map_or(Error::Deadline, Error::Unreachable))
+        let error = self.leader_link().connection_error();
+        self.explain(error.map_or(Error::Deadline, |error| Error::Unreachable(error.text())))
     }
 
     /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
@@ -339,14 +340,14 @@ impl Shared {
             && let Some(met) = lock(&self.servers).route.met_instead_of(leader)
         {
             let why = format!("it leads to node {met}, but each node needs an address of its own");
-            return Error::out_of_reach(met, leader.node, &failure_at(&leader.address, why));
+            return Error::out_of_reach(met, leader.node, &LinkError::at(&leader.address, why));
         }
         let explained = || {
             let servers = lock(&self.servers);
             let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
             let (leader, link) = (servers.route.node(at)?, servers.links.get(at)?.clone());
             drop(servers);
-            Some(Error::out_of_reach(answered, leader, &link.why_unreachable()?))
+            link.connection_error().map(|cause| Error::out_of_reach(answered, leader, &cause))
         };
         match error {
             Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {
@@ -370,7 +371,7 @@ impl Shared {
     pub(super) fn connected_reader(&self) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
         let mut links = servers.route.readable().filter_map(|at| servers.links.get(at));
-        links.find(|link| link.why_unreachable().is_none()).cloned()
+        links.find(|link| link.is_connected()).cloned()
     }
 
     /// Returns the id of the client's cluster, if it has formed, and the addresses of its nodes.
@@ -395,7 +396,7 @@ impl Shared {
         };
         let Some(detour) = detour else { return false };
         // The refusal may have come on a brief connection, and then the next try dials anyway.
-        if detour.redials && link.why_unreachable().is_none() {
+        if detour.redials && link.is_connected() {
             redial::request(self, link, refusal);
         } else {
             link.redial.cancel();
@@ -411,7 +412,7 @@ impl Shared {
     ) -> Result<(), ConnectError> {
         // If the link is connected, this is a brief connection beside it. A load balancer may have led that to another
         // node, so it does not show which node gets the calls.
-        let is_connected = link.why_unreachable().is_none();
+        let is_connected = link.is_connected();
         let accept = |route: &mut Route, at: Option<usize>| match (welcome.cluster_id, at) {
             (None, _) if route.is_bound() => Err(ConnectError::Unformed),
             (_, Some(at)) if !is_connected => route.welcomed(at, welcome).map_err(ConnectError::Refused),

@@ -3,7 +3,7 @@
 //! [`Error`](enum@Error) cannot get new variants or fields, so some reasons, and the name of a shard or region, are
 //! text. Only this file reads that text. As in [`reason`], only its beginning counts.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use quorate_protocol::handshake::HelloRefusal;
@@ -157,6 +157,53 @@ pub struct Appended {
     pub copies: u8,
 }
 
+/// Why a link has no connection, or has lost a request. The facts on which retries depend are fields.
+pub(crate) struct LinkError {
+    /// The server's address. None if the cause lies in the client.
+    pub(crate) address: Option<Arc<str>>,
+    /// The server's refusal of the handshake, if that is the cause.
+    pub(crate) refusal: Option<HelloRefusal>,
+    cause: String,
+}
+
+impl LinkError {
+    pub(crate) fn at(address: &str, cause: impl Display) -> Arc<Self> {
+        Arc::new(Self { address: Some(address.into()), refusal: None, cause: cause.to_string() })
+    }
+
+    pub(crate) fn refused(address: &str, refusal: &HelloRefusal) -> Arc<Self> {
+        Arc::new(Self {
+            address: Some(address.into()),
+            refusal: Some(refusal.clone()),
+            cause: refusal.to_string(),
+        })
+    }
+
+    pub(crate) fn in_client(cause: &str) -> Arc<Self> {
+        Arc::new(Self { address: None, refusal: None, cause: cause.into() })
+    }
+
+    pub(crate) fn text(&self) -> Arc<str> {
+        self.to_string().into()
+    }
+}
+
+impl Display for LinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.address {
+            Some(address) => write!(f, "{address}: {}", self.cause),
+            None => f.write_str(&self.cause),
+        }
+    }
+}
+
+/// Shows the message instead of the fields, because users read it in the trace of a retry.
+impl fmt::Debug for LinkError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.text())
+    }
+}
+
 fn hello_refused(server: &str, refusal: &HelloRefusal) -> String {
     match refusal {
         HelloRefusal::OtherFormation(id) => format!(
@@ -199,7 +246,7 @@ impl Error {
     }
 
     /// Returns the error for a leader that cannot be reached, although another node has answered.
-    pub(crate) fn out_of_reach(answered: NodeId, leader: NodeId, why: &str) -> Self {
+    pub(crate) fn out_of_reach(answered: NodeId, leader: NodeId, why: &LinkError) -> Self {
         let text = format!(
             "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node runs, \
              correct its --advertise, or name an address that leads to it"
@@ -336,7 +383,7 @@ fn why_refused(text: &str) -> Reason {
 }
 
 /// The reason in the text of [`Error::Unreachable`].
-pub(crate) fn why_unreachable(text: &str) -> Reason {
+fn why_unreachable(text: &str) -> Reason {
     if let Some(rest) = after_place(text).or(text.strip_prefix(NO_SERVER)) {
         return why_unreachable(rest);
     }
@@ -353,16 +400,6 @@ pub(crate) fn why_unreachable(text: &str) -> Reason {
     } else {
         reason::of_message(text).unwrap_or(Reason::Unavailable)
     }
-}
-
-/// The text of [`Error::Unreachable`] for the server at `address`.
-pub(crate) fn failure_at(address: &str, reason: impl Display) -> Arc<str> {
-    format!("{address}: {reason}").into()
-}
-
-/// Whether [`failure_at`] has made `text` for the server at `address`.
-pub(crate) fn is_failure_at(address: &str, text: &str) -> bool {
-    text.starts_with(&*failure_at(address, ""))
 }
 
 /// Whether a refusal is temporary, so that the client retries without telling the caller.
@@ -399,11 +436,11 @@ mod tests {
     #[test]
     fn a_reason_survives_the_names_of_shards_and_regions() {
         let (node, refusal) = (NodeId::try_from(1).unwrap(), HelloRefusal::TooManyConnections);
-        let crowded = failure_at("[::1]:7401", &refusal);
+        let crowded = LinkError::refused("[::1]:7401", &refusal);
         let replaced = HelloRefusal::OtherFormation(quorate_protocol::ClusterId([2; 16]));
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
-            (Error::Unreachable(failure_at("moved:1", "it broke")), Reason::Unavailable),
+            (Error::Unreachable(LinkError::at("moved:1", "it broke").text()), Reason::Unavailable),
             (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
             (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),
             (reason::invalid_token("app").into(), Reason::Unauthenticated),
@@ -414,7 +451,7 @@ mod tests {
             (Error::Refused(Obstacle::MemoryFull.into()), Reason::MemoryFull),
             (Error::Refused(Obstacle::DiskFull.into()), Reason::DiskFull),
             (Error::out_of_reach(node, node, &crowded), Reason::TooManyConnections),
-            (Error::Unreachable(crowded), Reason::TooManyConnections),
+            (Error::Unreachable(crowded.text()), Reason::TooManyConnections),
             (Error::HelloRefused { server: "a:1".into(), refusal }, Reason::TooManyConnections),
             (Error::TooManyWatches, Reason::TooManyWatches),
             (reason::too_many_watches(64).into(), Reason::TooManyWatches),
@@ -422,8 +459,8 @@ mod tests {
             (reason::across_slots().into(), Reason::AcrossSlots),
             (reason::moved().into(), Reason::Moved),
             (reason::unknown_operation().into(), Reason::Unsupported),
-            (Error::Unreachable(failure_at("a:1", NOT_ENCRYPTED)), Reason::Tls),
-            (Error::out_of_reach(node, node, "a:1: it broke"), Reason::LeaderOutOfReach),
+            (Error::Unreachable(LinkError::at("a:1", NOT_ENCRYPTED).text()), Reason::Tls),
+            (Error::out_of_reach(node, node, &LinkError::at("a:1", "it broke")), Reason::LeaderOutOfReach),
             (Error::target_full(2), Reason::MemoryFull),
             (Error::Closed, Reason::Closed),
             (Error::Typed("it is no number".into()), Reason::WrongType),
@@ -434,6 +471,11 @@ mod tests {
             let named = error.clone().of_shard(2).of_region("eu to us");
             assert_eq!((named.reason(), named.kind()), (expected, error.kind()), "{named}");
         }
+    }
+
+    #[test]
+    fn a_trace_shows_the_message_of_a_link_error() {
+        assert_eq!(format!("{:?}", LinkError::at("a:1", "it broke")), r#""a:1: it broke""#);
     }
 
     #[test]

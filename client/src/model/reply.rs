@@ -12,7 +12,7 @@ use quorate_protocol::response::{
 use quorate_protocol::vitals::Timings;
 use quorate_protocol::{Index, Members, Term, extension, limits, shard};
 
-use crate::model::error::Appended;
+use crate::model::error::{Appended, LinkError};
 use crate::model::event::Report;
 use crate::model::token::SessionToken;
 
@@ -305,11 +305,11 @@ pub(crate) enum Answer {
     /// The call was not sent: until its deadline there was no free slot, or no room in the output.
     Full,
     /// The connection ended before the socket took any byte of the call. Holds the reason.
-    Unsent(Arc<str>),
+    Unsent(Arc<LinkError>),
     /// The connection ended after the call was sent, at least in part. Holds the reason.
-    Lost(Arc<str>),
+    Lost(Arc<LinkError>),
     /// There was no connection in time, or there will be none for a while. Holds the reason.
-    Unconnected(Arc<str>),
+    Unconnected(Arc<LinkError>),
     /// The deadline passed before the call was queued, because its task was not polled in time.
     LateUnsent,
     /// The deadline passed after the call was queued. `silent` says whether the server sent nothing at all

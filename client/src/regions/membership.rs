@@ -14,7 +14,7 @@ use quorate_protocol::region::{Answer, Position, Request, Roster, SKEW_MS_MAX, S
 use quorate_protocol::response::Refusal;
 
 use super::decision::{Drain, Loss, Named, Plan, how_to_give_up, refuse};
-use super::replicator::{self, PATIENCE};
+use super::replicator::{self, PATIENCE, ReplicationError};
 use super::{ClusterIndex, Network, Until, step, survey};
 use crate::model::error::{Error, ErrorKind};
 use crate::shards::join_all;
@@ -129,13 +129,13 @@ impl Plan {
         let others = Vec::from_iter((0..self.clusters.len()).filter(|at| *at != new));
         let (mut furthest, mut stalls) = (0, 0);
         loop {
-            match try_join_all(
-                others.iter().map(|from| self.catch_up(network, (*from, new), progress)).collect(),
-            )
-            .await
-            {
-                Err(error) if replicator::is_for_lack_of_room(&error) && stalls < STALLS_MAX => {}
-                copied => return copied,
+            let copies: Vec<_> =
+                others.iter().map(|from| self.replicate(network, (*from, new), progress)).collect();
+            let results = join_all(copies).await;
+            let failure = others.iter().zip(results).find_map(|(from, result)| Some((*from, result.err()?)));
+            let Some((from, error)) = failure else { return Ok(()) };
+            if !error.is_lack_of_memory() || stalls >= STALLS_MAX {
+                return Err(self.of_link((from, new), error));
             }
             try_join_all(others.iter().map(|to| self.catch_up(network, (new, *to), progress)).collect())
                 .await?;
@@ -180,13 +180,24 @@ impl Plan {
     async fn catch_up(
         &self,
         network: &dyn Network,
-        (from, to): (ClusterIndex, ClusterIndex),
+        link: (ClusterIndex, ClusterIndex),
         progress: Progress<'_>,
     ) -> Result<(), Error> {
-        let (sender, receiver) = (self.name(from), self.name(to));
-        let merged = |position| progress(sender, receiver, position);
-        let copied = replicator::replicate(network, (from, to), Until::CaughtUp, &merged).await;
-        copied.map_err(|error| error.of_region(&format!("{sender} to {receiver}")))
+        self.replicate(network, link, progress).await.map_err(|error| self.of_link(link, error))
+    }
+
+    async fn replicate(
+        &self,
+        network: &dyn Network,
+        (from, to): (ClusterIndex, ClusterIndex),
+        progress: Progress<'_>,
+    ) -> Result<(), ReplicationError> {
+        let merged = |position| progress(self.name(from), self.name(to), position);
+        replicator::run(network, (from, to), Until::CaughtUp, &merged).await
+    }
+
+    fn of_link(&self, (from, to): (ClusterIndex, ClusterIndex), error: ReplicationError) -> Error {
+        error.into_error().of_region(&format!("{} to {}", self.name(from), self.name(to)))
     }
 
     fn of(&self, at: ClusterIndex) -> impl Fn(Error) -> Error {

@@ -107,6 +107,41 @@ fn a_copy_ends_although_another_replicator_is_always_ahead() {
 }
 
 #[test]
+fn a_copy_is_retried_only_if_its_receiver_lacks_memory_or_holds_values_back() {
+    for (merge_outcome, expected_tries, cause) in [
+        (Outcome::Swept { through: 1, is_full: true }, 5, "the leader accepts no writes: the memory"),
+        (Outcome::Swept { through: 1, is_full: false }, 5, "the node that answered is not ready: it takes"),
+        (Outcome::Done, 1, "the server's answer does not fit"),
+    ] {
+        let mut tries = 0;
+        let regions = Scripted(Mutex::new(|at: ClusterIndex, request: Request| match request {
+            Request::Read { to, after, .. } => Some(Answer::Page(Page {
+                roster: None,
+                from: occupant(at),
+                to,
+                after,
+                through: after + 1,
+                versions: Vec::new(),
+                end: Some(End { merged: 0, floor: Stamp::default() }),
+            })),
+            Request::Step(Step::Merge(_)) if at == 1 => {
+                tries += 1;
+                Some(Answer::Stepped { outcome: merge_outcome, view: None })
+            }
+            Request::Step(Step::Merge(page)) => {
+                Some(Answer::Stepped { outcome: Outcome::Merged(page.through), view: None })
+            }
+            _ => Some(reported(at, roster(), Peer::default())),
+        }));
+        let clusters = vec![("eu".to_owned(), Vec::new()), ("us".to_owned(), Vec::new())];
+        let plan = Plan { clusters, copying: vec![1], ..Plan::default() };
+        let error = block_on(plan.carry_out(&regions, &|_, _, _| {})).unwrap_err();
+        assert!(error.to_string().contains(&format!("region eu to us: {cause}")), "{error}");
+        assert_eq!(tries, expected_tries, "{error}");
+    }
+}
+
+#[test]
 fn the_replicator_of_a_region_that_the_others_have_removed_says_so() {
     let regions = Scripted(Mutex::new(|at, _| {
         let mut roster = roster();

@@ -29,7 +29,7 @@ use std::path::Path;
 use crate::disk::Disk;
 use crate::machine::BOOT_ID;
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, failed};
 use super::small_file::replace_file;
 use super::{BOOT, BOOT_TEMPORARY};
 
@@ -82,7 +82,7 @@ pub fn begin_run(disk: &dyn Disk, directory: &Path, boot: Option<BootId>) -> Res
     if read(disk, directory)? != Some(boot) {
         return replace_file(disk, directory, [BOOT_TEMPORARY, BOOT], &encode(boot));
     }
-    disk.sync_directory(directory).map_err(failed("sync", directory))
+    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }
 
 /// Durably notes that the node has stopped and that everything it wrote is synced.
@@ -92,7 +92,7 @@ pub fn end_run(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> 
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed("rename", &path)(error)),
         _ => {}
     }
-    disk.sync_directory(directory).map_err(failed("sync", directory))
+    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }
 
 /// Reads the boot id from the file `boot`. The outer `None` means that there is no such file: the node has

@@ -15,7 +15,7 @@ use std::path::Path;
 
 use quorate_protocol::{Index, parse};
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, failed};
 use super::small_file::SmallFile;
 use super::{CHECKSUM, CHECKSUM_TEMPORARY, DIVERGED};
 use crate::disk::Disk;
@@ -60,5 +60,5 @@ pub(crate) fn is_diverged(disk: &dyn Disk, directory: &Path) -> Result<bool, Dir
 pub(crate) fn store_diverged(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
     let path = directory.join(DIVERGED);
     disk.create(&path).map_err(failed("create", &path))?;
-    disk.sync_directory(directory).map_err(failed("sync", directory))
+    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }

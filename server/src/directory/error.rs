@@ -9,6 +9,12 @@ use thiserror::Error;
 
 use crate::disk::is_shortage;
 
+/// The `doing` of a failed sync, which never counts as a [shortage](DirectoryError::is_shortage).
+pub(super) const SYNC: &str = "sync";
+
+/// The `doing` of a failed write, after which a temporary file with an unreadable block is created again.
+pub(super) const WRITE: &str = "write";
+
 /// The reason why a data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DirectoryError {
@@ -191,7 +197,7 @@ impl DirectoryError {
     /// Whether a file operation failed only because disk space or another resource ran out. A failed sync
     /// does not count, because it is then unknown what the disk holds.
     pub(crate) fn is_shortage(&self) -> bool {
-        matches!(self, Self::Io { doing, source, .. } if *doing != "sync" && is_shortage(source))
+        matches!(self, Self::Io { doing, source, .. } if *doing != SYNC && is_shortage(source))
     }
 
     /// The kind of this error, which determines the exit code.

@@ -23,7 +23,7 @@ use quorate_protocol::{Index, Term, parse};
 
 use crate::disk::Disk;
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, failed};
 use super::log_names::{NEWEST, segment_first};
 use super::small_file::SmallFile;
 use super::{DAMAGED, HELD, HELD_TEMPORARY, LOG};
@@ -82,7 +82,7 @@ fn write_held_file(disk: &dyn Disk, directory: &Path, held: (Term, Index)) -> Re
 pub(crate) fn forget_held(disk: &dyn Disk, directory: &Path) -> Result<(), DirectoryError> {
     let path = directory.join(HELD);
     disk.rename(&path, &directory.join(HELD_TEMPORARY)).map_err(failed("rename", &path))?;
-    disk.sync_directory(directory).map_err(failed("sync", directory))
+    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }
 
 /// Reserves disk space for the file `held` and the directory `damaged`, so that a damaged log can be moved
@@ -122,7 +122,7 @@ pub(crate) fn set_log_aside(disk: &dyn Disk, directory: &Path, promised: Term) -
         taken.push(free);
     }
     for changed in [&aside, &log, directory] {
-        disk.sync_directory(changed).map_err(failed("sync", changed))?;
+        disk.sync_directory(changed).map_err(failed(SYNC, changed))?;
     }
     Ok(())
 }

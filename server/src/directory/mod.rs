@@ -255,7 +255,7 @@ pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Directo
     for (parent, had_name) in parents {
         match disk.sync_directory(parent) {
             Err(error) if !is_left_to_its_owner(&error, had_name) => {
-                return Err(failed("sync", parent)(error));
+                return Err(failed(error::SYNC, parent)(error));
             }
             _ => {}
         }

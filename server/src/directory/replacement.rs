@@ -14,7 +14,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, failed};
 use super::{
     CHECKPOINT, DAMAGED, DATA_NAMES, DirectoryLock, IDENTITY, LOG, NEXT_MOVING, NEXT_READY, NEXT_TEMPORARY,
     create_durably, is_being_replaced, refuse_if_not_ours,
@@ -192,7 +192,7 @@ impl<'a> Replacement<'a> {
     }
 
     fn sync(&self, directory: &Path) -> Result<(), DirectoryError> {
-        self.disk.sync_directory(directory).map_err(failed("sync", directory))
+        self.disk.sync_directory(directory).map_err(failed(SYNC, directory))
     }
 
     fn has_entry(&self, name: &str) -> Result<bool, DirectoryError> {

@@ -22,7 +22,7 @@ use std::path::Path;
 
 use crate::disk::{Disk, DiskFile, is_unreadable};
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, WRITE, failed};
 
 /// The size of everything before the payload in bytes.
 pub(super) const HEADER_BYTES: usize = 20;
@@ -155,7 +155,7 @@ pub(super) fn replace_file(
     let [temporary, path] = names.map(|name| directory.join(name));
     write_temporary(disk, &temporary, bytes)?;
     disk.rename(&temporary, &path).map_err(failed("rename", &temporary))?;
-    disk.sync_directory(directory).map_err(failed("sync", directory))
+    disk.sync_directory(directory).map_err(failed(SYNC, directory))
 }
 
 fn write_temporary(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
@@ -167,7 +167,7 @@ fn write_temporary(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Dir
     });
     let file = file.map_err(failed("create", path))?;
     match write(&*file, path, bytes) {
-        Err(DirectoryError::Io { doing: "write", source, .. }) if is_unreadable(&source) => {
+        Err(DirectoryError::Io { doing: WRITE, source, .. }) if is_unreadable(&source) => {
             drop(file); // The disk frees the space of the old file only after the file is closed.
             disk.remove(path).map_err(failed("remove", path))?;
             let file = disk.create(path).map_err(failed("create", path))?;
@@ -179,9 +179,9 @@ fn write_temporary(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), Dir
 
 /// Durably writes these bytes to a file, and removes any bytes after them.
 pub(super) fn write(file: &dyn DiskFile, path: &Path, bytes: &[u8]) -> Result<(), DirectoryError> {
-    file.write_all_at(bytes, 0).map_err(failed("write", path))?;
+    file.write_all_at(bytes, 0).map_err(failed(WRITE, path))?;
     if file.length().map_err(failed("read", path))? > bytes.len() as u64 {
         file.set_length(bytes.len() as u64).map_err(failed("truncate", path))?;
     }
-    file.sync_data().map_err(failed("sync", path))
+    file.sync_data().map_err(failed(SYNC, path))
 }

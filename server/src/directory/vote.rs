@@ -48,7 +48,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{HardState, led_since};
 
-use super::error::{DirectoryError, failed};
+use super::error::{DirectoryError, SYNC, WRITE, failed};
 use super::small_file::{overwrite_block, replace_file, write};
 use super::{Identity, VOTE_TEMPORARY, VOTES};
 
@@ -112,7 +112,7 @@ impl VoteFile {
         }
         let [first_path, second_path] = paths;
         let copies = [open_or_create(disk, first_path)?, open_or_create(disk, second_path)?];
-        disk.sync_directory(directory).map_err(failed("sync", directory))?;
+        disk.sync_directory(directory).map_err(failed(SYNC, directory))?;
         let Stored { sequence, hard_state, led, led_since } = stored;
         let mut vote = Self { copies, incarnation, sequence, hard_state, led, led_since, failed: false };
         vote.write(write_order(first, second))?;
@@ -164,7 +164,7 @@ impl VoteFile {
     fn write_next(&mut self) -> Result<(), DirectoryError> {
         if self.failed {
             let error = io::Error::other("an earlier write or sync failed: restart the node");
-            return Err(failed("write", &self.copies[0].0)(error));
+            return Err(failed(WRITE, &self.copies[0].0)(error));
         }
         self.sequence += 1;
         self.write([0, 1])
@@ -176,9 +176,9 @@ impl VoteFile {
         self.failed = true;
         let bytes = self.stored().encode(self.incarnation);
         for (path, file) in order.map(|copy| &self.copies[copy]) {
-            file.write_all_at(&bytes, 0).map_err(failed("write", path))?;
+            file.write_all_at(&bytes, 0).map_err(failed(WRITE, path))?;
             if !is_on(Mutant::VoteNotSynced) {
-                file.sync_data().map_err(failed("sync", path))?;
+                file.sync_data().map_err(failed(SYNC, path))?;
             }
         }
         self.failed = false;

@@ -2,11 +2,11 @@
 
 use quorate_protocol::ConfiguredMember;
 use quorate_protocol::entry::{Entry, Payload};
-use quorate_protocol::extension::{self, Item, Keys, Timestamp, ValueKind, Write, WriteResult};
+use quorate_protocol::extension::{self, Item, Keys, ValueKind, Write, WriteResult};
 use quorate_protocol::request::SessionSequence;
 use quorate_protocol::shard;
 
-use super::text::{self, quoted};
+use super::text::{precise_time, quoted};
 use quorate_protocol::region;
 
 use crate::store::{Shard, mutation};
@@ -16,15 +16,15 @@ const UNKNOWN: &str = "unknown to this release";
 pub(super) fn entry(entry: &Entry<'_>, full: bool) -> String {
     match (entry.extension(), entry.payload()) {
         (Some(Ok(extension::Payload::Write { now, session, write: logged })), _) => {
-            format!("{}  {}", time(now), write(session, &logged, full))
+            format!("{}  {}", precise_time(now), write(session, &logged, full))
         }
         (Some(Ok(extension::Payload::Expire { now, keys: Keys(keys) })), _) => {
             let keys: Vec<_> = keys.iter().map(|key| quoted(key, full)).collect();
-            format!("{}  removes if expired: {}", time(now), keys.join(", "))
+            format!("{}  removes if expired: {}", precise_time(now), keys.join(", "))
         }
         (Some(Ok(extension::Payload::Shard(step))), _) => describe_shard_step(&step),
         (Some(Ok(extension::Payload::Region { now, step })), _) => {
-            format!("{}  {}", time(now), region_step(&step, full))
+            format!("{}  {}", precise_time(now), region_step(&step, full))
         }
         (_, Ok(payload)) => describe_payload(payload, full),
         _ => UNKNOWN.into(),
@@ -109,8 +109,10 @@ fn describe_payload(payload: Payload<'_>, full: bool) -> String {
 }
 
 fn write(session: Option<SessionSequence>, write: &Write<'_>, full: bool) -> String {
-    let all: Vec<_> =
-        write.steps().map(|step| mutation::describe(&step, |bytes| quoted(bytes, full), time)).collect();
+    let all: Vec<_> = write
+        .steps()
+        .map(|step| mutation::describe(&step, |bytes| quoted(bytes, full), precise_time))
+        .collect();
     let write = match &all[..] {
         [one] if !matches!(write, Write::Batch(_)) => one.clone(),
         _ => format!("batch of {}: {}", all.len(), all.join("; ")),
@@ -132,7 +134,7 @@ pub(super) fn item(Item { key, record }: &Item<'_>, full: bool) -> String {
         text += &format!(" of kind {}", record.kind.0);
     }
     if let Some(deadline) = record.deadline {
-        text += &format!(" until {}", time(deadline));
+        text += &format!(" until {}", precise_time(deadline));
     }
     text
 }
@@ -152,10 +154,6 @@ pub(super) fn result(result: WriteResult) -> String {
         WriteResult::Moved => "sent on, as its slot was in another shard".into(),
         _ => UNKNOWN.into(),
     }
-}
-
-fn time(time: Timestamp) -> String {
-    text::time(time / 1000).replace(" UTC", &format!(".{:03} UTC", time % 1000))
 }
 
 #[cfg(test)]

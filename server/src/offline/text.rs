@@ -49,6 +49,24 @@ pub(crate) fn now() -> u64 {
 
 /// Formats a time as `YYYY-MM-DD hh:mm:ss UTC`.
 pub fn time(unix_seconds: u64) -> String {
+    let (date, [hour, minute, second]) = date_and_time(unix_seconds);
+    format!("{date} {hour:02}:{minute:02}:{second:02} UTC")
+}
+
+/// Formats a time as `YYYY-MM-DD hh:mm:ss.mmm UTC`.
+pub(super) fn precise_time(unix_ms: u64) -> String {
+    let (date, [hour, minute, second]) = date_and_time(unix_ms / 1000);
+    format!("{date} {hour:02}:{minute:02}:{second:02}.{:03} UTC", unix_ms % 1000)
+}
+
+/// Formats a time as a name, `YYYY-MM-DDThhmmssZ`. Such names sort by time.
+pub(super) fn time_name(unix_seconds: u64) -> String {
+    let (date, [hour, minute, second]) = date_and_time(unix_seconds);
+    format!("{date}T{hour:02}{minute:02}{second:02}Z")
+}
+
+/// Returns the date as `YYYY-MM-DD`, and the hour, minute and second.
+fn date_and_time(unix_seconds: u64) -> (String, [u64; 3]) {
     let (days, second) = (unix_seconds / 86_400, unix_seconds % 86_400);
     // Howard Hinnant's algorithm civil_from_days: it counts years from March, in eras of 400 years.
     let shifted = days + 719_468;
@@ -59,13 +77,7 @@ pub fn time(unix_seconds: u64) -> String {
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
     let year = year_of_era + era * 400 + u64::from(month <= 2);
-    let (hour, minute) = (second / 3600, second / 60 % 60);
-    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{:02} UTC", second % 60)
-}
-
-/// Formats a time as a name, `YYYY-MM-DDThhmmssZ`. Such names sort by time.
-pub(super) fn time_name(unix_seconds: u64) -> String {
-    time(unix_seconds).replace(" UTC", "Z").replace(' ', "T").replace(':', "")
+    (format!("{year:04}-{month:02}-{day:02}"), [second / 3600, second / 60 % 60, second % 60])
 }
 
 /// Returns the time of a name that [`time_name`] has made. `None` for all other names.
@@ -73,7 +85,7 @@ pub(super) fn named_time(name: &str) -> Option<u64> {
     let number = |from: usize, to: usize| name.get(from..to)?.parse::<u64>().ok();
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
     let (hour, minute, second) = (number(11, 13)?, number(13, 15)?, number(15, 17)?);
-    // The inverse of the algorithm in `time`. Its years begin in March.
+    // The inverse of the algorithm in `date_and_time`. Its years begin in March.
     let year = if month > 2 { year } else { year.checked_sub(1)? };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day;
     let days = (365 * year + year / 4 - year / 100 + year / 400 + day_of_year).checked_sub(719_469)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_protocol::reason::Reason;
+use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::response::{Refusal, SessionError};
 
 use super::{Call, Policy, Target, opening};
@@ -11,7 +11,7 @@ use crate::cluster::backoff::{self, Pauses};
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, RetryPolicy, TryFailure};
 use crate::cluster::route::Route;
-use crate::model::error::{Error, why_unreachable};
+use crate::model::error::Error;
 use crate::model::reply::{Answer, Awaited};
 use crate::runtime::Timer;
 
@@ -27,8 +27,10 @@ impl Call<'_> {
                 return Err(Error::Refused(refusal.clone()));
             }
             // Each further try would make another connection to the server that already has too many.
-            (Policy::Brief, Answer::Unsent(why)) if why_unreachable(why) == Reason::TooManyConnections => {
-                return Err(Error::Unreachable(why.clone()));
+            (Policy::Brief, Answer::Unsent(error))
+                if error.refusal == Some(HelloRefusal::TooManyConnections) =>
+            {
+                return Err(Error::Unreachable(error.text()));
             }
             (_, Answer::Refused(refusal @ Refusal::Overloaded(_))) => link.note_overload(refusal),
             _ => {}

@@ -208,7 +208,7 @@ impl<'a> Call<'a> {
             let began = (self.target == Target::Any).then(runtime::now);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
-                Policy::Brief if link.why_unreachable().is_some() => {
+                Policy::Brief if !link.is_connected() => {
                     Box::pin(self.ask_briefly(&link, operation.borrow())).await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,

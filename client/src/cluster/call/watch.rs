@@ -121,7 +121,7 @@ impl Call<'_> {
         let is_next = |link: &Link| is_wanted(link) && !asked.contains(&link.at);
         let link = self.choose_link();
         // A replica that was only slow to connect has not been asked yet.
-        let has_connected = self.lacks_connection && link.why_unreachable().is_none();
+        let has_connected = self.lacks_connection && link.is_connected();
         if is_next(&link) || has_connected && is_wanted(&link) {
             return Ok(link);
         }

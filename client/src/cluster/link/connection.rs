@@ -31,7 +31,7 @@ use super::upkeep::NO_LONGER_USED;
 use super::{ConnectionState, DEADLINE_GRAIN, Link};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::trace;
-use crate::model::error::{Error, failure_at, is_permanent};
+use crate::model::error::{Error, LinkError, is_permanent};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited, Reply};
 use crate::runtime::{self, Socket, Timer};
@@ -227,7 +227,7 @@ impl<'a> Connection<'a> {
 
     /// Ends every call that was queued on the connection. Call this once the connection has ended.
     fn end(mut self, reason: &str) {
-        let reason = failure_at(&self.link.address, reason);
+        let reason = LinkError::at(&self.link.address, reason);
         let mut state = lock(&self.link.state);
         state.note_disconnected(self.sent, &reason, &mut self.wakers);
         self.link.tell_of_free_slots(state);

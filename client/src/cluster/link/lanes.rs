@@ -20,7 +20,7 @@ use super::outgoing::Traffic;
 use super::{ConnectionState, Link, OUTPUT_BYTES_MAX, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::retry::TryFailure;
-use crate::model::error::{Error, failure_at};
+use crate::model::error::{Error, LinkError};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
 use crate::runtime;
@@ -140,7 +140,7 @@ impl Link {
     pub(crate) fn why_no_room(&self) -> TryFailure {
         let (mut state, now) = (lock(&self.state), runtime::now());
         if state.is_server_silent(now) {
-            state.lanes.cause = Some((TryFailure::Unsent(failure_at(&self.address, NO_ANSWER)), now));
+            state.lanes.cause = Some((TryFailure::Unsent(LinkError::at(&self.address, NO_ANSWER)), now));
         }
         match &state.lanes.cause {
             Some((cause, at)) if now < *at + CAUSE_MEMORY => cause.clone(),

@@ -31,7 +31,7 @@ use quorate_protocol::limits;
 use crate::cluster::changes::Changes;
 use crate::cluster::deadline::Deadline;
 use crate::cluster::redial::Redial;
-use crate::model::error::{Error, failure_at};
+use crate::model::error::{Error, LinkError};
 use crate::model::lock;
 use crate::model::reply::{Answer, Awaited};
 use crate::model::settings::Settings;
@@ -85,9 +85,9 @@ enum BeginError {
     NoFreeSlot,
     /// The deadline has passed.
     Late,
-    Shut(Arc<str>),
+    Shut(Arc<LinkError>),
     /// Another link has taken this one's place.
-    Replaced(Arc<str>),
+    Replaced(Arc<LinkError>),
     Failed(Error),
 }
 
@@ -120,7 +120,7 @@ struct ConnectionState {
     /// The most calls that may be open at once: the client's setting, or the server's limit if that is lower.
     in_flight_max: usize,
     /// Why there is no connection.
-    down_reason: Arc<str>,
+    down_reason: Arc<LinkError>,
     /// When the connection's task must next check deadlines.
     due: Option<Instant>,
     /// Whether the link accepts no further calls, because another link has replaced it or the client is closed.
@@ -145,7 +145,7 @@ struct ConnectionState {
 }
 
 impl ConnectionState {
-    fn new(in_flight_max: usize, down_reason: Arc<str>) -> Self {
+    fn new(in_flight_max: usize, down_reason: Arc<LinkError>) -> Self {
         Self {
             slots: Slots::default(),
             is_open: false,
@@ -235,7 +235,7 @@ impl ConnectionState {
 
 impl Link {
     pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
-        let down_reason = failure_at(&address, "no connection has been made yet");
+        let down_reason = LinkError::at(&address, "no connection has been made yet");
         let state = Mutex::new(ConnectionState::new(settings.in_flight_max, down_reason));
         Self { address, at, settings, redial: Redial::default(), state, freed: Changes::default() }
     }

@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use std::task::Waker;
 use std::time::Instant;
 
+use crate::model::error::LinkError;
 use crate::model::event::Report;
 use crate::model::reply::{Answer, Reply};
 
@@ -307,7 +308,7 @@ impl Slots {
         let is_full = parts.bytes + bytes > PARTS_BYTES_MAX || self.parts_bytes + bytes > ALL_PARTS_BYTES_MAX;
         if is_full && !parts.must_take_next() {
             let reason = "the application takes the answers too slowly, so too many are buffered";
-            self.finish(index, Answer::Lost(reason.into()), wakers);
+            self.finish(index, Answer::Lost(LinkError::in_client(reason)), wakers);
             return true;
         }
         (parts.has_begun, slot.is_told_of_silence) = (true, false);

@@ -12,7 +12,7 @@ use super::lanes::Lanes;
 use super::liveness::{Liveness, Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::slots::Phase;
 use super::{ConnectionState, DEADLINE_GRAIN, Link, Outgoing};
-use crate::model::error::failure_at;
+use crate::model::error::LinkError;
 use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::runtime;
@@ -20,8 +20,12 @@ use crate::runtime;
 pub(super) const NO_LONGER_USED: &str = "the client no longer uses this connection";
 
 impl Link {
+    pub(crate) fn is_connected(&self) -> bool {
+        lock(&self.state).is_open
+    }
+
     /// Returns why there is no connection; none if there is one.
-    pub(crate) fn why_unreachable(&self) -> Option<Arc<str>> {
+    pub(crate) fn connection_error(&self) -> Option<Arc<LinkError>> {
         let state = lock(&self.state);
         (!state.is_open).then(|| state.down_reason.clone())
     }
@@ -38,7 +42,11 @@ impl Link {
         let mut state = lock(&self.state);
         state.slots.tell_of_silence(&mut wakers);
         for id in state.slots.begun_watches() {
-            state.slots.end(id, Answer::Lost(failure_at(&self.address, "the server is silent")), &mut wakers);
+            state.slots.end(
+                id,
+                Answer::Lost(LinkError::at(&self.address, "the server is silent")),
+                &mut wakers,
+            );
             state.cancel(id);
             wakers.extend(state.notify());
         }
@@ -96,17 +104,21 @@ impl Link {
     /// connection now give the server's silence as the reason. Waiting calls begin their delay again, because a distant
     /// server needs as long for its welcome.
     pub(super) fn accepted(&self) {
-        lock(&self.state).down_reason = failure_at(&self.address, ConnectError::Silent);
+        lock(&self.state).down_reason = LinkError::at(&self.address, ConnectError::Silent);
         self.release_unconnected_calls();
     }
 
     /// Notes a failed attempt to connect. Waiting calls go to other servers, and so do new calls during
     /// `pause`.
     pub(super) fn failed(&self, error: &ConnectError, pause: Duration) {
+        let reason = match error {
+            ConnectError::Refused(refusal) => LinkError::refused(&self.address, refusal),
+            _ => LinkError::at(&self.address, error),
+        };
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.shut_until = Some(runtime::now() + pause);
-        state.redirect_unsent_calls(failure_at(&self.address, error), &mut wakers);
+        state.redirect_unsent_calls(reason, &mut wakers);
         drop(state);
         self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
         wakers.into_iter().for_each(Waker::wake);
@@ -141,7 +153,7 @@ impl Link {
         let mut state = lock(&self.state);
         state.drains = drains && !state.is_over;
         state.is_over = true;
-        state.redirect_unsent_calls(failure_at(&self.address, NO_LONGER_USED), &mut wakers);
+        state.redirect_unsent_calls(LinkError::at(&self.address, NO_LONGER_USED), &mut wakers);
         wakers.extend(state.notify());
         drop(state);
         self.freed.tell_all();
@@ -155,7 +167,7 @@ impl Link {
         let mut state = lock(&self.state);
         state.is_abandoned = true;
         state.is_open = false;
-        let reason: Arc<str> = "the client's driver was dropped".into();
+        let reason = LinkError::in_client("the client's driver was dropped");
         state.slots.answer_all(&mut wakers, |phase, _| match phase {
             Phase::Queued { .. } => Some(Answer::Lost(reason.clone())),
             _ => Some(Answer::Closed),
@@ -177,7 +189,7 @@ impl ConnectionState {
     }
 
     /// Notes why there is no connection, and lets the calls that were not sent go to other servers.
-    fn redirect_unsent_calls(&mut self, reason: Arc<str>, wakers: &mut Vec<Waker>) {
+    fn redirect_unsent_calls(&mut self, reason: Arc<LinkError>, wakers: &mut Vec<Waker>) {
         self.slots.answer_all(wakers, |phase, _| {
             matches!(phase, Phase::Waiting | Phase::Held).then(|| Answer::Unsent(reason.clone()))
         });
@@ -186,7 +198,7 @@ impl ConnectionState {
 
     /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
     /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
-    pub(super) fn note_disconnected(&mut self, sent: u64, reason: &Arc<str>, wakers: &mut Vec<Waker>) {
+    pub(super) fn note_disconnected(&mut self, sent: u64, reason: &Arc<LinkError>, wakers: &mut Vec<Waker>) {
         self.is_open = false;
         self.is_owed = false;
         self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.

@@ -57,8 +57,6 @@ const VERSION_BYTES: usize = 48;
 /// How often the two regions compare their digests, or are asked for the time, or whether they can be upgraded.
 const CHECK_EVERY: Duration = Duration::from_secs(3);
 
-const HOLDS_VALUES_BACK: &str = "it takes some values only once their sender has the deletes of all others";
-
 /// When a replicator ends, if nothing fails.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Until {
@@ -68,6 +66,39 @@ pub enum Until {
     Dropped,
 }
 
+/// Why a replicator has failed.
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum ReplicationError {
+    /// The receiver has lacked memory, and does not take all values yet.
+    ValuesHeldBack,
+    Other(Error),
+}
+
+impl ReplicationError {
+    /// Whether the receiver lacks memory, or has lacked it.
+    pub(super) fn is_lack_of_memory(&self) -> bool {
+        match self {
+            Self::ValuesHeldBack => true,
+            Self::Other(error) => error.reason() == Reason::MemoryFull,
+        }
+    }
+
+    pub(super) fn into_error(self) -> Error {
+        match self {
+            Self::ValuesHeldBack => Error::Refused(Refusal::NotReady(
+                "it takes some values only once their sender has the deletes of all others".into(),
+            )),
+            Self::Other(error) => error,
+        }
+    }
+}
+
+impl From<Error> for ReplicationError {
+    fn from(error: Error) -> Self {
+        Self::Other(error)
+    }
+}
+
 /// Carries changes from one region to another. `merged` is told the receiver's position after each page.
 pub async fn replicate(
     network: &dyn Network,
@@ -75,6 +106,16 @@ pub async fn replicate(
     until: Until,
     merged: &(dyn Fn(Position) + Send + Sync),
 ) -> Result<(), Error> {
+    run(network, (from, to), until, merged).await.map_err(ReplicationError::into_error)
+}
+
+/// Like [`replicate`], for a caller that handles a receiver's lack of memory.
+pub(super) async fn run(
+    network: &dyn Network,
+    (from, to): (ClusterIndex, ClusterIndex),
+    until: Until,
+    merged: &(dyn Fn(Position) + Send + Sync),
+) -> Result<(), ReplicationError> {
     loop {
         let (link, position) = Link::open(network, from, to).await?;
         if link.has_parcels || until == Until::CaughtUp {
@@ -167,7 +208,7 @@ impl<'a> Link<'a> {
     }
 
     /// Waits until both regions are upgraded.
-    async fn wait_until_upgraded(&self) -> Result<(), Error> {
+    async fn wait_until_upgraded(&self) -> Result<(), ReplicationError> {
         loop {
             self.network.pause(CHECK_EVERY).await;
             if Self::open(self.network, self.from, self.to).await.is_ok_and(|(link, _)| link.has_parcels) {
@@ -181,7 +222,7 @@ impl<'a> Link<'a> {
         mut position: Position,
         until: Until,
         merged: &(dyn Fn(Position) + Send + Sync),
-    ) -> Result<(), Error> {
+    ) -> Result<(), ReplicationError> {
         let mut is_full = false;
         while let Some(next) = self.stream(position, until, &mut is_full, merged).await? {
             position = next;
@@ -197,7 +238,7 @@ impl<'a> Link<'a> {
         until: Until,
         was_full: &mut bool,
         merged: &(dyn Fn(Position) + Send + Sync),
-    ) -> Result<Option<Position>, Error> {
+    ) -> Result<Option<Position>, ReplicationError> {
         let (mut reading, mut sending) = (self.read(sent, Duration::ZERO, true), Calls::new(Vec::new()));
         let mut stored = sent;
         let mut end_due = self.network.now();
@@ -253,7 +294,7 @@ impl<'a> Link<'a> {
                                 return Ok(Some(through));
                             }
                         }
-                        _ => return Err(Error::BadAnswer),
+                        _ => return Err(Error::BadAnswer.into()),
                     }
                 }
             }
@@ -333,16 +374,11 @@ impl Sent {
     }
 }
 
-/// Whether a replicator has failed because its receiver lacks memory, or has lacked it.
-pub(super) fn is_for_lack_of_room(error: &Error) -> bool {
-    error.reason() == Reason::MemoryFull || error.to_string().ends_with(HOLDS_VALUES_BACK)
-}
-
-fn missing_values_error(is_full: bool) -> Error {
-    Error::Refused(match is_full {
-        true => Obstacle::MemoryFull.into(),
-        false => Refusal::NotReady(HOLDS_VALUES_BACK.into()),
-    })
+fn missing_values_error(is_full: bool) -> ReplicationError {
+    match is_full {
+        true => Error::Refused(Obstacle::MemoryFull.into()).into(),
+        false => ReplicationError::ValuesHeldBack,
+    }
 }
 
 #[cfg(test)]

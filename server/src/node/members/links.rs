@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::{Incarnation, Member, NodeId, NodeSet};
+use quorate_protocol::{Incarnation, Member, NodeId, NodeSet, reason};
 
-use super::predecessors::SPLIT_BRAIN;
 use super::versions::Versions;
 use crate::mutant::{Mutant, is_on};
 use crate::replica::{Replica, Time};
@@ -171,7 +170,7 @@ impl Links {
     pub(crate) fn split_brain(&self, others: NodeSet) -> Option<Problem> {
         others.iter().find_map(|node| match self.attempts.get(&node)? {
             LinkState::Down { why, .. } => {
-                Some(Problem::new(ProblemKind::SplitBrain, [node], why.split_once(SPLIT_BRAIN)?.1))
+                Some(Problem::new(ProblemKind::SplitBrain, [node], reason::split_brain_explanation(why)?))
             }
             LinkState::Up { .. } => None,
         })

@@ -7,12 +7,9 @@ use std::collections::BTreeMap;
 
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::health::{Problem, ProblemKind};
-use quorate_protocol::{ClusterId, NodeId};
+use quorate_protocol::{ClusterId, NodeId, reason};
 
 use crate::replica::Time;
-
-/// The old nodes know the refusal by these words. Earlier releases could not read a new kind of refusal.
-pub(super) const SPLIT_BRAIN: &str = "split brain: ";
 
 /// A node that is refused reconnects each second. After this long without an attempt, it counts as stopped.
 const GONE_AFTER: Time = Time::from_secs(10);
@@ -36,10 +33,7 @@ impl Predecessors {
             return Ok(());
         }
         self.callers.insert(peer.node, (peer.advertise.clone(), None));
-        Err(HelloRefusal::OtherSettings(format!(
-            "{SPLIT_BRAIN}node {own} has taken over as a new cluster, which gets no writes of the old one. Stop the \
-             old nodes, or node {own} if that was a drill"
-        )))
+        Err(reason::split_brain(own))
     }
 
     /// Called at each heartbeat interval.
