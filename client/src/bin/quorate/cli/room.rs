@@ -8,6 +8,7 @@ use super::safety;
 
 /// Adds the nodes without room to the message of a failure for a full disk.
 pub(super) async fn name_full_disks(builder: Builder, failure: &mut Failure) {
+    // `Error::reason` would miss a refusal that an unknown outcome quotes, as `Why::InPart` holds only text.
     let refusal = Obstacle::DiskFull.to_string();
     if failure.message.contains(&refusal)
         && let Some(nodes) = blockers(builder).await.filter(|nodes| !nodes.is_empty())

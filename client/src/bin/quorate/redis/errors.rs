@@ -2,6 +2,9 @@
 //!
 //! Libraries act on the first word of an error. After `TRYAGAIN`, `NOREPLICAS`, `LOADING`, `READONLY`, `CLUSTERDOWN`
 //! or `MASTERDOWN`, some send a whole pipeline again, with the writes that have succeeded. So the proxy never says these.
+//!
+//! An error reply is only text, also on its way through a script, which may catch, change or create it. So this file
+//! has the proxy's only parser of errors, next to the proxy's own sentences that the parser must recognise.
 
 use std::borrow::Cow;
 
@@ -43,6 +46,30 @@ pub(super) const LOCAL_TOO_LARGE: Reply = static_error(
     "ERR SCRIPT, CONFIG, INFO and their like may have 1 MiB in a transaction, with their replies, so nothing was \
      written: send them before it",
 );
+pub(super) const HASH_TOO_LARGE: Reply =
+    static_error("ERR a hash may have 1 MiB with all its fields: spread them over several keys");
+pub(super) const PATTERN_TOO_SLOW: Reply =
+    static_error("ERR the pattern takes too long to match: shorten what follows its *");
+pub(super) const TOO_MANY_READS: Reply = static_error(
+    "ERR the script found too many of its keys one by one, and nothing was written. Name them in KEYS",
+);
+pub(super) const NO_FLUSH: Reply = static_error(
+    "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
+     another database, or start `quorate redis` with --allow-flush",
+);
+pub(super) const NO_USERS: Reply =
+    static_error("ERR the cluster has no users: add one with 'quorate users add'");
+pub(super) const FROM_ELSEWHERE: &str =
+    "a client on another machine must log in over TLS, unless `quorate redis` runs with --trust-network";
+
+pub(super) fn script_over_limit(excess: &str, advice: &str) -> Reply {
+    Reply::error(format!("ERR the script {excess}, and nothing was written. {advice}"))
+}
+
+/// The reply to an `EXEC` that was itself refused with `error`.
+pub(super) fn exec_abort(error: &str) -> Reply {
+    Reply::error(format!("EXECABORT Transaction discarded because of: {}", error.trim_start_matches("ERR ")))
+}
 
 pub(super) fn arity(name: &str) -> Reply {
     Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
@@ -71,4 +98,115 @@ pub(super) fn of_call(error: &Error) -> Reply {
 /// Whether a call has failed because the client belongs to no user.
 pub(super) fn is_unauthenticated(error: &Error) -> bool {
     error.reason() == Reason::Unauthenticated
+}
+
+/// Whether an error reply says that the write may have happened.
+pub(super) fn is_outcome_unknown(error: &str) -> bool {
+    error.starts_with("UNKNOWN")
+}
+
+/// The kinds of refusals that the proxy counts and logs for its operator.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Cause {
+    UnknownCommand,
+    UnknownSubcommand,
+    CrossSlot,
+    Flush,
+    Database,
+    NotAtomic,
+    NoScripts,
+    Limit,
+    Login,
+    Permission,
+    Memory,
+    ScriptLibrary,
+    UnknownScript,
+    SharedKey,
+    NoTickets,
+}
+
+/// How the error replies of each cause begin. `*` stands for any text, and the first match counts.
+const PREFIXES: [(&str, Cause); 30] = [
+    ("ERR unknown command", Cause::UnknownCommand),
+    ("ERR Unknown Redis command", Cause::UnknownCommand),
+    ("ERR unknown subcommand", Cause::UnknownSubcommand),
+    ("CROSSSLOT", Cause::CrossSlot),
+    ("ERR this would delete", Cause::Flush),
+    ("ERR DB index", Cause::Database),
+    ("ERR Command not allowed inside", Cause::NotAtomic),
+    ("ERR This Redis command is not allowed", Cause::NotAtomic),
+    ("ERR scripts are switched off", Cause::NoScripts),
+    ("ERR over a limit", Cause::Limit),
+    ("ERR the command is too", Cause::Limit),
+    ("ERR the reply is too", Cause::Limit),
+    ("ERR a command, transaction", Cause::Limit),
+    ("ERR a hash may", Cause::Limit),
+    ("ERR a key ", Cause::Limit),
+    ("ERR string exceeds", Cause::Limit),
+    ("ERR the script ", Cause::Limit),
+    ("ERR the transaction took", Cause::Limit),
+    ("ERR the pattern", Cause::Limit),
+    ("ERR SCRIPT, CONFIG", Cause::Limit),
+    ("NOAUTH", Cause::Login),
+    ("WRONGPASS", Cause::Login),
+    ("ERR a client on another", Cause::Login),
+    ("ERR the cluster has no users", Cause::Login),
+    ("NOPERM", Cause::Permission),
+    ("OOM", Cause::Memory),
+    ("ERR *global variable 'cmsgpack'", Cause::ScriptLibrary),
+    ("ERR *global variable 'struct'", Cause::ScriptLibrary),
+    ("NOSCRIPT", Cause::UnknownScript),
+    ("ERR * are shared with other regions", Cause::SharedKey),
+];
+
+/// An error reply that has a [`Cause`].
+pub(super) struct Refusal<'a> {
+    pub(super) cause: Cause,
+    /// Whether a script has called a command that is not available to scripts.
+    pub(super) is_from_script: bool,
+    /// The command or subcommand that the proxy does not know. Empty if the error names none.
+    pub(super) unknown_name: &'a str,
+}
+
+impl<'a> Refusal<'a> {
+    pub(super) fn parse(error: &'a str) -> Option<Self> {
+        let cause = PREFIXES.into_iter().find_map(|(pattern, cause)| {
+            let (start, later) = pattern.split_once('*').unwrap_or((pattern, ""));
+            error.strip_prefix(start)?.contains(later).then_some(cause)
+        })?;
+        let name = error.strip_prefix("ERR unknown ").and_then(|rest| rest.split('\'').nth(1));
+        Some(Self {
+            cause,
+            is_from_script: error.contains(" from script"),
+            unknown_name: name.unwrap_or_default(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_refusal_in_the_words_of_the_proxy_has_its_cause() {
+        for (reply, cause) in [
+            (CROSS_SLOT, Cause::CrossSlot),
+            (NO_FLUSH, Cause::Flush),
+            (NO_SCRIPTS, Cause::NoScripts),
+            (NO_USERS, Cause::Login),
+            (Reply::error(format!("ERR {FROM_ELSEWHERE}")), Cause::Login),
+            (COMMAND_TOO_LARGE, Cause::Limit),
+            (REPLY_TOO_LARGE, Cause::Limit),
+            (WRITE_TOO_LARGE, Cause::Limit),
+            (TRANSACTION_TOO_SLOW, Cause::Limit),
+            (LOCAL_TOO_LARGE, Cause::Limit),
+            (HASH_TOO_LARGE, Cause::Limit),
+            (PATTERN_TOO_SLOW, Cause::Limit),
+            (TOO_MANY_READS, Cause::Limit),
+            (script_over_limit("is too long", "Shorten it"), Cause::Limit),
+        ] {
+            let Reply::Error(text) = &reply else { panic!("{reply:?} is no error") };
+            assert_eq!(Refusal::parse(text).map(|refusal| refusal.cause), Some(cause), "{text}");
+        }
+    }
 }

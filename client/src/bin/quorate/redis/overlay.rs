@@ -9,7 +9,7 @@ use quorate_client::{Condition, Index, ValueKind};
 use quorate_protocol::extension::{Expiry, Timestamp};
 use quorate_protocol::limits::VALUE_BYTES_MAX;
 
-use super::errors::WRONG_TYPE;
+use super::errors::{HASH_TOO_LARGE, WRONG_TYPE};
 use super::hash;
 use super::resp::{Bytes, Reply};
 
@@ -294,9 +294,7 @@ impl<'a> Overlay<'a> {
             before + new.iter().map(bytes_of).sum::<usize>() - replaced.iter().sum::<usize>(),
         );
         if after > VALUE_BYTES_MAX {
-            return Err(Reply::error(
-                "ERR a hash may have 1 MiB with all its fields: spread them over several keys",
-            ));
+            return Err(HASH_TOO_LARGE);
         }
         self.change(key, KeyChange::Value, |item| match item {
             Some(Item { value: Value::Hash { fields, bytes }, .. }) => {

@@ -17,7 +17,36 @@ use super::super::output::table;
 use super::super::safety::count;
 use super::super::status::wrapped;
 
-const EARLIER_COPY: &str = "earlier copy";
+/// The state of a region, judged by the reports of all regions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Serving,
+    NotAdded,
+    Copying,
+    Leaving,
+    Removed,
+    EarlierCopy,
+    Replaced,
+    Refuses,
+    NotReached,
+}
+
+impl State {
+    /// The name in the table and in the JSON output.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Serving => "serving",
+            Self::NotAdded => "not added",
+            Self::Copying => "copying",
+            Self::Leaving => "leaving",
+            Self::Removed => "removed",
+            Self::EarlierCopy => "earlier copy",
+            Self::Replaced => "replaced",
+            Self::Refuses => "refuses",
+            Self::NotReached => "not reached",
+        }
+    }
+}
 
 pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write) -> Result<(), Failure> {
     let Some(roster) = regions.roster().await? else {
@@ -33,10 +62,10 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
     let mut table = table(["region", "state", "lag behind", "clock", "tombstones", "conflicts"]);
     let row = |listed: &RegionReport| {
         let (name, (state, _)) = (&listed.region.name, state(listed));
-        let mut json = json!({ "region": name, "servers": listed.region.addresses, "state": state,
+        let mut json = json!({ "region": name, "servers": listed.region.addresses, "state": state.name(),
             "lag_ms": null, "clock_ahead_ms": null, "tombstones": null, "conflicts": null,
             "upgraded": null, "conditions": null, "stamps_ahead_ms": null });
-        let mut cells = vec![name.clone(), state.into()];
+        let mut cells = vec![name.clone(), state.name().into()];
         if let Some(survey @ Survey { report, .. }) = &listed.survey
             && let Some(own) = report.state.as_ref().filter(|own| own.stage != Stage::Left)
         {
@@ -47,18 +76,25 @@ pub(super) async fn run(regions: &Regions, format: Format, out: &mut impl Write)
                 lags.push(format!("{other}: {words}"));
                 json["lag_ms"][other] = lag.into();
                 // A region on release 0.1.2 reports no problems, so its lag is checked here.
-                if state == "serving" && survey.problems.is_empty() && lag.is_none_or(|ms| ms > LAG_MS_MAX) {
+                if state == State::Serving
+                    && survey.problems.is_empty()
+                    && lag.is_none_or(|ms| ms > LAG_MS_MAX)
+                {
                     problems.push(format!(
                         "{name} lags behind {other}: does `quorate regions replicate` run there?"
                     ));
                 }
             }
-            judged.extend(survey.problems.iter().filter_map(|problem| match problem.kind {
-                kind @ ProblemKind::Obstacle => {
-                    Some((kind, format!("{name} refuses writes: {}", problem.text)))
+            judged.extend(survey.problems.iter().filter_map(|problem| {
+                match problem.kind {
+                    kind @ ProblemKind::Obstacle => {
+                        Some((kind, format!("{name} refuses writes: {}", problem.text)))
+                    }
+                    // Otherwise the state says more, as it also draws on the other regions.
+                    kind => [State::Serving, State::EarlierCopy]
+                        .contains(&state)
+                        .then(|| (kind, problem.text.clone())),
                 }
-                // Otherwise the state says more, as it also draws on the other regions.
-                kind => ["serving", EARLIER_COPY].contains(&state).then(|| (kind, problem.text.clone())),
             }));
             notes.extend(notes_on(name, survey));
             (json["upgraded"], json["stamps_ahead_ms"]) =
@@ -141,14 +177,14 @@ fn notes_on(name: &str, survey: &Survey) -> impl Iterator<Item = String> {
 }
 
 /// The state of a region, and what is wrong with it.
-fn state(listed: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'static str, Option<String>) {
+fn state(listed: &RegionReport, all: &[RegionReport], roster_id: u64) -> (State, Option<String>) {
     let (name, servers) = (&listed.region.name, listed.region.addresses.join(","));
     let report = match &listed.report {
         Ok(report) => report,
         Err(error) if error.kind() == quorate_client::ErrorKind::Refused => {
-            return ("refuses", Some(format!("{name} refuses: {error}; see --credentials")));
+            return (State::Refuses, Some(format!("{name} refuses: {error}; see --credentials")));
         }
-        Err(error) => return ("not reached", Some(format!("{name} at {servers}: {error}"))),
+        Err(error) => return (State::NotReached, Some(format!("{name} at {servers}: {error}"))),
     };
     let rosters = all.iter().filter_map(|other| Some(&other.report.as_ref().ok()?.state.as_ref()?.roster));
     let mut rosters = rosters.filter(|roster| roster.id == roster_id);
@@ -162,23 +198,23 @@ fn state(listed: &RegionReport, all: &[RegionReport], roster_id: u64) -> (&'stat
         _ if report.cluster.0 != listed.region.cluster => {
             let problem =
                 format!("another cluster is in the place of {name}: run `quorate regions remove {name}`");
-            return ("replaced", Some(problem));
+            return (State::Replaced, Some(problem));
         }
         Some(Stage::Closed) if problems.any(|problem| problem.kind == ProblemKind::RegionEarlierCopy) => {
-            return (EARLIER_COPY, None);
+            return (State::EarlierCopy, None);
         }
-        Some(Stage::Serving) if !is_out => return ("serving", None),
+        Some(Stage::Serving) if !is_out => return (State::Serving, None),
         Some(Stage::Copying) if !is_out => {
-            ("copying", "is being added", format!("regions add {name}={servers}"))
+            (State::Copying, "is being added", format!("regions add {name}={servers}"))
         }
-        None if !is_out => ("not added", "is being added", format!("regions add {name}={servers}")),
-        None | Some(Stage::Left) => ("removed", "has left", format!("regions remove {name}")),
+        None if !is_out => (State::NotAdded, "is being added", format!("regions add {name}={servers}")),
+        None | Some(Stage::Left) => (State::Removed, "has left", format!("regions remove {name}")),
         Some(stage) => {
             let what = match stage {
                 Stage::Serving => "has missed its removal, and takes writes that reach no other region",
                 _ => "is being removed",
             };
-            ("leaving", what, format!("--servers {servers} regions remove {name}"))
+            (State::Leaving, what, format!("--servers {servers} regions remove {name}"))
         }
     };
     (state, Some(format!("{name} {what}: run `quorate {command}`")))

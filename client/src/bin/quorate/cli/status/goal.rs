@@ -170,7 +170,7 @@ impl<'a> ClusterView<'a> {
 
     /// Why a node takes no part in the cluster; `None` if it does.
     fn why_absent<'r>(&self, row: &'r Row<'_>) -> Option<&'r str> {
-        let Some(own) = &row.own else { return Some(&row.state) };
+        let Some(own) = &row.own else { return Some(row.state.text()) };
         let votes = own.voting && row.seen.is_none_or(|seen| seen.voting);
         let is_hung = row.obstacle() == Some(Obstacle::DiskStalled);
         if !(votes || row.is_learner)
@@ -178,7 +178,7 @@ impl<'a> ClusterView<'a> {
             || is_hung
             || row.problem(ProblemKind::Outvoted).is_some()
         {
-            return Some(&row.state);
+            return Some(row.state.text());
         }
         (own.term != self.leader.term || own.leader.is_none()).then_some("does not follow the leader")
     }

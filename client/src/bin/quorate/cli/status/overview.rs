@@ -17,16 +17,11 @@ use super::super::builder;
 use super::super::exit::{Exit, Failure};
 use super::super::safety::{count, numbered, size};
 use super::super::shards::{move_json, move_words};
-use super::summary::{self, Verdict, answers};
+use super::summary::{self, answers};
 use super::{COLUMNS, QueriedServer, details, releases, supported, survey, wrapped};
 
 /// The nodes of this many shards are asked at once. Each node takes a connection.
 const SHARDS_AT_ONCE: usize = 64;
-
-const WELL: &str = "well";
-/// The state of a shard that only a restored shard names. A restored copy must not lead to its original cluster.
-const NOT_ASKED: &str = "not asked";
-const HAS_PROBLEMS: &str = "has problems";
 
 pub(super) struct Overview {
     survey: Survey,
@@ -43,6 +38,70 @@ struct Shard {
     nodes: Vec<QueriedServer>,
 }
 
+/// The most serious finding about the whole cluster.
+enum Verdict {
+    DifferentClusters,
+    SlotsOwnedTwice,
+    SlotsUnowned,
+    WritesStopped(Vec<ShardId>),
+    HasProblems(BTreeSet<ShardId>),
+    Well { shard_count: u64 },
+}
+
+impl Verdict {
+    fn sentence(&self) -> String {
+        match self {
+            Self::DifferentClusters => "the addresses lead to different clusters".into(),
+            Self::SlotsOwnedTwice => {
+                "some slots have two owners: clients can read different values, and hold the same lock".into()
+            }
+            Self::SlotsUnowned => "some keys cannot be used: their slots have no owner".into(),
+            Self::WritesStopped(shards) => {
+                format!("some keys cannot be written, and maybe not read: see {}", numbered("shard", shards))
+            }
+            Self::HasProblems(shards) => {
+                format!("takes writes, but has problems: see {}", numbered("shard", shards))
+            }
+            Self::Well { shard_count } => format!(
+                "well: all slots are served, and all nodes of {} are up",
+                count(*shard_count, "shard")
+            ),
+        }
+    }
+}
+
+/// The condition of one shard.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    Well,
+    HasProblems,
+    TakesNoWrites,
+    Restored,
+    NotAdded,
+    /// Only a restored shard names this shard. A restored copy must not lead to its original cluster.
+    NotAsked,
+    Replaced,
+    Refuses,
+    NotReached,
+}
+
+impl Health {
+    /// The name in the table and in the JSON output.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Well => "well",
+            Self::HasProblems => "has problems",
+            Self::TakesNoWrites => "takes no writes",
+            Self::Restored => "restored",
+            Self::NotAdded => "not added",
+            Self::NotAsked => "not asked",
+            Self::Replaced => "replaced",
+            Self::Refuses => "refuses",
+            Self::NotReached => "not reached",
+        }
+    }
+}
+
 /// `quorate shards`.
 pub(in crate::cli) async fn show_shards(
     arguments: &Arguments,
@@ -56,7 +115,7 @@ pub(in crate::cli) async fn show_shards(
     let overview = Overview::ask(arguments, token, found).await;
     let text = match (arguments.format, number) {
         (Format::Json, _) => format!("{}\n", overview.json()),
-        _ if !overview.shards.is_empty() => format!("{}{}\n{}", overview.verdict(), overview.table(), overview.notes()),
+        _ if !overview.shards.is_empty() => format!("{}{}\n{}", overview.headline(), overview.table(), overview.notes()),
         (_, 1) => "the cluster has no shards: each node has all keys;\n`quorate shards add --help` says how to add one\n".into(),
         _ => wrapped("", &format!("these nodes wait to become shard {number}: run `quorate shards add` with their address, and with --servers of the cluster")),
     };
@@ -130,8 +189,8 @@ impl Overview {
                 summary::text(nodes)
             )
         };
-        let asked = self.shards.iter().filter(|shard| shard.health().0 != NOT_ASKED);
-        self.verdict() + &self.notes() + &asked.map(shard).collect::<String>()
+        let asked = self.shards.iter().filter(|shard| shard.health().0 != Health::NotAsked);
+        self.headline() + &self.notes() + &asked.map(shard).collect::<String>()
     }
 
     /// Fails if no node of some shard has answered, or if clusters are mixed up, as `status` does for one cluster.
@@ -139,7 +198,7 @@ impl Overview {
         if let Some(flaw) = self.flaws.iter().find(|flaw| flaw.kind <= FlawKind::Apart) {
             return Err(Failure::new(Exit::WrongUse, &flaw.text));
         }
-        match &self.shards_where(|shard| shard.nodes_up() == 0 && shard.health().0 != NOT_ASKED)[..] {
+        match &self.shards_where(|shard| shard.nodes_up() == 0 && shard.health().0 != Health::NotAsked)[..] {
             [] => Ok(()),
             silent => Err(Failure::new(
                 Exit::Later,
@@ -157,7 +216,7 @@ impl Overview {
                 "keys": shard.report.as_ref().ok().map(|report| report.keys),
                 "memory_bytes": shard.memory_bytes(),
                 "nodes_up": shard.nodes_up(),
-                "health": shard.health().0,
+                "health": shard.health().0.name(),
                 "servers": shard.location.addresses,
                 "leaving": shard.location.standing != Standing::Member,
                 "sweeping": shard.state().map(|state| state.is_sweeping),
@@ -171,42 +230,38 @@ impl Overview {
             "unowned": self.survey.unowned().to_string(),
         });
         if !self.shards.is_empty() {
-            json["well"] = self.verdict().starts_with(WELL).into();
-            json["verdict"] = self.verdict().trim_end().replace('\n', " ").into();
+            let verdict = self.verdict();
+            json["well"] = matches!(verdict, Verdict::Well { .. }).into();
+            json["verdict"] = verdict.sentence().into();
             json["problems"] = self.flaws.iter().map(problem).collect();
         }
         json
     }
 
-    fn verdict(&self) -> String {
-        let mut ill = BTreeSet::from_iter(self.shards_where(|shard| shard.health().0 != WELL));
+    fn verdict(&self) -> Verdict {
+        let mut ill = BTreeSet::from_iter(self.shards_where(|shard| shard.health().0 != Health::Well));
         ill.extend(self.flaws.iter().filter_map(|flaw| flaw.shard));
         let stops = |shard: &Shard| {
-            !shard.slots.is_empty() && ![WELL, HAS_PROBLEMS, NOT_ASKED].contains(&shard.health().0)
+            !shard.slots.is_empty()
+                && ![Health::Well, Health::HasProblems, Health::NotAsked].contains(&shard.health().0)
         };
-        let verdict = match self.shards_where(stops) {
-            _ if self.worst_flaw() == Some(FlawKind::Foreign) => {
-                "the addresses lead to different clusters".into()
-            }
+        match self.shards_where(stops) {
+            _ if self.worst_flaw() == Some(FlawKind::Foreign) => Verdict::DifferentClusters,
             _ if self.worst_flaw().is_some_and(|worst| worst <= FlawKind::Replaced) => {
-                "some slots have two owners: clients can read different values, and hold the same lock".into()
+                Verdict::SlotsOwnedTwice
             }
-            _ if !self.survey.unowned().is_empty() => {
-                "some keys cannot be used: their slots have no owner".into()
+            _ if !self.survey.unowned().is_empty() => Verdict::SlotsUnowned,
+            stopped if !stopped.is_empty() => Verdict::WritesStopped(stopped),
+            _ if !ill.is_empty() => Verdict::HasProblems(ill),
+            _ => {
+                let members = self.shards_where(|shard| shard.location.standing != Standing::Removed);
+                Verdict::Well { shard_count: members.len() as u64 }
             }
-            stopped if !stopped.is_empty() => {
-                format!("some keys cannot be written, and maybe not read: see {}", numbered("shard", stopped))
-            }
-            _ if !ill.is_empty() => format!("takes writes, but has problems: see {}", numbered("shard", ill)),
-            _ => format!(
-                "well: all slots are served, and all nodes of {} are up",
-                count(
-                    self.shards_where(|shard| shard.location.standing != Standing::Removed).len() as u64,
-                    "shard"
-                )
-            ),
-        };
-        wrapped("", &verdict)
+        }
+    }
+
+    fn headline(&self) -> String {
+        wrapped("", &self.verdict().sentence())
     }
 
     fn table(&self) -> Table {
@@ -216,8 +271,9 @@ impl Overview {
             .set_header(["shard", "slots", "keys", "memory", "n", "nodes up", "servers"]);
         table.set_content_arrangement(ContentArrangement::Dynamic).set_width(COLUMNS as u16);
         for shard @ Shard { id, location, slots, report, .. } in &self.shards {
-            let health =
-                Some(shard.health().0).filter(|health| *health != WELL).map(|health| format!("\n{health}"));
+            let health = Some(shard.health().0)
+                .filter(|health| *health != Health::Well)
+                .map(|health| format!("\n{}", health.name()));
             table.add_row([
                 id.to_string(),
                 slots.len().to_string(),
@@ -256,7 +312,7 @@ impl Overview {
                 (_, Some(state)) if state.is_sweeping => {
                     "is removing keys that it does not own: this ends by itself".into()
                 }
-                (_, Some(state)) if state.owned.is_empty() && shard.health().0 == WELL => {
+                (_, Some(state)) if state.owned.is_empty() && shard.health().0 == Health::Well => {
                     "has no slots: `quorate shards rebalance` gives it some".into()
                 }
                 _ => continue,
@@ -302,22 +358,22 @@ impl Shard {
         answers(&self.nodes).map(|answer| answer.status.view().memory_bytes).max()
     }
 
-    /// Returns the shard's health in a few words, and a sentence if something is wrong with its nodes.
-    fn health(&self) -> (&'static str, Option<String>) {
+    /// Returns the shard's health, and a sentence if something is wrong with its nodes.
+    fn health(&self) -> (Health, Option<String>) {
         let is_replaced = answers(&self.nodes)
             .any(|answer| answer.cluster.is_some_and(|cluster| cluster != self.location.cluster));
         let health = match (&self.report, self.state()) {
-            (_, Some(state)) if state.is_restored => "restored",
-            (Ok(_), None) => "not added",
-            (Err(_), _) if self.location.addresses.is_empty() => NOT_ASKED,
-            (Err(_), _) if is_replaced => "replaced",
-            (Err(error), _) if error.kind() == ErrorKind::Refused => "refuses",
+            (_, Some(state)) if state.is_restored => Health::Restored,
+            (Ok(_), None) => Health::NotAdded,
+            (Err(_), _) if self.location.addresses.is_empty() => Health::NotAsked,
+            (Err(_), _) if is_replaced => Health::Replaced,
+            (Err(error), _) if error.kind() == ErrorKind::Refused => Health::Refuses,
             (Ok(_), _) if self.nodes_up() > 0 => match summary::verdict(&self.nodes) {
-                (Verdict::Well, _) => WELL,
-                (Verdict::HasProblems, words) => return (HAS_PROBLEMS, Some(words)),
-                (Verdict::Unusable, words) => return ("takes no writes", Some(words)),
+                (summary::Verdict::Well, _) => Health::Well,
+                (summary::Verdict::HasProblems, words) => return (Health::HasProblems, Some(words)),
+                (summary::Verdict::Unusable, words) => return (Health::TakesNoWrites, Some(words)),
             },
-            _ => "not reached",
+            _ => Health::NotReached,
         };
         (health, None)
     }

@@ -8,15 +8,6 @@ use super::slow::{NOTABLE, Slow};
 use super::summary::checkpoint_words;
 use super::{Answer, QueriedServer, obstacle, role};
 
-/// The state of a node without problems.
-pub(super) const UP: &str = "up";
-
-/// The state of a node that follows the leader, but could not be asked about its other links.
-pub(super) const UP_UNSEEN: &str = "up, not reached from here";
-
-/// The state of a follower that lacks entries only because its leader's link is slow.
-pub(super) const WAITS: &str = "waits for leader";
-
 /// A follower lags behind if it lacks an entry that is this old, in microseconds. The alert has the same limit.
 const LAG_US_MAX: u64 = 10_000_000;
 
@@ -41,8 +32,30 @@ pub(super) struct Row<'a> {
     pub(super) is_learner: bool,
     /// Whether the node runs, but is no member. Another data directory may be the member with its number.
     pub(super) is_outside: bool,
-    /// [`UP`], or a few words for what is wrong.
-    pub(super) state: String,
+    pub(super) state: NodeState,
+}
+
+#[derive(PartialEq, Eq, Default)]
+pub(super) enum NodeState {
+    #[default]
+    Up,
+    /// The node follows the leader, but could not be asked about its other links.
+    UpNotReached,
+    /// The follower lacks entries only because its leader's link is slow.
+    WaitsForLeader,
+    /// What is wrong with the node, in a few words that are only displayed.
+    Unhealthy(String),
+}
+
+impl NodeState {
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Up => "up",
+            Self::UpNotReached => "up, not reached from here",
+            Self::WaitsForLeader => "waits for leader",
+            Self::Unhealthy(text) => text,
+        }
+    }
 }
 
 /// Returns the rows of one cluster, in the order of the nodes' numbers.
@@ -166,6 +179,10 @@ impl Row<'_> {
             .map(|problem| problem.kind)
     }
 
+    fn is_leader(&self) -> bool {
+        !self.is_learner && self.own.as_ref().is_some_and(|own| own.role == Role::Leader)
+    }
+
     pub(super) fn role(&self) -> &'static str {
         match &self.own {
             Some(own) if self.is_outside && own.role != Role::Leader => "",
@@ -206,7 +223,7 @@ impl Row<'_> {
 
     /// Returns the state of the node, apart from its links to other followers. `differs` says whether another
     /// node has applied other entries, and `link` what is wrong with the leader's link to this node.
-    fn own_state(&self, differs: bool, link: Option<ProblemKind>, is_leader_slow: bool) -> String {
+    fn own_state(&self, differs: bool, link: Option<ProblemKind>, is_leader_slow: bool) -> NodeState {
         let has = |kind| self.problem(kind).is_some();
         let checkpoint = self.seen.as_ref().and_then(|seen| seen.checkpoint.as_ref());
         let is_reachable = self.seen.is_some_and(|seen| seen.reachable);
@@ -226,14 +243,14 @@ impl Row<'_> {
             _ if link.is_some() => "not reached by leader",
             (_, _, Some(found), _) => obstacle(found),
             (Some(own), ..) if own.repairing => "repairs its log",
-            (.., Some(checkpoint)) => return checkpoint_words(checkpoint),
+            (.., Some(checkpoint)) => return NodeState::Unhealthy(checkpoint_words(checkpoint)),
             _ if self.has_slow_disk => "slow disk",
             _ if self.has_slow_link => "slow link",
             (Some(own), Some(seen), ..)
                 if is_leader_slow
                     && (own.leader.is_none() || !is_reachable || seen.lag_now_us > LAG_US_MAX) =>
             {
-                WAITS
+                return NodeState::WaitsForLeader;
             }
             (Some(Status { leader: None, .. }), Some(_), ..) => "not reached by leader",
             (Some(Status { voting: false, .. }), ..)
@@ -245,7 +262,7 @@ impl Row<'_> {
             (_, Some(seen), ..) if !seen.reachable && seen.entries_behind > 0 => "catches up",
             (_, Some(seen), ..) if !seen.reachable => "not reached by leader",
             (_, Some(seen), ..) if seen.lag_now_us > LAG_US_MAX => "lags behind",
-            (None, ..) => UP_UNSEEN,
+            (None, ..) => return NodeState::UpNotReached,
             // A follower takes entries beyond its limit, but would refuse writes as the leader.
             _ if has(ProblemKind::Obstacle) => obstacle(Obstacle::MemoryFull),
             _ if has(ProblemKind::ShardWaits) || has(ProblemKind::Loading) => "serves no key",
@@ -260,21 +277,22 @@ impl Row<'_> {
                 "see below"
             }
             _ if has(ProblemKind::Other) => "see below",
-            _ => UP,
+            _ => return NodeState::Up,
         };
-        words.into()
+        NodeState::Unhealthy(words.into())
     }
 
     /// Returns the state of a node that is up, but lacks a link to another one that is up. If one end has a
     /// problem of its own, only that end shows a problem.
-    fn link_state(&self, rows: &[Row<'_>]) -> Option<String> {
-        let health = self.health.filter(|_| self.state == UP)?;
-        rows.iter().filter(|other| [UP, UP_UNSEEN].contains(&&*other.state)).find_map(|other| {
+    fn link_state(&self, rows: &[Row<'_>]) -> Option<NodeState> {
+        let health = self.health.filter(|_| self.state == NodeState::Up)?;
+        let is_up = |row: &&Row<'_>| matches!(row.state, NodeState::Up | NodeState::UpNotReached);
+        rows.iter().filter(is_up).find_map(|other| {
             let id = other.id?;
             match health.link_problem(id)?.kind {
                 ProblemKind::NotHeard if other.explains_link_to(self) => None,
-                ProblemKind::NotHeard => Some(format!("not reached by node {id}")),
-                _ => Some(format!("cannot reach node {id}")),
+                ProblemKind::NotHeard => Some(NodeState::Unhealthy(format!("not reached by node {id}"))),
+                _ => Some(NodeState::Unhealthy(format!("cannot reach node {id}"))),
             }
         })
     }
@@ -295,7 +313,7 @@ impl Row<'_> {
             ProblemKind::Diverged => other.problem(ProblemKind::Outvoted).is_some(),
             ProblemKind::Refused => other.is_refused() && !self.is_refused(),
             // The leader says where it looks for a learner, whose address no node may ever have reached.
-            ProblemKind::NotReached if other.is_learner && self.role() == role(Role::Leader) => false,
+            ProblemKind::NotReached if other.is_learner && self.is_leader() => false,
             ProblemKind::NotReached => other.own.is_none() && other.seen.is_none_or(|seen| !seen.reachable),
             ProblemKind::FollowerDiskFull => {
                 self.room().lack() == Lack::Nothing && other.room().own != Lack::Nothing

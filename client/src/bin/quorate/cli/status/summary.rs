@@ -11,7 +11,7 @@ use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 use quorate_protocol::room::Lack;
 
 use super::super::safety::{count, nodes as nodes_words, size};
-use super::rows::{Row, UP, UP_UNSEEN, WAITS, rows};
+use super::rows::{NodeState, Row, rows};
 use super::slow::Slow;
 use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, times, wrapped};
 
@@ -122,7 +122,7 @@ impl<'a> Cluster<'a> {
                 row.id.map_or("?".into(), |id| id.to_string()),
                 row.server.into(),
                 row.role().into(),
-                row.state.clone(),
+                row.state.text().into(),
                 row.seen.as_ref().map_or_else(String::new, lag),
                 row.disk().into(),
             ]);
@@ -226,15 +226,16 @@ impl<'a> Cluster<'a> {
             return (Verdict::HasProblems, format!("takes only writes that fit: {full}; {leads}"));
         }
         // The leader reports on all members. So a server without a known node is no problem of the cluster.
-        let is_ill = |row: &Row<'_>| row.id.is_some() && ![UP, UP_UNSEEN, WAITS].contains(&&*row.state);
-        let (ill, unseen) = (self.nodes(is_ill), self.nodes(|row| row.state == UP_UNSEEN));
+        let is_ill = |row: &Row<'_>| row.id.is_some() && matches!(row.state, NodeState::Unhealthy(_));
+        let ill = self.nodes(is_ill);
+        let unseen = self.nodes(|row| row.state == NodeState::UpNotReached);
         let all = usize::from(leader.quorums.replicas()) + self.nodes(|row| row.is_learner).len();
         let words = match self.rows.iter().find(|row| is_ill(row)) {
             Some(row) if ill.len() == 1 => {
                 format!(
                     "takes writes, but has a problem ({}: {}); {leads}",
                     nodes_words(ill.iter()),
-                    row.state
+                    row.state.text()
                 )
             }
             Some(_) => {

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use super::{integer, one_of};
-use crate::redis::errors::SYNTAX;
+use crate::redis::errors::{PATTERN_TOO_SLOW, SYNTAX};
 use crate::redis::resp::{Bytes, Reply};
 
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -66,9 +66,7 @@ impl Pattern {
         let mut retry = None;
         while let Some(byte) = name.get(at) {
             let Some(left) = self.steps_left.get().checked_sub(1) else {
-                return Err(Reply::error(
-                    "ERR the pattern takes too long to match: shorten what follows its *",
-                ));
+                return Err(PATTERN_TOO_SLOW);
             };
             self.steps_left.set(left);
             match (self.parts.get(part), retry) {

@@ -11,7 +11,7 @@ use super::session::Failure;
 use crate::redis::commands::pattern::{Pattern, ScanOptions, cursor_of};
 use crate::redis::commands::{Command, is, one_of};
 use crate::redis::engine::User;
-use crate::redis::errors::{REPLY_TOO_LARGE, SYNTAX};
+use crate::redis::errors::{NO_FLUSH, REPLY_TOO_LARGE, SYNTAX};
 use crate::redis::overlay::type_name;
 use crate::redis::proxy::Proxy;
 use crate::redis::resp::Reply;
@@ -123,9 +123,7 @@ async fn flush(proxy: &Proxy, client: &Client, command: &Command) -> Result<Repl
     }
     let is_all = command.name() == "flushall";
     if (is_all || command.database.number() == 0) && !proxy.settings.allows_flush {
-        let why = "ERR this would delete all keys of database 0, also locks and the keys of other applications: use FLUSHDB in \
-                   another database, or start `quorate redis` with --allow-flush";
-        return Err(Reply::error(why).into());
+        return Err(NO_FLUSH.into());
     }
     let name =
         if is_all { "FLUSHALL".into() } else { format!("FLUSHDB of database {}", command.database.number()) };

@@ -5,15 +5,12 @@ use quorate_protocol::user::name_in_token;
 use super::about::{REDIS_VERSION, client_name};
 use super::session::{Failure, Session};
 use crate::redis::commands::{Command, is};
-use crate::redis::errors::{NO_AUTH, SYNTAX, WRONG_PASSWORD, is_unauthenticated, quoted};
+use crate::redis::errors::{
+    FROM_ELSEWHERE, NO_AUTH, NO_USERS, SYNTAX, WRONG_PASSWORD, is_unauthenticated, quoted,
+};
 use crate::redis::resp::{self, Reply, Version};
 
-const FROM_ELSEWHERE: &str =
-    "a client on another machine must log in over TLS, unless `quorate redis` runs with --trust-network";
-
 const LOGGED_OUT: &str = "NOAUTH Authentication required: the token of this connection is no longer valid";
-
-const NO_USERS: &str = "ERR the cluster has no users: add one with 'quorate users add'";
 
 impl Session<'_> {
     /// Logs the client out if its user has gone. A client without a login follows the proxy's own token.
@@ -73,7 +70,7 @@ impl Session<'_> {
         if user.as_ref().is_err_and(is_unauthenticated) {
             return Err(refused(WRONG_PASSWORD));
         }
-        self.user = Some(user?.ok_or_else(|| refused(Reply::error(NO_USERS)))?);
+        self.user = Some(user?.ok_or_else(|| refused(NO_USERS))?);
         self.has_logged_in = true;
         Ok(())
     }

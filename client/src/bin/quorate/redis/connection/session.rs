@@ -11,7 +11,7 @@ use super::wait::Copies;
 use super::{about, key_space};
 use crate::redis::commands::{Action, Command, find, is, selected};
 use crate::redis::engine::{self, UNIT_TIME_MAX, Unit, User, Watched};
-use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH, TRANSACTION_TOO_SLOW};
+use crate::redis::errors::{COMMAND_TOO_LARGE, LOCAL_TOO_LARGE, NO_AUTH, TRANSACTION_TOO_SLOW, exec_abort};
 use crate::redis::proxy::{Peer, Proxy};
 use crate::redis::resp::{Bytes, Reply, Request, Version};
 use crate::redis::scripts::Scripts;
@@ -152,10 +152,7 @@ impl<'a> Session<'a> {
             self.transaction.is_over_limit |= self.transaction.is_spoiled && refusal == COMMAND_TOO_LARGE;
             if is_exec && let Reply::Error(why) = &refusal {
                 self.transaction = Transaction::default();
-                refusal = Reply::error(format!(
-                    "EXECABORT Transaction discarded because of: {}",
-                    why.trim_start_matches("ERR ")
-                ));
+                refusal = exec_abort(why);
             }
             Accepted::Unit(Unit::Said(refusal))
         });

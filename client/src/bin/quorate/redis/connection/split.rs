@@ -7,6 +7,7 @@ use quorate_protocol::shard::{Slots, slot_of};
 
 use crate::redis::commands::{Command, Keys};
 use crate::redis::engine::{Destination, Layout, Unit, Watched};
+use crate::redis::errors::is_outcome_unknown;
 use crate::redis::resp::Reply;
 
 /// Describes how to join the replies to the parts of a divided unit into one reply.
@@ -98,7 +99,7 @@ impl MergePlan {
             .iter()
             .filter_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None })
             .collect();
-        if let Some(&error) = errors.iter().find(|text| text.starts_with("UNKNOWN")).or(errors.first()) {
+        if let Some(&error) = errors.iter().find(|text| is_outcome_unknown(text)).or(errors.first()) {
             match (&self.kind, errors.len() < replies.len()) {
                 (Kind::Transaction(_), true) => {}
                 (Kind::Sum { writes: true }, true) => {

@@ -11,7 +11,7 @@ use super::tickets::Ticket;
 use super::unit::{OverLimit, Runner};
 use super::{Destination, Job, Layout, UNITS_MAX, Unit, User, direct, snapshot};
 use crate::redis::commands::Keys;
-use crate::redis::errors::{REPLY_TOO_LARGE, WRITE_TOO_LARGE};
+use crate::redis::errors::{REPLY_TOO_LARGE, TOO_MANY_READS, WRITE_TOO_LARGE};
 use crate::redis::overlay::{Missed, Overlay, Snapshot, Wanted};
 use crate::redis::resp::{Bytes, Reply};
 
@@ -23,8 +23,6 @@ const FRESH_TIMES_MAX: usize = 2;
 
 /// A script that still misses keys after this many reads, when its time is nearly over, is at fault, and not the cluster.
 const PATIENT_READS: usize = 8;
-const TOO_MANY_READS: &str =
-    "ERR the script found too many of its keys one by one, and nothing was written. Name them in KEYS";
 
 /// The answers to the first units of a group.
 #[derive(Default)]
@@ -182,7 +180,7 @@ impl<'a> Group<'a> {
                 _ if reads >= PATIENT_READS
                     && Instant::now() + self.user.client.deadline() / 4 > self.deadline =>
                 {
-                    return Err(GroupError::OverLimit(sound, Reply::error(TOO_MANY_READS)));
+                    return Err(GroupError::OverLimit(sound, TOO_MANY_READS));
                 }
                 _ if Instant::now() > self.deadline => return Err(Error::Deadline.into()),
                 (Some(Missed::Time), _) => {}

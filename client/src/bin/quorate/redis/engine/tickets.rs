@@ -25,7 +25,7 @@ use smol::Task;
 
 use super::User;
 use super::claims::Claims;
-use crate::redis::refusals::NO_TICKETS;
+use crate::redis::errors::Cause;
 use crate::redis::resp::Bytes;
 
 const PREFIX: &[u8] = b"\xffredis/ticket/";
@@ -155,7 +155,7 @@ impl Tickets {
     ) -> Option<Ticket<'a>> {
         if let Some(reason) = self.board.recent_refusal() {
             if reason == Reason::NotAllowed {
-                user.common.counts.refusals.count(NO_TICKETS);
+                user.common.counts.refusals.count(Cause::NoTickets);
             }
             return None;
         }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
+use crate::redis::errors::script_over_limit;
 use crate::redis::resp::Reply;
 
 /// The most CPU time of one run. With wall-clock time, a busy machine could end a short script.
@@ -32,7 +33,7 @@ impl From<Limit> for Reply {
             Limit::Depth => format!("returned tables that are nested more than {ANSWER_DEPTH_MAX} deep"),
             Limit::Search => "searched too long a string for too long a pattern".into(),
         };
-        Self::error(format!("ERR the script {excess}, and nothing was written. Let it do less at once"))
+        script_over_limit(&excess, "Let it do less at once")
     }
 }
 

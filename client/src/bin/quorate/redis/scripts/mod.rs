@@ -19,6 +19,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use self::interpreter::Interpreter;
+use super::errors::script_over_limit;
 use super::resp::Reply;
 
 /// A longer script is refused. Nothing can interrupt the compiler.
@@ -57,9 +58,8 @@ impl Scripts {
     /// Compiles and keeps a script, or finds it.
     pub(super) fn load(&self, source: &[u8]) -> Result<Rc<Source>, Reply> {
         if source.len() > SOURCE_BYTES_MAX {
-            let text =
-                format!("ERR the script is longer than {SOURCE_BYTES_MAX} bytes, and nothing was written");
-            return Err(Reply::error(text + ". Pass its data as arguments"));
+            let excess = format!("is longer than {SOURCE_BYTES_MAX} bytes");
+            return Err(script_over_limit(&excess, "Pass its data as arguments"));
         }
         let digest = sha1_hex(source);
         if let Some(known) = self.find(digest.as_bytes()) {
