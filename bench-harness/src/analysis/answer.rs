@@ -421,10 +421,8 @@ impl<'a> Quorum<'a> {
     fn stop(&self, is_pause: bool) -> Option<Stop> {
         let (mut seconds, mut has_ended) = (Vec::new(), true);
         for run in self.rows.iter().flat_map(|row| &row.runs) {
-            for effect in run
-                .effects
-                .iter()
-                .filter(|effect| effect.hit_leader && effect.what.starts_with("pause") == is_pause)
+            for effect in
+                run.effects.iter().filter(|effect| effect.hit_leader && effect.is_pause() == is_pause)
             {
                 // Before release 0.1.4, an effect had the time of the probes, which notice a silent leader sooner.
                 let of_load = run.stop_max_s().filter(|_| is_pause && run.stops.is_none());

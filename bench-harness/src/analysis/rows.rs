@@ -72,16 +72,16 @@ pub(crate) fn sections<'r, 'a>(rows: &'r [Row<'a>]) -> impl Iterator<Item = &'r 
 fn assign_names(rows: &mut [Row<'_>]) {
     let [settings, loads, all] = settings_and_loads(&rows.iter().map(|row| row.case).collect::<Vec<_>>());
     for (number, row) in rows.iter_mut().enumerate() {
-        let named = |section: &str| match section {
-            "" => format!("quorum {}", row.case.quorum),
-            section => format!("quorum {}, {section}", row.case.quorum),
+        let named = |label: &str, section: &str| match section {
+            "" => format!("{label} {}", row.case.quorum),
+            section => format!("{label} {}, {section}", row.case.quorum),
         };
         // The load need not be named if all rows with the same settings have the same load.
         let mut alike = settings.iter().zip(&loads).filter(|(other, _)| **other == settings[number]);
         let is_named = alike.any(|(_, load)| *load != loads[number]);
-        row.curve = named(&settings[number]);
+        row.curve = named("n =", &settings[number]);
         row.section = if is_named { all[number].clone() } else { settings[number].clone() };
-        row.name = named(&row.section);
+        row.name = named("quorum", &row.section);
     }
     let names: Vec<_> = rows.iter().map(|row| row.name.clone()).collect();
     for row in rows {

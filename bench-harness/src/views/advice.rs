@@ -14,7 +14,7 @@ use crate::analysis::rows::Row;
 use crate::analysis::waits::Wait;
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, System};
-use crate::model::report::{Follower, Report, Run};
+use crate::model::report::{Follower, PeerDescription, Report, Run};
 use crate::model::statistics::Spread;
 use crate::model::units::{counted, listed, us, without_writes};
 
@@ -250,14 +250,19 @@ pub(super) fn on_one_disk<'r>(rows: impl Iterator<Item = &'r Row<'r>>) -> Option
 
 /// What an acknowledged write survives in each other store.
 pub(super) fn guarantees(report: &Report) -> BTreeSet<String> {
-    let peers = report.runs.iter().filter_map(|run| run.peer.as_ref());
-    peers.map(|peer| format!("{} {}: {}", peer.name, peer.version, peer.acknowledgement)).collect()
+    report.runs.iter().filter_map(|run| run.peer.as_ref()).map(guarantee).collect()
+}
+
+fn guarantee(peer: &PeerDescription) -> String {
+    format!("{} {}: {}", peer.name, peer.version, peer.acknowledgement)
 }
 
 /// What a reader needs to judge the table.
 pub(super) fn notes(report: &Report) -> Vec<String> {
     let groups = &answer::groups(report);
-    let mut notes: Vec<_> = guarantees(report).into_iter().filter(|text| text.contains("WEAKER")).collect();
+    let peers = report.runs.iter().filter_map(|run| run.peer.as_ref());
+    let weaker_guarantees: BTreeSet<_> = peers.filter(|peer| peer.is_weaker()).map(guarantee).collect();
+    let mut notes = Vec::from_iter(weaker_guarantees);
     let is_faster = |line: &Line<'_>| {
         let Some(cost) = line.row.cost else { return false };
         let baseline = &report.plan.cases[cost.baseline];

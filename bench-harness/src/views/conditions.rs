@@ -19,7 +19,7 @@ fn write_environment(document: &mut Document, report: &Report) {
     };
     let cores = counted(here.cores as u64, "core");
     let processors = format!("{cores} ({}, governor: {})", here.cpu, here.cpu_governor);
-    let lines = [
+    let machine = [
         ("Quorate", format!("{} ({} build, {})", here.version, here.profile, here.rustc)),
         ("commit", format!("{}; changed since: {}", here.commit, yes_or_no(here.dirty))),
         ("began", here.time.clone()),
@@ -27,6 +27,8 @@ fn write_environment(document: &mut Document, report: &Report) {
         ("CPUs", processors),
         ("memory", show_bytes(here.memory_bytes)),
         ("machine", format!("{}; virtual: {}", here.machine, yes_or_no(here.virtual_machine))),
+    ];
+    let disk = [
         (
             "data in",
             format!(
@@ -45,6 +47,8 @@ fn write_environment(document: &mut Document, report: &Report) {
                 yes_or_no(Some(here.fsync.settled))
             ),
         ),
+    ];
+    let delays = [
         (
             "a round trip",
             format!(
@@ -65,9 +69,7 @@ fn write_environment(document: &mut Document, report: &Report) {
     // If the harness did not start the nodes, their data may be on other disks. So the lines about the disk
     // are left out.
     let is_elsewhere = report.plan.nodes_max() == 0;
-    let is_true =
-        |(condition, _): &(&str, String)| !is_elsewhere || !["data in", "a sync"].contains(condition);
-    let lines = lines.into_iter().filter(is_true);
+    let lines = machine.into_iter().chain(disk.into_iter().filter(|_| !is_elsewhere)).chain(delays);
     document.list(lines.map(|(condition, value)| format!("{condition}: {value}")));
 }
 

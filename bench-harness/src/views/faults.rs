@@ -10,18 +10,50 @@ use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Outage};
 use crate::model::report::{Report, Run};
 use crate::model::units::{show_count, show_seconds, show_share, us, without_writes};
 
+enum Cell {
+    /// A formatted number with its unit.
+    Number(String),
+    /// Words in place of a number.
+    Remark(String),
+}
+
+impl Cell {
+    fn into_text(self) -> String {
+        match self {
+            Self::Number(text) | Self::Remark(text) => text,
+        }
+    }
+}
+
 /// The effect of the faults in the worst run. Failed calls and latency are those of all runs.
 pub(super) fn columns(row: &Row<'_>, with_latency: bool) -> Vec<Column> {
     let p99 = tail(row, &WRITE_P99).or_else(|| tail(row, &READ_P99));
-    let columns = [
-        ("downtime", downtime(row)),
-        ("failed", Some(show_share(Some(row.failed() as f64 / row.calls().max(1) as f64)))),
-        ("max lag", cell(row, &LAG_MAX)),
+    let columns = effects(row).map(|(title, cell)| (title.to_owned(), cell.map(Cell::into_text)));
+    columns.into_iter().chain([("p99".to_owned(), p99.filter(|_| with_latency))]).collect()
+}
+
+/// The effects that have a number, as part of a sentence: `downtime 1.20 s, failed 12 %`.
+pub(super) fn measured_effects(row: &Row<'_>) -> String {
+    let phrases = effects(row).into_iter().filter_map(|(title, cell)| match cell? {
+        Cell::Number(number) => Some(format!("{title} {number}")),
+        Cell::Remark(_) => None,
+    });
+    phrases.collect::<Vec<_>>().join(", ")
+}
+
+fn effects(row: &Row<'_>) -> [(&'static str, Option<Cell>); 5] {
+    let failed_share = row.failed() as f64 / row.calls().max(1) as f64;
+    let lag = match row.figure(&LAG_MAX) {
+        Some(lag_us) => Some(Cell::Number(LAG_MAX.show(lag_us))),
+        None => cell(row, &LAG_MAX).map(Cell::Remark),
+    };
+    [
+        ("downtime", downtime(row).map(Cell::Number)),
+        ("failed", Some(Cell::Number(show_share(Some(failed_share))))),
+        ("max lag", lag),
         ("catch-up", catch_up(row)),
         ("lost writes", Some(lost_writes(row))),
-        ("p99", p99.filter(|_| with_latency)),
-    ];
-    columns.map(|(title, cell)| (title.to_owned(), cell)).into()
+    ]
 }
 
 /// A tail of the latency. The answered calls would have a flattering one if a fault made over a hundredth of all fail.
@@ -36,24 +68,26 @@ fn downtime(row: &Row<'_>) -> Option<String> {
 }
 
 /// None if the harness sees no followers.
-fn catch_up(row: &Row<'_>) -> Option<String> {
+fn catch_up(row: &Row<'_>) -> Option<Cell> {
     row.figure(&LAG_MAX)?;
     let times: Option<Vec<_>> =
         row.runs.iter().flat_map(|run| &run.catch_ups).map(|catch_up| catch_up.drained_s).collect();
     let has_ended = row.runs.iter().all(|run| run.effects.last().is_none_or(|effect| effect.is_end()));
     Some(match times.map(|times| times.into_iter().reduce(f64::max)) {
-        None => "unfinished".to_owned(),
-        Some(Some(seconds)) => CATCH_UP.show(seconds),
-        Some(None) if has_ended => "not needed".to_owned(),
-        Some(None) => "fault ongoing".to_owned(),
+        None => Cell::Remark("unfinished".to_owned()),
+        Some(Some(seconds)) => Cell::Number(CATCH_UP.show(seconds)),
+        Some(None) if has_ended => Cell::Remark("not needed".to_owned()),
+        Some(None) => Cell::Remark("fault ongoing".to_owned()),
     })
 }
 
-fn lost_writes(row: &Row<'_>) -> String {
+fn lost_writes(row: &Row<'_>) -> Cell {
+    let lacks_writes = row.runs.iter().flat_map(|run| &run.verified).any(|verified| verified.lost > 0);
     match row.lost_writes() {
-        _ if row.runs.iter().any(|run| run.has_lost()) => row.verified(),
-        _ if row.runs.iter().any(|run| run.verified.is_none()) => "not checked".to_owned(),
-        lost => show_count(lost.unwrap_or(0)),
+        _ if lacks_writes => Cell::Number(row.verified()),
+        _ if row.runs.iter().any(|run| run.has_lost()) => Cell::Remark(row.verified()),
+        _ if row.runs.iter().any(|run| run.verified.is_none()) => Cell::Remark("not checked".to_owned()),
+        lost => Cell::Number(show_count(lost.unwrap_or(0))),
     }
 }
 
@@ -76,7 +110,8 @@ pub(super) fn cost_beside_benefit(document: &mut Document, report: &Report) {
             Some(f64::INFINITY) if case.node_losses(case.quorum) == 0 => Some("writes stop".to_owned()),
             _ => outages.leader_down.and_then(downtime).map(|time| format!("pause of {time}")),
         };
-        let disk_lost = outages.leader_disk_lost.map(|row| format!("{} writes lost", lost_writes(row)));
+        let disk_lost =
+            outages.leader_disk_lost.map(|row| format!("{} writes lost", lost_writes(row).into_text()));
         [Some(line.name.clone()), cell(&line.row, &WRITE_P50), follower_down, leader_down, disk_lost]
             .map(|cell| cell.unwrap_or("not measured".to_owned()))
     });

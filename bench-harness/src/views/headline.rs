@@ -57,12 +57,7 @@ pub(super) fn sentences(report: &Report) -> Vec<String> {
 pub(super) fn main_figures(report: &Report) -> Vec<String> {
     let groups = answer::groups(report);
     let effect = |line: &Line<'_>| {
-        let columns = faults::columns(&line.row, false).into_iter();
-        let has_number = |cell: &String| cell.contains(|character: char| character.is_ascii_digit());
-        let cells: Vec<_> = columns
-            .filter_map(|(title, cell)| Some(format!("{title} {}", cell.filter(has_number)?)))
-            .collect();
-        format!("With the fault at {}: {}.", line.name, cells.join(", "))
+        format!("With the fault at {}: {}.", line.name, faults::measured_effects(&line.row))
     };
     match Question::of(report) {
         Question::Speed | Question::Quorums if report.runs.iter().all(|run| !run.case.faults.is_empty()) => {

@@ -149,22 +149,24 @@ pub(super) fn describe(case: &Case) -> String {
 
 /// Short names for cases: the quorum, and those settings, loads and faults in which the cases differ.
 pub(super) fn names(cases: &[&Case]) -> Vec<String> {
-    let in_words = |case: &&Case| {
-        let faults = case.faults.iter().map(Fault::in_words);
-        [case.to_string(), case.load.to_string()].into_iter().chain(faults).collect::<Vec<_>>().join(", ")
+    let parts_of = |case: &&Case| {
+        let mut parts = case.description_parts();
+        parts.extend(case.load.description_parts());
+        parts.extend(case.faults.iter().map(Fault::in_words));
+        parts
     };
-    let descriptions: Vec<_> = cases.iter().map(in_words).collect();
-    let is_in_all = |part: &str| {
-        descriptions.iter().all(|description| description.split(", ").any(|other| other == part))
-    };
+    let descriptions: Vec<_> = cases.iter().map(parts_of).collect();
     let replicas_differ = cases.windows(2).any(|pair| pair[0].replicas != pair[1].replicas);
-    let name = |(case, description): (&&Case, &String)| {
+    let name = |(case, description): (&&Case, &Vec<String>)| {
         let mut name = format!("n = {}", case.quorum);
         if replicas_differ {
             name.push_str(&format!(" of {}", case.replicas));
         }
-        let parts = description.split(", ").filter(|part| !part.starts_with("quorum ") && !is_in_all(part));
-        parts.for_each(|part| name.push_str(&format!(", {part}")));
+        for part in description {
+            if !descriptions.iter().all(|other| other.contains(part)) {
+                name.push_str(&format!(", {part}"));
+            }
+        }
         name
     };
     cases.iter().zip(&descriptions).map(name).collect()
@@ -212,6 +214,13 @@ mod tests {
         assert_eq!(names(&[&case(2), &paused]), ["n = 2", "n = 2, node 2 paused after 3 s"]);
         paused.replicas = 5;
         assert_eq!(names(&[&case(2), &paused]), ["n = 2 of 3", "n = 2 of 5, node 2 paused after 3 s"]);
+    }
+
+    #[test]
+    fn a_name_keeps_a_topology_whose_name_begins_with_quorum() {
+        let [near, far] =
+            ["quorum near", "quorum far"].map(|place| Case { place: place.to_owned(), ..case(2) });
+        assert_eq!(names(&[&near, &far]), ["n = 2, quorum near", "n = 2, quorum far"]);
     }
 
     #[test]

@@ -84,8 +84,8 @@ impl Measure {
 
     /// Returns warnings about options that were given but have no effect.
     pub fn without_effect(&self) -> Vec<String> {
-        let mut sentences = self.load.without_effect(self.target.is_some());
-        sentences.retain(|sentence| !(self.overloads() && sentence.starts_with("--arrivals")));
+        let has_rate = self.load.rate.is_some() || self.overloads();
+        let mut sentences = self.load.warnings(has_rate, self.target.is_some());
         let has_backlog = self.scenario == Some(Scenario::CatchUp);
         sentences.extend(self.load.pointless("--backlog", "--scenario catch-up", has_backlog));
         let may_connect = !self.connect.is_empty() || self.overriding_option().is_some();
@@ -109,8 +109,13 @@ impl LoadOptions {
     /// Returns warnings about load options that were given but have no effect. `has_others` is true if a
     /// system other than Quorate is measured.
     pub fn without_effect(&self, has_others: bool) -> Vec<String> {
+        self.warnings(self.rate.is_some(), has_others)
+    }
+
+    /// `has_rate` is true if the load has a rate, from --rate or from a scenario.
+    fn warnings(&self, has_rate: bool, has_others: bool) -> Vec<String> {
         [
-            self.pointless("--arrivals", "--rate", self.rate.is_some()),
+            self.pointless("--arrivals", "--rate", has_rate),
             self.pointless("--read-from", "--reads", self.reads > 0.0),
             self.pointless("--probes", "Quorate", !has_others),
         ]

@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_command_line::text::{self, TextError};
 use serde::de::IgnoredAny;
 
-use crate::model::plan::{Case, Plan};
+use crate::model::plan::{Case, Location, Plan};
 
 /// Highest size of a plan file. No plan comes near it.
 const BYTES_MAX: u64 = 64 << 20;
@@ -23,15 +23,18 @@ pub(super) fn read(file: &Path) -> Result<Plan, String> {
     }
     let plan: Plan = serde_json::from_str(&text)
         .map_err(|error| format!("{}; {advice}", describe_parse_error(&text, &error)))?;
-    plan.check().map_err(|error| {
-        let case = plan.cases.iter().position(|case| case.check().as_ref() == Err(&error));
-        let error = case.and_then(|case| reads_in_percent(&plan.cases[case])).unwrap_or(error);
-        match case.and_then(|case| line_of_case(&text, case)) {
-            Some(line) => format!("the case at line {line}: {error}"),
-            None => match line_of_field(&text, &error) {
-                Some(line) => format!("line {line}: {error}"),
+    plan.check_with_location().map_err(|(location, error)| match location {
+        Location::WholePlan => error,
+        Location::Field(name) => match line_of_field(&text, name) {
+            Some(line) => format!("line {line}: {error}"),
+            None => error,
+        },
+        Location::Case(number) => {
+            let error = reads_in_percent(&plan.cases[number]).unwrap_or(error);
+            match line_of_case(&text, number) {
+                Some(line) => format!("the case at line {line}: {error}"),
                 None => error,
-            },
+            }
         }
     })?;
     Ok(plan)
@@ -105,11 +108,8 @@ fn reads_in_percent(case: &Case) -> Option<String> {
         .then(|| format!("\"reads\": {reads} is out of range: the file takes 0 to 1, such as 0.5 for 50 %"))
 }
 
-/// Returns the line of the field that an error names, counted from 1. Finds only fields of the plan itself,
-/// such as `repeats`, and not those of its cases.
-fn line_of_field(text: &str, error: &str) -> Option<usize> {
-    let name =
-        ["version", "case_repeats", "repeats", "turns"].into_iter().find(|name| error.contains(name))?;
+/// Returns the line of a field of the plan itself, such as `repeats`, counted from 1.
+fn line_of_field(text: &str, name: &str) -> Option<usize> {
     let at = text.find(&format!("\"{name}\""))?;
     Some(1 + text[..at].matches('\n').count())
 }

@@ -52,34 +52,51 @@ const OPEN_FILES_SPARE: u64 = 100;
 /// Whether the nodes of this build have the offline tools, with which the harness restores a cluster.
 pub const CAN_RESTORE: bool = cfg!(any(feature = "tls", not(feature = "quick-build")));
 
+/// The part of a plan that has an error.
+pub(crate) enum Location {
+    WholePlan,
+    /// A field of the plan itself, by its name in JSON.
+    Field(&'static str),
+    /// A case, counted from 0.
+    Case(usize),
+}
+
 impl Plan {
     /// Checks whether the plan can be run. The error is one sentence that says what to change.
     pub fn check(&self) -> Result<(), String> {
+        self.check_with_location().map_err(|(_, error)| error)
+    }
+
+    /// Like [`check`](Self::check), but also returns where the error is.
+    pub(crate) fn check_with_location(&self) -> Result<(), (Location, String)> {
         if self.version != VERSION {
-            return Err(format!(
+            let error = format!(
                 "the plan has version {}, and this harness reads {VERSION}: make a new one with --dry-run",
                 self.version
-            ));
+            );
+            return Err((Location::Field("version"), error));
         }
         if self.cases.is_empty() {
-            return Err("the plan has no case to measure: make a new plan with --dry-run".to_owned());
+            let error = "the plan has no case to measure: make a new plan with --dry-run";
+            return Err((Location::WholePlan, error.to_owned()));
         }
-        check_range(
-            "repeats",
-            self.repeats.into(),
-            1,
-            RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64,
-        )?;
+        let repeats_max = RUNS_MAX / self.cases.len().min(RUNS_MAX as usize) as u64;
+        check_range("repeats", self.repeats.into(), 1, repeats_max)
+            .map_err(|error| (Location::Field("repeats"), error))?;
         if self.case_repeats.len() > self.cases.len()
             || self.case_repeats.iter().any(|repeats| !(1..=self.repeats).contains(repeats))
         {
-            return Err(format!(
+            let error = format!(
                 "the field \"case_repeats\" of the plan is wrong: write a number from 1 to {} for each \
                  case, or leave it out",
                 self.repeats
-            ));
+            );
+            return Err((Location::Field("case_repeats"), error));
         }
-        self.cases.iter().try_for_each(Case::check)
+        for (number, case) in self.cases.iter().enumerate() {
+            case.check().map_err(|error| (Location::Case(number), error))?;
+        }
+        Ok(())
     }
 }
 

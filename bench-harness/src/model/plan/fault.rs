@@ -174,6 +174,12 @@ impl Action {
         }
     }
 
+    /// Parses an action as a report stores it, such as `kill 3`. None for any other text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let words: Vec<_> = text.split_whitespace().collect();
+        parse_action(&words).ok().flatten()
+    }
+
     /// Returns a copy of the action in which each target is replaced by `node(target)`, for example `leader`
     /// by node 3.
     #[must_use]

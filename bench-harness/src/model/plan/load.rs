@@ -82,6 +82,42 @@ impl Load {
         added.make_room();
         (times > 1.0).then_some(added)
     }
+
+    /// Describes the arrivals, any reads, the values and the keys.
+    pub(crate) fn description_parts(&self) -> Vec<String> {
+        let clients = format!("{} × {} in flight", counted(self.clients.into(), "client"), self.in_flight);
+        let arrivals = match &self.arrivals {
+            Arrivals::Closed => clients,
+            Arrivals::Open { per_second, spacing } => {
+                let spacing = match spacing {
+                    Spacing::Poisson => "Poisson",
+                    Spacing::Constant => "constant",
+                };
+                format!("{per_second} calls/s ({spacing}) by {clients}")
+            }
+        };
+        let mut parts = vec![arrivals];
+        if self.reads > 0.0 {
+            let from = match self.read_from {
+                ReadFrom::Leader => "the leader",
+                ReadFrom::Followers => "followers",
+                ReadFrom::Replicas => "all replicas",
+            };
+            parts.push(format!("{} % reads from {from}", self.reads * 100.0));
+        }
+        let ValueBytes { min, max } = self.value_bytes;
+        parts.push(match min == max {
+            true => format!("{} values", show_bytes(min)),
+            false => format!("{}–{} values", show_bytes(min), show_bytes(max)),
+        });
+        let key_size = self.key_bytes.map_or_else(String::new, |bytes| format!(" of {}", show_bytes(bytes)));
+        let distribution = match self.distribution {
+            Distribution::Uniform => String::new(),
+            other => format!(" ({other})"),
+        };
+        parts.push(format!("{}{key_size}{distribution}", counted(self.keys, "key")));
+        parts
+    }
 }
 
 /// When calls are made.
@@ -215,38 +251,7 @@ impl fmt::Display for Distribution {
 
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { clients, in_flight, arrivals, reads, read_from, value_bytes, keys, .. } = self;
-        match arrivals {
-            Arrivals::Closed => {
-                write!(f, "{} × {in_flight} in flight", counted((*clients).into(), "client"))?
-            }
-            Arrivals::Open { per_second, spacing } => {
-                let spacing = match spacing {
-                    Spacing::Poisson => "Poisson",
-                    Spacing::Constant => "constant",
-                };
-                let clients = counted((*clients).into(), "client");
-                write!(f, "{per_second} calls/s ({spacing}) by {clients} × {in_flight} in flight")?;
-            }
-        }
-        if *reads > 0.0 {
-            let from = match read_from {
-                ReadFrom::Leader => "the leader",
-                ReadFrom::Followers => "followers",
-                ReadFrom::Replicas => "all replicas",
-            };
-            write!(f, ", {} % reads from {from}", reads * 100.0)?;
-        }
-        write!(f, ", {}", show_bytes(value_bytes.min))?;
-        if value_bytes.min != value_bytes.max {
-            write!(f, "–{}", show_bytes(value_bytes.max))?;
-        }
-        write!(f, " values, {}", counted(*keys, "key"))?;
-        self.key_bytes.iter().try_for_each(|bytes| write!(f, " of {}", show_bytes(*bytes)))?;
-        match self.distribution {
-            Distribution::Uniform => Ok(()),
-            other => write!(f, " ({other})"),
-        }
+        f.write_str(&self.description_parts().join(", "))
     }
 }
 

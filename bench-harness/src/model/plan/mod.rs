@@ -29,6 +29,7 @@ use std::time::Duration;
 use quorate_protocol::{Durability, Quorums};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use check::Location;
 pub use check::{CAN_RESTORE, check_open_files};
 pub use fault::{Action, Fault, FaultTarget, Trigger};
 pub use leadership::LeaderSettings;
@@ -381,6 +382,29 @@ impl Case {
     pub fn needs_proxy(&self) -> bool {
         !self.links.is_empty() || self.faults.iter().any(|fault| fault.action.is_of_a_link())
     }
+
+    /// Describes the system, unless it is Quorate, and then each setting of the cluster except m and n.
+    pub(crate) fn description_parts(&self) -> Vec<String> {
+        let mut parts = Vec::new();
+        if self.system != System::Quorate {
+            parts.push(self.system.to_string());
+        }
+        parts.push(self.durability.to_string());
+        if let Some(shards) = self.shards {
+            parts.push(counted(shards.into(), "shard"));
+        }
+        if let Some(time) = self.busy_poll {
+            parts.push(format!("busy poll {}", format_duration(time)));
+        }
+        if self.tls {
+            parts.push("TLS".to_owned());
+        }
+        match self.place.as_str() {
+            "" => parts.extend(self.links.iter().map(NodeLink::to_string)),
+            place => parts.push(place.to_owned()),
+        }
+        parts
+    }
 }
 
 impl fmt::Display for System {
@@ -415,24 +439,10 @@ impl fmt::Display for NodeLink {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { system, replicas, quorum, durability, busy_poll, tls, links, place, .. } = self;
-        if *system != System::Quorate {
-            write!(f, "{system}, ")?;
-        }
-        write!(f, "quorum {quorum} of {replicas}, {durability}")?;
-        if let Some(shards) = self.shards {
-            write!(f, ", {}", counted(shards.into(), "shard"))?;
-        }
-        if let Some(time) = busy_poll {
-            write!(f, ", busy poll {}", format_duration(*time))?;
-        }
-        if *tls {
-            f.write_str(", TLS")?;
-        }
-        match place.as_str() {
-            "" => links.iter().try_for_each(|link| write!(f, ", {link}")),
-            place => write!(f, ", {place}"),
-        }
+        let mut parts = self.description_parts();
+        let after_system = usize::from(self.system != System::Quorate);
+        parts.insert(after_system, format!("quorum {} of {}", self.quorum, self.replicas));
+        f.write_str(&parts.join(", "))
     }
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Run;
-use crate::model::plan::Fault;
+use crate::model::plan::Action;
 use crate::model::statistics::median;
 
 /// Latency is back when the median of a second is at most this many times that before the first fault.
@@ -60,7 +60,12 @@ pub struct FaultEffect {
 impl FaultEffect {
     /// Whether this is the end of an earlier fault.
     pub fn is_end(&self) -> bool {
-        format!("0s {}", self.what).parse().is_ok_and(|fault: Fault| fault.action.is_end())
+        Action::parse(&self.what).is_some_and(|action| action.is_end())
+    }
+
+    /// Whether the fault paused a node.
+    pub fn is_pause(&self) -> bool {
+        matches!(Action::parse(&self.what), Some(Action::Pause(_)))
     }
 }
 

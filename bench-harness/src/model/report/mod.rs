@@ -34,7 +34,7 @@ pub use usage::{MachineUsage, Pressure, Usage};
 
 use super::failure::Failure;
 use super::floor::LatencyFloor;
-use super::plan::{Case, Plan, Step, System};
+use super::plan::{Action, Case, Plan, Step, System};
 
 /// Name of the JSON file in the output directory.
 pub const FILE: &str = "report.json";
@@ -432,6 +432,16 @@ pub struct PeerDescription {
     pub servers: usize,
 }
 
+impl PeerDescription {
+    /// Begins the warning in `acknowledgement`. Stored reports have no other field for it, so it must not change.
+    pub const WEAKER: &str = "WEAKER THAN QUORATE";
+
+    /// Whether the store's acknowledgement promises less than that of Quorate in the same case.
+    pub fn is_weaker(&self) -> bool {
+        self.acknowledgement.starts_with(Self::WEAKER)
+    }
+}
+
 /// A fault that the harness caused.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Event {
@@ -439,6 +449,13 @@ pub struct Event {
     pub t_s: f64,
     /// The fault, written as in a plan, such as `kill 3`. It names nodes by number, never as `leader`.
     pub what: String,
+}
+
+impl Event {
+    /// What the fault did. None if this release does not know the fault.
+    pub fn action(&self) -> Option<Action> {
+        Action::parse(&self.what)
+    }
 }
 
 /// How a follower caught up with the leader after a fault, such as a pause, had ended.

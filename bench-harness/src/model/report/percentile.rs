@@ -26,6 +26,15 @@ impl Percentile {
     /// Lowest number of values that must lie beyond a percentile. With fewer, it depends on chance.
     pub const BEYOND_MIN: u64 = 10;
 
+    /// The percentile at this many millionths of the values: 990,000 is p99.
+    pub(crate) fn from_millionths(millionths: u32) -> Self {
+        let stored = [Self::P50, Self::P90, Self::P99, Self::P99_9, Self::Max];
+        stored
+            .into_iter()
+            .find(|percentile| percentile.millionths() == millionths)
+            .unwrap_or(Self::Other(millionths))
+    }
+
     fn millionths(self) -> u32 {
         match self {
             Self::P50 => 500_000,
@@ -71,11 +80,7 @@ impl FromStr for Percentile {
         if decimals.len() > 4 || !(1..=MILLION).contains(&millionths) {
             return Err(());
         }
-        let stored = [Self::P50, Self::P90, Self::P99, Self::P99_9, Self::Max];
-        Ok(stored
-            .into_iter()
-            .find(|percentile| percentile.millionths() == millionths)
-            .unwrap_or(Self::Other(millionths)))
+        Ok(Self::from_millionths(millionths))
     }
 }
 

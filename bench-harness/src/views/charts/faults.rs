@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::chart::Periods;
 use crate::analysis::rows::Row;
-use crate::model::plan::{Action, Case, Fault, FaultTarget};
+use crate::model::plan::{Action, Case, FaultTarget};
 use crate::model::report::{FaultEffect, Run};
 use crate::model::units::{listed, show_seconds};
 
@@ -18,7 +18,7 @@ pub(in crate::views) fn fault_in_words(run: &Run, t_s: f64, what: &str) -> Strin
 
 /// Describes an event of a run, such as `kill 3`, in words. Text that is not a fault stays as it is.
 fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
-    let Some(action) = action(what) else { return what.to_owned() };
+    let Some(action) = Action::parse(what) else { return what.to_owned() };
     let is_this = |effect: &FaultEffect| effect.what == what && (effect.t_s - t_s).abs() <= SAME_FAULT_S;
     let hit_leader = run.effects.iter().any(|effect| effect.hit_leader && is_this(effect));
     action.in_words(|target| match target {
@@ -27,15 +27,11 @@ fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
     })
 }
 
-fn action(what: &str) -> Option<Action> {
-    format!("0s {what}").parse().ok().map(|fault: Fault| fault.action)
-}
-
 /// The case of a row without the planned faults that happened in none of its runs.
 pub(in crate::views) fn as_it_ran(row: &Row<'_>) -> Case {
     // A plan may name a node by its role, but an event has its number.
     let of_any_node = |action: &Action| action.of_nodes(|_| FaultTarget::Leader);
-    let actions = row.runs.iter().flat_map(|run| &run.events).filter_map(|event| action(&event.what));
+    let actions = row.runs.iter().flat_map(|run| &run.events).filter_map(|event| event.action());
     let happened: Vec<_> = actions.map(|action| of_any_node(&action)).collect();
     let mut case = row.case.clone();
     case.faults.retain(|fault| happened.contains(&of_any_node(&fault.action)));
@@ -67,12 +63,12 @@ pub(super) fn periods(rows: &[Row<'_>]) -> Vec<Periods> {
 /// Each fault of a run in words, and the time until it or the run ended.
 fn of_run(run: &Run) -> impl Iterator<Item = (String, Range<f64>)> {
     run.events.iter().enumerate().filter_map(|(position, event)| {
-        let end_s = match action(&event.what) {
+        let end_s = match event.action() {
             Some(action) if action.is_end() => return None,
             None | Some(Action::AddShard) => event.t_s,
             Some(fault) => run.events[position + 1..]
                 .iter()
-                .find(|later| action(&later.what).is_some_and(|later| is_ended_by(&fault, &later)))
+                .find(|later| later.action().is_some_and(|later| is_ended_by(&fault, &later)))
                 .map_or(run.duration_s, |end| end.t_s),
         };
         Some((action_in_words(run, event.t_s, &event.what), event.t_s..end_s))

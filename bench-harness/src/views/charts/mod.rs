@@ -115,7 +115,7 @@ fn latency_against_throughput(rows: &[Row<'_>]) -> Option<Figure> {
         let dots =
             runs.filter_map(|run| Some(vec![(run.writes.per_second, WRITE_P50.known(run)?)])).collect();
         let of = |name, kind, lines| Series { name, style, kind, lines };
-        series.push(of(name.replacen("quorum ", "n = ", 1), Kind::Solid, line(&WRITE_P50)));
+        series.push(of(name.to_owned(), Kind::Solid, line(&WRITE_P50)));
         series.push(of(String::new(), Kind::Dashed, line(&WRITE_P99)));
         series.push(of(String::new(), Kind::Solid, dots));
     }

@@ -65,7 +65,10 @@ fn merged_curve<'a>(row: &Row<'_>, times: impl Iterator<Item = &'a Distribution>
 }
 
 fn curve(name: &str, time_us: impl Fn(Percentile) -> Option<f64>) -> Curve {
-    let point = |percent: f64| Some((percent / 100.0, time_us(format!("p{percent}").parse().ok()?)?));
+    let point = |percent: f64| {
+        let percentile = Percentile::from_millionths((percent * 1e4).round() as u32);
+        Some((percent / 100.0, time_us(percentile)?))
+    };
     let mut points: Vec<_> = PERCENTS.into_iter().filter_map(point).collect();
     // The median is that of the repeats, so it can exceed a tail if the quick repeats had most of the calls.
     points.dedup_by(|(_, time), (_, before)| time < before);

@@ -21,6 +21,7 @@ use super::servers::{ProcessSettings, Servers};
 use super::stream::Stream;
 use super::target::Store;
 use super::{Settings, StartedPeer, survives};
+use crate::model::report::PeerDescription;
 use crate::systems::RESTART_TIME_MAX;
 pub(super) use connection::Connection;
 
@@ -168,9 +169,12 @@ fn common_settings(durability: Durability) -> [(&'static str, &'static str); 4] 
 fn acknowledgement(confirmation: Confirmation, quorums: Quorums, durability: Durability) -> String {
     let less = match (confirmation, durability) {
         (Confirmation::Received { .. }, Durability::Fsync) => {
-            "WEAKER THAN QUORATE: Redis before 7.2 cannot confirm that replicas have synced a write. "
+            format!(
+                "{}: Redis before 7.2 cannot confirm that replicas have synced a write. ",
+                PeerDescription::WEAKER
+            )
         }
-        _ => "",
+        _ => String::new(),
     };
     if quorums.quorum() == quorums.replicas() {
         return format!("{less}An acknowledged write survives {}.", survives(quorums, durability));
