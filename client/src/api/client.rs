@@ -127,7 +127,7 @@ impl Client {
     /// goes to its leader.
     pub fn see(&self, token: SessionToken) {
         match self.handle.routing.router.is_plain() && token.shard().is_none() {
-            true => self.handle.shared.sessions.saw(token.0),
+            true => self.handle.shared.sessions.note_seen(token.0),
             false => self.handle.routing.see(token.0),
         }
     }
@@ -423,7 +423,7 @@ impl Client {
                     (Err(error), more) => return other.unwrap_or((Err(error), more)),
                 };
             asked += 1;
-            let is_last = !shared.settings.discovers || asked > shared.servers_known();
+            let is_last = !shared.settings.discovers || asked > shared.server_count();
             if is_last || status.view().role == Role::Leader {
                 return (Ok(status), more);
             }

@@ -101,7 +101,7 @@ pub(super) async fn read_at<O: Outgoing>(
     let reply = call.run(&operation(consistency)).await;
     trace::call_ended(shared, to, reply.as_ref().err());
     let reply = reply.map_err(of_older_server)?;
-    reply.token().into_iter().for_each(|token| shared.sessions.saw(token.0));
+    reply.token().into_iter().for_each(|token| shared.sessions.note_seen(token.0));
     Ok(reply)
 }
 
@@ -235,7 +235,7 @@ impl GetParameters<'_> {
         trace::call_ended(shared, to, reply.as_ref().err());
         match reply? {
             Reply::Lookup(lookup) => {
-                shared.sessions.saw(lookup.token.0);
+                shared.sessions.note_seen(lookup.token.0);
                 Ok(lookup)
             }
             _ => Err(Error::BadAnswer),

@@ -83,7 +83,7 @@ impl<'a, P: Parameters<'a, T>, T> UsualCall<'a, P, T> {
         };
         match P::result(ready!(first.poll(cx))) {
             Ok((result, seen)) => {
-                first.saw(&core.shared, seen);
+                first.note_seen(&core.shared, seen);
                 trace::call_ended(&core.shared, Target::Leader, None);
                 core.routing.after_plain_call(Ok(seen.term));
                 self.end(Ok(result))

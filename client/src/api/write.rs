@@ -466,18 +466,18 @@ impl WriteParameters<'_> {
                 reply => {
                     let written = reply.into_written().ok_or_else(|| call.bad_answer())?;
                     if written.result.is_some() {
-                        shared.sessions.saw(written.token().0);
+                        shared.sessions.note_seen(written.token().0);
                     }
                     return Ok((written.receipt, written.result));
                 }
             };
             // If the write is committed, session reads have to see it now, even if further copies take long.
             if receipt.survives_failover {
-                shared.sessions.saw(Token { term: receipt.term, index: receipt.index });
+                shared.sessions.note_seen(Token { term: receipt.term, index: receipt.index });
             }
             let copies = receipt.holders.len();
             let uncommitted = Appended { index: receipt.index, copies: copies as u8 };
-            call.is_appended((!receipt.survives_failover).then_some(uncommitted));
+            call.note_appended((!receipt.survives_failover).then_some(uncommitted));
             if copies > told {
                 told = copies;
                 _ = report.try_send(receipt);

@@ -22,9 +22,10 @@ impl Backoff {
     }
 
     pub(crate) fn next_pause(&mut self) -> Duration {
-        let full = FIRST_PAUSE.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
+        // The exponent is capped, so that the shift cannot overflow.
+        let full_pause = FIRST_PAUSE.saturating_mul(1 << self.tries.min(16)).min(self.pause_max);
         self.tries += 1;
-        full.mul_f64(0.5 + runtime::random_fraction() / 2.0)
+        full_pause.mul_f64(0.5 + runtime::random_fraction() / 2.0)
     }
 
     pub(crate) fn reset(&mut self) {
@@ -32,10 +33,10 @@ impl Backoff {
     }
 }
 
-/// The pause after a refusal for overload: as long as the call has `taken` so far, and at random up to a half more.
+/// The pause after a refusal for overload: as long as the call has taken so far, and at random up to a half more.
 /// So the pauses double, and a request that has waited for long in vain is not sent again soon.
-pub(crate) fn pause_after_overload(taken: Duration) -> Duration {
-    taken
+pub(crate) fn pause_after_overload(call_time: Duration) -> Duration {
+    call_time
         .clamp(Duration::from_millis(20), Duration::from_secs(1))
         .mul_f64(1.0 + runtime::random_fraction() / 2.0)
 }
@@ -43,33 +44,38 @@ pub(crate) fn pause_after_overload(taken: Duration) -> Duration {
 pub(crate) struct Pauses {
     backoff: Backoff,
     /// How many times the call may still go to another server without a pause.
-    immediate_left: usize,
+    immediate_retries_left: usize,
     /// The leaders that servers have named to the call.
-    named: NodeSet,
+    named_leaders: NodeSet,
 }
 
 impl Pauses {
     /// Creates the pauses for a call of a client that knows this number of servers.
-    pub(crate) fn new(pause_max: Duration, servers: usize) -> Self {
-        Self { backoff: Backoff::new(pause_max), immediate_left: servers, named: NodeSet::default() }
+    pub(crate) fn new(pause_max: Duration, server_count: usize) -> Self {
+        Self {
+            backoff: Backoff::new(pause_max),
+            immediate_retries_left: server_count,
+            named_leaders: NodeSet::default(),
+        }
     }
 
     /// Notes that a server has named a leader, and returns whether that leader is new to the call. If so, the next try
     /// needs no pause, and the backoff is reset. Each node is new only once, as servers may name each other.
     pub(crate) fn note_named_leader(&mut self, leader: NodeId) -> bool {
-        let is_news = !self.named.contains(leader);
-        if is_news {
-            self.named.insert(leader);
-            self.immediate_left += 1;
+        let is_new = !self.named_leaders.contains(leader);
+        if is_new {
+            self.named_leaders.insert(leader);
+            self.immediate_retries_left += 1;
             self.backoff.reset();
         }
-        is_news
+        is_new
     }
 
-    /// Returns the next pause. `elsewhere` says whether the next try goes to another server.
-    pub(crate) fn next(&mut self, elsewhere: bool) -> Duration {
-        if elsewhere && self.immediate_left > 0 {
-            self.immediate_left -= 1;
+    /// Returns the next pause. `changes_server` says whether the next try goes to another server.
+    pub(crate) fn next(&mut self, changes_server: bool) -> Duration {
+        // Another server may answer at once. The budget keeps a call from spinning when all servers fail.
+        if changes_server && self.immediate_retries_left > 0 {
+            self.immediate_retries_left -= 1;
             return Duration::ZERO;
         }
         self.backoff.next_pause()
@@ -92,8 +98,8 @@ mod tests {
 
     #[test]
     fn the_pause_after_an_overload_is_at_least_as_long_as_the_call_has_taken() {
-        let taken = Duration::from_millis(100);
-        assert!((taken..=taken * 3 / 2).contains(&pause_after_overload(taken)));
+        let call_time = Duration::from_millis(100);
+        assert!((call_time..=call_time * 3 / 2).contains(&pause_after_overload(call_time)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The deadline of a call, and what a server is told of it.
+//! The deadline of a call, and the shorter deadline that its server gets.
 
 use std::time::{Duration, Instant};
 
@@ -37,29 +37,36 @@ const REPLICA_WAIT_MAX: Duration = Duration::from_secs(10);
 pub struct Deadline {
     pub(crate) at: Instant,
     /// The time that was left when the clock was last read.
-    left: Duration,
-    looked_at: Instant,
+    time_left: Duration,
+    refreshed_at: Instant,
     /// The whole time that the caller allows.
     pub(crate) timeout: Duration,
     /// Whether the server should refuse after half of the time, so that another one can be asked.
-    pub(crate) is_brief: bool,
+    pub(crate) has_fallback_replica: bool,
     /// Whether the call is bulk work, whose timeout counts from the last progress.
     pub(crate) is_bulk: bool,
 }
 
 impl Deadline {
     /// The deadline that is this far from now.
-    pub fn after(left: Duration) -> Self {
-        let left = left.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
-        let looked_at = runtime::now();
-        Self { at: looked_at + left, left, looked_at, timeout: left, is_brief: false, is_bulk: false }
+    pub fn after(time_left: Duration) -> Self {
+        let time_left = time_left.clamp(TIMEOUT_MIN, TIMEOUT_MAX);
+        let refreshed_at = runtime::now();
+        Self {
+            at: refreshed_at + time_left,
+            time_left,
+            refreshed_at,
+            timeout: time_left,
+            has_fallback_replica: false,
+            is_bulk: false,
+        }
     }
 
     /// Reads the clock again, and returns how much time is left.
     pub fn refresh(&mut self) -> Duration {
-        self.looked_at = runtime::now().min(self.at);
-        self.left = self.at - self.looked_at;
-        self.left
+        self.refreshed_at = runtime::now().min(self.at);
+        self.time_left = self.at - self.refreshed_at;
+        self.time_left
     }
 
     /// The same deadline, with the clock read again.
@@ -80,24 +87,24 @@ impl Deadline {
 
     /// Whether no time was left when the clock was last read.
     pub(crate) fn is_over(&self) -> bool {
-        self.left.is_zero()
+        self.time_left.is_zero()
     }
 
     /// When the clock was last read.
-    pub(crate) fn looked_at(&self) -> Instant {
-        self.looked_at
+    pub(crate) fn refreshed_at(&self) -> Instant {
+        self.refreshed_at
     }
 
     /// Until when the call waits for a connection that should take at most `delay`.
     pub(crate) fn connect_deadline(&self, delay: Duration) -> Instant {
-        self.looked_at + delay.min(self.timeout / STEPS_PER_TIMEOUT).min(self.left)
+        self.refreshed_at + delay.min(self.timeout / STEPS_PER_TIMEOUT).min(self.time_left)
     }
 
     /// Whether the answer to a request that is sent now could come too late.
     pub(crate) fn is_too_close(&self, round_trip: Duration) -> bool {
         // The server's deadline is rounded down to a millisecond.
         let margin = (self.timeout / 16).min(MARGIN_MAX) + Duration::from_millis(1);
-        self.left <= round_trip.min(self.timeout / STEPS_PER_TIMEOUT) + margin
+        self.time_left <= round_trip.min(self.timeout / STEPS_PER_TIMEOUT) + margin
     }
 
     /// Returns the deadline that the client tells the server, in milliseconds from now. It is a little shorter than the
@@ -105,24 +112,31 @@ impl Deadline {
     /// `commit_time`: what a commit has taken before. Its larger margin must not cut the commit short.
     pub(crate) fn server_deadline_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
         let us = |time: Duration| time.as_micros() as u64;
-        let left = us(if self.is_bulk { self.left.min(self.timeout) } else { self.left });
-        let usual = left - (left / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left / 4);
-        let told = match commit_time {
-            Some(commit) => (left - (left / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual),
-            None if self.is_brief => (left / 2).min(us(REPLICA_WAIT_MAX)),
-            None => usual,
+        // The deadline of bulk work is only a distant upper bound, so the server gets one timeout.
+        let left_us = us(if self.is_bulk { self.time_left.min(self.timeout) } else { self.time_left });
+        // The round trip is capped, because a stalled handshake may have inflated it.
+        let usual_us = left_us - (left_us / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left_us / 4);
+        let server_us = match commit_time {
+            // The larger margin applies only as far as it leaves the time of two commits.
+            Some(commit) => {
+                (left_us - (left_us / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual_us)
+            }
+            None if self.has_fallback_replica => (left_us / 2).min(us(REPLICA_WAIT_MAX)),
+            None => usual_us,
         };
-        u32::try_from(told / 1000).unwrap_or(u32::MAX).max(1)
+        // On the wire, 0 means that the request has no deadline of its own.
+        u32::try_from(server_us / 1000).unwrap_or(u32::MAX).max(1)
     }
 }
 
 /// Returns the result of `work`, or none if the timer ends first.
 pub async fn within<T>(mut timer: impl Future + Unpin, work: impl Future<Output = T>) -> Option<T> {
-    let late = async {
+    let timeout = async {
         (&mut timer).await;
         None
     };
-    future::or(async { Some(work.await) }, late).await
+    // The work is polled first, so a result that is ready counts even if the timer has ended, too.
+    future::or(async { Some(work.await) }, timeout).await
 }
 
 #[cfg(test)]
@@ -133,7 +147,7 @@ mod tests {
     fn a_call_waits_for_a_connection_for_at_most_a_quarter_of_its_timeout() {
         let wait_ms = |timeout_ms| {
             let deadline = Deadline::after(Duration::from_millis(timeout_ms));
-            (deadline.connect_deadline(Duration::from_millis(200)) - deadline.looked_at()).as_millis()
+            (deadline.connect_deadline(Duration::from_millis(200)) - deadline.refreshed_at()).as_millis()
         };
         assert_eq!([60_000, 2000, 400].map(wait_ms), [200, 200, 100]);
     }
@@ -144,7 +158,7 @@ mod tests {
         for (timeout, round_trip, needed) in
             [(2000, 0, 101), (2000, 80, 181), (2000, 1000, 601), (160, 20, 31)]
         {
-            let deadline = |left| Deadline { left: ms(left), ..Deadline::after(ms(timeout)) };
+            let deadline = |time_left| Deadline { time_left: ms(time_left), ..Deadline::after(ms(timeout)) };
             assert!(deadline(needed).is_too_close(ms(round_trip)));
             assert!(!deadline(needed + 1).is_too_close(ms(round_trip)));
         }
@@ -152,12 +166,12 @@ mod tests {
 
     #[test]
     fn the_server_is_told_less_than_the_caller_waits() {
-        let told = |ms, copies: bool| {
+        let server_ms = |ms, copies: bool| {
             Deadline::after(Duration::from_millis(ms))
                 .server_deadline_ms(Duration::ZERO, copies.then_some(Duration::ZERO))
         };
-        assert_eq!([2000, 80, 8, 0].map(|ms| told(ms, false)), [1900, 75, 7, 1]);
-        assert_eq!([60_000, 2000, 80, 8, 0].map(|ms| told(ms, true)), [59_500, 1500, 60, 6, 1]);
+        assert_eq!([2000, 80, 8, 0].map(|ms| server_ms(ms, false)), [1900, 75, 7, 1]);
+        assert_eq!([60_000, 2000, 80, 8, 0].map(|ms| server_ms(ms, true)), [59_500, 1500, 60, 6, 1]);
     }
 
     #[test]

@@ -23,15 +23,15 @@ pub struct Driver {
     /// The task whose end also ends the driver. Dropping this task ends all calls and refuses new ones. It is
     /// the first field, so that it is dropped before the other tasks, and no call waits for a task that is
     /// gone.
-    last: Task,
-    running: Vec<Task>,
+    shutdown: Task,
+    running_tasks: Vec<Task>,
     tasks: Arc<Tasks>,
 }
 
 impl Driver {
-    /// Creates a driver that runs `tasks` until the future `last` has ended.
-    pub(crate) fn new(tasks: Arc<Tasks>, last: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { last: Task::new(last, tasks.driver.clone()), running: Vec::new(), tasks }
+    /// Creates a driver that runs `tasks` until the future `shutdown` has ended.
+    pub(crate) fn new(tasks: Arc<Tasks>, shutdown: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self { shutdown: Task::new(shutdown, tasks.driver.clone()), running_tasks: Vec::new(), tasks }
     }
 }
 
@@ -42,9 +42,9 @@ impl Future for Driver {
         let driver = &mut *self;
         // Set the waker first, so that everything woken or spawned from here on wakes the driver.
         driver.tasks.driver.set(cx.waker());
-        driver.running.append(&mut lock(&driver.tasks.new));
-        driver.running.retain_mut(|task| !task.poll_if_woken());
-        if driver.last.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
+        driver.running_tasks.append(&mut lock(&driver.tasks.new));
+        driver.running_tasks.retain_mut(|task| !task.poll_if_woken());
+        if driver.shutdown.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
     }
 }
 
@@ -69,18 +69,19 @@ struct DriverWaker(Mutex<Option<Waker>>);
 
 impl DriverWaker {
     fn set(&self, waker: &Waker) {
-        let mut present = lock(&self.0);
-        if present.as_ref().is_some_and(|present| present.will_wake(waker)) {
+        let mut current = lock(&self.0);
+        if current.as_ref().is_some_and(|current| current.will_wake(waker)) {
             return;
         }
-        let replaced = present.replace(waker.clone());
-        drop(present);
+        let old_waker = current.replace(waker.clone());
+        drop(current);
         // Drop the old waker only after the lock is released. The waker may own a task that holds the last
         // clone of the client. Dropping that clone wakes the driver, and waking takes the same lock.
-        drop(replaced);
+        drop(old_waker);
     }
 
     fn wake(&self) {
+        // An executor may poll the driver inside `wake`, so the lock is released first.
         let waker = lock(&self.0).clone();
         waker.into_iter().for_each(Waker::wake);
     }
@@ -108,12 +109,14 @@ impl Wake for TaskWaker {
 
 impl Task {
     fn new(future: impl Future<Output = ()> + Send + 'static, driver: Arc<DriverWaker>) -> Self {
+        // A new task counts as woken, because nothing can wake it before its first poll.
         let task_waker = Arc::new(TaskWaker { was_woken: AtomicBool::new(true), driver });
         Self { future: Box::pin(future), waker: Waker::from(task_waker.clone()), task_waker }
     }
 
     /// Polls the task if it was woken. Returns whether it has finished.
     fn poll_if_woken(&mut self) -> bool {
+        // The flag is cleared before the poll, so that a wake-up during the poll is not lost.
         let is_woken = self.task_waker.was_woken.swap(false, Ordering::AcqRel);
         is_woken && self.future.as_mut().poll(&mut Context::from_waker(&self.waker)).is_ready()
     }

@@ -21,16 +21,16 @@ pub(crate) struct InFlight {
     state: Mutex<CallsState>,
     /// Wakes the tasks that wait for open calls to end. A call that ends wakes them only if the client is
     /// closed.
-    ended: Changes,
+    call_ended: Changes,
 }
 
 struct CallsState {
-    open: u64,
+    open_calls: u64,
     /// The latest deadline of all calls since the client was last idle, including those that have ended.
     latest_deadline: Instant,
     is_closed: bool,
     /// Whether the client has given up waiting for its open calls to end, so that closing it can finish.
-    is_over: bool,
+    has_given_up: bool,
     /// Whether all calls are bulk work.
     is_bulk: bool,
 }
@@ -44,69 +44,72 @@ pub(crate) struct OpenCall<'a> {
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.calls.state);
-        state.open -= 1;
+        state.open_calls -= 1;
         let is_closed = state.is_closed;
         drop(state);
         if is_closed {
-            self.calls.ended.tell_all();
+            self.calls.call_ended.notify_all();
         }
     }
 }
 
 thread_local! {
-    /// The client whose operation this thread is polling. Only a closed client looks at it, so that calls need not
+    /// The client whose operation this thread is polling. Only a closed client reads it, so that calls need not
     /// carry a flag.
-    static OPERATING: Cell<*const InFlight> = const { Cell::new(ptr::null()) };
+    static POLLED_CLIENT: Cell<*const InFlight> = const { Cell::new(ptr::null()) };
 }
 
-/// Gives [`OPERATING`] its earlier value when it is dropped.
-struct Restore(*const InFlight);
+/// Gives [`POLLED_CLIENT`] its earlier value when it is dropped.
+struct RestorePolledClient(*const InFlight);
 
-impl Drop for Restore {
+impl Drop for RestorePolledClient {
     fn drop(&mut self) {
-        OPERATING.set(self.0);
+        POLLED_CLIENT.set(self.0);
     }
 }
 
 impl InFlight {
     pub(crate) fn new() -> Self {
         let state = CallsState {
-            open: 0,
+            open_calls: 0,
             latest_deadline: runtime::now(),
             is_closed: false,
-            is_over: false,
+            has_given_up: false,
             is_bulk: false,
         };
-        Self { state: Mutex::new(state), ended: Changes::default() }
+        Self { state: Mutex::new(state), call_ended: Changes::default() }
     }
 
     /// Counts a call and starts its deadline. Fails if the client is closed, unless an operation makes the call.
-    pub(crate) fn enter(&self, deadline: Duration) -> Result<OpenCall<'_>, Error> {
-        let mut deadline = Deadline::after(deadline);
+    pub(crate) fn enter(&self, timeout: Duration) -> Result<OpenCall<'_>, Error> {
+        let mut deadline = Deadline::after(timeout);
         let mut state = lock(&self.state);
-        if state.is_closed && (state.is_over || !ptr::eq(OPERATING.get(), self)) {
+        if state.is_closed && (state.has_given_up || !ptr::eq(POLLED_CLIENT.get(), self)) {
             return Err(Error::Closed);
         }
-        if state.open == 0 || state.latest_deadline < deadline.at {
+        // A running maximum is enough to bound `drain`, and costs less than a set of all deadlines.
+        if state.open_calls == 0 || state.latest_deadline < deadline.at {
             state.latest_deadline = deadline.at;
         }
-        state.open += 1;
+        state.open_calls += 1;
         deadline.is_bulk = state.is_bulk;
         Ok(OpenCall { calls: self, deadline })
     }
 
-    /// Runs an operation, even if the client is being closed. It counts as an open call whose deadline is `patience`
+    /// Runs an operation, even if the client is being closed. It counts as an open call whose deadline is `timeout`
     /// after its last poll.
-    pub(crate) async fn finish<T>(&self, patience: Duration, operation: impl Future<Output = T>) -> T {
-        let (mut operation, mut open_call) = (pin!(operation), None);
+    pub(crate) async fn finish<T>(&self, timeout: Duration, operation: impl Future<Output = T>) -> T {
+        let mut operation = pin!(operation);
+        let mut open_call = None;
         poll_fn(|cx| {
-            let _restore = Restore(OPERATING.replace(self));
+            // The mark lasts for only one poll, because the thread runs other tasks in between.
+            let _restore = RestorePolledClient(POLLED_CLIENT.replace(self));
             if open_call.is_none() {
-                open_call = self.enter(patience).ok();
+                open_call = self.enter(timeout).ok();
             } else {
                 // Ending a call would wake a `close` in the same task, which would poll this again.
                 let mut state = lock(&self.state);
-                state.latest_deadline = state.latest_deadline.max(Deadline::after(patience).at);
+                state.latest_deadline = state.latest_deadline.max(Deadline::after(timeout).at);
             }
             operation.as_mut().poll(cx)
         })
@@ -123,39 +126,40 @@ impl InFlight {
 
     /// Waits until the client is [closed](Self::close).
     pub(crate) async fn closed(&self) {
-        self.until(|state| state.is_closed).await;
+        self.wait_until(|state| state.is_closed).await;
     }
 
     /// Refuses further calls. Returns true if the client was not closed before: then the caller has to finish
     /// closing it.
     pub(crate) fn close(&self) -> bool {
         let was_closed = std::mem::replace(&mut lock(&self.state).is_closed, true);
-        self.ended.tell_all();
+        self.call_ended.notify_all();
         !was_closed
     }
 
     /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `calls`.
     /// Also returns when [`give_up`](Self::give_up) was called.
-    pub(crate) async fn down_to(&self, calls: u64) {
-        self.until(|state| state.is_over || state.is_closed && state.open == calls).await;
+    pub(crate) async fn wait_for_open_calls(&self, calls: u64) {
+        self.wait_until(|state| state.has_given_up || state.is_closed && state.open_calls == calls).await;
     }
 
-    /// Like [`down_to`](Self::down_to), but ends `grace` after all deadlines: the application may have stopped
-    /// polling the calls.
+    /// Like [`wait_for_open_calls`](Self::wait_for_open_calls), but ends `grace` after all deadlines: the application
+    /// may have stopped polling the calls.
     pub(crate) async fn drain(&self, calls: u64, grace: Duration) {
-        let mut latest = runtime::now();
+        let mut latest_deadline = runtime::now();
         // Operations move their deadlines while they go on.
-        while within(Timer::at(latest + grace), self.down_to(calls)).await.is_none()
-            && latest < self.latest_deadline()
+        while within(Timer::at(latest_deadline + grace), self.wait_for_open_calls(calls)).await.is_none()
+            && latest_deadline < self.latest_deadline()
         {
-            latest = self.latest_deadline();
+            latest_deadline = self.latest_deadline();
         }
     }
 
-    async fn until(&self, holds: impl Fn(&CallsState) -> bool) {
+    async fn wait_until(&self, condition: impl Fn(&CallsState) -> bool) {
         loop {
-            let listener = self.ended.listen();
-            if holds(&lock(&self.state)) {
+            // Listen before checking, so that no change in between is missed.
+            let listener = self.call_ended.listen();
+            if condition(&lock(&self.state)) {
                 return;
             }
             listener.await;
@@ -167,10 +171,10 @@ impl InFlight {
         lock(&self.state).latest_deadline
     }
 
-    /// Ends every wait in [`down_to`](Self::down_to), even if calls are still open.
+    /// Ends every wait in [`wait_for_open_calls`](Self::wait_for_open_calls), even if calls are still open.
     pub(crate) fn give_up(&self) {
-        lock(&self.state).is_over = true;
-        self.ended.tell_all();
+        lock(&self.state).has_given_up = true;
+        self.call_ended.notify_all();
     }
 }
 
@@ -211,7 +215,7 @@ mod tests {
     #[test]
     fn what_is_open_is_waited_for_and_nothing_new_is_taken() {
         let calls = InFlight::new();
-        let is_down_to = |open| block_on(poll_once(calls.down_to(open))).is_some();
+        let is_down_to = |open_calls| block_on(poll_once(calls.wait_for_open_calls(open_calls))).is_some();
         let [first, second] = [(); 2].map(|()| calls.enter(SECOND).unwrap());
         drop(first);
         assert!(!is_down_to(1), "it is not closed");

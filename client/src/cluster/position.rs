@@ -23,7 +23,7 @@ const LEADER_QUERY_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) struct LeaderPosition {
     state: Mutex<PositionState>,
     /// Wakes waiting tasks when a request for the leader's commit index has ended.
-    answered: Changes,
+    query_ended: Changes,
 }
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct PositionState {
     /// The term and index of the last entry that the leader had committed; index 0 if the leader did not
     /// answer.
     committed: Token,
-    asked: Option<Instant>,
+    asked_at: Option<Instant>,
     is_asking: bool,
 }
 
@@ -43,13 +43,14 @@ impl LeaderPosition {
 
     /// Whether the caller has to ask the leader for its commit index again, because the last request was at
     /// least `pause` ago.
-    fn is_due(&self, pause: Duration) -> bool {
+    fn begin_query_if_due(&self, pause: Duration) -> bool {
         let now = runtime::now();
         let mut state = lock(&self.state);
-        let is_due =
-            !state.is_asking && state.asked.is_none_or(|asked| now.saturating_duration_since(asked) >= pause);
+        let is_due = !state.is_asking
+            && state.asked_at.is_none_or(|asked_at| now.saturating_duration_since(asked_at) >= pause);
         if is_due {
-            (state.asked, state.is_asking) = (Some(now), true);
+            state.asked_at = Some(now);
+            state.is_asking = true;
         }
         is_due
     }
@@ -64,26 +65,29 @@ pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
 
 /// Waits until the next request for the commit index has ended, and returns whether a leader has answered it.
 pub(crate) async fn has_leader(shared: &Arc<Shared>) -> bool {
-    let mut answered = shared.leader_position.answered.listen();
+    // Listen before asking, so that a quick answer is not missed.
+    let mut query_ended = shared.leader_position.query_ended.listen();
     loop {
+        // No request may be due yet, so this is repeated until one has ended.
         refresh_commit_index_if_due(shared, LEADER_QUERY_PAUSE);
-        if within(Timer::after(LEADER_QUERY_PAUSE), &mut answered).await.is_some() {
+        if within(Timer::after(LEADER_QUERY_PAUSE), &mut query_ended).await.is_some() {
             return shared.leader_position.committed().index > 0;
         }
     }
 }
 
 fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
-    if shared.leader_position.is_due(pause) {
-        let asking = shared.clone();
+    if shared.leader_position.begin_query_if_due(pause) {
+        let task_shared = shared.clone();
         // The call may first have to look up the leader's address and connect. Each of these steps may take
         // `connect_timeout`, and the first server may be a follower: hence the factor 4. The
         // limit `nodes_pause` makes the call end before the leader is asked again.
-        let connecting = shared.settings.connect_timeout.saturating_mul(4);
+        let connect_time = shared.settings.connect_timeout.saturating_mul(4);
         let deadline =
-            Deadline::after(PROBE_TIMEOUT.saturating_add(connecting).min(shared.settings.nodes_pause));
+            Deadline::after(PROBE_TIMEOUT.saturating_add(connect_time).min(shared.settings.nodes_pause));
         shared.spawn(async move {
-            let mut call = Call::new(&asking, deadline, Policy::Brief);
+            let mut call = Call::new(&task_shared, deadline, Policy::Brief);
+            // The token of a linearizable read is a committed position, and every user may read this key.
             let operation = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
             let committed = match call.run(&operation).await {
                 Ok(Reply::Lookup(lookup)) => lookup.token.0,
@@ -91,10 +95,11 @@ fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
                 // counts as stuck.
                 _ => Token::default(),
             };
-            let mut state = lock(&asking.leader_position.state);
-            (state.committed, state.is_asking) = (committed, false);
+            let mut state = lock(&task_shared.leader_position.state);
+            state.committed = committed;
+            state.is_asking = false;
             drop(state);
-            asking.leader_position.answered.tell_all();
+            task_shared.leader_position.query_ended.notify_all();
         });
     }
 }

@@ -1,7 +1,8 @@
 //! Looks for a better node at an address whose node cannot serve calls, as behind a load balancer.
 //!
-//! A background task dials the address for as long as calls are [refused](super::route::Route::refused) there. The old
-//! connection stays until a better node has answered, because it may be the only one that serves local reads and watches.
+//! A background task dials the address for as long as calls are [refused](super::route::Route::note_refusal) there. The
+//! old connection stays until a better node has answered, because it may be the only one that serves local reads and
+//! watches.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -19,8 +20,8 @@ use crate::cluster::shared::Shared;
 use crate::model::lock;
 use crate::runtime::{self, Timer};
 
-/// The pause between two dials while the node names no leader. The whole cluster may then have none, and all its clients
-/// dial at once. While the node names a leader, this is the longest pause.
+/// The pause between two dials while the node names no leader. The whole cluster may then have none, and all its
+/// clients dial at once. While the node names a leader, this is the longest pause.
 const USUAL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest pause at an address that keeps leading to one node without a leader.
@@ -34,8 +35,8 @@ const SEARCH_TIME_PER_PAUSE: u32 = 16;
 #[derive(Default)]
 pub(crate) struct Redial {
     state: Mutex<State>,
-    /// Is told when the refusal changes, and after each dial.
-    changed: Changes,
+    /// Notifies when the refusal changes, and after each dial.
+    state_changed: Changes,
 }
 
 #[derive(Default)]
@@ -47,8 +48,8 @@ struct State {
 #[derive(Clone, Copy)]
 struct Cause {
     need: Need,
-    first_refused: Instant,
-    last_refused: Instant,
+    first_refused_at: Instant,
+    last_refused_at: Instant,
 }
 
 /// What another node must offer.
@@ -63,14 +64,18 @@ enum Need {
 }
 
 impl Need {
-    fn is_met_by(self, welcome: &Welcome, present: Option<NodeId>) -> bool {
+    fn is_met_by(self, welcome: &Welcome, current_node: Option<NodeId>) -> bool {
         let leader = welcome.leader.as_ref().map(|leader| leader.node);
         match self {
             // A follower is better only if it knows more. The present node may have been elected since its refusal.
-            Self::Leader(named) => leader == Some(welcome.node) || ![None, named, present].contains(&leader),
-            Self::OtherNode => present != Some(welcome.node),
+            Self::Leader(named_leader) => {
+                leader == Some(welcome.node) || ![None, named_leader, current_node].contains(&leader)
+            }
+            Self::OtherNode => current_node != Some(welcome.node),
             // A leader is ready after a moment, and its followers would only send the calls back.
-            Self::AnyNode => leader.is_none_or(|leader| leader == welcome.node || Some(leader) != present),
+            Self::AnyNode => {
+                leader.is_none_or(|leader| leader == welcome.node || Some(leader) != current_node)
+            }
         }
     }
 }
@@ -79,13 +84,14 @@ impl Redial {
     /// Ends the search, because the connection has ended, or a reachable leader is known.
     pub(crate) fn cancel(&self) {
         lock(&self.state).cause = None;
-        self.changed.tell_all();
+        self.state_changed.notify_all();
     }
 
     /// Returns the cause, unless its last refusal is older than `age_max`. In that case the task has to end.
     fn cause_for_task(&self, age_max: Duration) -> Option<Cause> {
         let mut state = lock(&self.state);
-        state.cause.take_if(|cause| runtime::elapsed(cause.last_refused) > age_max);
+        state.cause.take_if(|cause| runtime::elapsed(cause.last_refused_at) > age_max);
+        // Both fields change under one lock, so a new refusal either reaches this task or starts another.
         state.has_task = state.cause.is_some();
         state.cause
     }
@@ -110,23 +116,24 @@ pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, refusal: &Refusal)
     {
         return;
     }
-    let ongoing = state.cause.filter(|cause| cause.need == need);
-    let first_refused = ongoing.map_or(now, |cause| cause.first_refused);
-    state.cause = Some(Cause { need, first_refused, last_refused: now });
+    // The pauses grow with the age of a search, so only a different need restarts that age.
+    let same_cause = state.cause.filter(|cause| cause.need == need);
+    let first_refused_at = same_cause.map_or(now, |cause| cause.first_refused_at);
+    state.cause = Some(Cause { need, first_refused_at, last_refused_at: now });
     let has_task = std::mem::replace(&mut state.has_task, true);
     drop(state);
     if !has_task {
         shared.spawn(search(shared.clone(), link.clone()));
-    } else if ongoing.is_none() {
-        link.redial.changed.tell_all();
+    } else if same_cause.is_none() {
+        link.redial.state_changed.notify_all();
     }
 }
 
 /// Waits for the next dial, if the client is searching for a named leader at this link's address.
 pub(crate) async fn next_dial(link: &Link, deadline: Deadline) {
-    let changed = link.redial.changed.listen();
+    let state_changed = link.redial.state_changed.listen();
     if let Some(Need::Leader(Some(_))) = link.redial.need() {
-        within(Timer::at(deadline.refreshed().connect_deadline(link.attempt_delay())), changed).await;
+        within(Timer::at(deadline.refreshed().connect_deadline(link.attempt_delay())), state_changed).await;
     }
 }
 
@@ -136,24 +143,25 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
     let mut backoff = Backoff::new(PAUSE_MAX);
     let mut last_node = None;
     let mut pause_min = Duration::ZERO;
-    let mut dialled = link.connected_at();
+    let mut dialled_at = link.connected_at();
     loop {
-        let changed = link.redial.changed.listen();
+        let state_changed = link.redial.state_changed.listen();
         // The task outlasts the usual pause, so that the next task cannot dial sooner than this one would.
         let Some(cause) = link.redial.cause_for_task(USUAL_PAUSE + link.round_trip()) else { return };
-        let searched = dialled.saturating_duration_since(cause.first_refused);
+        let search_time = dialled_at.saturating_duration_since(cause.first_refused_at);
         let pause = match cause.need {
-            Need::Leader(Some(_)) if dialled < cause.first_refused => Duration::ZERO,
-            Need::Leader(Some(_)) => (searched / SEARCH_TIME_PER_PAUSE).max(pause_min).min(USUAL_PAUSE),
+            // A leader exists, and calls wait for it, so the first dial is not delayed.
+            Need::Leader(Some(_)) if dialled_at < cause.first_refused_at => Duration::ZERO,
+            Need::Leader(Some(_)) => (search_time / SEARCH_TIME_PER_PAUSE).max(pause_min).min(USUAL_PAUSE),
             _ => USUAL_PAUSE.max(pause_min),
         };
         // The balancer may have chosen a silent or a distant node, so earlier handshakes go on beside the later ones.
-        let result = if runtime::now() < dialled + pause {
-            let interrupted = pin!(within(Timer::at(dialled + pause), changed));
-            let Some(result) = within(interrupted, connector.next_result()).await else { continue };
+        let result = if runtime::now() < dialled_at + pause {
+            let end_of_pause = pin!(within(Timer::at(dialled_at + pause), state_changed));
+            let Some(result) = within(end_of_pause, connector.next_result()).await else { continue };
             Some(result)
         } else {
-            dialled = runtime::now();
+            dialled_at = runtime::now();
             within(Timer::after(link.attempt_delay()), connector.connect()).await
         };
         let connected = result.and_then(Result::ok);
@@ -164,16 +172,18 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
         }
         if let Some(connected) = connected {
             let welcome = &connected.welcome;
-            let present = shared.note(&link, |route, at| route.answered(at)).flatten();
-            if link.redial.need().is_some_and(|need| need.is_met_by(welcome, present))
+            let current_node = shared.update_server(&link, |route, index| route.last_node(index)).flatten();
+            // The need is read again, because it may have changed or ended during the handshake.
+            if link.redial.need().is_some_and(|need| need.is_met_by(welcome, current_node))
                 && shared.note_welcome(&link, welcome).is_ok()
             {
                 shared.replace(&link, Some(connected));
+                // Closing at once would make the outcomes of open writes unknown.
                 link.drain();
                 return link.redial.cancel();
             }
         }
         pause_min = backoff.next_pause();
-        link.redial.changed.tell_all();
+        link.redial.state_changed.notify_all();
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! - [`Sequences`] numbers the writes of a client within its session (R24), and knows which of them have not
 //!   ended.
-//! - [`Attempts`] is the state of one call: it is told how each try has ended, and decides whether to try
+//! - [`Attempts`] is the state of one call: it learns how each try has ended, and decides whether to try
 //!   again.
 //!
 //! # Invariants
@@ -21,7 +21,7 @@ use quorate_protocol::request::SessionSequence;
 use quorate_protocol::response::{Refusal, SessionError};
 use quorate_protocol::{SequenceNumber, SessionId, limits};
 
-use crate::model::error::{Appended, Error, LinkError, Unknown, Why, passes};
+use crate::model::error::{Appended, Error, LinkError, Unknown, Why, is_temporary};
 
 /// The session of a write, and the write's number in it. A write keeps both for all its tries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,12 +65,12 @@ impl Sequences {
     }
 
     /// Begins a newly opened session. Its first write gets the number 1.
-    pub(crate) fn opened(&mut self, session: SessionId) {
+    pub(crate) fn note_opened(&mut self, session: SessionId) {
         *self = Self { session: Some(session), ..Self::default() };
     }
 
     /// Notes that a session has ended. Open writes keep their numbers in it.
-    pub(crate) fn expired(&mut self, session: SessionId) {
+    pub(crate) fn note_expired(&mut self, session: SessionId) {
         if self.session == Some(session) {
             *self = Self::default();
         }
@@ -79,6 +79,7 @@ impl Sequences {
     /// Gives a new write its number.
     pub(crate) fn begin(&mut self) -> Result<WriteId, SequenceError> {
         let session = self.session.ok_or(SequenceError::NoSession)?;
+        // The cluster keeps the results of only this many numbers from the lowest open one on.
         if self.open.len() as u64 >= limits::SESSION_WINDOW {
             return Err(SequenceError::WindowFull);
         }
@@ -98,16 +99,20 @@ impl Sequences {
     }
 
     /// Notes that a write has ended, with any result. Its number is not used again. Returns true if this
-    /// makes room for writes that wait for a number.
+    /// frees numbers for writes that wait.
     pub(crate) fn end(&mut self, write_id: WriteId) -> bool {
+        // A number from an earlier session may belong to another write in the current one.
         if self.session != Some(write_id.session) {
             return false;
         }
         let was_full = self.open.len() as u64 >= limits::SESSION_WINDOW;
         // The number is missing only if a server has given the id of an earlier session out again.
-        let at = write_id.sequence.checked_sub(self.lowest_open);
-        let Some(is_open) = at.and_then(|at| self.open.get_mut(at as usize)) else { return false };
+        let offset = write_id.sequence.checked_sub(self.lowest_open);
+        let Some(is_open) = offset.and_then(|offset| self.open.get_mut(offset as usize)) else {
+            return false;
+        };
         *is_open = false;
+        // Writes end in any order, but the window slides only up to the oldest one that may still be sent again.
         while self.open.front() == Some(&false) {
             self.open.pop_front();
             self.lowest_open += 1;
@@ -194,7 +199,7 @@ pub(crate) enum RetryDecision {
 pub(crate) struct Attempts {
     policy: RetryPolicy,
     /// Why the call may have been carried out although no result came; none if it certainly was not.
-    unknown: Option<Why>,
+    why_unknown: Option<Why>,
     /// The write's last known position in a leader's log. None if no leader has reported it, or if a leader
     /// has reported the write as committed, so that only its result is unknown.
     appended: Option<Appended>,
@@ -215,7 +220,7 @@ impl Attempts {
     pub(crate) fn new(policy: RetryPolicy) -> Self {
         Self {
             policy,
-            unknown: None,
+            why_unknown: None,
             appended: None,
             is_committed: false,
             lacks_quorum: false,
@@ -226,20 +231,20 @@ impl Attempts {
     /// Gives the write a number in a session. If the write already had a number, the caller must be certain
     /// that it did not happen under that number.
     pub(crate) fn set_write_id(&mut self, write_id: WriteId) {
-        debug_assert!(self.unknown.is_none(), "the write may have happened under its earlier number");
+        debug_assert!(self.why_unknown.is_none(), "the write may have happened under its earlier number");
         self.policy = RetryPolicy::InSession(write_id);
     }
 
     /// Notes that the leader has the write in its log. `uncommitted` is the write's position there; none if
     /// the write is committed.
-    pub(crate) fn is_appended(&mut self, uncommitted: Option<Appended>) {
+    pub(crate) fn note_appended(&mut self, uncommitted: Option<Appended>) {
         self.is_committed |= uncommitted.is_none();
         self.appended = uncommitted.filter(|_| !self.is_committed);
     }
 
     /// Whether the call may have been carried out although no result came.
     pub(crate) fn is_unknown(&self) -> bool {
-        self.unknown.is_some()
+        self.why_unknown.is_some()
     }
 
     /// Whether a leader has already refused the call for lack of a quorum.
@@ -248,15 +253,17 @@ impl Attempts {
     }
 
     /// Decides what to do after a try without a result.
-    pub(crate) fn failed(&mut self, failure: TryFailure) -> RetryDecision {
+    pub(crate) fn note_failure(&mut self, failure: TryFailure) -> RetryDecision {
         match failure {
-            TryFailure::Refused(refusal) => self.refused(refusal),
+            TryFailure::Refused(refusal) => self.decide_after_refusal(refusal),
             TryFailure::Unsent(_) | TryFailure::Full => self.retry(failure),
-            TryFailure::Lost(ref error) => self.may_have_happened(Why::ConnectionLost(error.text()), failure),
-            TryFailure::Late => self.may_have_happened(Why::Deadline, failure),
+            TryFailure::Lost(ref error) => {
+                self.decide_after_unknown_outcome(Why::ConnectionLost(error.text()), failure)
+            }
+            TryFailure::Late => self.decide_after_unknown_outcome(Why::Deadline, failure),
             TryFailure::Uncommitted(appended) => {
-                self.is_appended(Some(appended));
-                self.may_have_happened(Why::Uncommitted, failure)
+                self.note_appended(Some(appended));
+                self.decide_after_unknown_outcome(Why::Uncommitted, failure)
             }
         }
     }
@@ -269,7 +276,7 @@ impl Attempts {
     /// Returns the error for a call that cannot continue. This is `error` if the call was certainly not
     /// carried out. Otherwise the error says that the outcome is unknown.
     pub(crate) fn or_unknown(&self, error: Error) -> Error {
-        match &self.unknown {
+        match &self.why_unknown {
             Some(why) => Error::OutcomeUnknown(Unknown { why: why.clone(), appended: self.appended }),
             None => error,
         }
@@ -280,34 +287,36 @@ impl Attempts {
         Error::bad_answer_to_write(self.appended)
     }
 
-    fn refused(&mut self, refusal: Refusal) -> RetryDecision {
+    fn decide_after_refusal(&mut self, refusal: Refusal) -> RetryDecision {
         if let Refusal::Session(error) = refusal {
-            return self.refused_by_session(error);
+            return self.decide_after_session_error(error);
         }
         // The session records "moved" as the write's result, so no earlier try has happened, and none will.
         if refusal.is_moved() {
             return RetryDecision::Fail(Error::Refused(refusal));
         }
         // This leader refuses the change, but an earlier leader may have made it.
-        if self.policy == RetryPolicy::Idempotent && self.unknown.is_some() && !passes(&refusal) {
-            self.unknown = Some(Why::Refused(refusal.to_string().into()));
+        if self.policy == RetryPolicy::Idempotent && self.why_unknown.is_some() && !is_temporary(&refusal) {
+            self.why_unknown = Some(Why::Refused(refusal.to_string().into()));
             return RetryDecision::Fail(self.or_unknown(Error::Refused(refusal)));
         }
         // If an earlier try may have been carried out, go on in spite of the refusal: a further try can still
         // return the result.
         let is_first_without_quorum =
             matches!(refusal, Refusal::NoQuorum { .. }) && !std::mem::replace(&mut self.lacks_quorum, true);
-        if passes(&refusal) || is_first_without_quorum || self.unknown.is_some() {
+        if is_temporary(&refusal) || is_first_without_quorum || self.why_unknown.is_some() {
             return self.retry(TryFailure::Refused(refusal));
         }
         RetryDecision::Fail(Error::Refused(refusal))
     }
 
-    fn refused_by_session(&mut self, error: SessionError) -> RetryDecision {
+    fn decide_after_session_error(&mut self, error: SessionError) -> RetryDecision {
         let is_in_session = matches!(self.policy, RetryPolicy::InSession(_));
-        match (error, &self.unknown) {
+        match (error, &self.why_unknown) {
+            // A new session cannot detect a duplicate, so only a write that has certainly not happened may move there.
             (SessionError::Expired, None) if is_in_session => RetryDecision::RetryInNewSession,
             (_, None) => RetryDecision::Fail(Error::Refused(error.into())),
+            // Only the session could have said what the earlier try has done.
             (_, Some(_)) => RetryDecision::Fail(Error::OutcomeUnknown(Unknown {
                 why: Why::Session(error),
                 appended: self.appended,
@@ -315,11 +324,12 @@ impl Attempts {
         }
     }
 
-    fn may_have_happened(&mut self, why: Why, failure: TryFailure) -> RetryDecision {
+    fn decide_after_unknown_outcome(&mut self, why: Why, failure: TryFailure) -> RetryDecision {
         match self.policy {
+            // A harmless call has no outcome that could be unknown.
             RetryPolicy::Harmless => self.retry(failure),
             RetryPolicy::InSession(_) | RetryPolicy::Idempotent => {
-                self.unknown = Some(why);
+                self.why_unknown = Some(why);
                 RetryDecision::Retry
             }
             RetryPolicy::Never => {
@@ -329,6 +339,7 @@ impl Attempts {
     }
 
     fn retry(&mut self, failure: TryFailure) -> RetryDecision {
+        // Why the leader is unreachable says more than a later redirect to that leader.
         let replaces = |best: &TryFailure| {
             best.usefulness() <= failure.usefulness() && !failure.redirects_to_unreachable(best)
         };
@@ -366,10 +377,10 @@ mod tests {
         };
         let mut attempts = Attempts::new(RetryPolicy::Never);
         let expired = LinkError::at("a:7401", "its certificate has expired");
-        attempts.failed(TryFailure::Unsent(expired.clone()));
-        attempts.failed(TryFailure::Refused(not_leader("a:7401")));
+        attempts.note_failure(TryFailure::Unsent(expired.clone()));
+        attempts.note_failure(TryFailure::Refused(not_leader("a:7401")));
         assert_eq!(attempts.out_of_time(), Error::Unreachable(expired.text()));
-        attempts.failed(TryFailure::Refused(not_leader("a:740")));
+        attempts.note_failure(TryFailure::Refused(not_leader("a:740")));
         assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("a:740")), "another node leads now");
     }
 
@@ -377,7 +388,7 @@ mod tests {
     fn numbers_rise_and_the_lowest_open_one_follows_what_has_ended() {
         let mut sequences = Sequences::default();
         assert_eq!(sequences.begin(), Err(SequenceError::NoSession));
-        sequences.opened(5);
+        sequences.note_opened(5);
         let write_ids: Vec<_> = (0..3).map(|_| sequences.begin().unwrap()).collect();
         assert_eq!(write_ids.iter().map(|write_id| write_id.sequence).collect::<Vec<_>>(), [1, 2, 3]);
         sequences.end(write_ids[1]);
@@ -390,16 +401,16 @@ mod tests {
     #[test]
     fn a_session_id_that_is_given_out_twice_causes_no_panic() {
         let mut sequences = Sequences::default();
-        sequences.opened(5);
+        sequences.note_opened(5);
         let old = sequences.begin().unwrap();
-        sequences.opened(5);
+        sequences.note_opened(5);
         assert!(!sequences.end(old));
     }
 
     #[test]
     fn a_full_window_waits_for_its_lowest_number() {
         let mut sequences = Sequences::default();
-        sequences.opened(5);
+        sequences.note_opened(5);
         let write_ids: Vec<_> = (0..limits::SESSION_WINDOW).map(|_| sequences.begin().unwrap()).collect();
         assert_eq!(sequences.begin(), Err(SequenceError::WindowFull));
         assert!(!sequences.end(write_ids[1]), "the lowest holds it up");
@@ -411,11 +422,11 @@ mod tests {
     #[test]
     fn what_is_open_in_an_expired_session_keeps_its_id_and_disturbs_no_other() {
         let mut sequences = Sequences::default();
-        sequences.opened(5);
+        sequences.note_opened(5);
         let old = sequences.begin().unwrap();
-        sequences.expired(5);
+        sequences.note_expired(5);
         assert_eq!(sequences.begin(), Err(SequenceError::NoSession));
-        sequences.opened(9);
+        sequences.note_opened(9);
         let new = sequences.begin().unwrap();
         assert_eq!((old.sequence, new.sequence), (1, 1));
         assert_eq!(sequences.stamp(old).session, 5);
@@ -426,27 +437,27 @@ mod tests {
     #[test]
     fn a_write_in_a_session_is_repeated_and_ends_as_unknown_only() {
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
-        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
         let refused = TryFailure::Refused(Refusal::NoQuorum { have: 1, need: 2 });
-        assert_eq!(attempts.failed(refused), RetryDecision::Retry, "an earlier try may have been done");
+        assert_eq!(attempts.note_failure(refused), RetryDecision::Retry, "an earlier try may have been done");
         assert!(is_unknown(&attempts.out_of_time()));
     }
 
     #[test]
     fn what_was_only_refused_was_not_done() {
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
         let no_quorum = Refusal::NoQuorum { have: 1, need: 2 };
         let refused = || TryFailure::Refused(no_quorum.clone());
         assert_eq!(
-            attempts.failed(refused()),
+            attempts.note_failure(refused()),
             RetryDecision::Retry,
             "it may not know yet that another leads"
         );
-        assert_eq!(attempts.failed(refused()), RetryDecision::Fail(Error::Refused(no_quorum.clone())));
+        assert_eq!(attempts.note_failure(refused()), RetryDecision::Fail(Error::Refused(no_quorum.clone())));
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        attempts.failed(not_ready());
+        attempts.note_failure(not_ready());
         assert!(matches!(attempts.out_of_time(), Error::Refused(Refusal::NotReady(_))));
     }
 
@@ -454,10 +465,12 @@ mod tests {
     fn an_expired_session_is_left_only_by_a_write_that_was_not_done_in_it() {
         let expired = || TryFailure::Refused(SessionError::Expired.into());
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        assert_eq!(attempts.failed(expired()), RetryDecision::RetryInNewSession);
+        assert_eq!(attempts.note_failure(expired()), RetryDecision::RetryInNewSession);
         attempts.set_write_id(WriteId { session: 9, sequence: 1 });
-        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
-        let RetryDecision::Fail(error) = attempts.failed(expired()) else { panic!("it may have been done") };
+        assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
+        let RetryDecision::Fail(error) = attempts.note_failure(expired()) else {
+            panic!("it may have been done")
+        };
         assert!(is_unknown(&error), "{error}");
     }
 
@@ -465,13 +478,13 @@ mod tests {
     fn a_write_that_goes_on_in_another_session_does_not_end_with_the_end_of_the_first() {
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         assert_eq!(
-            attempts.failed(TryFailure::Refused(SessionError::Expired.into())),
+            attempts.note_failure(TryFailure::Refused(SessionError::Expired.into())),
             RetryDecision::RetryInNewSession
         );
         attempts.set_write_id(WriteId { session: 9, sequence: 1 });
         assert_eq!(attempts.out_of_time(), Error::Deadline);
         assert_eq!(
-            attempts.failed(TryFailure::Unsent(LinkError::in_client("it is not there"))),
+            attempts.note_failure(TryFailure::Unsent(LinkError::in_client("it is not there"))),
             RetryDecision::Retry
         );
         assert_eq!(attempts.out_of_time(), Error::Unreachable("it is not there".into()));
@@ -480,12 +493,12 @@ mod tests {
     #[test]
     fn a_write_that_was_reported_as_committed_is_not_called_uncommitted_because_of_its_repetition() {
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        attempts.is_appended(None);
-        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
+        attempts.note_appended(None);
+        assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
         // The next leader has a further entry for it.
         let repetition = Appended { index: 9, copies: 1 };
-        attempts.is_appended(Some(repetition));
-        assert_eq!(attempts.failed(TryFailure::Uncommitted(repetition)), RetryDecision::Retry);
+        attempts.note_appended(Some(repetition));
+        assert_eq!(attempts.note_failure(TryFailure::Uncommitted(repetition)), RetryDecision::Retry);
         let Error::OutcomeUnknown(Unknown { appended, .. }) = attempts.out_of_time() else {
             panic!("its result is missing")
         };
@@ -496,10 +509,10 @@ mod tests {
     fn a_write_without_a_session_is_sent_again_only_if_it_was_not_sent() {
         let mut attempts = Attempts::new(RetryPolicy::Never);
         assert_eq!(
-            attempts.failed(TryFailure::Unsent(LinkError::in_client("no connection"))),
+            attempts.note_failure(TryFailure::Unsent(LinkError::in_client("no connection"))),
             RetryDecision::Retry
         );
-        assert!(matches!(attempts.failed(lost()), RetryDecision::Fail(error) if is_unknown(&error)));
+        assert!(matches!(attempts.note_failure(lost()), RetryDecision::Fail(error) if is_unknown(&error)));
     }
 
     #[test]
@@ -507,22 +520,24 @@ mod tests {
         let refused = || TryFailure::Refused(Refusal::BadRequest("no".into()));
         let mut attempts = Attempts::new(RetryPolicy::Idempotent);
         assert!(
-            matches!(attempts.failed(refused()), RetryDecision::Fail(Error::Refused(_))),
+            matches!(attempts.note_failure(refused()), RetryDecision::Fail(Error::Refused(_))),
             "it was never sent before"
         );
         let mut attempts = Attempts::new(RetryPolicy::Idempotent);
-        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
-        assert_eq!(attempts.failed(not_ready()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
         assert!(is_unknown(&attempts.out_of_time()));
-        let RetryDecision::Fail(error) = attempts.failed(refused()) else { panic!("it is refused for good") };
+        let RetryDecision::Fail(error) = attempts.note_failure(refused()) else {
+            panic!("it is refused for good")
+        };
         assert!(is_unknown(&error) && error.to_string().contains("no"), "{error}");
     }
 
     #[test]
     fn a_read_is_never_unknown() {
         let mut attempts = Attempts::new(RetryPolicy::Harmless);
-        assert_eq!(attempts.failed(lost()), RetryDecision::Retry);
-        assert_eq!(attempts.failed(TryFailure::Late), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
+        assert_eq!(attempts.note_failure(TryFailure::Late), RetryDecision::Retry);
         assert_eq!(attempts.out_of_time(), Error::Deadline);
     }
 
@@ -531,8 +546,8 @@ mod tests {
         let refused = |reason: &str| Refusal::NotReady(reason.into());
         let unsent = || TryFailure::Unsent(LinkError::in_client("it is not there"));
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
-        let mut then = |failed| {
-            assert_eq!(attempts.failed(failed), RetryDecision::Retry);
+        let mut then = |failure| {
+            assert_eq!(attempts.note_failure(failure), RetryDecision::Retry);
             attempts.out_of_time()
         };
         assert_eq!(then(unsent()), Error::Unreachable("it is not there".into()));
@@ -551,8 +566,8 @@ mod tests {
     #[test]
     fn what_the_leader_said_of_a_write_is_in_its_error() {
         let mut attempts = Attempts::new(RetryPolicy::Never);
-        attempts.is_appended(Some(Appended { index: 7, copies: 1 }));
-        let RetryDecision::Fail(error) = attempts.failed(lost()) else { panic!("it is not repeated") };
+        attempts.note_appended(Some(Appended { index: 7, copies: 1 }));
+        let RetryDecision::Fail(error) = attempts.note_failure(lost()) else { panic!("it is not repeated") };
         let text = error.to_string();
         assert!(
             text.contains("log entry 7") && text.contains("1 replica") && text.contains("it broke"),

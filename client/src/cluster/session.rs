@@ -33,8 +33,8 @@ pub(crate) enum AckLevel {
 pub(crate) struct Sessions {
     state: Mutex<SessionState>,
     /// Tells waiting writes that the opening of a session has ended, or that a session has expired.
-    pub(crate) changed: Changes,
-    freed: [Changes; 2],
+    pub(crate) session_changed: Changes,
+    sequence_freed: [Changes; 2],
 }
 
 #[derive(Default)]
@@ -44,34 +44,34 @@ struct SessionState {
     /// a limited number of writes can begin after the oldest unfinished one.
     by_ack_level: [Session; 2],
     /// The last log entry that any call has seen.
-    seen: Token,
+    seen_position: Token,
 }
 
 #[derive(Default)]
 struct Session {
     sequences: Sequences,
     /// When the session was last used: when its latest write began, or when it was opened.
-    used: Option<Moment>,
+    used_at: Option<ClockReading>,
     /// The progress of opening the session; none while it is not being opened.
     opening: Option<Arc<Opening>>,
 }
 
 /// A time on two clocks, as neither of them always shows how much time has passed.
 #[derive(Clone, Copy)]
-struct Moment {
+struct ClockReading {
     /// This clock may stand still while the machine sleeps.
-    steady: Instant,
+    monotonic: Instant,
     /// This clock goes on while the machine sleeps, but it can be set.
     wall: SystemTime,
 }
 
-impl Moment {
+impl ClockReading {
     /// Returns the time since an earlier moment, by the clock that shows more. The result is too long if the
     /// wall clock was set meanwhile, forward or back. Then the client may open a session that it does not
     /// need, which does no harm.
     fn since(self, earlier: Self) -> Duration {
         let wall = self.wall.duration_since(earlier.wall).unwrap_or_else(|set_back| set_back.duration());
-        self.steady.saturating_duration_since(earlier.steady).max(wall)
+        self.monotonic.saturating_duration_since(earlier.monotonic).max(wall)
     }
 }
 
@@ -79,7 +79,7 @@ impl Moment {
 #[derive(Debug, Default)]
 pub(crate) struct Opening {
     /// The error of the last attempt to open the session.
-    met: Mutex<Option<Error>>,
+    attempt_error: Mutex<Option<Error>>,
     /// The final error. It is set only if another attempt to open the session would not help.
     failure: OnceLock<Error>,
 }
@@ -87,27 +87,28 @@ pub(crate) struct Opening {
 impl Sessions {
     /// Tells one waiting write that its session has free numbers again, and that write tells the next. Waking all for
     /// each number would take the CPU when it is needed most.
-    pub(crate) fn freed(&self, ack_level: AckLevel) -> &Changes {
-        &self.freed[ack_level as usize]
+    pub(crate) fn sequence_freed(&self, ack_level: AckLevel) -> &Changes {
+        &self.sequence_freed[ack_level as usize]
     }
 
     /// Gives a sequence number to a write that begins at the time `now`. If no number is available, the write
-    /// has to wait for [`Sessions::changed`] or [`Sessions::freed`].
+    /// has to wait for [`Sessions::session_changed`] or [`Sessions::sequence_freed`].
     pub(crate) fn begin_write(
         &self,
         ack_level: AckLevel,
         now: Instant,
     ) -> Result<SessionSlot<'_>, SequenceError> {
-        let now = Moment { steady: now, wall: runtime::wall_clock() };
+        let now = ClockReading { monotonic: now, wall: runtime::wall_clock() };
         let mut state = lock(&self.state);
         let session = &mut state.by_ack_level[ack_level as usize];
-        if session.used.is_some_and(|used| now.since(used) >= IDLE_MAX) {
+        if session.used_at.is_some_and(|used_at| now.since(used_at) >= IDLE_MAX) {
+            // The session need not be closed, because it expires at the cluster.
             session.sequences = Sequences::default();
         }
         let write_id = session.sequences.begin()?;
-        session.used = Some(now);
+        session.used_at = Some(now);
         let stamp = session.sequences.stamp(write_id);
-        Ok(SessionSlot { sessions: self, write_id, stamp, ack_level, seen: Token::default() })
+        Ok(SessionSlot { sessions: self, write_id, stamp, ack_level, seen_position: Token::default() })
     }
 
     pub(crate) fn is_open(&self, ack_level: AckLevel) -> bool {
@@ -129,64 +130,68 @@ impl Sessions {
     /// Waits until no session is being opened.
     pub(crate) async fn wait_for_openings(&self) {
         loop {
-            let changed = self.changed.listen();
+            let session_changed = self.session_changed.listen();
             if lock(&self.state).by_ack_level.iter().all(|session| session.opening.is_none()) {
                 return;
             }
-            changed.await;
+            session_changed.await;
         }
     }
 
-    /// Notes that the opening of a session has ended; `opened` is none if it failed.
-    pub(crate) fn end_opening(&self, ack_level: AckLevel, opened: Option<SessionId>) {
+    /// Notes that the opening of a session has ended; `session_id` is none if it failed.
+    pub(crate) fn end_opening(&self, ack_level: AckLevel, session_id: Option<SessionId>) {
         let mut state = lock(&self.state);
         let session = &mut state.by_ack_level[ack_level as usize];
         session.opening = None;
-        session.used = Some(Moment { steady: runtime::now(), wall: runtime::wall_clock() });
-        opened.into_iter().for_each(|opened| session.sequences.opened(opened));
+        // Without this, the idle time of its predecessor would discard the new session at once.
+        session.used_at = Some(ClockReading { monotonic: runtime::now(), wall: runtime::wall_clock() });
+        session_id.into_iter().for_each(|id| session.sequences.note_opened(id));
         drop(state);
-        self.changed.tell_all();
+        self.session_changed.notify_all();
     }
 
     /// Notes that a server has reported a session as ended. Writes that waited for a number in it have to
     /// open another one.
-    pub(crate) fn expired(&self, session: SessionId) {
+    pub(crate) fn note_expired(&self, session: SessionId) {
         let mut state = lock(&self.state);
         let mut sequences = state.by_ack_level.iter_mut().map(|session| &mut session.sequences);
-        let Some(ended) = sequences.find(|sequences| sequences.session() == Some(session)) else { return };
-        ended.expired(session);
+        // Many writes report the same expiry, and the later reports must not end the next session.
+        let Some(expired_sequences) = sequences.find(|sequences| sequences.session() == Some(session)) else {
+            return;
+        };
+        expired_sequences.note_expired(session);
         drop(state);
-        self.changed.tell_all();
+        self.session_changed.notify_all();
     }
 
     /// Removes and returns the client's sessions. No further write uses them.
     pub(crate) fn leave(&self) -> Vec<SessionId> {
         let mut state = lock(&self.state);
-        let left = state.by_ack_level.iter_mut().filter_map(|session| {
-            let left = session.sequences.session()?;
-            session.sequences.expired(left);
-            Some(left)
+        let session_ids = state.by_ack_level.iter_mut().filter_map(|session| {
+            let session_id = session.sequences.session()?;
+            session.sequences.note_expired(session_id);
+            Some(session_id)
         });
-        left.collect()
+        session_ids.collect()
     }
 
     /// Returns the last log entry that any call has seen.
     pub(crate) fn seen(&self) -> Token {
-        lock(&self.state).seen
+        lock(&self.state).seen_position
     }
 
     /// Notes that a call has seen the log up to this position.
-    pub(crate) fn saw(&self, token: Token) {
-        lock(&self.state).saw(token);
+    pub(crate) fn note_seen(&self, token: Token) {
+        lock(&self.state).note_seen(token);
     }
 }
 
 impl SessionState {
-    fn saw(&mut self, token: Token) {
+    fn note_seen(&mut self, token: Token) {
         // Compare terms first. An entry of an earlier term may have a higher index, but then a failover has
         // dropped it.
-        if (token.term, token.index) > (self.seen.term, self.seen.index) {
-            self.seen = token;
+        if (token.term, token.index) > (self.seen_position.term, self.seen_position.index) {
+            self.seen_position = token;
         }
     }
 }
@@ -194,12 +199,12 @@ impl SessionState {
 impl Opening {
     /// Notes an error of one attempt to open the session. Another attempt follows.
     pub(crate) fn note_attempt_error(&self, error: Error) {
-        *lock(&self.met) = Some(error);
+        *lock(&self.attempt_error) = Some(error);
     }
 
     /// Returns the last error in opening the session, for writes that run out of time while they wait for it.
     pub(crate) fn last_attempt_error(&self) -> Option<Error> {
-        lock(&self.met).clone()
+        lock(&self.attempt_error).clone()
     }
 
     /// Notes the error with which the opening ends.
@@ -222,17 +227,17 @@ pub(crate) struct SessionSlot<'a> {
     pub(crate) ack_level: AckLevel,
     /// The log entry of the write, once it is known to be committed; index 0 before. Once the write has
     /// ended, new session reads see this entry.
-    pub(crate) seen: Token,
+    pub(crate) seen_position: Token,
 }
 
 impl Drop for SessionSlot<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.sessions.state);
-        state.saw(self.seen);
+        state.note_seen(self.seen_position);
         let others_may_begin = state.by_ack_level[self.ack_level as usize].sequences.end(self.write_id);
         drop(state);
         if others_may_begin {
-            self.sessions.freed(self.ack_level).tell_one();
+            self.sessions.sequence_freed(self.ack_level).notify_one();
         }
     }
 }
@@ -264,8 +269,8 @@ mod tests {
         for wall in [now - IDLE_MAX, now + 2 * IDLE_MAX] {
             sessions.end_opening(AckLevel::Commit, Some(7));
             assert!(begin().is_ok(), "it is in use");
-            let used = Moment { steady: Instant::now(), wall };
-            lock(&sessions.state).by_ack_level[AckLevel::Commit as usize].used = Some(used);
+            let used_at = ClockReading { monotonic: Instant::now(), wall };
+            lock(&sessions.state).by_ack_level[AckLevel::Commit as usize].used_at = Some(used_at);
             assert_eq!(begin().err(), Some(SequenceError::NoSession));
         }
     }
@@ -274,8 +279,8 @@ mod tests {
     fn writes_that_wait_for_a_number_are_told_when_their_session_has_expired() {
         let sessions = Sessions::default();
         sessions.end_opening(AckLevel::Commit, Some(7));
-        let changed = sessions.changed.listen();
-        sessions.expired(7);
-        assert_eq!(block_on(poll_once(changed)), Some(()));
+        let session_changed = sessions.session_changed.listen();
+        sessions.note_expired(7);
+        assert_eq!(block_on(poll_once(session_changed)), Some(()));
     }
 }

@@ -49,7 +49,7 @@ struct Servers {
     /// The link to each server, in the order of the list of servers.
     links: Vec<Arc<Link>>,
     /// The brief links, and those that were replaced and may still wait for answers.
-    unlisted: Vec<Weak<Link>>,
+    unlisted_links: Vec<Weak<Link>>,
     /// Whether the [`Driver`] that runs the client's connections was dropped. A new link could
     /// then never connect.
     is_abandoned: bool,
@@ -59,8 +59,8 @@ struct Servers {
 
 impl Servers {
     fn add_unlisted(&mut self, link: &Arc<Link>) {
-        self.unlisted.retain(|link| link.strong_count() > 0);
-        self.unlisted.push(Arc::downgrade(link));
+        self.unlisted_links.retain(|link| link.strong_count() > 0);
+        self.unlisted_links.push(Arc::downgrade(link));
     }
 }
 
@@ -78,18 +78,18 @@ impl Drop for Handle {
 
 /// The task that shuts a client down. If the [`Driver`] is dropped before the client is closed, it drops this
 /// task, which then ends all open calls with an error. Nothing else would end them.
-struct EndingTask(Arc<Shared>);
+struct ShutdownTask(Arc<Shared>);
 
-impl EndingTask {
+impl ShutdownTask {
     /// Waits until the client is closed and no call is open, and then ends all connections.
     async fn run(self) {
-        future::or(self.0.calls.down_to(0), self.0.follow_nodes()).await;
+        future::or(self.0.calls.wait_for_open_calls(0), self.0.poll_membership()).await;
         self.0.abandon();
         self.0.links().iter().for_each(|link| link.close());
     }
 }
 
-impl Drop for EndingTask {
+impl Drop for ShutdownTask {
     fn drop(&mut self) {
         self.0.abandon();
     }
@@ -107,7 +107,7 @@ impl Shared {
             servers: Mutex::new(Servers {
                 route,
                 links: Vec::new(),
-                unlisted: Vec::new(),
+                unlisted_links: Vec::new(),
                 is_abandoned: false,
                 traced_leader: None,
             }),
@@ -117,7 +117,7 @@ impl Shared {
             outage: trace::Outage::default(),
             tasks: Arc::downgrade(&tasks),
         });
-        let driver = Driver::new(tasks, EndingTask(shared.clone()).run());
+        let driver = Driver::new(tasks, ShutdownTask(shared.clone()).run());
         (Handle { shared }, driver)
     }
 
@@ -132,98 +132,107 @@ impl Shared {
     /// Tries further addresses of the cluster from now on.
     pub(crate) fn add_servers(self: &Arc<Self>, addresses: &[String]) {
         if self.settings.discovers {
-            self.route(|route| route.add(addresses));
+            self.with_route(|route| route.add(addresses));
         }
     }
 
     /// Reads or changes what is known about the servers.
-    fn route<T>(self: &Arc<Self>, look: impl FnOnce(&mut Route) -> T) -> T {
-        self.route_if(|_| true, look).expect("the condition is always true")
+    fn with_route<T>(self: &Arc<Self>, update: impl FnOnce(&mut Route) -> T) -> T {
+        self.with_route_if(|_| true, update).expect("the condition is always true")
     }
 
     /// Updates what is known about a link's server. Does nothing if the link was replaced, because its
     /// successor may lead to another node.
-    pub(super) fn note<T>(
+    pub(super) fn update_server<T>(
         self: &Arc<Self>,
         link: &Arc<Link>,
-        look: impl FnOnce(&mut Route, usize) -> T,
+        update: impl FnOnce(&mut Route, usize) -> T,
     ) -> Option<T> {
-        let is_current = |links: &[Arc<Link>]| Arc::ptr_eq(&links[link.at], link);
-        self.route_if(is_current, |route| look(route, link.at))
+        let is_current = |links: &[Arc<Link>]| Arc::ptr_eq(&links[link.server_index], link);
+        self.with_route_if(is_current, |route| update(route, link.server_index))
     }
 
-    /// Calls `look` to read or change what is known about the servers, unless `may` returns false for the
+    /// Calls `update` to read or change what is known about the servers, unless `condition` returns false for the
     /// current links. Then creates links for new servers, and replaces the links of servers that have moved.
-    fn route_if<T>(
+    fn with_route_if<T>(
         self: &Arc<Self>,
-        may: impl FnOnce(&[Arc<Link>]) -> bool,
-        look: impl FnOnce(&mut Route) -> T,
+        condition: impl FnOnce(&[Arc<Link>]) -> bool,
+        update: impl FnOnce(&mut Route) -> T,
     ) -> Option<T> {
-        let (mut left, mut new) = (Vec::new(), Vec::new());
+        // Starting or closing a link calls wakers, so both have to wait until the lock is released.
+        let mut old_links = Vec::new();
+        let mut new_links = Vec::new();
         let mut servers = lock(&self.servers);
-        if !may(&servers.links) {
+        if !condition(&servers.links) {
             return None;
         }
-        let was_bound = servers.route.is_bound();
-        let result = look(&mut servers.route);
+        let was_bound = servers.route.is_bound_to_cluster();
+        let result = update(&mut servers.route);
         let Servers { route, links, traced_leader, .. } = &mut *servers;
-        for (at, address) in route.addresses().enumerate() {
-            if links.get(at).is_some_and(|link| Arc::ptr_eq(&link.address, address)) {
+        for (index, address) in route.addresses().enumerate() {
+            // The route allocates a new address whenever it replaces a server, so comparing pointers is enough.
+            if links.get(index).is_some_and(|link| Arc::ptr_eq(&link.address, address)) {
                 continue;
             }
-            let link = Arc::new(Link::new(address.clone(), at, self.settings.clone()));
-            new.push(link.clone());
-            match links.get_mut(at) {
-                Some(moved) => left.push(std::mem::replace(moved, link)),
+            let link = Arc::new(Link::new(address.clone(), index, self.settings.clone()));
+            new_links.push(link.clone());
+            match links.get_mut(index) {
+                Some(link_slot) => old_links.push(std::mem::replace(link_slot, link)),
                 None => links.push(link),
             }
         }
-        let unformed: Vec<_> = match route.is_bound() && !was_bound {
-            true => links.iter().filter(|link| route.is_unformed(link.at)).cloned().collect(),
+        // The client has just learned its cluster's id. Servers that have welcomed it without an id may belong to
+        // another cluster, so they must repeat the handshake.
+        let unformed_links: Vec<_> = match route.is_bound_to_cluster() && !was_bound {
+            true => links.iter().filter(|link| route.is_unformed(link.server_index)).cloned().collect(),
             false => Vec::new(),
         };
         let dials = route.take_dials();
-        let is_new = |at: &usize| cfg!(feature = "tracing") && traced_leader.replace(*at) != Some(*at);
-        let new_leader = route.leader().filter(is_new).map(|at| links[at].address.clone());
+        let is_new =
+            |index: &usize| cfg!(feature = "tracing") && traced_leader.replace(*index) != Some(*index);
+        let new_leader = route.leader().filter(is_new).map(|index| links[index].address.clone());
         drop(servers);
         new_leader.inspect(|leader| trace::leader_is_now(leader));
-        unformed.iter().for_each(|link| self.replace(link, None));
-        left.iter().chain(&unformed).for_each(|link| link.close());
-        new.iter().for_each(|link| self.run(link, link, None));
-        dials.into_iter().for_each(|at| self.probe(self.link_at(at), false));
+        unformed_links.iter().for_each(|link| self.replace(link, None));
+        old_links.iter().chain(&unformed_links).for_each(|link| link.close());
+        new_links.iter().for_each(|link| self.spawn_link(link, link, None));
+        dials.into_iter().for_each(|index| self.probe(self.link_at(index), false));
         Some(result)
     }
 
     /// Gives a server a new link, which may be `connected` already. The caller has to end the old link.
     pub(super) fn replace(self: &Arc<Self>, old: &Arc<Link>, connected: Option<Connected>) {
-        let new = Arc::new(old.twin());
+        let new = Arc::new(old.duplicate());
         let mut servers = lock(&self.servers);
-        if !Arc::ptr_eq(&servers.links[old.at], old) {
+        // Another task may have replaced the link first.
+        if !Arc::ptr_eq(&servers.links[old.server_index], old) {
             return;
         }
-        servers.links[old.at] = new.clone();
+        servers.links[old.server_index] = new.clone();
+        // The old link may still have calls, which must end if the driver is dropped.
         servers.add_unlisted(old);
         drop(servers);
-        self.run(&new, &new, connected);
+        self.spawn_link(&new, &new, connected);
     }
 
     /// Returns a further link to a server. The caller has to close it.
-    pub(super) fn brief_link(self: &Arc<Self>, listed: &Arc<Link>) -> Arc<Link> {
-        let brief = Arc::new(listed.twin());
-        lock(&self.servers).add_unlisted(&brief);
-        self.run(&brief, listed, None);
-        brief
+    pub(super) fn brief_link(self: &Arc<Self>, listed_link: &Arc<Link>) -> Arc<Link> {
+        let link = Arc::new(listed_link.duplicate());
+        lock(&self.servers).add_unlisted(&link);
+        self.spawn_link(&link, listed_link, None);
+        link
     }
 
-    /// Starts the task that runs a new link's connection to the server of the `listed` link. This calls a waker, so the
-    /// caller must hold no lock.
-    fn run(self: &Arc<Self>, link: &Arc<Link>, listed: &Arc<Link>, connected: Option<Connected>) {
+    /// Starts the task that runs a new link's connection to the server of `listed_link`. This calls a waker,
+    /// so the caller must hold no lock.
+    fn spawn_link(self: &Arc<Self>, link: &Arc<Link>, listed_link: &Arc<Link>, connected: Option<Connected>) {
         let is_abandoned = lock(&self.servers).is_abandoned;
         match self.tasks.upgrade().filter(|_| !is_abandoned) {
             Some(tasks) => {
-                let listener = Listener { shared: self.clone(), link: listed.clone() };
+                let listener = Listener { shared: self.clone(), link: listed_link.clone() };
                 tasks.spawn(link::drive(link.clone(), listener, connected));
             }
+            // Without a task, nothing would enforce the deadlines of this link's calls.
             None => link.abandon(),
         }
     }
@@ -239,25 +248,28 @@ impl Shared {
     /// Returns all links that may have calls.
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
         let servers = lock(&self.servers);
-        servers.links.iter().cloned().chain(servers.unlisted.iter().filter_map(Weak::upgrade)).collect()
+        servers.links.iter().cloned().chain(servers.unlisted_links.iter().filter_map(Weak::upgrade)).collect()
     }
 
-    pub(super) fn link_at(&self, at: usize) -> Arc<Link> {
-        lock(&self.servers).links[at].clone()
+    pub(super) fn link_at(&self, index: usize) -> Arc<Link> {
+        lock(&self.servers).links[index].clone()
     }
 
     /// Returns the link for a read that any replica may answer. Also probes a server that the client avoids,
     /// if a probe is due.
     pub(crate) fn read_link(self: &Arc<Self>) -> Arc<Link> {
-        let (now, read_from) = (runtime::now(), self.settings.read_from);
-        let (at, probe) = self.route(|route| {
-            let probe = route.next_probe(now, self.settings.probe_pause).map(|at| (at, route.was_behind(at)));
+        let now = runtime::now();
+        let read_from = self.settings.read_from;
+        let (index, probe) = self.with_route(|route| {
+            let probe = route
+                .next_probe(now, self.settings.probe_pause)
+                .map(|index| (index, route.was_behind(index)));
             (route.for_read(read_from, now), probe)
         });
-        if let Some((at, was_behind)) = probe {
-            self.probe(self.link_at(at), was_behind);
+        if let Some((index, was_behind)) = probe {
+            self.probe(self.link_at(index), was_behind);
         }
-        self.link_at(at)
+        self.link_at(index)
     }
 
     /// Checks in a background task whether an avoided server is available again, so that no call of the
@@ -268,23 +280,26 @@ impl Shared {
     fn probe(self: &Arc<Self>, link: Arc<Link>, was_behind: bool) {
         let shared = self.clone();
         self.spawn(async move {
+            // The handshake that is under way already shows whether the server is available.
             if link.is_dialling() {
                 return;
             }
-            let (seen, committed) = (shared.sessions.seen(), shared.leader_position.committed());
-            let needed = if committed.index > seen.index { committed } else { seen };
+            let seen = shared.sessions.seen();
+            let committed = shared.leader_position.committed();
+            let required_token = if committed.index > seen.index { committed } else { seen };
             let operation = match was_behind {
-                true => Operation::Get { consistency: Consistency::Session(needed), key: PROBE_KEY },
+                true => Operation::Get { consistency: Consistency::Session(required_token), key: PROBE_KEY },
                 false => Operation::Ping,
             };
-            let is_back = match link.exchange(&operation, Deadline::after(PROBE_TIMEOUT)).await {
+            let is_available = match link.exchange(&operation, Deadline::after(PROBE_TIMEOUT)).await {
+                // A refusal shows that the server is alive, but not that it has caught up.
                 Ok(Answer::Refused(_)) => !was_behind,
                 // Any reply shows that the server is available. A probe that had to connect first ends
                 // without a reply. That does no harm, because a server that accepts a connection counts as
                 // available, too.
                 answer => matches!(answer, Ok(Answer::Reply(_))),
             };
-            if is_back {
+            if is_available {
                 shared.mark_available(&link);
             }
         });
@@ -292,7 +307,7 @@ impl Shared {
 
     /// Asks again and again which nodes the cluster has. An idle client asks, too: otherwise all nodes that it
     /// knows could be replaced before its next call.
-    async fn follow_nodes(self: &Arc<Self>) {
+    async fn poll_membership(self: &Arc<Self>) {
         loop {
             // The pause is random, so that clients which started together do not ask together.
             Timer::after(self.settings.nodes_pause.mul_f64(1.0 + runtime::random_fraction())).await;
@@ -301,14 +316,15 @@ impl Shared {
     }
 
     /// Asks the leader which nodes the cluster has. If the leader does not answer, for example because it has
-    /// no room for another connection, asks all other servers.
+    /// too many connections, asks all other servers.
     async fn ask_for_nodes(self: &Arc<Self>) {
-        let informants = lock(&self.servers).route.servers_to_ask_for_nodes();
-        for server in &informants {
+        let addresses = lock(&self.servers).route.servers_to_ask_for_nodes();
+        for server in &addresses {
             // No call waits for this, so the servers share the time of a pause.
-            let timeout = self.settings.nodes_pause / informants.len() as u32;
+            let timeout = self.settings.nodes_pause / addresses.len() as u32;
+            // Only the leader's answer ends the search, because a follower's list may be out of date.
             if let Ok(welcome) = link::ask_for_welcome(server, &self.settings, timeout).await
-                && self.route(|route| route.note_reported_nodes(&welcome)) == Ok(true)
+                && self.with_route(|route| route.note_reported_nodes(&welcome)) == Ok(true)
             {
                 return;
             }
@@ -323,12 +339,13 @@ impl Shared {
             return link.clone();
         }
         drop(servers);
-        let at = self.route(|route| route.for_leader());
-        self.link_at(at)
+        // A new client has no links until its route is first used.
+        let index = self.with_route(|route| route.for_leader());
+        self.link_at(index)
     }
 
     /// Returns the error for a call that has run out of time without an answer from any server.
-    pub(crate) fn why_silent(self: &Arc<Self>) -> Error {
+    pub(crate) fn unanswered_error(self: &Arc<Self>) -> Error {
         let error = self.leader_link().connection_error();
         self.explain(error.map_or(Error::Deadline, |error| Error::Unreachable(error.text())))
     }
@@ -337,21 +354,23 @@ impl Shared {
     /// of reach, the error says that, and not what the last try has happened to meet.
     pub(crate) fn explain(&self, error: Error) -> Error {
         if let Error::Refused(Refusal::NotLeader { leader: Some(leader) }) = &error
-            && let Some(met) = lock(&self.servers).route.met_instead_of(leader)
+            && let Some(other_node) = lock(&self.servers).route.other_node_at_address_of(leader)
         {
-            let why = format!("it leads to node {met}, but each node needs an address of its own");
-            return Error::out_of_reach(met, leader.node, &LinkError::at(&leader.address, why));
+            let why = format!("it leads to node {other_node}, but each node needs an address of its own");
+            return Error::out_of_reach(other_node, leader.node, &LinkError::at(&leader.address, why));
         }
-        let explained = || {
+        let leader_error = || {
             let servers = lock(&self.servers);
-            let (at, answered) = (servers.route.leader_out_of_reach()?, servers.route.reached_node()?);
-            let (leader, link) = (servers.route.node(at)?, servers.links.get(at)?.clone());
+            let index = servers.route.leader_out_of_reach()?;
+            let reached_node = servers.route.reached_node()?;
+            let leader = servers.route.node(index)?;
+            let link = servers.links.get(index)?.clone();
             drop(servers);
-            link.connection_error().map(|cause| Error::out_of_reach(answered, leader, &cause))
+            link.connection_error().map(|cause| Error::out_of_reach(reached_node, leader, &cause))
         };
         match error {
             Error::Unreachable(_) | Error::Refused(Refusal::NotLeader { leader: Some(_) }) => {
-                explained().unwrap_or(error)
+                leader_error().unwrap_or(error)
             }
             error => error,
         }
@@ -363,14 +382,14 @@ impl Shared {
     pub(crate) fn readable_link(&self, is_wanted: impl Fn(&Link) -> bool) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
         let readers = servers.route.readers();
-        let mut links = readers.into_iter().filter_map(|at| servers.links.get(at));
+        let mut links = readers.into_iter().filter_map(|index| servers.links.get(index));
         links.find(|link| is_wanted(link)).cloned()
     }
 
     /// Returns the link to an available server that can take a read without a handshake.
     pub(super) fn connected_reader(&self) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
-        let mut links = servers.route.readable().filter_map(|at| servers.links.get(at));
+        let mut links = servers.route.readable().filter_map(|index| servers.links.get(index));
         links.find(|link| link.is_connected()).cloned()
     }
 
@@ -385,13 +404,16 @@ impl Shared {
         lock(&self.servers).route.outsiders()
     }
 
-    pub(crate) fn servers_known(&self) -> usize {
+    pub(crate) fn server_count(&self) -> usize {
         lock(&self.servers).route.addresses().count()
     }
 
     /// Notes that a server has refused a call. Returns whether calls now go to another server.
     pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
-        let Some(detour) = self.note(link, |route, at| route.refused(at, refusal, runtime::now())) else {
+        // If the link was replaced, the next try uses another connection anyway.
+        let Some(detour) =
+            self.update_server(link, |route, index| route.note_refusal(index, refusal, runtime::now()))
+        else {
             return true;
         };
         let Some(detour) = detour else { return false };
@@ -413,13 +435,16 @@ impl Shared {
         // If the link is connected, this is a brief connection beside it. A load balancer may have led that to another
         // node, so it does not show which node gets the calls.
         let is_connected = link.is_connected();
-        let accept = |route: &mut Route, at: Option<usize>| match (welcome.cluster_id, at) {
-            (None, _) if route.is_bound() => Err(ConnectError::Unformed),
-            (_, Some(at)) if !is_connected => route.welcomed(at, welcome).map_err(ConnectError::Refused),
+        let accept = |route: &mut Route, index: Option<usize>| match (welcome.cluster_id, index) {
+            (None, _) if route.is_bound_to_cluster() => Err(ConnectError::Unformed),
+            (_, Some(index)) if !is_connected => {
+                route.note_welcome(index, welcome).map_err(ConnectError::Refused)
+            }
             _ => route.note_reported_nodes(welcome).map(drop).map_err(ConnectError::Refused),
         };
-        let accepted = self.note(link, |route, at| accept(route, Some(at)));
-        accepted.unwrap_or_else(|| self.route(|route| accept(route, None)))
+        let result = self.update_server(link, |route, index| accept(route, Some(index)));
+        // A replaced link no longer has a position in the list, but its cluster must still be checked.
+        result.unwrap_or_else(|| self.with_route(|route| accept(route, None)))
     }
 
     /// Notes that a node has reported its status. If it does not lead, calls for the leader now go to the
@@ -431,20 +456,20 @@ impl Shared {
         }
     }
 
-    /// Records the state of a link's server by calling `shown`, a method such as [`Route::avoid`], with the current
+    /// Records the state of a link's server by calling `mark`, a method such as [`Route::avoid`], with the current
     /// time.
-    pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, shown: fn(&mut Route, usize, Instant)) {
-        self.note(link, |route, at| shown(route, at, runtime::now()));
+    pub(super) fn mark(self: &Arc<Self>, link: &Arc<Link>, mark: fn(&mut Route, usize, Instant)) {
+        self.update_server(link, |route, index| mark(route, index, runtime::now()));
     }
 
     /// Notes that a server is available again, so that reads go there.
     pub(crate) fn mark_available(self: &Arc<Self>, link: &Arc<Link>) {
-        self.note(link, Route::mark_available);
+        self.update_server(link, Route::mark_available);
     }
 
     /// Notes how long a read took.
-    pub(crate) fn note_read_latency(self: &Arc<Self>, link: &Arc<Link>, took: Duration) {
-        self.note(link, |route, at| route.note_read_latency(at, took, runtime::now()));
+    pub(crate) fn note_read_latency(self: &Arc<Self>, link: &Arc<Link>, latency: Duration) {
+        self.update_server(link, |route, index| route.note_read_latency(index, latency, runtime::now()));
     }
 
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
@@ -456,7 +481,7 @@ impl Shared {
     fn abandon(&self) {
         lock(&self.servers).is_abandoned = true;
         self.links().iter().for_each(|link| link.abandon());
-        self.sessions.changed.tell_all();
+        self.sessions.session_changed.notify_all();
     }
 }
 
@@ -468,15 +493,16 @@ struct Listener {
 }
 
 impl link::Listener for Listener {
-    fn has_choice(&self, welcome: &Welcome) -> bool {
-        self.shared.note(&self.link, |route, at| route.has_choice(at, welcome)) == Some(true)
+    fn may_choose_other_cluster(&self, welcome: &Welcome) -> bool {
+        self.shared.update_server(&self.link, |route, index| route.may_choose_other_cluster(index, welcome))
+            == Some(true)
     }
 
-    fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError> {
+    fn on_welcome(&self, welcome: &Welcome) -> Result<(), ConnectError> {
         self.shared.note_welcome(&self.link, welcome)
     }
 
-    fn opened(&self, round_trip: Duration) {
+    fn on_open(&self, round_trip: Duration) {
         // Calls may have gone on to other addresses before this handshake has ended.
         for link in self.shared.links() {
             link.expect_round_trip(round_trip);
@@ -484,18 +510,20 @@ impl link::Listener for Listener {
         }
     }
 
-    fn suspected(&self, link: &Arc<Link>, heard: u64) {
+    fn on_silence(&self, link: &Arc<Link>, receive_count: u64) {
         // A brief connection has no call that could go elsewhere.
         if Arc::ptr_eq(link, &self.link) {
-            silence::spawn_silence_probes(&self.shared, link, heard);
+            silence::spawn_silence_probes(&self.shared, link, receive_count);
         }
     }
 
-    fn turned_away(&self) {
-        self.shared.note(&self.link, Route::turned_away);
+    fn on_too_many_connections(&self) {
+        self.shared.update_server(&self.link, Route::note_too_many_connections);
     }
 
-    fn lost(&self, refusal: Option<Error>) {
-        self.shared.note(&self.link, |route, at| route.lost(at, refusal, runtime::now()));
+    fn on_loss(&self, refusal: Option<Error>) {
+        self.shared.update_server(&self.link, |route, index| {
+            route.note_connection_loss(index, refusal, runtime::now())
+        });
     }
 }

@@ -23,52 +23,59 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Spawns the tasks that ask other servers who leads, and try a new connection to the silent server. The tasks end when
 /// that server sends data again, or its connection ends.
-pub(super) fn spawn_silence_probes(shared: &Arc<Shared>, silent: &Arc<Link>, heard: u64) {
-    shared.spawn(try_new_connection(silent.clone(), heard));
-    for at in (0..shared.servers_known()).filter(|at| !Arc::ptr_eq(&shared.link_at(*at), silent)) {
-        shared.spawn(ask_who_leads(shared.clone(), silent.clone(), heard, at));
+pub(super) fn spawn_silence_probes(shared: &Arc<Shared>, silent_link: &Arc<Link>, receive_count: u64) {
+    shared.spawn(try_new_connection(silent_link.clone(), receive_count));
+    for index in (0..shared.server_count()).filter(|index| !Arc::ptr_eq(&shared.link_at(*index), silent_link))
+    {
+        shared.spawn(ask_who_leads(shared.clone(), silent_link.clone(), receive_count, index));
     }
 }
 
-async fn ask_who_leads(shared: Arc<Shared>, silent: Arc<Link>, heard: u64, at: usize) {
+async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_count: u64, index: usize) {
     // Only a leader that a quorum confirms answers a linearizable read. Any other node names its leader.
-    let question = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
-    let began = runtime::now();
-    while silent.is_silent_since(heard) {
-        let other = shared.link_at(at);
-        let answer = other.exchange(&question, Deadline::after(PROBE_TIMEOUT)).await;
+    let probe = Operation::Get { consistency: Consistency::Linearizable, key: PROBE_KEY };
+    let started_at = runtime::now();
+    while silent_link.is_silent_since(receive_count) {
+        // The link is fetched in each round, because a redial may have replaced it.
+        let other_link = shared.link_at(index);
+        let answer = other_link.exchange(&probe, Deadline::after(PROBE_TIMEOUT)).await;
         match &answer {
-            _ if !silent.is_silent_since(heard) => return,
+            _ if !silent_link.is_silent_since(receive_count) => return,
+            // The probe has only waited until it can be sent, so no pause is needed.
             Ok(Answer::Proceed(_)) => continue,
-            Ok(Answer::Reply(_)) => _ = shared.note(&other, Route::leads),
+            Ok(Answer::Reply(_)) => _ = shared.update_server(&other_link, Route::mark_leader),
             Ok(Answer::Refused(refusal @ Refusal::NotLeader { leader: Some(leader) })) => {
-                shared.note(&silent, |route, at| route.named_instead_of(at, leader));
+                shared.update_server(&silent_link, |route, index| route.note_leader_hint(index, leader));
                 // Only the path to the leader may have failed, and a load balancer has another path.
-                if shared.note(&other, |route, at| route.may_bypass(at, silent.at)) == Some(true) {
-                    redial::request(&shared, &other, refusal);
+                let may_bypass = shared.update_server(&other_link, |route, index| {
+                    route.may_bypass(index, silent_link.server_index)
+                });
+                if may_bypass == Some(true) {
+                    redial::request(&shared, &other_link, refusal);
                 }
             }
             _ => {}
         }
+        // Calls reconsider their server only if another one answers. Otherwise the client's own network may be down.
         if matches!(answer, Ok(Answer::Reply(_) | Answer::Refused(_))) {
-            shared.mark(&silent, Route::mark_silent);
-            silent.tell_of_silence();
+            shared.mark(&silent_link, Route::mark_silent);
+            silent_link.notify_of_silence();
         }
-        Timer::after((runtime::elapsed(began) / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+        Timer::after((runtime::elapsed(started_at) / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 
 /// Finds out whether only the connection is dead, as after a firewall has forgotten it.
-async fn try_new_connection(silent: Arc<Link>, heard: u64) {
-    let mut connector = Connector::new(silent.address.clone(), &silent.settings, &|| {});
+async fn try_new_connection(silent_link: Arc<Link>, receive_count: u64) {
+    let mut connector = Connector::new(silent_link.address.clone(), &silent_link.settings, &|| {});
     let mut has_answered = false;
     loop {
         // A server that has just woken up gets this time to answer on the old connection, too.
         Timer::after(PING_WAIT / 3).await;
-        if !silent.is_silent_since(heard) {
+        if !silent_link.is_silent_since(receive_count) {
             return;
         } else if has_answered {
-            return silent.answers_elsewhere();
+            return silent_link.note_answer_elsewhere();
         }
         has_answered = connector.welcome().await.is_ok();
     }

@@ -33,7 +33,7 @@ pub(crate) struct CallTrace {
 
 impl CallTrace {
     #[inline]
-    pub(crate) fn trying(&mut self, operation: &impl Outgoing, server: &str) {
+    pub(crate) fn note_try(&mut self, operation: &impl Outgoing, server: &str) {
         #[cfg(feature = "tracing")]
         {
             let new = || tracing::debug_span!(target: "quorate_client", "call", operation = operation.name());
@@ -44,7 +44,7 @@ impl CallTrace {
         }
     }
 
-    pub(crate) fn failed(&mut self, failure: &TryFailure) {
+    pub(crate) fn note_failure(&mut self, failure: &TryFailure) {
         #[cfg(feature = "tracing")]
         self.failure.replace(failure.clone().into());
     }
@@ -73,36 +73,38 @@ pub(crate) fn lock_lost(name: &[u8], why: &impl Display) {
 /// The last outage of a cluster that was reported.
 #[derive(Default)]
 pub(crate) struct Outage {
-    /// This flag changes only while `began` is locked. Calls that succeed read the flag without the lock.
-    is_going_on: AtomicBool,
+    /// This flag changes only while `start` is locked. Calls that succeed read the flag without the lock.
+    is_ongoing: AtomicBool,
     /// When the first call has failed, and which servers could have answered it.
-    began: Mutex<Option<(Instant, Target)>>,
+    start: Mutex<Option<(Instant, Target)>>,
 }
 
 impl Outage {
     /// Returns whether this failure begins an outage.
     fn begin(&self, target: Target, now: Instant) -> bool {
-        let mut began = lock(&self.began);
-        let is_due = began.is_none_or(|(at, _)| now >= at + WARNING_PAUSE);
-        let begins = is_due && !self.is_going_on.swap(true, Ordering::Relaxed);
-        if begins {
-            *began = Some((now, target));
+        let mut start = lock(&self.start);
+        let is_due = start.is_none_or(|(started_at, _)| now >= started_at + WARNING_PAUSE);
+        let is_new_outage = is_due && !self.is_ongoing.swap(true, Ordering::Relaxed);
+        if is_new_outage {
+            *start = Some((now, target));
         }
-        begins
+        is_new_outage
     }
 
     /// Returns the length of the outage that this success ends. A follower's answer says nothing about the leader.
     fn end(&self, target: Target, now: Instant) -> Option<Duration> {
-        let began = lock(&self.began);
-        let (at, _) = began.filter(|(_, failed)| target == Target::Leader || *failed == Target::Any)?;
-        self.is_going_on.swap(false, Ordering::Relaxed).then(|| now - at)
+        let start = lock(&self.start);
+        let (started_at, _) =
+            start.filter(|(_, failed_target)| target == Target::Leader || *failed_target == Target::Any)?;
+        self.is_ongoing.swap(false, Ordering::Relaxed).then(|| now - started_at)
     }
 }
 
 /// Notes how a read, a write or the beginning of a watch has ended, to report an outage once, and its end.
 #[inline]
 pub(crate) fn call_ended(shared: &Shared, target: Target, error: Option<&Error>) {
-    if cfg!(feature = "tracing") && error.is_some() != shared.outage.is_going_on.load(Ordering::Relaxed) {
+    // Only a failure outside an outage, or a success within one, can change anything.
+    if cfg!(feature = "tracing") && error.is_some() != shared.outage.is_ongoing.load(Ordering::Relaxed) {
         report_outage(shared, target, error);
     }
 }
@@ -113,6 +115,7 @@ fn report_outage(shared: &Shared, target: Target, error: Option<&Error>) {
     let servers = &shared.settings.servers;
     let now = crate::runtime::now();
     if let Some(error) = error {
+        // An available cluster gives permanent refusals and limits watches, too, so neither begins an outage.
         if error.kind() != ErrorKind::Refused && *error != Error::TooManyWatches && outage.begin(target, now)
         {
             #[cfg(feature = "tracing")]

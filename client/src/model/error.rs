@@ -341,7 +341,7 @@ impl Error {
             Self::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(Obstacle::DiskStalled)) => {
                 ErrorKind::Retryable
             }
-            Self::Refused(refusal) if passes(refusal) => ErrorKind::Retryable,
+            Self::Refused(refusal) if is_temporary(refusal) => ErrorKind::Retryable,
             Self::OutcomeUnknown(_) => ErrorKind::OutcomeUnknown,
             Self::HelloRefused { refusal, .. } if !is_permanent(refusal) => ErrorKind::Retryable,
             Self::NoServers
@@ -406,7 +406,7 @@ fn why_unreachable(text: &str) -> Reason {
 ///
 /// [`Refusal::NoQuorum`] does not count as temporary: lost replicas rarely come back within one call, and the
 /// caller should know. A call is still retried after its first `NoQuorum`, as another node may lead by now.
-pub(crate) fn passes(refusal: &Refusal) -> bool {
+pub(crate) fn is_temporary(refusal: &Refusal) -> bool {
     match refusal {
         Refusal::NotLeader { .. }
         | Refusal::NotReady(_)

@@ -287,8 +287,8 @@ impl Reply {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Awaited {
     Connection,
-    /// Room in the link's output.
-    Room,
+    /// Space in the link's output.
+    BufferSpace,
 }
 
 /// What ends the wait of a call: the server's answer, or another reason.
@@ -302,7 +302,7 @@ pub(crate) enum Answer {
     Uncommitted(Appended),
     /// The call has got what it was waiting for, and can be sent now.
     Proceed(Awaited),
-    /// The call was not sent: until its deadline there was no free slot, or no room in the output.
+    /// The call was not sent: until its deadline there was no free slot, or no buffer space.
     Full,
     /// The connection ended before the socket took any byte of the call. Holds the reason.
     Unsent(Arc<LinkError>),
@@ -318,7 +318,7 @@ pub(crate) enum Answer {
     /// The server is silent, while another one answers. The request stays open, so a further answer follows.
     Silent,
     /// The request was not sent, as it has waited too long behind others to be answered in time.
-    Hopeless,
+    Shed,
     /// The task that runs the connection is gone. Nothing was sent.
     Closed,
 }

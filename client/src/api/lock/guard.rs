@@ -143,7 +143,7 @@ struct LockState {
 impl Drop for Tenure {
     fn drop(&mut self) {
         *lock(&self.0.lease) = None;
-        self.0.ended.tell_all();
+        self.0.ended.notify_all();
     }
 }
 

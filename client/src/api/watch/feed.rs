@@ -21,7 +21,7 @@ use crate::cluster::link::{Part, Parts};
 use crate::cluster::position;
 use crate::cluster::shared::Shared;
 use crate::cluster::trace;
-use crate::model::error::passes;
+use crate::model::error::is_temporary;
 use crate::model::event::Report;
 use crate::model::lock;
 use crate::model::reply::{Answer, Reply};
@@ -185,7 +185,7 @@ impl WatchState {
     fn note_change_returned(&mut self, change: &Report) {
         // All changes of a page belong to one term.
         let token = Token { term: self.through.term, index: change.index() };
-        self.shared.sessions.saw(token);
+        self.shared.sessions.note_seen(token);
         match self.changes.front() {
             None => self.advance_position(self.through),
             Some(next) if next.index() > change.index() => self.advance_position(token),
@@ -197,7 +197,7 @@ impl WatchState {
     /// returned. From now on, the client's session reads see the whole log up to this entry. So an
     /// application that starts a watch and then reads misses no change.
     fn advance_position(&self, token: Token) {
-        self.shared.sessions.saw(token);
+        self.shared.sessions.note_seen(token);
         self.position.set(token);
     }
 
@@ -269,7 +269,7 @@ impl WatchState {
     async fn switch_replica(&mut self) -> Result<(), Error> {
         let Some(link) = self.parts.as_ref().map(Parts::link) else { return Ok(()) };
         self.shared.note_refusal(link, &Refusal::Behind { applied: self.through.index });
-        match self.begin(Some(link.at)).await {
+        match self.begin(Some(link.server_index)).await {
             Err(error) if error.kind() == ErrorKind::Retryable => Ok(()),
             begun => begun,
         }
@@ -312,7 +312,7 @@ impl WatchState {
             // This replica no longer has the changes that the watch needs next, but another replica may have
             // them. The watch asks the others when it begins again.
             Answer::Refused(Refusal::HistoryLost { .. }) => Ok(()),
-            Answer::Refused(refusal) if !passes(&refusal) => Err(Error::Refused(refusal)),
+            Answer::Refused(refusal) if !is_temporary(&refusal) => Err(Error::Refused(refusal)),
             Answer::Closed => Err(Error::Closed),
             _ => Ok(()),
         }

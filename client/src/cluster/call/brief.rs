@@ -17,20 +17,22 @@ impl Drop for BriefLink {
 }
 
 impl Call<'_> {
-    /// Sends a request to the server of the `listed` link, over a connection of its own.
+    /// Sends a request to the server of `listed_link`, over a connection of its own.
     pub(super) async fn ask_briefly(
         &mut self,
-        listed: &Arc<Link>,
-        question: &impl Outgoing,
+        listed_link: &Arc<Link>,
+        operation: &impl Outgoing,
     ) -> Result<Answer, Error> {
-        let brief = match self.brief_links.iter().position(|brief| brief.0.address == listed.address) {
-            Some(at) => self.brief_links.swap_remove(at),
-            None => BriefLink(self.shared.brief_link(listed)),
+        // An earlier try may have begun a handshake. Starting again each time would never reach a distant server.
+        let brief_link = match self.brief_links.iter().position(|link| link.0.address == listed_link.address)
+        {
+            Some(index) => self.brief_links.swap_remove(index),
+            None => BriefLink(self.shared.brief_link(listed_link)),
         };
-        let answer = brief.0.exchange(question, self.deadline).await;
+        let answer = brief_link.0.exchange(operation, self.deadline).await;
         // The handshake goes on while the call tries other servers.
         if matches!(answer, Ok(Answer::Proceed(_) | Answer::Unconnected(_))) {
-            self.brief_links.push(brief);
+            self.brief_links.push(brief_link);
         }
         answer
     }

@@ -31,52 +31,56 @@ const PAUSES_PER_TIMEOUT: u32 = 4;
 
 #[derive(Clone, Copy)]
 pub(super) struct Bulk {
-    began: Instant,
+    started_at: Instant,
     /// When the leader has last answered with back pressure, or else when the call began.
-    pushed_back: Instant,
+    back_pressure_at: Instant,
     /// When the latest try began.
-    tried: Instant,
+    try_started_at: Instant,
     /// The caller's timeout, plus the request's time on the slowest link. A client cannot see a request arrive.
-    patience: Duration,
+    progress_timeout: Duration,
 }
 
 impl Bulk {
     #[cold]
     pub(super) fn new(timeout: Duration, request_bytes: usize) -> Box<Self> {
         let now = runtime::now();
-        let patience = timeout + BYTE_TIME * request_bytes as u32;
-        Box::new(Self { began: now, pushed_back: now, tried: now, patience })
+        let progress_timeout = timeout + BYTE_TIME * request_bytes as u32;
+        Box::new(Self { started_at: now, back_pressure_at: now, try_started_at: now, progress_timeout })
     }
 
     /// Returns the deadline of another try, or none if the call has to give up.
     pub(super) fn begin_try(&mut self, shared: &Shared, deadline: Deadline) -> Option<Deadline> {
-        self.tried = runtime::now();
-        let goes_on = time_without_progress(shared, self.pushed_back) < self.patience
-            && time_without_progress(shared, self.began) < self.patience * BACK_PRESSURE_TIMEOUTS;
-        let mut deadline = deadline.until(self.began + CALL_TIME_MAX.max(self.patience));
-        deadline.timeout = self.patience;
-        goes_on.then_some(deadline)
+        self.try_started_at = runtime::now();
+        // Back pressure shows that the leader is alive, so it restarts the timeout, but only up to a limit.
+        let may_retry = time_without_progress(shared, self.back_pressure_at) < self.progress_timeout
+            && time_without_progress(shared, self.started_at)
+                < self.progress_timeout * BACK_PRESSURE_TIMEOUTS;
+        // The link gets only the upper bound, because `wait_for_stall` ends a try that makes no progress.
+        let mut deadline = deadline.until(self.started_at + CALL_TIME_MAX.max(self.progress_timeout));
+        deadline.timeout = self.progress_timeout;
+        may_retry.then_some(deadline)
     }
 
     /// Ends once the latest try has waited for too long without progress. A live server answers before that.
-    pub(super) async fn stalled(self, shared: &Shared) {
-        let wait_max = self.patience * ANSWER_TIMEOUTS;
-        while let Some(left) = wait_max.checked_sub(time_without_progress(shared, self.tried))
-            && !left.is_zero()
+    pub(super) async fn wait_for_stall(self, shared: &Shared) {
+        let wait_max = self.progress_timeout * ANSWER_TIMEOUTS;
+        // Progress wakes no task, so the remaining time is computed again after each sleep.
+        while let Some(time_left) = wait_max.checked_sub(time_without_progress(shared, self.try_started_at))
+            && !time_left.is_zero()
         {
-            Timer::after(left).await;
+            Timer::after(time_left).await;
         }
     }
 
     pub(super) fn pause_after_overload(&self, timeout: Duration) -> Duration {
-        backoff::pause_after_overload(runtime::elapsed(self.began).min(timeout / PAUSES_PER_TIMEOUT))
+        backoff::pause_after_overload(runtime::elapsed(self.started_at).min(timeout / PAUSES_PER_TIMEOUT))
     }
 
     pub(super) fn note_answer(&mut self, link: &Link, answer: &Answer) {
         match answer {
             Answer::Reply(_) => link.note_progress(),
             Answer::Refused(Refusal::Overloaded(_)) | Answer::Uncommitted(_) => {
-                self.pushed_back = runtime::now();
+                self.back_pressure_at = runtime::now();
             }
             _ => {}
         }
@@ -85,9 +89,10 @@ impl Bulk {
 
 /// Ends a try that has stalled, as if its deadline had passed.
 pub(super) fn expire(pending: &Pending) -> Answer {
+    // Only a request that never left the client is certain to have had no effect.
     if pending.withdraw() { Answer::LateUnsent } else { Answer::LateSent { silent: true } }
 }
 
 fn time_without_progress(shared: &Shared, since: Instant) -> Duration {
-    runtime::elapsed(shared.links().iter().map(|link| link.progressed()).fold(since, Instant::max))
+    runtime::elapsed(shared.links().iter().map(|link| link.last_progress_at()).fold(since, Instant::max))
 }

@@ -17,156 +17,185 @@ use crate::runtime::Timer;
 
 impl Call<'_> {
     /// Handles a try without a result: prepares the next try, or ends the call.
-    pub(super) async fn after(&mut self, link: &Arc<Link>, answer: Answer) -> Result<(), Error> {
-        match (&self.policy, &answer) {
-            // Later writes need another session, even if the outcome of this write stays unknown.
-            (Policy::ExactlyOnce(slot), Answer::Refused(Refusal::Session(SessionError::Expired))) => {
-                self.shared.sessions.expired(slot.write_id.session);
+    pub(super) async fn retry_or_end(&mut self, link: &Arc<Link>, answer: Answer) -> Result<(), Error> {
+        self.note_answer(link, &answer);
+        let is_overloaded = matches!(answer, Answer::Refused(Refusal::Overloaded(_)) | Answer::Shed);
+        let lacks_connection = matches!(answer, Answer::Unconnected(_));
+        let Some(failure) = self.classify(link, answer)? else {
+            // This server can take the request now, whereas a read might have to wait again at another one.
+            self.preferred_link = (self.target == Target::Any).then(|| link.clone());
+            return self.check_time_for_retry();
+        };
+        self.lacks_connection = lacks_connection;
+        self.was_answered |= matches!(failure, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
+        let is_disconnected = matches!(failure, TryFailure::Unsent(_) | TryFailure::Lost(_));
+
+        // The route comes first, because it depends on what `attempts` knew before this failure.
+        let changes_server = self.update_route(link, &failure);
+        self.trace.note_failure(&failure);
+        let decision = self.attempts.note_failure(failure);
+        self.update_target(link);
+
+        match decision {
+            RetryDecision::Fail(error) => {
+                // A replica that has refused this read as "not ready" need not be avoided, as the read itself was
+                // probably at fault. For example, a follower answers so if it is unsure of the user's permissions.
+                if let Some(replica) = &self.unready_replica {
+                    self.shared.mark_available(replica);
+                }
+                return Err(error);
             }
-            (Policy::AtMostOnceIfReady, Answer::Refused(refusal @ Refusal::NotReady(_))) => {
-                return Err(Error::Refused(refusal.clone()));
+            RetryDecision::RetryInNewSession => self.move_to_new_session().await?,
+            RetryDecision::Retry => {
+                // This check must come after `attempts` has recorded a lost connection. Otherwise a call that may have
+                // been carried out could be reported as refused.
+                if is_disconnected && let Some(error) = self.shared.refused_by_all() {
+                    return Err(self.attempts.or_unknown(error));
+                }
+                let pause = self.next_pause(is_overloaded, changes_server)?;
+                self.pause_or_end(pause).await?;
+            }
+        }
+        self.check_time_for_retry()
+    }
+
+    /// Records what an answer shows about the session or the server, in the state that all calls share.
+    fn note_answer(&self, link: &Arc<Link>, answer: &Answer) {
+        match (answer, &self.policy) {
+            // Later writes need another session, even if the outcome of this write stays unknown.
+            (Answer::Refused(Refusal::Session(SessionError::Expired)), Policy::ExactlyOnce(slot)) => {
+                self.shared.sessions.note_expired(slot.write_id.session);
+            }
+            (Answer::Refused(refusal @ Refusal::Overloaded(_)), _) => link.note_overload(refusal),
+            (Answer::Unconnected(_), _) => self.shared.mark(link, Route::mark_unreachable),
+            (Answer::LateSent { silent: true }, _) => self.shared.mark(link, Route::mark_silent),
+            // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the read needs, and
+            // its refusal is still on the way. So send reads to other replicas.
+            (Answer::LateSent { silent: false }, Policy::Harmless(Target::Any)) => {
+                self.shared.mark(link, Route::mark_slow);
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns why the try has failed, or none if it has only waited until it can be sent. An error ends the call.
+    fn classify(&mut self, link: &Link, answer: Answer) -> Result<Option<TryFailure>, Error> {
+        let failure = match answer {
+            Answer::Refused(refusal @ Refusal::NotReady(_))
+                if matches!(self.policy, Policy::AtMostOnceIfReady) =>
+            {
+                return Err(Error::Refused(refusal));
             }
             // Each further try would make another connection to the server that already has too many.
-            (Policy::Brief, Answer::Unsent(error))
-                if error.refusal == Some(HelloRefusal::TooManyConnections) =>
+            Answer::Unsent(error)
+                if matches!(self.policy, Policy::Brief)
+                    && error.refusal == Some(HelloRefusal::TooManyConnections) =>
             {
                 return Err(Error::Unreachable(error.text()));
             }
-            (_, Answer::Refused(refusal @ Refusal::Overloaded(_))) => link.note_overload(refusal),
-            _ => {}
-        }
-        let is_overloaded = matches!(answer, Answer::Refused(Refusal::Overloaded(_)) | Answer::Hopeless);
-        let lacks_connection = matches!(answer, Answer::Unconnected(_));
-        let failed = match answer {
-            Answer::Refused(refusal) => TryFailure::Refused(refusal),
-            Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
-            Answer::Unsent(how) => TryFailure::Unsent(how),
-            Answer::Full | Answer::Hopeless => self.why_no_room(link),
-            Answer::Lost(how) => TryFailure::Lost(how),
-            Answer::Silent => TryFailure::Late,
-            Answer::LateSent { silent } => {
-                if silent {
-                    self.shared.mark(link, Route::mark_silent);
-                } else if self.policy.target() == Target::Any {
-                    // The replica is alive, but has not answered in time. Perhaps it lacks an entry that the
-                    // read needs, and its refusal is still on the way. So send reads to other replicas.
-                    self.shared.mark(link, Route::mark_slow);
-                }
-                TryFailure::Late
-            }
-            Answer::Unconnected(how) => {
-                self.shared.mark(link, Route::mark_unreachable);
-                TryFailure::Unsent(how)
-            }
             Answer::LateUnsent => return Err(self.out_of_time()),
             Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
+            Answer::Refused(refusal) => TryFailure::Refused(refusal),
+            Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
+            Answer::Unsent(error) | Answer::Unconnected(error) => TryFailure::Unsent(error),
+            Answer::Lost(error) => TryFailure::Lost(error),
+            Answer::Silent | Answer::LateSent { .. } => TryFailure::Late,
+            Answer::Full | Answer::Shed => self.congestion_cause(link),
             Answer::Proceed(_) | Answer::Reply(_) => {
                 self.deadline.refresh();
-                // A call that has used up its time waiting for room ends as if it had got none.
-                if self.deadline.is_over() && matches!(answer, Answer::Proceed(Awaited::Room)) {
-                    self.why_no_room(link)
-                } else {
-                    self.waited_at = (self.target == Target::Any).then(|| link.clone());
-                    return self.check_time_for_retry();
-                }
+                // A call that has used up its time waiting for buffer space ends as if it had got none.
+                let is_too_late =
+                    self.deadline.is_over() && matches!(answer, Answer::Proceed(Awaited::BufferSpace));
+                return Ok(is_too_late.then(|| self.congestion_cause(link)));
             }
         };
-        self.lacks_connection = lacks_connection;
-        let elsewhere = match &failed {
+        Ok(Some(failure))
+    }
+
+    /// Steers calls away from a server that has refused. Returns whether the next try may go to another server or to a
+    /// newly named leader, and so may skip its pause.
+    fn update_route(&mut self, link: &Arc<Link>, failure: &TryFailure) -> bool {
+        let TryFailure::Refused(refusal) = failure else { return true };
+        match refusal {
             // A replica that is not ready may have no data for a long time, so reads go elsewhere. A leader
             // is ready after a moment, so it is not avoided.
-            TryFailure::Refused(refusal @ Refusal::NotReady(_)) if self.target == Target::Any => {
+            Refusal::NotReady(_) if self.target == Target::Any => {
                 self.shared.mark(link, Route::avoid);
                 self.shared.note_refusal(link, refusal);
-                self.not_ready = Some(link.clone());
+                self.unready_replica = Some(link.clone());
                 true
             }
             // This leader reaches no quorum. The other replicas may have elected a new leader that this one
             // does not know, so ask them next. After a second refusal for this reason, do not avoid the
             // leader any more: there is probably no other one.
-            TryFailure::Refused(Refusal::NoQuorum { .. }) if !self.attempts.lacks_quorum() => {
+            Refusal::NoQuorum { .. } if !self.attempts.lacks_quorum() => {
                 self.shared.mark(link, Route::avoid_without_quorum);
                 true
             }
-            TryFailure::Refused(refusal) => self.shared.note_refusal(link, refusal),
-            TryFailure::Unsent(_)
-            | TryFailure::Lost(_)
-            | TryFailure::Full
-            | TryFailure::Late
-            | TryFailure::Uncommitted(_) => true,
-        };
-        let is_news = match &failed {
-            TryFailure::Refused(Refusal::NotLeader { leader: Some(leader) }) => {
-                self.pauses().note_named_leader(leader.node)
+            // A new leader is worth a try at once, even at the same address: the server may have just been elected.
+            Refusal::NotLeader { leader: Some(leader) } => {
+                let changes_server = self.shared.note_refusal(link, refusal);
+                let is_new_leader = self.pauses().note_named_leader(leader.node);
+                changes_server || is_new_leader
             }
-            _ => false,
-        };
-        let is_disconnected = matches!(failed, TryFailure::Unsent(_) | TryFailure::Lost(_));
-        self.was_answered |= matches!(failed, TryFailure::Refused(_) | TryFailure::Uncommitted(_));
-        self.trace.failed(&failed);
-        let next = self.attempts.failed(failed);
-        // After a failed try, ask the leader next, instead of a replica that may be slow or hang. If the
-        // leader has failed, too, a read may go to any replica again.
+            _ => self.shared.note_refusal(link, refusal),
+        }
+    }
+
+    /// Directs the next try to the leader, instead of a replica that may be slow or hang. If the leader has failed,
+    /// too, a read may go to any replica again.
+    fn update_target(&mut self, failed_link: &Arc<Link>) {
+        // Without discovery, such a read must stay with the servers that the caller has named.
         if self.shared.settings.discovers {
-            self.leader_failed |= Arc::ptr_eq(link, &self.shared.leader_link());
+            self.leader_failed |= Arc::ptr_eq(failed_link, &self.shared.leader_link());
             self.target = if self.leader_failed { self.policy.target() } else { Target::Leader };
         }
-        match next {
-            RetryDecision::Fail(error) => {
-                // The call has failed for good. If a replica refused this read earlier as "not ready", the
-                // client has avoided that replica since. Stop avoiding it, as the read itself was probably at
-                // fault. For example, a follower answers "not ready" if it is unsure whether the user has the
-                // right to read.
-                if let Some(replica) = &self.not_ready {
-                    self.shared.mark_available(replica);
-                }
-                Err(error)
-            }
-            RetryDecision::RetryInNewSession => {
-                self.deadline.refresh();
-                let Policy::ExactlyOnce(slot) = &mut self.policy else {
-                    unreachable!("only a session can have ended")
-                };
-                *slot = opening::take_slot(self.shared, &mut self.deadline, slot.ack_level).await?;
-                self.attempts.set_write_id(slot.write_id);
-                self.deadline.refresh();
-                self.check_time_for_retry()
-            }
-            RetryDecision::Retry => {
-                // This check must come after `attempts.failed` above, which records a lost connection.
-                // Otherwise a call that may have been carried out could be reported as refused.
-                if is_disconnected && let Some(error) = self.shared.refused_by_all() {
-                    return Err(self.attempts.or_unknown(error));
-                }
-                let left = self.deadline.refresh();
-                let pause = match (is_overloaded, &self.bulk) {
-                    (true, Some(bulk)) => bulk.pause_after_overload(self.deadline.timeout),
-                    (true, None) => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(left)),
-                    (false, _) => self.pauses().next(elsewhere || is_news),
-                };
-                // The request would wait in the server's queue as before, so it would only add load.
-                if is_overloaded && left <= 2 * pause {
-                    return Err(self.out_of_time());
-                }
-                self.pause(pause).await?;
-                self.check_time_for_retry()
-            }
+    }
+
+    /// Renumbers a write that has certainly not happened in its expired session.
+    async fn move_to_new_session(&mut self) -> Result<(), Error> {
+        self.deadline.refresh();
+        let Policy::ExactlyOnce(slot) = &mut self.policy else {
+            unreachable!("only a session can have ended")
+        };
+        *slot = opening::take_slot(self.shared, &mut self.deadline, slot.ack_level).await?;
+        self.attempts.set_write_id(slot.write_id);
+        self.deadline.refresh();
+        Ok(())
+    }
+
+    /// Returns the pause before the next try. Fails if that try would only add to an overload.
+    fn next_pause(&mut self, is_overloaded: bool, changes_server: bool) -> Result<Duration, Error> {
+        let time_left = self.deadline.refresh();
+        if !is_overloaded {
+            return Ok(self.pauses().next(changes_server));
         }
+        let pause = match &self.bulk {
+            // The deadline of bulk work restarts after each try, so it does not show how long the call has taken.
+            Some(bulk) => bulk.pause_after_overload(self.deadline.timeout),
+            None => backoff::pause_after_overload(self.deadline.timeout.saturating_sub(time_left)),
+        };
+        // The pause also estimates how long the request would queue again, so the call needs that time twice.
+        if time_left <= 2 * pause {
+            return Err(self.out_of_time());
+        }
+        Ok(pause)
     }
 
     /// Ends a call that was refused, if the answer to another try could come too late.
     fn check_time_for_retry(&self) -> Result<(), Error> {
         // A late answer would turn a refusal into an unknown outcome. Other calls lose nothing by trying.
-        let has_certainty = self.policy.retry() != RetryPolicy::Harmless && !self.attempts.is_unknown();
-        let round_trip = if has_certainty { self.shared.leader_link().round_trip() } else { Duration::ZERO };
+        let is_unapplied_change = self.policy.retry() != RetryPolicy::Harmless && !self.attempts.is_unknown();
+        let round_trip =
+            if is_unapplied_change { self.shared.leader_link().round_trip() } else { Duration::ZERO };
         if self.was_answered && self.deadline.is_too_close(round_trip) {
             return Err(self.out_of_time());
         }
         Ok(())
     }
 
-    fn why_no_room(&self, link: &Link) -> TryFailure {
-        match (link.why_no_room(), &self.policy) {
+    fn congestion_cause(&self, link: &Link) -> TryFailure {
+        match (link.congestion_cause(), &self.policy) {
             // The refusal advises to write less, which does not explain why a read was held.
             (TryFailure::Refused(_), Policy::Harmless(_)) => TryFailure::Full,
             (failure, _) => failure,
@@ -179,12 +208,12 @@ impl Call<'_> {
 
     fn pauses(&mut self) -> &mut Pauses {
         self.pauses.get_or_insert_with(|| {
-            Pauses::new(self.shared.settings.pause_max, self.shared.servers_known()).into()
+            Pauses::new(self.shared.settings.pause_max, self.shared.server_count()).into()
         })
     }
 
     /// Pauses before the next try, or ends the call if no time is left for one.
-    async fn pause(&mut self, pause: Duration) -> Result<(), Error> {
+    async fn pause_or_end(&mut self, pause: Duration) -> Result<(), Error> {
         // A connection that is only overdue may still succeed, and would then not explain why there is no session.
         if let Some(opening) = self.opening.filter(|_| !self.lacks_connection) {
             opening.note_attempt_error(self.out_of_time());
@@ -210,6 +239,21 @@ mod tests {
     use crate::model::settings::Settings;
 
     #[test]
+    fn not_ready_ends_only_a_change_that_needs_a_ready_server() {
+        let (handle, _driver) =
+            Shared::start(Settings { servers: vec!["a:1".into()], ..Settings::default() });
+        let link = handle.shared.leader_link();
+        let refusal = Refusal::NotReady("not yet".into());
+        for (policy, expected) in
+            [(Policy::AtMostOnce, Ok(())), (Policy::AtMostOnceIfReady, Err(Error::Refused(refusal.clone())))]
+        {
+            let mut call = Call::new(&handle.shared, Deadline::after(Duration::from_secs(3600)), policy);
+            let result = async_io::block_on(call.retry_or_end(&link, Answer::Refused(refusal.clone())));
+            assert_eq!(result, expected);
+        }
+    }
+
+    #[test]
     fn only_a_write_that_finds_no_room_in_time_repeats_the_refusal_of_another() {
         // The driver does not run, so nothing connects.
         let (handle, _driver) =
@@ -219,9 +263,10 @@ mod tests {
         let error = |policy, answer| {
             link.note_overload(&refusal);
             let passed = Deadline::after(Duration::ZERO).until(Instant::now());
-            async_io::block_on(Call::new(&handle.shared, passed, policy).after(&link, answer)).unwrap_err()
+            async_io::block_on(Call::new(&handle.shared, passed, policy).retry_or_end(&link, answer))
+                .unwrap_err()
         };
-        for answer in [|| Answer::Full, || Answer::Proceed(Awaited::Room)] {
+        for answer in [|| Answer::Full, || Answer::Proceed(Awaited::BufferSpace)] {
             assert_eq!(error(Policy::AtMostOnce, answer()), Error::Refused(refusal.clone()));
             assert_eq!(error(Policy::Harmless(Target::Leader), answer()), Error::InFlight);
         }

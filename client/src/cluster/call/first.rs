@@ -34,15 +34,17 @@ impl<'a> FirstTry<'a> {
         waker: &Waker,
     ) -> Result<Self, Box<Call<'a>>> {
         debug_assert_eq!(policy.target(), Target::Leader);
+        // Only a full call can count its timeout from the last progress.
         if deadline.is_bulk {
             return Err(Box::new(Call::new(shared, deadline, policy)));
         }
         let link = shared.leader_link();
         let operation = operation(policy.stamp());
         let mut trace = CallTrace::default();
-        trace.trying(&operation, &link.address);
+        trace.note_try(&operation, &link.address);
         match link.exchange_now(&operation, deadline, waker) {
             Some(pending) => Ok(Self { pending, policy, trace }),
+            // The full call meets the same obstacle again, and can wait for a slot or report the error.
             None => Err(Box::new(Call { trace, ..Call::new(shared, deadline, policy) })),
         }
     }
@@ -54,8 +56,8 @@ impl<'a> FirstTry<'a> {
 
     /// Lets session reads see this committed entry, at the latest once the try is dropped.
     #[inline]
-    pub(crate) fn saw(&mut self, shared: &Shared, token: Token) {
-        self.policy.saw(shared, token);
+    pub(crate) fn note_seen(&mut self, shared: &Shared, token: Token) {
+        self.policy.note_seen(shared, token);
     }
 
     /// Turns the first try into a full call, which handles `answer` and can retry.
@@ -66,7 +68,7 @@ impl<'a> FirstTry<'a> {
         deadline: Deadline,
         answer: Answer,
     ) -> Box<Call<'a>> {
-        let first = Some(Box::new((self.pending, answer)));
-        Box::new(Call { first, trace: self.trace, ..Call::new(shared, deadline, self.policy) })
+        let first_try = Some(Box::new((self.pending, answer)));
+        Box::new(Call { first_try, trace: self.trace, ..Call::new(shared, deadline, self.policy) })
     }
 }

@@ -4,8 +4,8 @@
 //! A request stays open until its call ends, and is never sent again on a connection that owes its answer. If a server
 //! falls [silent](crate::cluster::silence), the call may ask another one as well, and the first result wins.
 //!
-//! [`retry`](crate::cluster::retry) decides whether to try again, and [`route`](crate::cluster::route) chooses the server.
-//! Neither has a clock or a connection: this module has both.
+//! [`retry`](crate::cluster::retry) decides whether to try again, and [`route`](crate::cluster::route) chooses the
+//! server. Neither has a clock or a connection: this module has both.
 
 mod brief;
 mod bulk;
@@ -89,11 +89,11 @@ impl Policy<'_> {
 
     /// Lets later session reads of the client see this committed entry.
     #[inline]
-    fn saw(&mut self, shared: &Shared, token: Token) {
+    fn note_seen(&mut self, shared: &Shared, token: Token) {
         match self {
             // The slot tells `sessions` when it is dropped. It has to lock them then anyway.
-            Self::ExactlyOnce(slot) => slot.seen = token,
-            _ => shared.sessions.saw(token),
+            Self::ExactlyOnce(slot) => slot.seen_position = token,
+            _ => shared.sessions.note_seen(token),
         }
     }
 
@@ -124,17 +124,17 @@ pub(crate) struct Call<'a> {
     lacks_connection: bool,
     brief_links: Vec<BriefLink>,
     /// The requests that are still open at silent servers.
-    owed: Vec<Pending>,
-    /// The link to the server for which this read has waited, because there was no connection or no room for
+    unanswered_requests: Vec<Pending>,
+    /// The link to the server for which this read has waited, because there was no connection or no capacity for
     /// more requests. That server can take the read now, so the next try goes there.
-    waited_at: Option<Arc<Link>>,
+    preferred_link: Option<Arc<Link>>,
     /// The link to the last replica that has refused this read as "not ready".
-    not_ready: Option<Arc<Link>>,
+    unready_replica: Option<Arc<Link>>,
     /// Only for a call that opens a session: where the call reports its errors to the writes that wait for
     /// the session.
     opening: Option<&'a Opening>,
     /// How a [`FirstTry`] has ended, until the call has handled that.
-    first: Option<Box<(Pending, Answer)>>,
+    first_try: Option<Box<(Pending, Answer)>>,
     /// Only for a call of bulk work, from its first try on.
     bulk: Option<Box<Bulk>>,
     trace: CallTrace,
@@ -145,7 +145,7 @@ impl<'a> Call<'a> {
     pub(crate) fn new(shared: &'a Arc<Shared>, mut deadline: Deadline, policy: Policy<'a>) -> Self {
         let target = policy.target();
         // A replica may lack an entry that a read needs, while another one has it.
-        deadline.is_brief = target == Target::Any && shared.servers_known() > 1;
+        deadline.has_fallback_replica = target == Target::Any && shared.server_count() > 1;
         Self {
             shared,
             deadline,
@@ -157,11 +157,11 @@ impl<'a> Call<'a> {
             was_answered: false,
             lacks_connection: false,
             brief_links: Vec::new(),
-            owed: Vec::new(),
-            waited_at: None,
-            not_ready: None,
+            unanswered_requests: Vec::new(),
+            preferred_link: None,
+            unready_replica: None,
             opening: None,
-            first: None,
+            first_try: None,
             bulk: None,
             trace: CallTrace::default(),
         }
@@ -172,7 +172,7 @@ impl<'a> Call<'a> {
         self.run_tries::<O, _>(move |_, _| operation)
     }
 
-    /// Runs a write. `operation` makes it for each try, with its number in a session. It is also told whether a
+    /// Runs a write. `operation` makes it for each try, with its number in a session. Its flag says whether a
     /// server has refused an earlier try because of its older release.
     pub(crate) async fn write<O: Outgoing>(
         &mut self,
@@ -185,27 +185,29 @@ impl<'a> Call<'a> {
         // If the write is committed, later session reads of this client must see it. This does not apply to an
         // uncommitted write, because a failover may still drop it.
         if is_committed {
-            self.policy.saw(self.shared, Token { term: receipt.term, index: receipt.index });
+            self.policy.note_seen(self.shared, Token { term: receipt.term, index: receipt.index });
         }
         Ok(reply)
     }
 
-    /// Makes one try after the other, until one has a result or [`after`](Self::after) ends the call.
+    /// Makes one try after the other, until one has a result or [`Self::retry_or_end`] ends the call.
     async fn run_tries<O: Outgoing, B: Borrow<O>>(
         &mut self,
         operation: impl Fn(Option<SessionSequence>, bool) -> B,
     ) -> Result<Reply, Error> {
-        match self.first.take().map(|first| *first) {
+        // The short path may have sent the request, so its answer counts like that of any other try.
+        match self.first_try.take().map(|first| *first) {
             Some((_, Answer::Reply(reply))) => return Ok(reply),
-            Some((pending, Answer::Silent)) => self.look_elsewhere(pending),
-            Some((pending, answer)) => Box::pin(self.after(&pending.link, answer)).await?,
+            Some((pending, Answer::Silent)) => self.handle_silence(pending),
+            Some((pending, answer)) => Box::pin(self.retry_or_end(&pending.link, answer)).await?,
             None => {}
         }
-        let mut is_for_older = false;
+        let mut uses_older_format = false;
         loop {
             let mut link = self.choose_link();
-            let operation = operation(self.policy.stamp(), is_for_older);
-            let began = (self.target == Target::Any).then(runtime::now);
+            let operation = operation(self.policy.stamp(), uses_older_format);
+            // Latencies serve only to choose among replicas, so calls for the leader save this clock reading.
+            let started_at = (self.target == Target::Any).then(runtime::now);
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if !link.is_connected() => {
@@ -220,23 +222,27 @@ impl<'a> Call<'a> {
                     self.deadline = self.deadline.for_next_step();
                 }
             }
-            match answer.or_else(|error| self.begin_failed(error))? {
+            match answer.or_else(|error| self.handle_send_error(error))? {
                 Answer::Reply(reply) => {
-                    match (began, &reply) {
-                        (Some(began), _) => self.shared.note_read_latency(&link, runtime::elapsed(began)),
+                    match (started_at, &reply) {
+                        (Some(started_at), _) => {
+                            self.shared.note_read_latency(&link, runtime::elapsed(started_at))
+                        }
+                        // A follower does not redirect this request, so only its status shows who leads.
                         (None, Reply::Status(status)) => self.shared.note_status(&link, status),
                         (None, _) => {}
                     }
                     return Ok(reply);
                 }
+                // Silence needs no pause: the next try waits for the same answer, or asks another server.
                 Answer::Silent => {}
                 answer => {
                     if let Answer::Refused(refusal) = &answer {
                         // A shard takes a batch across slots only in the newer form.
-                        is_for_older =
-                            (is_for_older || refusal.is_unknown_operation()) && !refusal.is_across_slots();
+                        uses_older_format = (uses_older_format || refusal.is_unknown_operation())
+                            && !refusal.is_across_slots();
                     }
-                    Box::pin(self.after(&link, answer)).await?;
+                    Box::pin(self.retry_or_end(&link, answer)).await?;
                 }
             }
         }
@@ -245,19 +251,23 @@ impl<'a> Call<'a> {
     /// Sends the request, unless this server owes its answer already, and waits for that answer. If a server that was
     /// asked earlier has a result first, `link` becomes that one's.
     async fn ask(&mut self, link: &mut Arc<Link>, operation: &impl Outgoing) -> Result<Answer, Error> {
+        // A change that must not be repeated keeps waiting for its open request, whichever server was chosen.
         let may_repeat = self.policy.retry() != RetryPolicy::Never;
-        let mut pending = match self.owed.iter().position(|owed| Arc::ptr_eq(&owed.link, link) || !may_repeat)
-        {
-            Some(at) => self.owed.swap_remove(at),
+        let open_request = self
+            .unanswered_requests
+            .iter()
+            .position(|request| Arc::ptr_eq(&request.link, link) || !may_repeat);
+        let mut pending = match open_request {
+            Some(index) => self.unanswered_requests.swap_remove(index),
             None => {
-                if !self.owed.is_empty() {
+                if !self.unanswered_requests.is_empty() {
                     // A silent server may still carry out the request, so a refusal no longer proves that the call had
                     // no effect.
-                    self.attempts.failed(TryFailure::Late);
-                    self.trace.failed(&TryFailure::Late);
+                    self.attempts.note_failure(TryFailure::Late);
+                    self.trace.note_failure(&TryFailure::Late);
                 }
                 let Some(deadline) = self.deadline_of_try(operation) else { return Ok(Answer::LateUnsent) };
-                self.trace.trying(operation, &link.address);
+                self.trace.note_try(operation, &link.address);
                 match Link::send(link.clone(), operation, deadline).await? {
                     Ok(pending) => pending,
                     Err(answer) => return Ok(answer),
@@ -265,14 +275,15 @@ impl<'a> Call<'a> {
             }
         };
         link.clone_from(&pending.link);
-        let stalled = self.bulk.as_ref().map(|bulk| Box::pin(bulk.stalled(self.shared)));
-        let answer = future::or(poll_fn(|cx| self.poll_owed(link, cx)), &mut pending);
-        let answer = match stalled {
+        // The link enforces only fixed deadlines, and the timeout of bulk work restarts with each progress.
+        let stall_timer = self.bulk.as_ref().map(|bulk| Box::pin(bulk.wait_for_stall(self.shared)));
+        let answer = future::or(poll_fn(|cx| self.poll_unanswered(link, cx)), &mut pending);
+        let answer = match stall_timer {
             None => answer.await,
-            Some(stalled) => within(stalled, answer).await.unwrap_or_else(|| bulk::expire(&pending)),
+            Some(stall_timer) => within(stall_timer, answer).await.unwrap_or_else(|| bulk::expire(&pending)),
         };
         if matches!(answer, Answer::Silent) {
-            self.look_elsewhere(pending);
+            self.handle_silence(pending);
         }
         Ok(answer)
     }
@@ -287,14 +298,15 @@ impl<'a> Call<'a> {
     }
 
     /// Waits for a result from a server that was silent. Its other answers no longer matter.
-    fn poll_owed(&mut self, link: &mut Arc<Link>, cx: &mut Context<'_>) -> Poll<Answer> {
-        for at in (0..self.owed.len()).rev() {
-            match Pin::new(&mut self.owed[at]).poll(cx) {
+    fn poll_unanswered(&mut self, link: &mut Arc<Link>, cx: &mut Context<'_>) -> Poll<Answer> {
+        // In reverse order, `swap_remove` moves only requests that were polled already.
+        for index in (0..self.unanswered_requests.len()).rev() {
+            match Pin::new(&mut self.unanswered_requests[index]).poll(cx) {
                 Poll::Pending | Poll::Ready(Answer::Silent) => {}
                 Poll::Ready(answer) => {
-                    let ended = self.owed.swap_remove(at);
+                    let request = self.unanswered_requests.swap_remove(index);
                     if matches!(answer, Answer::Reply(_)) {
-                        link.clone_from(&ended.link);
+                        link.clone_from(&request.link);
                         return Poll::Ready(answer);
                     }
                 }
@@ -304,25 +316,27 @@ impl<'a> Call<'a> {
     }
 
     /// Lets the next try choose a server again. The request at the silent one stays open if it may have been sent.
-    fn look_elsewhere(&mut self, pending: Pending) {
+    fn handle_silence(&mut self, pending: Pending) {
+        // An unsent request keeps its place in the queue, unless there is a better server.
         if !self.prefers_other_server(&pending.link) || !pending.withdraw() {
-            self.owed.push(pending);
+            self.unanswered_requests.push(pending);
         }
     }
 
     /// Whether the next try would go to another server than this silent one.
-    fn prefers_other_server(&mut self, silent: &Arc<Link>) -> bool {
+    fn prefers_other_server(&mut self, silent_link: &Arc<Link>) -> bool {
         self.deadline.refresh();
         self.target = self.policy.target();
         let next = self.choose_link();
-        let is_other = !Arc::ptr_eq(&next, silent);
-        self.waited_at = Some(next);
+        let is_other = !Arc::ptr_eq(&next, silent_link);
+        // Choosing again could give a read a different replica.
+        self.preferred_link = Some(next);
         is_other
     }
 
     /// Handles an error that kept a try from being sent. Usually the call ends with this error. There is one
     /// exception: if too many calls are in flight, a write that may already have happened is tried again.
-    fn begin_failed(&self, error: Error) -> Result<Answer, Error> {
+    fn handle_send_error(&self, error: Error) -> Result<Answer, Error> {
         match (error, &self.policy) {
             (Error::InFlight, Policy::ExactlyOnce(_)) if self.attempts.is_unknown() => Ok(Answer::Full),
             (error, _) => Err(self.attempts.or_unknown(error)),
@@ -336,14 +350,14 @@ impl<'a> Call<'a> {
             && let Some(link) = self.shared.connected_reader()
         {
             self.target = Target::Any;
-            self.waited_at = Some(link);
+            self.preferred_link = Some(link);
         }
         match self.target {
             // Find the leader again for each try: another one may be known by now.
             Target::Leader => self.shared.leader_link(),
             // Prefer the server that has just accepted a connection for this read, because another server
             // might hang.
-            Target::Any => self.waited_at.take().unwrap_or_else(|| self.shared.read_link()),
+            Target::Any => self.preferred_link.take().unwrap_or_else(|| self.shared.read_link()),
         }
     }
 }

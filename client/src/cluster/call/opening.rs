@@ -25,7 +25,7 @@ use crate::runtime::{self, Timer};
 /// How long the task tries to open a session, whatever the timeouts of the writes. So a session opens even if that
 /// takes longer than each write may, and a write with hours makes no other wait that long. Writes that still wait
 /// afterwards start a new task, which gets as much longer as they have waited.
-const OPENING_MAX: Duration = Duration::from_secs(10);
+const OPENING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// A write that waits for a sequence number checks for a free one this often, even if nothing wakes it.
 const SEQUENCE_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,7 +40,9 @@ impl<'a> Policy<'a> {
         ack_level: AckLevel,
     ) -> Option<Self> {
         match shared.settings.exactly_once {
-            true => shared.sessions.begin_write(ack_level, deadline.looked_at()).ok().map(Self::ExactlyOnce),
+            true => {
+                shared.sessions.begin_write(ack_level, deadline.refreshed_at()).ok().map(Self::ExactlyOnce)
+            }
             false => Some(Self::AtMostOnce),
         }
     }
@@ -65,7 +67,7 @@ pub(super) async fn take_slot<'a>(
     deadline: &mut Deadline,
     ack_level: AckLevel,
 ) -> Result<SessionSlot<'a>, Error> {
-    if let Ok(slot) = shared.sessions.begin_write(ack_level, deadline.looked_at()) {
+    if let Ok(slot) = shared.sessions.begin_write(ack_level, deadline.refreshed_at()) {
         return Ok(slot);
     }
     // Boxed, so that the future stays small for writes that get their number at once.
@@ -81,53 +83,58 @@ async fn wait_for_slot<'a>(
 ) -> Result<SessionSlot<'a>, Error> {
     let sessions = &shared.sessions;
     // The reason why there is no session yet.
-    let mut why = None;
-    let began = deadline.looked_at();
+    let mut last_error = None;
+    let started_at = deadline.refreshed_at();
     loop {
         // Listen for changes before looking for a session, so that no change in between is missed.
-        let (changed, freed) = (sessions.changed.listen(), sessions.freed(ack_level).listen());
-        match sessions.begin_write(ack_level, deadline.looked_at()) {
+        let session_changed = sessions.session_changed.listen();
+        let sequence_freed = sessions.sequence_freed(ack_level).listen();
+        match sessions.begin_write(ack_level, deadline.refreshed_at()) {
             Ok(session_slot) => {
-                sessions.freed(ack_level).tell_one();
+                // Several numbers may be free, but only one write was woken. So each write wakes the next.
+                sessions.sequence_freed(ack_level).notify_one();
                 return Ok(session_slot);
             }
             Err(SequenceError::WindowFull) => {
                 // The application may no longer poll the write whose turn it is.
-                let look_at = deadline.at.min(deadline.looked_at() + SEQUENCE_POLL_INTERVAL);
-                within(Timer::at(look_at), future::or(changed, freed)).await;
+                let poll_at = deadline.at.min(deadline.refreshed_at() + SEQUENCE_POLL_INTERVAL);
+                within(Timer::at(poll_at), future::or(session_changed, sequence_freed)).await;
                 // A write that is polled after its deadline cannot use a free number any more.
                 if deadline.refresh().is_zero() {
-                    sessions.freed(ack_level).tell_one();
+                    sessions.sequence_freed(ack_level).notify_one();
                     return Err(Error::InFlight);
                 }
                 continue;
             }
-            Err(SequenceError::NoSession) => drop(freed),
+            // A listener that is not awaited would swallow the wake-up of another write.
+            Err(SequenceError::NoSession) => drop(sequence_freed),
         }
+        // Another thread may have opened the session since `begin_write`.
         let Some((opening, is_new)) = sessions.opening(ack_level) else { continue };
         if is_new {
-            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, runtime::elapsed(began));
+            OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, runtime::elapsed(started_at));
         }
-        let is_in_time = wait_for(changed, deadline).await;
+        let is_in_time = wait_for_change(session_changed, deadline).await;
         if let Some(error) = opening.failure() {
             return Err(error.clone());
         }
-        why = opening.last_attempt_error().or(why);
+        // A new task has no error yet, and that of its predecessor says more than a timeout.
+        last_error = opening.last_attempt_error().or(last_error);
         if !is_in_time {
-            return Err(why.unwrap_or_else(|| shared.why_silent()));
+            return Err(last_error.unwrap_or_else(|| shared.unanswered_error()));
         }
     }
 }
 
 /// Waits until the state of the client's sessions changes. Returns false if the deadline comes first.
-async fn wait_for(changed: ChangeListener<'_>, deadline: &mut Deadline) -> bool {
+async fn wait_for_change(session_changed: ChangeListener<'_>, deadline: &mut Deadline) -> bool {
     if deadline.is_bulk {
         // The opening is bulk work, too, and decides when to give up.
-        changed.await;
+        session_changed.await;
         *deadline = deadline.for_next_step();
         return true;
     }
-    let has_changed = within(Timer::at(deadline.at), changed).await.is_some();
+    let has_changed = within(Timer::at(deadline.at), session_changed).await.is_some();
     deadline.refresh();
     has_changed
 }
@@ -148,12 +155,12 @@ impl OpeningTask {
         ack_level: AckLevel,
         opening: Arc<Opening>,
         mut deadline: Deadline,
-        waited: Duration,
+        time_waited: Duration,
     ) {
         if !deadline.is_bulk {
-            deadline = deadline.until(runtime::now() + OPENING_MAX + waited);
+            deadline = deadline.until(runtime::now() + OPENING_TIME_MAX + time_waited);
             // The write's timeout decides how soon the task leaves a server that hangs.
-            deadline.timeout = deadline.timeout.min(OPENING_MAX);
+            deadline.timeout = deadline.timeout.min(OPENING_TIME_MAX);
         }
         // If the client's background tasks no longer run, the new task is dropped. The writes that wait for the
         // session then end with an error.
@@ -173,7 +180,8 @@ impl OpeningTask {
         let mut call = Call { opening: Some(&self.opening), ..call };
         match call.run(&Operation::OpenSession).await? {
             Reply::Written(written) => {
-                self.shared.leader_link().note_commit_time(runtime::elapsed(call.deadline.looked_at()));
+                // Opening a session takes exactly one commit, and the index of that entry is the session's id.
+                self.shared.leader_link().note_commit_time(runtime::elapsed(call.deadline.refreshed_at()));
                 Ok(written.receipt.index)
             }
             _ => Err(Error::BadAnswer),
@@ -181,9 +189,11 @@ impl OpeningTask {
     }
 
     /// Whether the session could not be opened yet, but another task may succeed.
-    fn is_late(&self) -> bool {
+    fn is_retryable(&self) -> bool {
         match &self.result {
+            // Bulk writes have no timer while they wait, so they must end with this task.
             _ if self.deadline.is_bulk => false,
+            // A write would not wait for these refusals to end either.
             Ok(_) | Err(Error::Refused(Refusal::NoQuorum { .. } | Refusal::Blocked(_))) => false,
             Err(Error::InFlight) => self.shared.settings.when_full == WhenFull::Wait,
             Err(error) => error.kind() == ErrorKind::Retryable,
@@ -194,7 +204,7 @@ impl OpeningTask {
 impl Drop for OpeningTask {
     fn drop(&mut self) {
         if let Err(error) = &self.result
-            && !self.is_late()
+            && !self.is_retryable()
         {
             self.opening.note_final_error(error.clone());
         }

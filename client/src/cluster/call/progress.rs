@@ -31,6 +31,7 @@ impl<'a> ProgressCall<'a> {
             };
             match parts.next().await {
                 Part::Reply(reply) => return Ok(reply),
+                // Leaving a silent server means sending the write again, which is safe only in a session.
                 Part::Last(Answer::Silent)
                     if self.call.policy.stamp().is_none()
                         || !self.call.prefers_other_server(parts.link()) => {}
@@ -39,7 +40,7 @@ impl<'a> ProgressCall<'a> {
                     self.parts = None;
                     match answer {
                         Answer::Reply(reply) => return Ok(reply),
-                        answer => self.call.after(&link, answer).await?,
+                        answer => self.call.retry_or_end(&link, answer).await?,
                     }
                 }
             }
@@ -48,22 +49,22 @@ impl<'a> ProgressCall<'a> {
 
     async fn send(&mut self, operation: &impl Outgoing) -> Result<(), Error> {
         let link = self.call.choose_link();
-        self.call.trace.trying(operation, &link.address);
+        self.call.trace.note_try(operation, &link.address);
         let answer = match link.open(operation, self.call.deadline, Answers::Progress).await {
             Ok(Ok(parts)) => {
                 self.parts = Some(parts);
                 return Ok(());
             }
             Ok(Err(answer)) => answer,
-            Err(error) => self.call.begin_failed(error)?,
+            Err(error) => self.call.handle_send_error(error)?,
         };
-        self.call.after(&link, answer).await
+        self.call.retry_or_end(&link, answer).await
     }
 
     /// Notes that the leader has the write in its log. `uncommitted` is the write's position there; none if
     /// the write is committed.
-    pub(crate) fn is_appended(&mut self, uncommitted: Option<Appended>) {
-        self.call.attempts.is_appended(uncommitted);
+    pub(crate) fn note_appended(&mut self, uncommitted: Option<Appended>) {
+        self.call.attempts.note_appended(uncommitted);
     }
 
     /// Returns the error for an answer that does not match the write.

@@ -15,7 +15,7 @@ use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 use crate::runtime::Timer;
 
-/// How much a watch asks to be told about each change.
+/// How much a watch asks to learn about each change.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Detail {
     Values,
@@ -27,7 +27,7 @@ pub(crate) enum Detail {
 
 impl Call<'_> {
     /// Begins a watch, and returns when its first answer has arrived. The deadline applies only until then.
-    /// If the watch is moving away from a replica that has stopped applying entries, `stuck` is that replica.
+    /// If the watch is moving away from a replica that has stopped applying entries, `stuck_replica` is that replica.
     /// A watch at a shard says which slots it must have `owned`.
     pub(crate) async fn watch(
         mut self,
@@ -35,14 +35,14 @@ impl Call<'_> {
         after: Option<Token>,
         owned: Option<&Slots>,
         detail: Detail,
-        stuck: Option<usize>,
+        stuck_replica: Option<usize>,
     ) -> Result<(Parts, Reply), Error> {
-        let mut missing_history = MissingHistory { stuck, ..MissingHistory::default() };
-        let mut asked = Vec::new();
+        let mut missing_history = MissingHistory { stuck_replica, ..MissingHistory::default() };
+        let mut asked_replicas = Vec::new();
         loop {
-            let link = self.choose_for_watch(&missing_history, &mut asked, detail)?;
-            self.trace.trying(&Operation::Watch { range, after }, &link.address);
-            let detailed = match (owned.cloned(), detail) {
+            let link = self.choose_for_watch(&missing_history, &mut asked_replicas, detail)?;
+            self.trace.note_try(&Operation::Watch { range, after }, &link.address);
+            let extended_result = match (owned.cloned(), detail) {
                 (Some(owned), _) => Some(
                     self.try_watch(&link, &extension::Operation::WatchShard { range, after, owned }).await,
                 ),
@@ -51,34 +51,36 @@ impl Call<'_> {
                     Some(self.try_watch(&link, &extension::Operation::Watch { range, after }).await)
                 }
             };
-            let tried = match detailed {
-                Some(tried) if owned.is_some() => tried,
+            let result = match extended_result {
+                // A plain watch is no substitute at a shard, because it would not check who owns the slots.
+                Some(result) if owned.is_some() => result,
                 // A node of an older release has no deadlines and no kinds, so its plain watch says everything.
                 None | Some(Ok(Err(Answer::Refused(Refusal::Unsupported(_))))) => {
                     self.try_watch(&link, &Operation::Watch { range, after }).await
                 }
-                Some(tried) => tried,
+                Some(result) => result,
             };
-            let answer = match tried {
-                // Another watch of this client has meanwhile taken the last place for watches at this server.
+            let answer = match result {
+                // Other watches of this client have meanwhile reached this server's limit.
                 // So choose another server.
                 Err(Error::TooManyWatches) => continue,
                 Err(error) => return Err(error),
                 Ok(Err(answer)) => answer,
-                Ok(Ok(begun)) => return Ok(begun),
+                Ok(Ok(watch)) => return Ok(watch),
             };
             if let Answer::Refused(refusal) = &answer {
                 link.learn_watches_max(refusal);
             }
             if let Answer::Refused(refusal) = &answer
-                && missing_history.add(link.at, refusal)
+                && missing_history.add(link.server_index, refusal)
             {
                 continue;
             }
+            // After `Proceed`, the request has yet to be sent, so the replica keeps its turn.
             if !matches!(answer, Answer::Proceed(_)) {
-                asked.push(link.at);
+                asked_replicas.push(link.server_index);
             }
-            self.after(&link, answer).await.map_err(|error| missing_history.instead_of(error))?;
+            self.retry_or_end(&link, answer).await.map_err(|error| missing_history.final_error(error))?;
         }
     }
 
@@ -93,6 +95,7 @@ impl Call<'_> {
             Ok(parts) => parts,
             Err(answer) => return Ok(Err(answer)),
         };
+        // The link gives a watch no deadline, so the wait for the first answer needs its own timer.
         let until = parts.end_of_wait(deadline);
         let first = loop {
             match within(Timer::at(until), parts.next()).await {
@@ -113,16 +116,16 @@ impl Call<'_> {
     fn choose_for_watch(
         &mut self,
         missing_history: &MissingHistory,
-        asked: &mut Vec<usize>,
+        asked_replicas: &mut Vec<usize>,
         detail: Detail,
     ) -> Result<Arc<Link>, Error> {
-        let may_remember = |link: &Link| !missing_history.replicas.contains(&link.at);
-        let is_wanted = |link: &Link| link.takes_watch() && may_remember(link);
-        let is_next = |link: &Link| is_wanted(link) && !asked.contains(&link.at);
+        let may_have_history = |link: &Link| !missing_history.replicas.contains(&link.server_index);
+        let is_eligible = |link: &Link| link.accepts_watch() && may_have_history(link);
+        let is_next = |link: &Link| is_eligible(link) && !asked_replicas.contains(&link.server_index);
         let link = self.choose_link();
         // A replica that was only slow to connect has not been asked yet.
         let has_connected = self.lacks_connection && link.is_connected();
-        if is_next(&link) || has_connected && is_wanted(&link) {
+        if is_next(&link) || has_connected && is_eligible(&link) {
             return Ok(link);
         }
         let next = self.shared.readable_link(is_next);
@@ -132,10 +135,12 @@ impl Call<'_> {
             (None, Some(lost @ Error::Refused(Refusal::HistoryLost { .. }))) if detail == Detail::Current => {
                 return Err(lost.clone());
             }
-            (None, _) => asked.clear(),
+            // Every eligible replica has had its turn, and their failures may have been temporary.
+            (None, _) => asked_replicas.clear(),
         }
-        let other = next.or_else(|| self.shared.readable_link(is_wanted));
-        other.ok_or_else(|| match (&missing_history.error, self.shared.readable_link(may_remember)) {
+        let other = next.or_else(|| self.shared.readable_link(is_eligible));
+        // The history is lost only if no replica may have it. Otherwise those that may are at their limit of watches.
+        other.ok_or_else(|| match (&missing_history.error, self.shared.readable_link(may_have_history)) {
             (Some(error), None) => error.clone(),
             _ => Error::TooManyWatches,
         })
@@ -150,7 +155,7 @@ struct MissingHistory {
     /// The replica that has stopped applying entries, if the watch is moving away from one. That replica
     /// would accept the watch again, but send no changes. So the watch does not return there when other
     /// replicas lack the next changes. If all others lack them, the application gets an error.
-    stuck: Option<usize>,
+    stuck_replica: Option<usize>,
     /// The refusal of the replica with the longest history.
     error: Option<Error>,
     oldest: Index,
@@ -159,15 +164,16 @@ struct MissingHistory {
 impl MissingHistory {
     /// Adds a replica if its refusal says that it no longer has the changes that the watch needs. Returns
     /// false for other refusals.
-    fn add(&mut self, at: usize, refusal: &Refusal) -> bool {
+    fn add(&mut self, server_index: usize, refusal: &Refusal) -> bool {
         let oldest = match refusal {
             Refusal::HistoryLost { oldest, .. } => *oldest,
+            // A replica that serves no watches ranks as the one with the shortest history.
             Refusal::Unsupported(_) => Index::MAX,
             _ => return false,
         };
-        self.replicas.push(at);
+        self.replicas.push(server_index);
         if matches!(refusal, Refusal::HistoryLost { .. }) {
-            self.replicas.extend(self.stuck.take());
+            self.replicas.extend(self.stuck_replica.take());
         }
         if self.error.is_none() || oldest < self.oldest {
             self.oldest = oldest;
@@ -177,8 +183,9 @@ impl MissingHistory {
     }
 
     /// Returns the error to report when a watch fails with `error`. If the only replicas that might have the needed
-    /// changes are silent or gone, the history counts as lost. A removed node says that it stops, for as long as it runs.
-    fn instead_of(&self, error: Error) -> Error {
+    /// changes are silent or gone, the history counts as lost. A removed node says that it stops, for as long as it
+    /// runs.
+    fn final_error(&self, error: Error) -> Error {
         match (&self.error, &error) {
             (
                 Some(missing_history),
@@ -197,7 +204,9 @@ mod tests {
     fn the_error_is_that_of_the_replica_with_the_longest_history() {
         let lost = |oldest| Refusal::HistoryLost { after: 1, oldest };
         let mut missing = MissingHistory::default();
-        (0..).zip([7, 5, 9]).for_each(|(at, oldest)| assert!(missing.add(at, &lost(oldest))));
+        (0..)
+            .zip([7, 5, 9])
+            .for_each(|(server_index, oldest)| assert!(missing.add(server_index, &lost(oldest))));
         assert_eq!(missing.error, Some(Error::Refused(lost(5))));
     }
 }

@@ -45,29 +45,30 @@ const INPUT_BYTES_MAX: usize = frame::HEADER_BYTES + limits::RESPONSE_BYTES_MAX;
 /// When a deadline has passed or the connection ends, the connection's task reads from the socket without
 /// knowing whether data has arrived. This constant limits how much the task reads that way in one go. Without
 /// a limit, a fast server could keep the client from sending, and from serving its other connections.
-const AT_ONCE_BYTES_MAX: usize = 16 << 20;
+const FORCED_READ_BYTES_MAX: usize = 16 << 20;
 
-/// A listener that is told when a link has made or lost a connection.
+/// A listener that is notified when a link has made or lost a connection.
 pub(crate) trait Listener {
     /// Whether the client could still take another cluster than that of this server.
-    fn has_choice(&self, welcome: &Welcome) -> bool;
+    fn may_choose_other_cluster(&self, welcome: &Welcome) -> bool;
 
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
-    fn welcomed(&self, welcome: &Welcome) -> Result<(), ConnectError>;
+    fn on_welcome(&self, welcome: &Welcome) -> Result<(), ConnectError>;
 
     /// Called when the new connection takes calls.
-    fn opened(&self, round_trip: Duration);
+    fn on_open(&self, round_trip: Duration);
 
-    /// Called when calls wait for a server that has sent data `heard` times, and now does not even answer a ping.
-    fn suspected(&self, link: &Arc<Link>, heard: u64);
+    /// Called when calls wait for a server that has sent data `receive_count` times, and now does not even answer a
+    /// ping.
+    fn on_silence(&self, link: &Arc<Link>, receive_count: u64);
 
     /// Called when a server has refused the client because too many connections are open.
-    fn turned_away(&self) {}
+    fn on_too_many_connections(&self) {}
 
     /// Called when a connection was lost or could not be made. `refusal` is set if the next attempt will fail
     /// for the same reason.
-    fn lost(&self, refusal: Option<Error>);
+    fn on_loss(&self, refusal: Option<Error>);
 }
 
 /// Runs the connection to one server until the link accepts no further calls. The `first` connection may exist
@@ -77,22 +78,23 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
     let mut backoff = Backoff::new(link.settings.pause_max);
     // What the server has answered to the last attempt says more than that it has not answered this one yet.
     let has_answered = AtomicBool::new(false);
-    let accepted = || {
+    let on_accept = || {
         if !has_answered.load(Ordering::Relaxed) {
-            link.accepted()
+            link.note_tcp_accepted()
         }
     };
-    let mut connector = Connector::new(link.address.clone(), &link.settings, &accepted);
+    let mut connector = Connector::new(link.address.clone(), &link.settings, &on_accept);
     loop {
+        // A handshake of an earlier attempt may still end while no call waits. Its result saves a new attempt.
         let mut late_result = None;
-        let ends_late = async {
+        let late_handshake = async {
             late_result = Some(match first.take() {
                 Some(connected) => Ok(connected),
                 None => connector.next_result().await,
             });
             true
         };
-        if !future::or(ends_late, deadlines.wait_for_call()).await {
+        if !future::or(late_handshake, deadlines.wait_for_call()).await {
             return;
         }
         let connected = async {
@@ -101,12 +103,15 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
                 None => connector.connect().await?,
             };
             connector.cancel_handshakes();
-            if listener.has_choice(&connected.welcome) {
+            // The first welcome binds the client to a cluster. While another one may be available, the client must not
+            // choose one that serves no key.
+            if listener.may_choose_other_cluster(&connected.welcome) {
                 check_serves(&mut connected, &link.settings).await?;
             }
-            listener.welcomed(&connected.welcome)?;
+            listener.on_welcome(&connected.welcome)?;
             Ok(connected)
         };
+        // Waiting calls must time out during the handshake, too, so that they can try other servers.
         match future::or(async { Some(connected.await) }, deadlines.enforce_until_finished()).await {
             None => return,
             Some(Ok(connected)) => {
@@ -114,34 +119,34 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
                 backoff.reset();
                 has_answered.store(false, Ordering::Relaxed);
                 let mut connection = Connection::new(&link, connected);
-                listener.opened(link.round_trip());
-                let (ended, reason) = poll_fn(|cx| {
-                    let iterated = connection.iterate(cx, &mut deadlines);
-                    if let Some(heard) = deadlines.suspected.take() {
-                        listener.suspected(&link, heard);
+                listener.on_open(link.round_trip());
+                let (end_reason, reason) = poll_fn(|cx| {
+                    let poll = connection.iterate(cx, &mut deadlines);
+                    if let Some(receive_count) = deadlines.suspicion.take() {
+                        listener.on_silence(&link, receive_count);
                     }
-                    iterated
+                    poll
                 })
                 .await;
                 // Report the loss of the connection before its calls end, so that their retries go to other
                 // servers.
-                if ended == EndReason::Broken {
-                    listener.lost(None);
+                if end_reason == EndReason::Broken {
+                    listener.on_loss(None);
                 }
                 trace::disconnected(&link.address, &reason);
                 link.redial.cancel();
                 connection.end(&reason);
-                if ended == EndReason::Finished {
+                if end_reason == EndReason::Finished {
                     return;
                 }
             }
             Some(Err(error)) => {
                 if matches!(error, ConnectError::Refused(HelloRefusal::TooManyConnections)) {
-                    listener.turned_away();
+                    listener.on_too_many_connections();
                 }
-                listener.lost(permanent_error(&link, &error));
+                listener.on_loss(permanent_error(&link, &error));
                 has_answered.store(!matches!(error, ConnectError::Io(_)), Ordering::Relaxed);
-                link.failed(&error, backoff.next_pause());
+                link.note_connect_failure(&error, backoff.next_pause());
             }
         }
     }
@@ -155,7 +160,7 @@ impl Link {
         if !state.is_open {
             state.release_waiting(Awaited::Connection, &mut wakers);
         }
-        self.tell_of_free_slots(state);
+        self.offer_free_slots(state);
         wakers.into_iter().for_each(Waker::wake);
     }
 }
@@ -174,7 +179,7 @@ fn permanent_error(link: &Link, error: &ConnectError) -> Option<Error> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum EndReason {
-    /// The client has closed the connection, because the link is over.
+    /// The client has closed the connection, because the link is retired.
     Finished,
     /// The connection broke, or the server violated the protocol.
     Broken,
@@ -185,15 +190,16 @@ struct Connection<'a> {
     socket: Box<dyn Socket>,
     /// The encryption of the connection; `None` without TLS.
     channel: Option<Channel>,
-    /// Frames that were queued by calls and taken for sending. The socket has taken the first `written`
+    /// Frames that were queued by calls and taken for sending. The socket has taken the first `written_bytes`
     /// bytes.
     output: Vec<u8>,
-    written: usize,
+    written_bytes: usize,
     /// How far the socket has taken the queued bytes. This is an offset into all bytes that were ever queued
     /// for this server, including those for earlier connections.
-    sent: u64,
+    sent_offset: u64,
     input: Vec<u8>,
-    filled: usize,
+    /// How much of `input` holds received data.
+    filled_bytes: usize,
     wakers: Vec<Waker>,
 }
 
@@ -203,24 +209,24 @@ impl<'a> Connection<'a> {
         let mut wakers = Vec::new();
         let mut state = lock(&link.state);
         state.open(connected.round_trip);
-        let served = connected.welcome.limits.in_flight_max as usize;
+        let server_limit = connected.welcome.limits.in_flight_max as usize;
         // A server stops reading requests when its limit on unanswered requests is reached. Stay one below
         // that limit, so that the server can still read a ping that checks whether it is alive.
-        state.in_flight_max = link.settings.in_flight_max.min(served.saturating_sub(1)).max(1);
+        state.in_flight_max = link.settings.in_flight_max.min(server_limit.saturating_sub(1)).max(1);
         state.release_waiting(Awaited::Connection, &mut wakers);
-        let sent = state.queued_bytes;
+        let sent_offset = state.queued_bytes;
         drop(state);
-        link.freed.tell_all();
+        link.slot_freed.notify_all();
         wakers.drain(..).for_each(Waker::wake);
         Self {
             link,
             socket: connected.stream.socket,
             channel: connected.channel,
             output: Vec::new(),
-            written: 0,
-            sent,
+            written_bytes: 0,
+            sent_offset,
             input: vec![0; INPUT_BYTES],
-            filled: 0,
+            filled_bytes: 0,
             wakers,
         }
     }
@@ -229,8 +235,8 @@ impl<'a> Connection<'a> {
     fn end(mut self, reason: &str) {
         let reason = LinkError::at(&self.link.address, reason);
         let mut state = lock(&self.link.state);
-        state.note_disconnected(self.sent, &reason, &mut self.wakers);
-        self.link.tell_of_free_slots(state);
+        state.note_disconnected(self.sent_offset, &reason, &mut self.wakers);
+        self.link.offer_free_slots(state);
         self.wakers.drain(..).for_each(Waker::wake);
     }
 
@@ -243,7 +249,7 @@ impl<'a> Connection<'a> {
         if let Err(reason) = self.receive(cx, deadlines.are_due(now)) {
             return Poll::Ready((EndReason::Broken, reason));
         }
-        let (ended, reason) = match deadlines.poll(cx, now) {
+        let (end_reason, reason) = match deadlines.poll(cx, now) {
             DeadlineCheck::Nothing => match self.send(cx) {
                 Ok(()) => return Poll::Pending,
                 Err(error) => (EndReason::Broken, error.to_string()),
@@ -254,30 +260,31 @@ impl<'a> Connection<'a> {
         // Give the answers that have arrived meanwhile to their calls. If the server has ended the
         // connection, this also reads the reason that the server gave.
         let reason = self.receive(cx, true).err().unwrap_or(reason);
-        Poll::Ready((ended, reason))
+        Poll::Ready((end_reason, reason))
     }
 
     /// Sends until nothing is queued or the socket's buffer is full.
     fn send(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         loop {
-            if self.written == self.output.len() {
+            if self.written_bytes == self.output.len() {
                 self.output.clear();
-                self.written = 0;
+                self.written_bytes = 0;
                 self.link.take_output(&mut self.output, &mut self.wakers);
                 self.wakers.drain(..).for_each(Waker::wake);
             }
-            let rest = &self.output[self.written..];
-            let taken = match &mut self.channel {
+            let rest = &self.output[self.written_bytes..];
+            let write_result = match &mut self.channel {
                 None if rest.is_empty() => Ok(0),
                 None => self.socket.write(rest),
+                // Even an empty write is needed, because it flushes the bytes that are encrypted already.
                 Some(channel) => channel.write(&*self.socket, rest),
             };
-            match taken {
+            match write_result {
                 Ok(0) if self.output.is_empty() => return Ok(()),
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => {
-                    self.written += bytes;
-                    self.sent += bytes as u64;
+                    self.written_bytes += bytes;
+                    self.sent_offset += bytes as u64;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -291,12 +298,12 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Receives everything that has arrived, and gives the responses to their calls. With `at_once`, it tries
+    /// Receives everything that has arrived, and gives the responses to their calls. With `is_forced`, it tries
     /// to receive even if the socket is not known to be readable.
-    fn receive(&mut self, cx: &mut Context<'_>, at_once: bool) -> Result<(), String> {
-        let mut at_once_bytes = if at_once { AT_ONCE_BYTES_MAX } else { 0 };
+    fn receive(&mut self, cx: &mut Context<'_>, is_forced: bool) -> Result<(), String> {
+        let mut forced_bytes_left = if is_forced { FORCED_READ_BYTES_MAX } else { 0 };
         loop {
-            if at_once_bytes == 0 {
+            if forced_bytes_left == 0 {
                 match self.socket.poll_readable(cx) {
                     Poll::Ready(ready) => ready.map_err(|error| error.to_string())?,
                     Poll::Pending => return Ok(()),
@@ -304,18 +311,19 @@ impl<'a> Connection<'a> {
             }
             match self.read() {
                 Ok(0) => return Err("the server closed the connection".into()),
-                Ok(bytes) => at_once_bytes = at_once_bytes.saturating_sub(bytes),
+                Ok(bytes) => forced_bytes_left = forced_bytes_left.saturating_sub(bytes),
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) =>
                 {
-                    at_once_bytes = 0;
+                    forced_bytes_left = 0;
                     continue;
                 }
                 Err(error) => return Err(error.to_string()),
             }
-            let handed_out = self.deliver_responses();
+            // The calls that were answered before a malformed frame must be woken in spite of the error.
+            let delivery = self.deliver_responses();
             self.wakers.drain(..).for_each(Waker::wake);
-            handed_out?;
+            delivery?;
         }
     }
 
@@ -323,43 +331,47 @@ impl<'a> Connection<'a> {
     /// connection.
     fn read(&mut self) -> io::Result<usize> {
         if let Some(channel) = &mut self.channel {
-            self.input.truncate(self.filled);
+            // The channel appends to the buffer, whereas a socket fills its unused end.
+            self.input.truncate(self.filled_bytes);
             let bytes = channel.read(&*self.socket, &mut self.input);
-            self.filled = self.input.len();
+            self.filled_bytes = self.input.len();
             return bytes;
         }
-        if self.filled == self.input.len() {
-            self.input.resize((self.filled * 2).min(INPUT_BYTES_MAX), 0);
+        // Complete frames are removed after each read, so a full buffer holds a part of one long frame.
+        if self.filled_bytes == self.input.len() {
+            self.input.resize((self.filled_bytes * 2).min(INPUT_BYTES_MAX), 0);
         }
-        let bytes = self.socket.read(&mut self.input[self.filled..])?;
-        self.filled += bytes;
+        let bytes = self.socket.read(&mut self.input[self.filled_bytes..])?;
+        self.filled_bytes += bytes;
         Ok(bytes)
     }
 
     /// Gives each complete response in the read buffer to its call.
     fn deliver_responses(&mut self) -> Result<(), String> {
-        let mut used = 0;
+        let mut parsed_bytes = 0;
         let mut state = lock(&self.link.state);
         let now = runtime::now();
-        let time = state.lanes.time(now);
+        let time = state.lanes.window_time(now);
         loop {
-            let rest = &self.input[used..self.filled];
+            let rest = &self.input[parsed_bytes..self.filled_bytes];
             let decoded =
                 frame::decode(rest, limits::RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
             let Some(frame) = decoded else { break };
-            used += frame.bytes;
+            parsed_bytes += frame.bytes;
             match parse::<Response<'_>>(frame.body) {
-                Ok(Response { id: 0, outcome: Outcome::Pong }) => state.progressed = now,
+                // A pong without a request is the server's report that a replicator's request is still arriving.
+                Ok(Response { id: 0, outcome: Outcome::Pong }) => state.last_progress_at = now,
                 Ok(response) => {
-                    state.lanes.answered(response.id, frame.bytes, time);
-                    answer(&mut state, response, frame.body, &mut self.wakers)?;
+                    state.lanes.note_answer(response.id, frame.bytes, time);
+                    handle_response(&mut state, response, frame.body, &mut self.wakers)?;
                 }
                 Err(error) => {
+                    // The formats of the extensions come second, so that the usual answer is parsed only once.
                     let extension::Response { id, outcome, .. } = parse(frame.body)
                         .ok()
                         .filter(|response: &extension::Response<'_>| state.slots.is_known(response.id))
                         .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
-                    state.lanes.answered(id, frame.bytes, time);
+                    state.lanes.note_answer(id, frame.bytes, time);
                     let is_last = outcome.is_last();
                     let reply =
                         Reply::of_extension(outcome).ok_or("the server's answer is of an unknown kind")?;
@@ -374,25 +386,27 @@ impl<'a> Connection<'a> {
                 }
             }
         }
-        if used < self.filled {
-            state.progressed = now;
+        // A long answer is arriving, which keeps bulk work from timing out.
+        if parsed_bytes < self.filled_bytes {
+            state.last_progress_at = now;
         }
         state.note_data_received();
-        self.link.tell_of_free_slots(state);
-        self.input.copy_within(used..self.filled, 0);
-        self.filled -= used;
+        self.link.offer_free_slots(state);
+        self.input.copy_within(parsed_bytes..self.filled_bytes, 0);
+        self.filled_bytes -= parsed_bytes;
         Ok(())
     }
 }
 
 /// Gives a response to its call. `body` is the frame body from which the response was parsed.
-pub(super) fn answer(
+pub(super) fn handle_response(
     state: &mut ConnectionState,
     response: Response<'_>,
     body: &[u8],
     wakers: &mut Vec<Waker>,
 ) -> Result<(), String> {
     let Response { id, outcome } = response;
+    // The server could not read the stream, so this refusal concerns the whole connection.
     if let Outcome::Refused(refusal @ Refusal::BadFrame(_)) = outcome {
         return Err(refusal.to_string());
     }
@@ -420,6 +434,7 @@ fn deliver(
     match answer {
         Answer::Reply(reply) if !is_last => {
             if state.slots.answer_part(id, reply, bytes, wakers) {
+                // The call has ended because its buffer is full, but the server would keep sending.
                 state.cancel(id);
             }
         }
@@ -431,9 +446,10 @@ fn deliver(
 struct Deadlines {
     link: Arc<Link>,
     timer: Timer,
-    armed: Option<Instant>,
-    /// The `heard` argument of a pending call to [`Listener::suspected`].
-    suspected: Option<u64>,
+    /// The time for which the timer is set.
+    armed_for: Option<Instant>,
+    /// The `receive_count` argument of a pending call to [`Listener::on_silence`].
+    suspicion: Option<u64>,
     wakers: Vec<Waker>,
 }
 
@@ -447,12 +463,12 @@ enum DeadlineCheck {
 
 impl Deadlines {
     fn new(link: Arc<Link>) -> Self {
-        Self { link, timer: Timer::never(), armed: None, suspected: None, wakers: Vec::new() }
+        Self { link, timer: Timer::never(), armed_for: None, suspicion: None, wakers: Vec::new() }
     }
 
     /// Whether a deadline has passed, or it is time to check whether the server is still there.
     fn are_due(&self, now: Instant) -> bool {
-        self.armed.is_some_and(|armed| armed <= now)
+        self.armed_for.is_some_and(|armed_for| armed_for <= now)
     }
 
     /// Must be called each time that the connection's task is polled, before the task takes the queued
@@ -462,20 +478,22 @@ impl Deadlines {
     /// have arrived.
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> DeadlineCheck {
         let mut state = lock(&self.link.state);
-        state.notified = false;
+        state.is_driver_woken = false;
         state.driver.clone_from(cx.waker());
-        if state.is_over && (!state.drains || state.slots.open() == 0) {
+        if state.is_retired && (!state.is_draining || state.slots.open_calls() == 0) {
             return DeadlineCheck::Finished;
         }
         let mut is_gone = false;
-        let is_earlier = state.due.is_some_and(|due| self.armed.is_none_or(|armed| due < armed));
+        // The timer is never postponed when a call ends. One early wake-up costs less than a new timer for each call.
+        let is_earlier =
+            state.wake_at.is_some_and(|wake_at| self.armed_for.is_none_or(|armed_for| wake_at < armed_for));
         if is_earlier {
-            self.armed = state.due;
-            let due = state.due.expect("it is earlier");
+            self.armed_for = state.wake_at;
+            let wake_at = state.wake_at.expect("it is earlier");
             // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
             // the socket. The timer wakes this task again, and the task reads the socket before it ends any
             // call.
-            self.timer = Timer::at(due.max(now + DEADLINE_GRAIN));
+            self.timer = Timer::at(wake_at.max(now + DEADLINE_GRAIN));
         }
         // Poll the timer only if it was set just now, or is due. In all other cases an earlier poll has
         // already registered this task's waker with the timer.
@@ -483,20 +501,21 @@ impl Deadlines {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);
                 match state.check_liveness(now) {
-                    ServerState::Suspected => self.suspected = Some(state.heard),
-                    seen => is_gone |= seen == ServerState::Gone,
+                    ServerState::Suspected => self.suspicion = Some(state.receive_count),
+                    server_state => is_gone |= server_state == ServerState::Gone,
                 }
-                state.due = state.next_due();
-                self.armed = state.due;
-                match state.due {
+                state.wake_at = state.next_wake_at();
+                self.armed_for = state.wake_at;
+                match state.wake_at {
                     // The due time may already be past, because `now` was read earlier.
-                    Some(due) => self.timer = Timer::at(due.max(runtime::now() + DEADLINE_GRAIN)),
+                    Some(wake_at) => self.timer = Timer::at(wake_at.max(runtime::now() + DEADLINE_GRAIN)),
                     None => break,
                 }
             }
         }
+        // Both answers and the passing of time change what the windows admit, so this runs in every iteration.
         state.release_held(now, &mut self.wakers);
-        self.link.tell_of_free_slots(state);
+        self.link.offer_free_slots(state);
         self.wakers.drain(..).for_each(Waker::wake);
         if is_gone { DeadlineCheck::Silence } else { DeadlineCheck::Nothing }
     }
@@ -567,8 +586,8 @@ mod tests {
                 _ => link.close(),
             }
             let mut deadlines = Deadlines::new(link.clone());
-            let (ended, reason) = block_on(poll_fn(|cx| connection.iterate(cx, &mut deadlines)));
-            assert_eq!(ended, expected, "{reason}");
+            let (end_reason, reason) = block_on(poll_fn(|cx| connection.iterate(cx, &mut deadlines)));
+            assert_eq!(end_reason, expected, "{reason}");
             connection.end(&reason);
             assert!(matches!(block_on(answered), Ok(Answer::Reply(Reply::Pong))));
             assert!(matches!(block_on(unsent), Ok(Answer::Unsent(_))));

@@ -1,9 +1,9 @@
 //! Connects to a server.
 //!
-//! A distant server looks like a silent one at first. So the client connects as in Happy Eyeballs (RFC 8305): **while no
-//! server has answered, the next address is dialled after a short [delay](attempt_delay), and the earlier handshakes go
-//! on.** This holds for the servers of a cluster, and for the addresses of one name. After `connect_timeout`, the same
-//! address may be dialled again. The first handshake that succeeds becomes the connection.
+//! A distant server looks like a silent one at first. So the client connects as in Happy Eyeballs (RFC 8305): **while
+//! no server has answered, the next address is dialled after a short [delay](attempt_delay), and the earlier handshakes
+//! go on.** This holds for the servers of a cluster, and for the addresses of one name. After `connect_timeout`, the
+//! same address may be dialled again. The first handshake that succeeds becomes the connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -68,13 +68,13 @@ pub(crate) enum ConnectError {
 /// A handshake is given up after this time. It has three round trips, and a node waits only 5 s for one of them.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// The most handshakes with one address at once. The oldest stays, as the server may be distant. The others give way to
-/// new ones, which succeed sooner after an outage.
+/// The most handshakes with one address at once. The oldest stays, as the server may be distant. The others are
+/// replaced by new ones, which succeed sooner after an outage.
 const HANDSHAKES_PER_ADDRESS_MAX: usize = 3;
 
 /// The result of a DNS lookup is not used if it is older than this. The calls that needed the server may have
 /// ended before the lookup did. The next call may come hours later, when the name may have other addresses.
-const FOUND_AGE_MAX: Duration = Duration::from_secs(5);
+const DNS_RESULT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// How long the client waits for one address before it also dials the next: 200 ms by default.
 pub(super) fn attempt_delay(settings: &Settings) -> Duration {
@@ -82,9 +82,9 @@ pub(super) fn attempt_delay(settings: &Settings) -> Duration {
 }
 
 /// The result of a DNS lookup, and the time when the lookup ended.
-type SearchResult = (io::Result<Vec<SocketAddr>>, Instant);
+type DnsResult = (io::Result<Vec<SocketAddr>>, Instant);
 
-type Search = Pin<Box<dyn Future<Output = SearchResult> + Send>>;
+type DnsLookup = Pin<Box<dyn Future<Output = DnsResult> + Send>>;
 
 /// A server's name, and the DNS lookup for its addresses. A lookup can take longer than an attempt to
 /// connect, for example if a name server does not answer. So an unfinished lookup keeps running, and the next
@@ -92,20 +92,22 @@ type Search = Pin<Box<dyn Future<Output = SearchResult> + Send>>;
 struct ServerName {
     /// `HOST:PORT`.
     server: Arc<str>,
-    search: Option<Search>,
+    lookup: Option<DnsLookup>,
 }
 
 impl ServerName {
     /// Resolves the server's name. Returns at least one address.
     async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
+        // An IP address needs no lookup, and so no blocking thread.
         if let Ok(address) = self.server.parse() {
             return Ok(vec![address]);
         }
         let addresses = loop {
-            let (found, at) = self.search.get_or_insert_with(|| search(self.server.clone())).await;
-            self.search = None;
-            if runtime::elapsed(at) < FOUND_AGE_MAX {
-                break found?;
+            let (lookup_result, resolved_at) =
+                self.lookup.get_or_insert_with(|| start_lookup(self.server.clone())).await;
+            self.lookup = None;
+            if runtime::elapsed(resolved_at) < DNS_RESULT_AGE_MAX {
+                break lookup_result?;
             }
         };
         match addresses.is_empty() {
@@ -116,10 +118,10 @@ impl ServerName {
 }
 
 /// Starts a DNS lookup. Unlike `async_net::resolve`, the result says when the lookup has ended.
-fn search(server: Arc<str>) -> Search {
+fn start_lookup(server: Arc<str>) -> DnsLookup {
     Box::pin(smol::unblock(move || {
-        let found = server.to_socket_addrs().map(Iterator::collect);
-        (found, runtime::now())
+        let lookup_result = server.to_socket_addrs().map(Iterator::collect);
+        (lookup_result, runtime::now())
     }))
 }
 
@@ -135,16 +137,16 @@ pub(crate) struct Connector<'a> {
     name: ServerName,
     settings: &'a Settings,
     /// Called when an address accepts a connection, even if no answer follows.
-    accepted: &'a (dyn Fn() + Sync),
+    on_accept: &'a (dyn Fn() + Sync),
     attempts: usize,
     /// The unfinished handshakes, oldest first.
     handshakes: Vec<Handshake<'a>>,
 }
 
 impl<'a> Connector<'a> {
-    pub(crate) fn new(server: Arc<str>, settings: &'a Settings, accepted: &'a (dyn Fn() + Sync)) -> Self {
-        let name = ServerName { server, search: None };
-        Self { name, settings, accepted, attempts: 0, handshakes: Vec::new() }
+    pub(crate) fn new(server: Arc<str>, settings: &'a Settings, on_accept: &'a (dyn Fn() + Sync)) -> Self {
+        let name = ServerName { server, lookup: None };
+        Self { name, settings, on_accept, attempts: 0, handshakes: Vec::new() }
     }
 
     /// Begins with any address of the name, because the first one has probably led to the present node.
@@ -155,8 +157,8 @@ impl<'a> Connector<'a> {
     /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
     /// A name may have several addresses, with a different replica at each. Each attempt begins with another one.
     pub(crate) async fn connect(&mut self) -> Result<Connected, ConnectError> {
-        let found = async { Ok(self.name.addresses().await?) };
-        let mut addresses = within(self.settings.connect_timeout, found).await?;
+        let lookup = async { Ok(self.name.addresses().await?) };
+        let mut addresses = within(self.settings.connect_timeout, lookup).await?;
         let first = self.attempts % addresses.len();
         addresses.rotate_left(first);
         self.attempts += 1;
@@ -181,19 +183,22 @@ impl<'a> Connector<'a> {
     /// Begins a handshake with one address after the other.
     async fn connect_to_any(&mut self, addresses: &[SocketAddr]) -> Result<Connected, ConnectError> {
         let is_accepted = Arc::new(AtomicBool::new(false));
-        let mut left = self.settings.connect_timeout;
-        let delay = attempt_delay(self.settings).min(left / addresses.len() as u32);
+        let mut time_left = self.settings.connect_timeout;
+        // Every address must get its turn within the timeout. The last one gets all the time that is left.
+        let delay = attempt_delay(self.settings).min(time_left / addresses.len() as u32);
+        // There is at least one address, so this placeholder is never returned.
         let mut connected = Err(ConnectError::NotQuorate);
-        for (address, others) in addresses.iter().zip((0..addresses.len()).rev()) {
-            let share = if others == 0 { left } else { delay };
-            left -= share;
+        for (address, addresses_left) in addresses.iter().zip((0..addresses.len()).rev()) {
+            let wait_max = if addresses_left == 0 { time_left } else { delay };
+            time_left -= wait_max;
             self.begin_handshake(*address, is_accepted.clone());
-            connected = within(share, self.next_result()).await;
+            connected = within(wait_max, self.next_result()).await;
             if connected.is_ok() {
                 break;
             }
             self.handshakes.iter_mut().for_each(|handshake| handshake.is_overdue = true);
         }
+        // A timeout after TCP has connected points to the program at that address, and not to the network.
         match connected {
             Err(ConnectError::Io(error))
                 if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
@@ -205,27 +210,28 @@ impl<'a> Connector<'a> {
     }
 
     fn begin_handshake(&mut self, address: SocketAddr, is_accepted: Arc<AtomicBool>) {
-        let earlier: Vec<_> =
-            (0..self.handshakes.len()).filter(|at| self.handshakes[*at].address == address).collect();
-        if earlier.len() >= HANDSHAKES_PER_ADDRESS_MAX {
-            self.handshakes.remove(earlier[1]);
+        let same_address: Vec<_> =
+            (0..self.handshakes.len()).filter(|index| self.handshakes[*index].address == address).collect();
+        if same_address.len() >= HANDSHAKES_PER_ADDRESS_MAX {
+            self.handshakes.remove(same_address[1]);
         }
-        let Self { settings, accepted, .. } = *self;
-        let accepted = move || {
+        let Self { settings, on_accept, .. } = *self;
+        let on_accept = move || {
             is_accepted.store(true, Ordering::Relaxed);
-            accepted();
+            on_accept();
         };
         let time_max = HANDSHAKE_TIME_MAX.max(settings.connect_timeout);
-        let result = Box::pin(within(time_max, handshake_with(address, settings, accepted)));
+        let result = Box::pin(within(time_max, handshake_with(address, settings, on_accept)));
         self.handshakes.push(Handshake { address, is_overdue: false, result });
     }
 
     fn poll_handshakes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Connected, ConnectError>> {
-        for at in (0..self.handshakes.len()).rev() {
-            let Poll::Ready(result) = self.handshakes[at].result.as_mut().poll(cx) else { continue };
-            let ended = self.handshakes.remove(at);
+        // In reverse order, a removal shifts only handshakes that were polled already.
+        for index in (0..self.handshakes.len()).rev() {
+            let Poll::Ready(result) = self.handshakes[index].result.as_mut().poll(cx) else { continue };
+            let handshake = self.handshakes.remove(index);
             // An overdue attempt has already counted as failed, and the server may be back by now.
-            if !(ended.is_overdue && matches!(result, Err(ConnectError::Io(_)))) {
+            if !(handshake.is_overdue && matches!(result, Err(ConnectError::Io(_)))) {
                 return Poll::Ready(result);
             }
         }
@@ -254,18 +260,21 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
     // Without a leader, a node does not know whether its shard still waits.
     connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
     let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
-    let (Connected { stream, channel, .. }, mut question) = (connected, Vec::new());
-    encode_extension(extension::Operation::Health, 1, 0, &mut question);
-    let asked = async {
+    let Connected { stream, channel, .. } = connected;
+    let mut request = Vec::new();
+    encode_extension(extension::Operation::Health, 1, 0, &mut request);
+    let exchange = async {
         match channel {
-            Some(channel) => channel.send(stream, &question).await?,
-            None => stream.send(&question).await?,
+            Some(channel) => channel.send(stream, &request).await?,
+            None => stream.send(&request).await?,
         }
-        answer(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
+        read_frame(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
     };
-    let answer = within(timeout, asked).await?;
+    let answer = within(timeout, exchange).await?;
+    // A refusal has the basic format, and a health report has that of the extensions.
     let serves = match (parse(&answer), parse(&answer)) {
         (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
+            // An older release does not know this request, which is no reason to reject its node.
             refusal.reason() == Reason::Unsupported
         }
         (_, Ok(extension::Response { outcome: extension::Outcome::Health(health), .. })) => {
@@ -287,11 +296,12 @@ async fn within<T>(
 async fn handshake_with(
     server: SocketAddr,
     settings: &Settings,
-    accepted: impl FnOnce(),
+    on_accept: impl FnOnce(),
 ) -> Result<Connected, ConnectError> {
+    // This comes first, so that the client does not connect at all if it may not send its token.
     let authentication = authentication(settings, server)?;
     let stream = Stream::connect(server).await?;
-    accepted();
+    on_accept();
     let mut hello = Vec::new();
     Hello { cluster: &settings.cluster, authentication, role: Role::Client }.encode(&mut hello);
     let mut channel = None;
@@ -299,12 +309,12 @@ async fn handshake_with(
         Some(files) => channel.insert(Channel::begin(files).await?).send(&stream, &hello).await?,
         None => stream.send(&hello).await?,
     }
-    let sent = runtime::now();
-    let reply = answer(&stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
+    let sent_at = runtime::now();
+    let reply = read_frame(&stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
     match parse(&reply).map_err(|_| ConnectError::NotQuorate)? {
         Reply::Welcome(welcome) if welcome.version == VERSION => {
             // The server may have been frozen. A long round trip would delay the detection of its next silence.
-            let round_trip = runtime::elapsed(sent).min(settings.connect_timeout);
+            let round_trip = runtime::elapsed(sent_at).min(settings.connect_timeout);
             Ok(Connected { stream, channel, welcome, round_trip })
         }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
@@ -326,7 +336,7 @@ fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], Conn
 
 /// Reads the server's answer, which is exactly one frame. A server sends nothing more before the next
 /// request.
-async fn answer(
+async fn read_frame(
     stream: &Stream,
     mut channel: Option<&mut Channel>,
     bytes_max: usize,
@@ -334,11 +344,11 @@ async fn answer(
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
     let mut received = Vec::new();
     loop {
-        let read = stream.receive(&mut buffer).await?;
+        let read_bytes = stream.receive(&mut buffer).await?;
         match &mut channel {
-            _ if read == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-            Some(channel) => channel.receive(stream, &mut buffer[..read], &mut received).await??,
-            None => received.extend_from_slice(&buffer[..read]),
+            _ if read_bytes == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            Some(channel) => channel.receive(stream, &mut buffer[..read_bytes], &mut received).await??,
+            None => received.extend_from_slice(&buffer[..read_bytes]),
         }
         match frame::decode(&received, bytes_max) {
             Ok(Some(frame)) if frame.bytes == received.len() => return Ok(frame.body.into()),
@@ -368,9 +378,9 @@ mod tests {
         Settings { connect_timeout, ..Settings::default() }
     }
 
-    fn connector(settings: &Settings, search: Option<Search>) -> Connector<'_> {
+    fn connector(settings: &Settings, lookup: Option<DnsLookup>) -> Connector<'_> {
         let mut connector = Connector::new("a:1".into(), settings, &|| {});
-        connector.name.search = search;
+        connector.name.lookup = lookup;
         connector
     }
 
@@ -435,24 +445,25 @@ mod tests {
     #[test]
     fn a_server_whose_address_is_found_too_late_for_one_attempt_is_reached_by_the_next() {
         let sim = Simulation::start();
-        let (found, search) = smol::channel::bounded(1);
-        let search = async move { (Ok(vec![search.recv().await.expect("it is found")]), runtime::now()) };
+        let (sender, receiver) = smol::channel::bounded(1);
+        let lookup = async move { (Ok(vec![receiver.recv().await.expect("it is found")]), runtime::now()) };
         let [brief, patient] = [Duration::from_millis(10), Duration::from_secs(20)].map(settings);
-        let mut connector = connector(&brief, Some(Box::pin(search)));
+        let mut connector = connector(&brief, Some(Box::pin(lookup)));
         assert!(sim.run(connector.connect()).is_err());
-        found.try_send(welcoming(sim, Duration::ZERO)).unwrap();
+        sender.try_send(welcoming(sim, Duration::ZERO)).unwrap();
         connector.settings = &patient;
         sim.run(connector.connect()).unwrap();
     }
 
     #[test]
     fn an_address_that_was_found_long_ago_is_looked_for_again() {
-        let long_ago = Instant::now().checked_sub(FOUND_AGE_MAX).expect("the machine has run for longer");
+        let long_ago =
+            Instant::now().checked_sub(DNS_RESULT_AGE_MAX).expect("the machine has run for longer");
         let moved = io::Error::other("it was not there then");
-        let search: Search = Box::pin(async move { (Err(moved), long_ago) });
-        let mut name = ServerName { server: "localhost:1".into(), search: Some(search) };
-        let found = async_io::block_on(name.addresses()).unwrap();
-        assert!(found.iter().all(|address| address.ip().is_loopback()), "{found:?}");
+        let lookup: DnsLookup = Box::pin(async move { (Err(moved), long_ago) });
+        let mut name = ServerName { server: "localhost:1".into(), lookup: Some(lookup) };
+        let lookup_result = async_io::block_on(name.addresses()).unwrap();
+        assert!(lookup_result.iter().all(|address| address.ip().is_loopback()), "{lookup_result:?}");
     }
 
     #[test]
@@ -461,10 +472,10 @@ mod tests {
         let timeout = Duration::from_secs(3);
         let takes = timeout * 3 / 5;
         let server = welcoming(sim, takes);
-        let search = async move {
+        let lookup = async move {
             Timer::after(takes).await;
             (Ok(vec![server]), runtime::now())
         };
-        sim.run(connector(&settings(timeout), Some(Box::pin(search))).connect()).unwrap();
+        sim.run(connector(&settings(timeout), Some(Box::pin(lookup))).connect()).unwrap();
     }
 }

@@ -1,11 +1,11 @@
 //! Keeps requests in the client while the connection is too slow for them.
 //!
 //! What the socket has taken cannot be taken back, and buffers on the way hold many seconds of it. So writes and reads
-//! each have a [`Window`], as they fill different directions. A request without room is *held*. It is never sent if
-//! its call ends meanwhile, or if its answer could not come in time.
+//! each have a *lane* with a congestion [`Window`], as they fill different directions. A request that its window does
+//! not admit is *held*. It is never sent if its call ends meanwhile, and is *shed* if its answer would come too late.
 //!
-//! Requests may also be late because they wait at the server, which is for the server to handle. A ping tells the two
-//! apart: if its answer is prompt, the requests before it no longer count. Nor do writes that take much longer than it.
+//! Requests may also be late because they wait at the server, which is for the server to handle. A ping
+//! [tells the two apart](is_delay_at_server), and requests that wait at the server leave their window.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -28,23 +28,23 @@ use crate::runtime;
 const WRITE_LANE: usize = 0;
 const READ_LANE: usize = 1;
 
+/// The bytes that each lane admits before it has measured the connection.
 const INITIAL_WRITE_WINDOW: InitialWindow = InitialWindow { floor: 512, burst: 256 << 10 };
 const INITIAL_READ_WINDOW: InitialWindow = InitialWindow { floor: READ_BYTES_MIN, burst: 1 << 20 };
 
-/// A read counts with the size of recent answers. Its own answer may be larger, above all if it is one of the first.
+/// The lower bound and the initial value of the [estimated size](next_read_estimate) of the answer to a read.
 const READ_BYTES_MIN: usize = 1 << 10;
 const FIRST_READ_BYTES: usize = 8 << 10;
 
 /// A server's silence or overload counts for this long as the reason why requests are held, as its backlog outlasts it.
-const CAUSE_MEMORY: Duration = Duration::from_secs(5);
+const CAUSE_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// If requests take this much longer than a round trip and hold up later ones, a ping finds out whether they wait in
-/// the network or at the server.
+/// The queueing delay above which a blocked lane [needs a ping](needs_ping).
 const PING_AFTER: Duration = Duration::from_millis(50);
 
 /// A request and its call.
 #[derive(Clone, Copy)]
-struct Request {
+struct HeldRequest {
     id: u64,
     deadline: Deadline,
     waits_for_copies: bool,
@@ -52,19 +52,30 @@ struct Request {
 
 struct Lane {
     window: Window,
-    held: VecDeque<(Request, Vec<u8>)>,
+    /// The requests that wait for the window, oldest first, each with its encoded frame.
+    held: VecDeque<(HeldRequest, Vec<u8>)>,
     held_bytes: usize,
+}
+
+impl Lane {
+    /// Removes the oldest held request, which must exist, and returns its frame.
+    fn pop_held(&mut self) -> Vec<u8> {
+        let (_, frame) = self.held.pop_front().expect("a request is held");
+        self.held_bytes -= frame.len();
+        frame
+    }
 }
 
 pub(super) struct Lanes {
     lanes: [Lane; 2],
-    read_bytes: usize,
-    /// Whether a held call was refused for lack of time since the last ping.
-    pub(super) has_refused: bool,
+    /// The expected size of the next answer to a read.
+    read_estimate_bytes: usize,
+    /// Whether a held call was shed since the last ping.
+    pub(super) has_shed: bool,
     /// The server's last silence or refusal for overload, and its time.
     cause: Option<(TryFailure, Instant)>,
     /// The instant from which the congestion windows count time.
-    pub(super) began: Instant,
+    pub(super) created_at: Instant,
 }
 
 impl Lanes {
@@ -73,29 +84,30 @@ impl Lanes {
             |initial| Lane { window: Window::new(initial, round_trip), held: VecDeque::new(), held_bytes: 0 };
         Self {
             lanes: [INITIAL_WRITE_WINDOW, INITIAL_READ_WINDOW].map(lane),
-            read_bytes: FIRST_READ_BYTES,
+            read_estimate_bytes: FIRST_READ_BYTES,
             cause: None,
-            has_refused: false,
-            began: runtime::now(),
+            has_shed: false,
+            created_at: runtime::now(),
         }
     }
 
-    /// Converts an instant to the time of the congestion windows, which counts from `began`.
-    pub(super) fn time(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(self.began)
+    /// Converts an instant to the time of the congestion windows, which counts from `created_at`.
+    pub(super) fn window_time(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.created_at)
     }
 
     /// Notes an answer, even if its call has ended. Earlier requests that it has overtaken wait at the server.
     #[inline(always)]
-    pub(super) fn answered(&mut self, id: u64, bytes: usize, time: Duration) {
-        let next = self
+    pub(super) fn note_answer(&mut self, id: u64, bytes: usize, time: Duration) {
+        // Answers nearly always come in order, so the search of a whole window is the cold path.
+        let in_order_lane = self
             .lanes
             .iter()
-            .position(|lane| lane.window.flights().next().is_some_and(|(oldest, ..)| oldest == id));
-        let Some(at) = next.or_else(|| self.forget_overtaken(id, time)) else { return };
-        self.lanes[at].window.finish(time, 1);
-        if at == READ_LANE {
-            self.read_bytes = self.read_bytes.midpoint(bytes).max(READ_BYTES_MIN);
+            .position(|lane| lane.window.flights().next().is_some_and(|(oldest_id, ..)| oldest_id == id));
+        let Some(lane_index) = in_order_lane.or_else(|| self.forget_overtaken(id, time)) else { return };
+        self.lanes[lane_index].window.finish(time, 1);
+        if lane_index == READ_LANE {
+            self.read_estimate_bytes = next_read_estimate(self.read_estimate_bytes, bytes);
         }
     }
 
@@ -103,28 +115,91 @@ impl Lanes {
     #[cold]
     fn forget_overtaken(&mut self, id: u64, time: Duration) -> Option<usize> {
         self.lanes.iter_mut().position(|Lane { window, .. }| {
-            let overtaken = window.flights().position(|(sent, ..)| sent == id);
-            overtaken.map(|count| window.pass(time, count)).is_some()
+            let overtaken_count = window.flights().position(|(flight_id, ..)| flight_id == id);
+            overtaken_count.map(|count| window.pass(time, count)).is_some()
         })
     }
 
-    /// How much of lane `at`'s congestion window a request of `bytes` takes.
-    fn size(&self, at: usize, bytes: usize) -> usize {
-        if at == READ_LANE { bytes.max(self.read_bytes) } else { bytes }
+    /// How much of its lane's window a request of `bytes` takes. A read loads the connection mainly with its answer.
+    ///
+    /// ```text
+    /// write: cost = bytes
+    /// read:  cost = max(bytes, estimated size of the answer)
+    /// ```
+    fn window_cost(&self, lane_index: usize, bytes: usize) -> usize {
+        if lane_index == READ_LANE { bytes.max(self.read_estimate_bytes) } else { bytes }
     }
 
     /// Notes the answer to a ping. If it shows that the requests before it wait at the server, they leave their window.
-    pub(super) fn note_ping_answered(&mut self, sent: Instant, is_prompt: bool) {
-        let sent = self.time(sent);
-        let now = self.time(runtime::now());
-        for (at, Lane { window, .. }) in self.lanes.iter_mut().enumerate() {
-            // No ping is prompt once the round trip has risen. But a queue on the link delays it as much as a write.
-            // Reads differ: the server holds their answers back while the link is full, and a ping overtakes them.
-            if is_prompt || at == WRITE_LANE && window.age(now) > 2 * now.saturating_sub(sent) {
-                window.pass(now, window.flights().take_while(|(.., entered)| *entered <= sent).count());
+    pub(super) fn note_ping_answered(&mut self, sent_at: Instant, is_prompt: bool) {
+        let sent_at = self.window_time(sent_at);
+        let now = self.window_time(runtime::now());
+        for (lane_index, Lane { window, .. }) in self.lanes.iter_mut().enumerate() {
+            if is_delay_at_server(lane_index, window.age(now), now.saturating_sub(sent_at), is_prompt) {
+                // The ping says nothing about the requests that were sent after it.
+                let count = window.flights().take_while(|(.., entered_at)| *entered_at <= sent_at).count();
+                window.pass(now, count);
             }
         }
     }
+}
+
+/// The expected size of the next answer to a read, which is unknown until that answer arrives.
+///
+/// ```text
+/// estimate' = max((estimate + answer) / 2, READ_BYTES_MIN)
+/// ```
+///
+/// The average follows a change of the workload within a few answers. Without the lower bound, a run of tiny answers
+/// would admit very many reads, whose own answers may be large.
+#[inline(always)]
+fn next_read_estimate(estimate_bytes: usize, answer_bytes: usize) -> usize {
+    estimate_bytes.midpoint(answer_bytes).max(READ_BYTES_MIN)
+}
+
+/// Whether a lane that holds up requests should find out where its oldest request waits.
+///
+/// ```text
+/// age of the oldest request > round trip + PING_AFTER
+/// ```
+///
+/// Below that age, there is no queue that a ping could tell from jitter.
+fn needs_ping(oldest_age: Duration, round_trip: Duration) -> bool {
+    oldest_age > round_trip + PING_AFTER
+}
+
+/// Whether the answer to a ping shows that the requests before it wait at the server, and not in the network.
+///
+/// ```text
+/// read:  the ping is prompt
+/// write: the ping is prompt, or age of the oldest write > 2 * time of the ping
+/// ```
+///
+/// A prompt ping has met no queue. No ping is prompt once the round trip has risen, but a queue in the network delays
+/// a ping as much as a write. So a write that takes twice as long spends most of its time at the server. Reads differ:
+/// the server holds their answers back while the link is full, and a ping overtakes them.
+fn is_delay_at_server(lane_index: usize, oldest_age: Duration, ping_time: Duration, is_prompt: bool) -> bool {
+    is_prompt || lane_index == WRITE_LANE && oldest_age > 2 * ping_time
+}
+
+/// Whether the held requests of a lane show that the client sends more than the connection carries.
+///
+/// Held writes always do. Reads may have waited for a stalled server instead, which no ping shows once the round trip
+/// has risen. So they count only while their window sheds requests.
+fn is_flooded(lane_index: usize, window: &Window, time: Duration) -> bool {
+    lane_index == WRITE_LANE || window.is_refusing(time)
+}
+
+/// The timeout from which the window of a [flooded](is_flooded) lane derives its target delay for a held request.
+///
+/// ```text
+/// timeout' = clamp(time left, timeout / 2, timeout)
+/// ```
+///
+/// A request that has waited can afford less of a queue. So a flood yields to other clients on its link. The lower
+/// bound keeps the window from collapsing when all held requests are close to their deadlines.
+fn timeout_in_flood(time_left: Duration, timeout: Duration) -> Duration {
+    time_left.clamp(timeout / 2, timeout)
 }
 
 fn lane_of(traffic: Traffic) -> Option<usize> {
@@ -136,14 +211,16 @@ fn lane_of(traffic: Traffic) -> Option<usize> {
 }
 
 impl Link {
-    /// Why a request has found no room on this link in time.
-    pub(crate) fn why_no_room(&self) -> TryFailure {
-        let (mut state, now) = (lock(&self.state), runtime::now());
+    /// Why a request could not be queued on this link in time.
+    pub(crate) fn congestion_cause(&self) -> TryFailure {
+        let mut state = lock(&self.state);
+        let now = runtime::now();
+        // Without a cause at the server, the error would blame the application for sending too much.
         if state.is_server_silent(now) {
             state.lanes.cause = Some((TryFailure::Unsent(LinkError::at(&self.address, NO_ANSWER)), now));
         }
         match &state.lanes.cause {
-            Some((cause, at)) if now < *at + CAUSE_MEMORY => cause.clone(),
+            Some((cause, noted_at)) if now < *noted_at + CAUSE_AGE_MAX => cause.clone(),
             _ => TryFailure::Full,
         }
     }
@@ -157,8 +234,9 @@ impl Link {
 impl ConnectionState {
     /// Whether the server answers nothing, although the oldest write has had time to arrive.
     fn is_server_silent(&self, now: Instant) -> bool {
-        let arriving = self.lanes.lanes[WRITE_LANE].window.flights().next().map_or(0, |(_, size, _)| size);
-        self.liveness.is_suspected(now, self.heard, arriving)
+        let arriving_bytes =
+            self.lanes.lanes[WRITE_LANE].window.flights().next().map_or(0, |(_, size, _)| size);
+        self.liveness.is_suspected(now, self.receive_count, arriving_bytes)
     }
 
     /// Queues a call's frame, or holds it. If there is no memory for either, the call stays waiting. One that
@@ -170,34 +248,39 @@ impl ConnectionState {
         deadline: Deadline,
         has_waited: bool,
     ) -> Result<(), Error> {
-        let (traffic, before) = (operation.traffic(), self.output.len());
-        let at = lane_of(traffic);
-        if before + at.map_or(0, |at| self.lanes.lanes[at].held_bytes) >= OUTPUT_BYTES_MAX
-            && traffic != Traffic::Renewal
-        {
+        let traffic = operation.traffic();
+        let frame_start = self.output.len();
+        let lane_index = lane_of(traffic);
+        let held_bytes = lane_index.map_or(0, |index| self.lanes.lanes[index].held_bytes);
+        // A renewal is exempt, so that the client's own load cannot make it lose a lock.
+        if frame_start + held_bytes >= OUTPUT_BYTES_MAX && traffic != Traffic::Renewal {
             return Ok(());
         }
         let waits_for_copies = operation.waits_for_copies();
+        // The size is known only after encoding. Most frames are sent at once, so encoding in place saves a copy.
         operation.encode(id, self.server_deadline_ms(deadline, waits_for_copies), &mut self.output);
-        let bytes = self.output.len() - before;
+        let bytes = self.output.len() - frame_start;
         if bytes > frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX {
-            self.output.truncate(before);
+            self.output.truncate(frame_start);
             return Err(Error::RequestTooLong(bytes - frame::HEADER_BYTES));
         }
-        if let Some(at) = at {
-            let (time, timeout) = (self.lanes.time(deadline.looked_at()), deadline.timeout);
-            let (size, lane) = (self.lanes.size(at, bytes), &mut self.lanes.lanes[at]);
+        if let Some(lane_index) = lane_index {
+            let time = self.lanes.window_time(deadline.refreshed_at());
+            let timeout = deadline.timeout;
+            let size = self.lanes.window_cost(lane_index, bytes);
+            let lane = &mut self.lanes.lanes[lane_index];
+            // No request overtakes a held one. Otherwise small requests could starve a large one.
             if has_waited || !lane.held.is_empty() || !lane.window.has_room(time, size, timeout) {
-                lane.held
-                    .push_back((Request { id, deadline, waits_for_copies }, self.output[before..].into()));
+                let request = HeldRequest { id, deadline, waits_for_copies };
+                lane.held.push_back((request, self.output[frame_start..].into()));
                 lane.held_bytes += bytes;
-                self.output.truncate(before);
+                self.output.truncate(frame_start);
                 self.slots.hold(id);
                 return Ok(());
             }
             lane.window.enter(time, id, Work { size, timeout, is_single: true });
         }
-        self.note_queued_frame(id, before);
+        self.note_queued_frame(id, frame_start);
         Ok(())
     }
 
@@ -205,56 +288,61 @@ impl ConnectionState {
         deadline.server_deadline_ms(self.liveness.round_trip, waits_for_copies.then_some(self.commit_time))
     }
 
-    /// Queues the held frames for which there is room now, and ends the calls that are too late.
+    /// Queues the held frames that their windows admit now, and sheds those that are too late.
     pub(super) fn release_held(&mut self, now: Instant, wakers: &mut Vec<Waker>) {
-        for at in 0..self.lanes.lanes.len() {
-            while self.release_first(at, now, wakers) {}
+        for lane_index in 0..self.lanes.lanes.len() {
+            while self.release_oldest(lane_index, now, wakers) {}
         }
     }
 
-    fn release_first(&mut self, at: usize, now: Instant, wakers: &mut Vec<Waker>) -> bool {
-        let Some((request, frame)) = self.lanes.lanes[at].held.front() else { return false };
-        let (Request { id, deadline, waits_for_copies }, time) = (*request, self.lanes.time(now));
-        let size = self.lanes.size(at, frame.len());
+    /// Queues, sheds or discards the oldest held request of a lane. Returns false if there is none, or it has to wait.
+    fn release_oldest(&mut self, lane_index: usize, now: Instant, wakers: &mut Vec<Waker>) -> bool {
+        let Some((request, frame)) = self.lanes.lanes[lane_index].held.front() else { return false };
+        let HeldRequest { id, deadline, waits_for_copies } = *request;
+        let time = self.lanes.window_time(now);
+        let time_left = deadline.at.saturating_duration_since(now);
+        let size = self.lanes.window_cost(lane_index, frame.len());
         // A silent server may be back at any moment, and then the request needs hardly any time.
-        let may_refuse = !self.is_server_silent(now);
-        let (lane, timeout) = (&mut self.lanes.lanes[at], deadline.timeout);
-        let is_wanted = self.slots.is_held(id);
-        let left = deadline.at.saturating_duration_since(now);
-        let is_hopeless = is_wanted && may_refuse && lane.window.refuses(time, left, timeout, true);
-        // A request that has waited can afford less of a queue. So a flood yields to other clients on its link.
-        // Reads may have waited for a stalled server instead, which no ping shows once the round trip has risen. So
-        // they count as a flood only after a refusal.
-        let is_flood = at == WRITE_LANE || lane.window.is_refusing(time);
-        let timeout = if is_flood { left.clamp(timeout / 2, timeout) } else { timeout };
-        if is_wanted && !is_hopeless && !lane.window.has_room(time, size, timeout) {
-            if lane.window.age(time) > self.liveness.round_trip + PING_AFTER {
+        let may_shed = !self.is_server_silent(now);
+        let lane = &mut self.lanes.lanes[lane_index];
+
+        // A call that ends leaves its frame behind, which saves a search of the queue.
+        if !self.slots.is_held(id) {
+            lane.pop_held();
+            return true;
+        }
+        if may_shed && lane.window.refuses(time, time_left, deadline.timeout, true) {
+            lane.pop_held();
+            self.lanes.has_shed = true;
+            self.slots.end(id, Answer::Shed, wakers);
+            return true;
+        }
+        let timeout = match is_flooded(lane_index, &lane.window, time) {
+            true => timeout_in_flood(time_left, deadline.timeout),
+            false => deadline.timeout,
+        };
+        if !lane.window.has_room(time, size, timeout) {
+            if needs_ping(lane.window.age(time), self.liveness.round_trip) {
                 self.ping(now);
             }
             return false;
         }
-        let (_, frame) = lane.held.pop_front().expect("it was just looked at");
-        lane.held_bytes -= frame.len();
-        if is_hopeless {
-            self.lanes.has_refused = true;
-            self.slots.end(id, Answer::Hopeless, wakers);
-        } else if is_wanted {
-            lane.window.enter(time, id, Work { size, timeout, is_single: true });
-            let before = self.output.len();
-            frame::copy_request(
-                &frame,
-                self.server_deadline_ms(deadline.refreshed(), waits_for_copies),
-                &mut self.output,
-            );
-            self.note_queued_frame(id, before);
-        }
+
+        let frame = lane.pop_held();
+        lane.window.enter(time, id, Work { size, timeout, is_single: true });
+        // The deadline in a frame is relative, so it has to shrink by the time for which the frame was held.
+        let deadline_ms = self.server_deadline_ms(deadline.refreshed(), waits_for_copies);
+        let frame_start = self.output.len();
+        frame::copy_request(&frame, deadline_ms, &mut self.output);
+        self.note_queued_frame(id, frame_start);
         true
     }
 
     /// Wakes the calls that wait for buffer space, once each lane holds less than half of its limit.
-    pub(super) fn offer_room(&mut self, wakers: &mut Vec<Waker>) {
+    pub(super) fn offer_buffer_space(&mut self, wakers: &mut Vec<Waker>) {
+        // The gap to the limit keeps all these calls from being woken for each frame that leaves.
         if self.lanes.lanes.iter().all(|lane| lane.held_bytes < OUTPUT_BYTES_MAX / 2) {
-            self.release_waiting(Awaited::Room, wakers);
+            self.release_waiting(Awaited::BufferSpace, wakers);
         }
     }
 }
@@ -275,9 +363,9 @@ mod tests {
             let work = Work { size: 1000, timeout: Duration::from_secs(2), is_single: true };
             lanes.lanes[lane].window.enter(Duration::ZERO, 1, work);
             sim.run(Timer::after(Duration::from_millis(ms_before_ping)));
-            let sent = runtime::now();
+            let sent_at = runtime::now();
             sim.run(Timer::after(Duration::from_millis(200)));
-            lanes.note_ping_answered(sent, false);
+            lanes.note_ping_answered(sent_at, false);
             assert_eq!(lanes.lanes[lane].window.load(), load);
         }
     }

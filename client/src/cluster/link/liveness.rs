@@ -52,7 +52,7 @@ pub(super) enum ServerState {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ping {
     pub(super) id: u64,
-    pub(super) sent: Instant,
+    pub(super) sent_at: Instant,
     /// The position of the ping's frame among all bytes ever queued on the link.
     pub(super) start: u64,
 }
@@ -64,7 +64,7 @@ pub(super) struct Liveness {
     /// The shortest time in which the server has answered the handshake or a ping.
     pub(super) round_trip: Duration,
     /// How many times data had been received from the server at the last check.
-    heard: u64,
+    receive_count: u64,
     silence: Option<Silence>,
 }
 
@@ -82,57 +82,70 @@ impl Liveness {
     }
 
     /// Ends a silence, because the server owes no answer, or has just sent something.
-    pub(super) fn end_silence(&mut self, heard: u64) {
-        (self.heard, self.silence) = (heard, None);
+    pub(super) fn end_silence(&mut self, receive_count: u64) {
+        self.receive_count = receive_count;
+        self.silence = None;
     }
 
     /// Notes how long a ping has taken. Returns whether the ping was too quick to have queued behind other bytes.
-    pub(super) fn is_prompt(&mut self, took: Duration) -> bool {
-        self.round_trip = self.round_trip.min(took);
-        took < self.round_trip + PING_QUEUEING_MIN
+    pub(super) fn note_ping_time(&mut self, ping_time: Duration) -> bool {
+        self.round_trip = self.round_trip.min(ping_time);
+        ping_time < self.round_trip + PING_QUEUEING_MIN
     }
 
     /// Notes that the server answers on another connection.
-    pub(super) fn answers_elsewhere(&mut self) {
+    pub(super) fn note_answer_elsewhere(&mut self) {
         self.silence.iter_mut().for_each(|silence| silence.is_broken = true);
     }
 
     /// Whether the server is still [suspected](ServerState::Suspected), and a request of `arriving_bytes` does not
-    /// explain its silence. It has sent data `heard` times.
-    pub(super) fn is_suspected(&self, now: Instant, heard: u64, arriving_bytes: usize) -> bool {
-        let silence = self.silence.as_ref().filter(|silence| silence.is_suspected && heard == self.heard);
+    /// explain its silence. It has sent data `receive_count` times.
+    pub(super) fn is_suspected(&self, now: Instant, receive_count: u64, arriving_bytes: usize) -> bool {
+        let silence = self
+            .silence
+            .as_ref()
+            .filter(|silence| silence.is_suspected && receive_count == self.receive_count);
         silence.is_some_and(|silence| now >= silence.since + BYTE_TIME * arriving_bytes as u32)
     }
 
-    /// Checks a server that owes an answer. It has sent data `heard` times, and received the bytes up to `arrived`.
-    /// `interval` is the time between two checks if a call waits, and otherwise `None`.
+    /// Checks a server that owes an answer. It has sent data `receive_count` times, and received the bytes up to
+    /// `arrived_offset`. `interval` is the time between two checks if a call waits, and otherwise `None`.
     pub(super) fn check_liveness(
         &mut self,
         now: Instant,
-        heard: u64,
-        arrived: u64,
+        receive_count: u64,
+        arrived_offset: u64,
         interval: Option<Duration>,
     ) -> ServerState {
-        if heard != self.heard {
-            self.end_silence(heard);
+        if receive_count != self.receive_count {
+            self.end_silence(receive_count);
         }
         let silence =
             self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_broken: false });
-        let patience = interval
+        // No call waits if only watches are open, so the ping is less urgent then.
+        let grace_period = interval
             .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
         let Some(ping) = self.ping else {
-            return if now >= silence.since + patience { ServerState::Silent } else { ServerState::Alive };
+            return if now >= silence.since + grace_period {
+                ServerState::Silent
+            } else {
+                ServerState::Alive
+            };
         };
-        let unanswered = now.saturating_duration_since(ping.sent.max(silence.since));
-        let arriving = BYTE_TIME * ping.start.saturating_sub(arrived).min(ARRIVING_BYTES_MAX) as u32;
+        // Data that has arrived after the ping was sent shows that the server was still alive then.
+        let unanswered_for = now.saturating_duration_since(ping.sent_at.max(silence.since));
+        // The server cannot answer the ping before the bytes in front of it have arrived.
+        let upload_time =
+            BYTE_TIME * ping.start.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
         let wait_max = match interval {
+            // Closing would lose the answers of a server that is only slow, and make the outcomes of writes unknown.
             Some(_) if !silence.is_broken => SILENCE_MAX,
-            _ => PING_WAIT + self.round_trip + arriving,
+            _ => PING_WAIT + self.round_trip + upload_time,
         };
-        if unanswered >= wait_max {
+        if unanswered_for >= wait_max {
             ServerState::Gone
         } else if interval.is_some()
-            && unanswered >= patience
+            && unanswered_for >= grace_period
             && !std::mem::replace(&mut silence.is_suspected, true)
         {
             ServerState::Suspected
@@ -160,8 +173,8 @@ mod tests {
             let state = liveness.check_liveness(began + time, 0, 0, interval);
             found.extend((state != Alive).then_some((state, time.as_millis())));
             match state {
-                Silent => liveness.ping = Some(Ping { id: 1, sent: began + time, start: under_way }),
-                Suspected if answers_elsewhere => liveness.answers_elsewhere(),
+                Silent => liveness.ping = Some(Ping { id: 1, sent_at: began + time, start: under_way }),
+                Suspected if answers_elsewhere => liveness.note_answer_elsewhere(),
                 Gone => break,
                 _ => {}
             }

@@ -63,12 +63,12 @@ pub(crate) struct Link {
     /// `HOST:PORT`.
     pub(crate) address: Arc<str>,
     /// The server's position in the client's list of servers.
-    pub(crate) at: usize,
+    pub(crate) server_index: usize,
     pub(crate) settings: Arc<Settings>,
     pub(crate) redial: Redial,
     state: Mutex<ConnectionState>,
     /// Tells waiting calls to check again: a slot may be free, or the link may refuse calls now.
-    freed: Changes,
+    slot_freed: Changes,
 }
 
 /// Which answers a call gets.
@@ -85,7 +85,7 @@ enum BeginError {
     NoFreeSlot,
     /// The deadline has passed.
     Late,
-    Shut(Arc<LinkError>),
+    BackingOff(Arc<LinkError>),
     /// Another link has taken this one's place.
     Replaced(Arc<LinkError>),
     Failed(Error),
@@ -97,23 +97,23 @@ struct ConnectionState {
     /// Whether there is a connection, so that frames may be queued.
     is_open: bool,
     /// The link refuses calls until this time, because an attempt to connect has failed.
-    shut_until: Option<Instant>,
+    backoff_until: Option<Instant>,
     /// Frames that the connection's task has not yet taken for sending.
     output: Vec<u8>,
     /// The number of bytes ever put into `output`.
     queued_bytes: u64,
     /// How many times data was received from the server so far.
-    heard: u64,
+    receive_count: u64,
     /// When a part of a long request or answer has last arrived.
-    progressed: Instant,
+    last_progress_at: Instant,
     /// Whether the server owes an answer. Queuing a request sets this. It is cleared when data arrives and no
     /// call is left waiting for an answer.
-    is_owed: bool,
+    owes_answer: bool,
     liveness: Liveness,
     /// When the connection's task must next check whether the server is alive. None while no answer is owed.
-    look_at: Option<Instant>,
+    next_check_at: Option<Instant>,
     /// The time between two liveness checks while a call waits. A call with a short timeout lowers this time.
-    look_every: Duration,
+    check_interval: Duration,
     lanes: Lanes,
     /// How long it has last taken to open a session, which needs a commit and nothing else.
     commit_time: Duration,
@@ -122,22 +122,23 @@ struct ConnectionState {
     /// Why there is no connection.
     down_reason: Arc<LinkError>,
     /// When the connection's task must next check deadlines.
-    due: Option<Instant>,
+    wake_at: Option<Instant>,
     /// Whether the link accepts no further calls, because another link has replaced it or the client is closed.
-    is_over: bool,
-    /// Whether a link that is over keeps its connection until the open calls have their answers.
-    drains: bool,
+    is_retired: bool,
+    /// Whether a retired link keeps its connection until the open calls have their answers.
+    is_draining: bool,
     /// Whether the client's [`Driver`](crate::Driver) was dropped, so that no task runs the connection.
     is_abandoned: bool,
     /// Wakes the task that runs the connection.
     driver: Waker,
     /// Whether the connection's task was woken and has not run since.
-    notified: bool,
+    is_driver_woken: bool,
     /// The number of calls that wait for a free slot.
     slot_waiters: usize,
     /// The number of free slots that are reserved for waiting calls. Without reservations, new calls could
     /// always take the free slots first.
-    reserved: usize,
+    reserved_slots: usize,
+    /// When the reservations expire.
     reserved_until: Instant,
     /// The number of watches that the server accepts on this connection. The client keeps to it by itself,
     /// because a server gives the same refusal for too many watches as for overload.
@@ -149,27 +150,27 @@ impl ConnectionState {
         Self {
             slots: Slots::default(),
             is_open: false,
-            shut_until: None,
+            backoff_until: None,
             output: Vec::new(),
             queued_bytes: 0,
-            heard: 0,
-            progressed: runtime::now(),
-            is_owed: false,
+            receive_count: 0,
+            last_progress_at: runtime::now(),
+            owes_answer: false,
             liveness: Liveness::default(),
-            look_at: None,
-            look_every: CALL_CHECK_INTERVAL,
+            next_check_at: None,
+            check_interval: CALL_CHECK_INTERVAL,
             lanes: Lanes::new(Duration::ZERO),
             commit_time: Duration::ZERO,
             in_flight_max,
             down_reason,
-            due: None,
-            is_over: false,
-            drains: false,
+            wake_at: None,
+            is_retired: false,
+            is_draining: false,
             is_abandoned: false,
             driver: Waker::noop().clone(),
-            notified: false,
+            is_driver_woken: false,
             slot_waiters: 0,
-            reserved: 0,
+            reserved_slots: 0,
             reserved_until: runtime::now(),
             watches_max: limits::WATCHES_MAX,
         }
@@ -177,8 +178,8 @@ impl ConnectionState {
 
     /// Returns the waker of the connection's task, which the caller has to wake. Returns none if the task was
     /// already woken.
-    fn notify(&mut self) -> Option<Waker> {
-        if std::mem::replace(&mut self.notified, true) { None } else { Some(self.driver.clone()) }
+    fn driver_to_wake(&mut self) -> Option<Waker> {
+        if std::mem::replace(&mut self.is_driver_woken, true) { None } else { Some(self.driver.clone()) }
     }
 
     /// Until when a call waits here. Without a connection it soon tries another server, while the handshake goes on.
@@ -191,26 +192,28 @@ impl ConnectionState {
     }
 
     fn attempt_delay(&self, settings: &Settings) -> Duration {
+        // Even a healthy server needs one round trip for TCP, and one for the hello.
         handshake::attempt_delay(settings) + 2 * self.liveness.round_trip
     }
 
     fn has_free_slot(&mut self) -> bool {
-        if self.reserved > 0 && self.reserved_until <= runtime::now() {
-            self.reserved = 0;
+        if self.reserved_slots > 0 && self.reserved_until <= runtime::now() {
+            self.reserved_slots = 0;
         }
-        self.slots.open() + self.reserved < self.in_flight_max || self.is_abandoned
+        // No call may wait at an abandoned link. It goes on to `take_slot`, which fails.
+        self.slots.open_calls() + self.reserved_slots < self.in_flight_max || self.is_abandoned
     }
 
-    fn takes_watch(&self) -> bool {
+    fn accepts_watch(&self) -> bool {
         self.slots.watches < self.watches_max
     }
 
     /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.
-    fn release_slots(&mut self, slots: usize) {
-        self.reserved = self.reserved.saturating_sub(slots);
+    fn release_reservations(&mut self, slots: usize) {
+        self.reserved_slots = self.reserved_slots.saturating_sub(slots);
     }
 
-    /// Tells the calls that wait for the connection, or for room in the output, that they can be sent now.
+    /// Tells the calls that wait for the connection, or for buffer space, that they can be sent now.
     fn release_waiting(&mut self, awaited: Awaited, wakers: &mut Vec<Waker>) {
         if self.slots.waiting > 0 {
             self.slots.answer_all(wakers, |phase, _| {
@@ -221,23 +224,30 @@ impl ConnectionState {
 
     /// Notes that data was received, and that the answers in it were handed out.
     fn note_data_received(&mut self) {
-        self.heard += 1;
-        self.is_owed = self.slots.queued > 0;
+        self.receive_count += 1;
+        self.owes_answer = self.slots.queued > 0;
     }
 
-    /// Notes that the output has a call's frame, from the offset `from` to its end.
-    fn note_queued_frame(&mut self, id: u64, from: usize) {
-        self.slots.queue(id, self.queued_bytes, self.heard);
-        self.queued_bytes += (self.output.len() - from) as u64;
-        self.is_owed = true;
+    /// Notes that the output has a call's frame, from the offset `frame_start` to its end.
+    fn note_queued_frame(&mut self, id: u64, frame_start: usize) {
+        self.slots.queue(id, self.queued_bytes, self.receive_count);
+        self.queued_bytes += (self.output.len() - frame_start) as u64;
+        self.owes_answer = true;
     }
 }
 
 impl Link {
-    pub(crate) fn new(address: Arc<str>, at: usize, settings: Arc<Settings>) -> Self {
+    pub(crate) fn new(address: Arc<str>, server_index: usize, settings: Arc<Settings>) -> Self {
         let down_reason = LinkError::at(&address, "no connection has been made yet");
         let state = Mutex::new(ConnectionState::new(settings.in_flight_max, down_reason));
-        Self { address, at, settings, redial: Redial::default(), state, freed: Changes::default() }
+        Self {
+            address,
+            server_index,
+            settings,
+            redial: Redial::default(),
+            state,
+            slot_freed: Changes::default(),
+        }
     }
 
     /// Sends one request as soon as a slot is free, and returns its answer.
@@ -252,6 +262,7 @@ impl Link {
         };
         loop {
             match (&mut pending).await {
+                // The caller wants this very server, and the request is still open.
                 Answer::Silent => {}
                 answer => return Ok(answer),
             }
@@ -264,8 +275,8 @@ impl Link {
         operation: &impl Outgoing,
         deadline: Deadline,
     ) -> Result<Result<PendingAnswer<L>, Answer>, Error> {
-        let begun = link.begin(operation, deadline, Answers::One).await?;
-        Ok(begun.map(|id| PendingAnswer::new(link, id, operation)))
+        let request_id = link.begin(operation, deadline, Answers::One).await?;
+        Ok(request_id.map(|id| PendingAnswer::new(link, id, operation)))
     }
 
     /// Sends one request if a slot is free now. Otherwise it does nothing. The answer wakes `waker`.
@@ -294,29 +305,31 @@ impl Link {
         }
     }
 
-    /// Gives a call a slot, and queues its frame if there is a connection. `was_told` says whether a slot is
+    /// Gives a call a slot, and queues its frame if there is a connection. `has_reservation` says whether a slot is
     /// reserved for the call. Returns the request's id.
     fn take_slot(
         &self,
         operation: &impl Outgoing,
         deadline: Deadline,
         answers: Answers,
-        was_told: bool,
+        has_reservation: bool,
         waker: Option<&Waker>,
     ) -> Result<u64, BeginError> {
         let mut state = lock(&self.state);
-        if was_told {
-            state.release_slots(1);
+        // The call's own reservation must not count against it below.
+        if has_reservation {
+            state.release_reservations(1);
         }
         if state.is_abandoned {
             return Err(BeginError::Failed(Error::Closed));
         }
-        if state.is_over {
+        if state.is_retired {
             return Err(BeginError::Replaced(state.down_reason.clone()));
         }
-        if state.shut_until.is_some_and(|until| runtime::now() < until) {
-            return Err(BeginError::Shut(state.down_reason.clone()));
+        if state.backoff_until.is_some_and(|until| runtime::now() < until) {
+            return Err(BeginError::BackingOff(state.down_reason.clone()));
         }
+        // A renewal is exempt, so that the client's own load cannot make it lose a lock.
         if !state.has_free_slot() && operation.traffic() != Traffic::Renewal {
             return Err(BeginError::NoFreeSlot);
         }
@@ -326,7 +339,7 @@ impl Link {
             return Err(BeginError::Late);
         }
         let is_watch = answers == Answers::Watch;
-        if is_watch && !state.takes_watch() {
+        if is_watch && !state.accepts_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
         let ends_at = (!is_watch).then(|| state.end_of_wait(&self.settings, deadline));
@@ -334,26 +347,31 @@ impl Link {
         if answers != Answers::One {
             state.slots.expect_several_answers(id);
         }
+        // Without a connection, the call only waits. It gets `Answer::Proceed` once there is one, and begins again.
         if state.is_open
-            && let Err(error) = state.queue_or_hold(id, operation, deadline, was_told)
+            && let Err(error) = state.queue_or_hold(id, operation, deadline, has_reservation)
         {
-            let nobody = state.slots.remove(id);
-            debug_assert!(nobody.is_none());
+            let old_waker = state.slots.remove(id);
+            debug_assert!(old_waker.is_none());
             return Err(BeginError::Failed(error));
         }
-        let earlier = waker.and_then(|waker| state.slots.set_waker(id, waker));
-        debug_assert!(earlier.is_none());
-        if state.look_at.is_none() || state.slots.open() <= 1 {
-            state.look_every = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, CALL_CHECK_INTERVAL);
-            let soon = deadline.looked_at() + state.look_every;
-            state.look_at = Some(state.look_at.map_or(soon, |at| at.min(soon)));
+        // Setting the waker now saves the short path a poll, which would take the lock again.
+        let old_waker = waker.and_then(|waker| state.slots.set_waker(id, waker));
+        debug_assert!(old_waker.is_none());
+        // Suspecting a silent server takes about six checks, which must leave the call time for another server. On a
+        // busy link, the checks are running already.
+        if state.next_check_at.is_none() || state.slots.open_calls() <= 1 {
+            state.check_interval = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, CALL_CHECK_INTERVAL);
+            let check_at = deadline.refreshed_at() + state.check_interval;
+            state.next_check_at = Some(state.next_check_at.map_or(check_at, |at| at.min(check_at)));
         }
-        let look_at = state.look_at.expect("it was just set");
-        let due = ends_at.map_or(look_at, |at| look_at.min(at + DEADLINE_GRAIN));
-        if state.due.is_none_or(|present| due < present) {
-            state.due = Some(due);
+        let next_check_at = state.next_check_at.expect("it was just set");
+        // All calls share one timer, which is set for the earliest deadline or liveness check.
+        let wake_at = ends_at.map_or(next_check_at, |at| next_check_at.min(at + DEADLINE_GRAIN));
+        if state.wake_at.is_none_or(|current| wake_at < current) {
+            state.wake_at = Some(wake_at);
         }
-        let waker = state.notify();
+        let waker = state.driver_to_wake();
         drop(state);
         waker.into_iter().for_each(Waker::wake);
         Ok(id)
@@ -362,7 +380,7 @@ impl Link {
     fn remove(&self, id: u64) {
         let mut state = lock(&self.state);
         let waker = state.slots.remove(id);
-        self.tell_of_free_slots(state);
+        self.offer_free_slots(state);
         drop(waker);
     }
 
@@ -372,7 +390,7 @@ impl Link {
         let waker = match state.slots.is_queued(id) {
             true => {
                 state.cancel(id);
-                state.notify()
+                state.driver_to_wake()
             }
             false => None,
         };
@@ -382,36 +400,37 @@ impl Link {
     }
 
     /// Reserves free slots for the calls that have waited longest, releases the lock, and tells these calls.
-    fn tell_of_free_slots(&self, mut state: MutexGuard<'_, ConnectionState>) {
-        let free = state.in_flight_max.saturating_sub(state.slots.open() + state.reserved);
-        let reserved = free.min(state.slot_waiters.saturating_sub(state.reserved));
+    fn offer_free_slots(&self, mut state: MutexGuard<'_, ConnectionState>) {
+        let free_slots = state.in_flight_max.saturating_sub(state.slots.open_calls() + state.reserved_slots);
+        let reserved_slots = free_slots.min(state.slot_waiters.saturating_sub(state.reserved_slots));
         // Only the first reserved slot sets the time when the reservation ends. If each further slot
         // postponed that time, slots that no call takes could stay reserved for ever.
-        if state.reserved == 0 && reserved > 0 {
+        if state.reserved_slots == 0 && reserved_slots > 0 {
             state.reserved_until = runtime::now() + SLOT_RESERVED_MAX;
         }
-        state.reserved += reserved;
+        state.reserved_slots += reserved_slots;
         drop(state);
-        for told in 0..reserved {
-            if !self.freed.tell_one() {
-                // Every waiting call was already told of a free slot, although some have not taken theirs
+        for woken_calls in 0..reserved_slots {
+            if !self.slot_freed.notify_one() {
+                // Every waiting call was already notified of a free slot, although some have not taken theirs
                 // yet. So the remaining slots need no reservation.
-                lock(&self.state).release_slots(reserved - told);
-                self.freed.tell_one(); // A new call may be waiting for the slots just released.
+                lock(&self.state).release_reservations(reserved_slots - woken_calls);
+                self.slot_freed.notify_one(); // A new call may be waiting for the slots just released.
                 return;
             }
         }
     }
 
-    /// Moves all queued frames to `output`, which must be empty. Then tells the calls that waited for room
-    /// that they can be sent now.
+    /// Moves all queued frames to `output`, which must be empty. Then tells the calls that waited for buffer space that
+    /// they can be sent now.
     fn take_output(&self, output: &mut Vec<u8>, wakers: &mut Vec<Waker>) {
         let mut state = lock(&self.state);
+        // The two buffers alternate, so no bytes are copied, and the send needs no lock.
         std::mem::swap(&mut state.output, output);
-        state.offer_room(wakers);
-        // The calls that waited for room have given up their slots. Some of them may now go to another
+        state.offer_buffer_space(wakers);
+        // The calls that waited for buffer space have given up their slots. Some of them may now go to another
         // server, for example because the leader has changed. So offer the slots to other calls.
-        self.tell_of_free_slots(state);
+        self.offer_free_slots(state);
     }
 }
 
@@ -420,7 +439,7 @@ pub(crate) struct PendingAnswer<L: Deref<Target = Link>> {
     pub(crate) link: L,
     id: u64,
     /// Whether the call is a write that waits until a given number of replicas hold it. While too few do, the
-    /// server keeps the call open until its deadline. So the server has to be told if the call is given up.
+    /// server keeps the call open until its deadline. So the server has to be notified if the call is given up.
     waits_for_copies: bool,
     /// Whether the answer was taken. The slot is then already free.
     is_answered: bool,
@@ -433,9 +452,11 @@ impl<L: Deref<Target = Link>> PendingAnswer<L> {
 
     /// Makes sure that the request is never sent. Returns false if it is too late for that.
     pub(crate) fn withdraw(&self) -> bool {
-        let (mut state, mut wakers) = (lock(&self.link.state), Vec::new());
+        let mut state = lock(&self.link.state);
+        let mut wakers = Vec::new();
         let is_unsent = state.slots.is_waiting(self.id) || state.slots.is_held(self.id);
         if is_unsent {
+            // The caller never reads this answer, so the waker is only dropped, after the lock is released.
             state.slots.end(self.id, Answer::Full, &mut wakers);
         }
         drop(state);

@@ -112,7 +112,8 @@ pub(crate) fn encode_extension(
     out: &mut Vec<u8>,
 ) {
     let mut request = extension::Request::new(operation);
-    (request.id, request.deadline_ms) = (id, deadline_ms);
+    request.id = id;
+    request.deadline_ms = deadline_ms;
     frame::encode(&request, out);
 }
 

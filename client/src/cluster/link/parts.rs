@@ -22,8 +22,8 @@ pub(crate) struct Parts {
 
 impl Link {
     /// Whether the server accepts another watch of this client.
-    pub(crate) fn takes_watch(&self) -> bool {
-        lock(&self.state).takes_watch()
+    pub(crate) fn accepts_watch(&self) -> bool {
+        lock(&self.state).accepts_watch()
     }
 
     /// Notes the server's limit of watches, if its refusal names that limit. Releases before 0.1.2
@@ -64,7 +64,7 @@ impl Parts {
         } else if state.slots.is_waiting(self.id) {
             Answer::Full
         } else {
-            Answer::LateSent { silent: state.slots.is_silent(self.id, state.heard) }
+            Answer::LateSent { silent: state.slots.is_silent(self.id, state.receive_count) }
         }
     }
 
@@ -75,9 +75,10 @@ impl Parts {
             if let Some(part) = state.slots.take_part(self.id) {
                 return Poll::Ready(part);
             }
-            let replaced = state.slots.set_waker(self.id, cx.waker());
+            let old_waker = state.slots.set_waker(self.id, cx.waker());
+            // The old waker may own a task whose calls need this lock when they are dropped.
             drop(state);
-            drop(replaced);
+            drop(old_waker);
             Poll::Pending
         })
         .await

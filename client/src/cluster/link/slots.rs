@@ -1,6 +1,6 @@
 //! The calls in flight: a slab whose slots are reused, so that a call allocates nothing.
 //!
-//! A call is *waiting* (its frame does not exist yet), *held* (its frame waits for [room](super::lanes)),
+//! A call is *waiting* (its frame does not exist yet), *held* (its frame waits for a [window](super::lanes)),
 //! *queued* (its frame is in the connection's stream), or
 //! *done*. A request's id combines the number of the call's slot with a generation, which rises each time
 //! that the slot is used again. So a late answer to a call that was given up does not match the slot, and is
@@ -43,13 +43,13 @@ pub(crate) enum Part {
 
 /// The answers to one call that the application has not taken yet.
 #[derive(Debug, Default)]
-struct Parts {
+struct AnswerBuffer {
     replies: VecDeque<(Reply, usize)>,
     bytes: usize,
     has_begun: bool,
 }
 
-impl Parts {
+impl AnswerBuffer {
     /// Whether the next answer is buffered however large it is. The first answer to a watch has no changes, and the
     /// second may arrive with it. If that ended the watch, it would begin at the same position again and again.
     fn must_take_next(&self) -> bool {
@@ -70,7 +70,7 @@ pub(super) enum Phase {
         /// The position of the frame's first byte among all bytes ever queued on the link.
         start: u64,
         /// How many times data had been received from the server when the frame was queued.
-        heard: u64,
+        receive_count: u64,
     },
     Done(Answer),
 }
@@ -83,9 +83,9 @@ struct Slot {
     deadline: Option<Instant>,
     waker: Option<Waker>,
     /// The buffered answers; only for a call that gets several.
-    parts: Option<Box<Parts>>,
+    parts: Option<Box<AnswerBuffer>>,
     /// Whether the call is yet to get an [`Answer::Silent`].
-    is_told_of_silence: bool,
+    has_silence_notice: bool,
 }
 
 impl Slot {
@@ -111,7 +111,7 @@ pub(super) struct Slots {
     parts_bytes: usize,
     /// The position of the latest frame that was answered, among all bytes ever queued on the link. The
     /// server has received everything before that position.
-    pub(super) answered: u64,
+    pub(super) answered_offset: u64,
 }
 
 fn split_id(id: u64) -> (usize, u32) {
@@ -121,13 +121,14 @@ fn split_id(id: u64) -> (usize, u32) {
 impl Slots {
     /// The number of calls without an answer. Watches do not count, as they do not at the server: they may never
     /// end, and would leave no slot for other calls.
-    pub(super) fn open(&self) -> usize {
+    pub(super) fn open_calls(&self) -> usize {
         self.waiting + self.held + self.queued - self.watches
     }
 
     /// Notes that the frame at the position `start` was answered.
     pub(super) fn note_frame_answered(&mut self, start: u64) {
-        self.answered = self.answered.max(start);
+        // Answers may come out of order.
+        self.answered_offset = self.answered_offset.max(start);
     }
 
     /// Adds a waiting call and returns its id, which is never 0.
@@ -137,7 +138,8 @@ impl Slots {
         if let Some(index) = self.free.pop() {
             let slot = &mut self.slots[index as usize];
             slot.phase = Phase::Waiting;
-            (slot.deadline, slot.is_told_of_silence) = (deadline, false);
+            slot.deadline = deadline;
+            slot.has_silence_notice = false;
             return u64::from(slot.generation) << 32 | u64::from(index);
         }
         let index = self.slots.len() as u64;
@@ -147,7 +149,7 @@ impl Slots {
             deadline,
             waker: None,
             parts: None,
-            is_told_of_silence: false,
+            has_silence_notice: false,
         });
         1 << 32 | index
     }
@@ -157,7 +159,7 @@ impl Slots {
         self.slots[split_id(id).0].parts = Some(Box::default());
     }
 
-    /// Whether a call waits for a connection, or for room in the output.
+    /// Whether a call waits for a connection, or for buffer space.
     pub(super) fn is_waiting(&self, id: u64) -> bool {
         matches!(self.slots[split_id(id).0].phase, Phase::Waiting)
     }
@@ -167,17 +169,20 @@ impl Slots {
         matches!(self.slots[split_id(id).0].phase, Phase::Queued { .. })
     }
 
-    /// Whether a call is sent, and nothing was received from the server since. `heard` is how many times data
+    /// Whether a call is sent, and nothing was received from the server since. `receive_count` is how many times data
     /// was received so far.
-    pub(super) fn is_silent(&self, id: u64, heard: u64) -> bool {
-        matches!(self.slots[split_id(id).0].phase, Phase::Queued { heard: then, .. } if then == heard)
+    pub(super) fn is_silent(&self, id: u64, receive_count: u64) -> bool {
+        match self.slots[split_id(id).0].phase {
+            Phase::Queued { receive_count: count_when_queued, .. } => count_when_queued == receive_count,
+            _ => false,
+        }
     }
 
-    /// Notes that a waiting call's frame is queued, and begins at the position `start`. `heard` is how many
+    /// Notes that a waiting call's frame is queued, and begins at the position `start`. `receive_count` is how many
     /// times data was received so far.
-    pub(super) fn queue(&mut self, id: u64, start: u64, heard: u64) {
+    pub(super) fn queue(&mut self, id: u64, start: u64, receive_count: u64) {
         let slot = &mut self.slots[split_id(id).0];
-        match std::mem::replace(&mut slot.phase, Phase::Queued { start, heard }) {
+        match std::mem::replace(&mut slot.phase, Phase::Queued { start, receive_count }) {
             Phase::Held => self.held -= 1,
             _ => self.waiting -= 1,
         }
@@ -194,6 +199,7 @@ impl Slots {
     /// Whether a call is held, and has not ended.
     pub(super) fn is_held(&self, id: u64) -> bool {
         let (index, generation) = split_id(id);
+        // A held frame can outlive its call, so the slot may belong to another call by now.
         self.slots[index].generation == generation && matches!(self.slots[index].phase, Phase::Held)
     }
 
@@ -203,7 +209,8 @@ impl Slots {
     }
 
     pub(super) fn is_any_awaited(&self) -> bool {
-        self.open() > 0 || self.slots.iter().any(Slot::is_awaited)
+        // The search is only for watches that lack their first answer, which the count leaves out.
+        self.open_calls() > 0 || self.slots.iter().any(Slot::is_awaited)
     }
 
     /// The ids of the watches that have had their first answer.
@@ -213,9 +220,9 @@ impl Slots {
         watches.map(|(index, slot)| u64::from(slot.generation) << 32 | index).collect()
     }
 
-    pub(super) fn tell_of_silence(&mut self, wakers: &mut Vec<Waker>) {
+    pub(super) fn notify_of_silence(&mut self, wakers: &mut Vec<Waker>) {
         for slot in self.slots.iter_mut().filter(|slot| slot.is_awaited()) {
-            slot.is_told_of_silence = true;
+            slot.has_silence_notice = true;
             wakers.extend(slot.waker.take());
         }
     }
@@ -228,6 +235,7 @@ impl Slots {
         let slot = self.close(index, Phase::Free);
         debug_assert_eq!(slot.generation, generation);
         let parts = slot.parts.take();
+        // Generation 0 is skipped, because the server uses the id 0 for messages that answer no request.
         slot.generation = slot.generation.wrapping_add(1).max(1);
         let waker = slot.waker.take();
         self.parts_bytes -= parts.map_or(0, |parts| parts.bytes);
@@ -258,8 +266,9 @@ impl Slots {
     pub(super) fn take(&mut self, id: u64) -> Option<Answer> {
         let slot = &mut self.slots[split_id(id).0];
         if !matches!(slot.phase, Phase::Done(_)) {
-            return std::mem::take(&mut slot.is_told_of_silence).then_some(Answer::Silent);
+            return std::mem::take(&mut slot.has_silence_notice).then_some(Answer::Silent);
         }
+        // `Closed` is a placeholder: the slot stays taken until its owner removes it.
         match std::mem::replace(&mut slot.phase, Phase::Done(Answer::Closed)) {
             Phase::Done(answer) => Some(answer),
             _ => unreachable!("just matched"),
@@ -270,10 +279,10 @@ impl Slots {
     /// must be dropped after the lock is released.
     #[must_use = "it may own a task with calls of the same link"]
     pub(super) fn set_waker(&mut self, id: u64, waker: &Waker) -> Option<Waker> {
-        let present = &mut self.slots[split_id(id).0].waker;
-        match present.as_ref().is_some_and(|present| present.will_wake(waker)) {
+        let current = &mut self.slots[split_id(id).0].waker;
+        match current.as_ref().is_some_and(|current| current.will_wake(waker)) {
             true => None,
-            false => present.replace(waker.clone()),
+            false => current.replace(waker.clone()),
         }
     }
 
@@ -290,13 +299,13 @@ impl Slots {
         }
     }
 
-    /// Gives a queued call one of its answers, unless the call was given up. The answer had `received` bytes
+    /// Gives a queued call one of its answers, unless the call was given up. The answer had `wire_bytes`
     /// on the wire. Returns true if the call ends because too many of its answers are buffered.
     pub(super) fn answer_part(
         &mut self,
         id: u64,
         reply: Reply,
-        received: usize,
+        wire_bytes: usize,
         wakers: &mut Vec<Waker>,
     ) -> bool {
         let (index, generation) = split_id(id);
@@ -304,14 +313,16 @@ impl Slots {
         let is_open = slot.generation == generation && matches!(slot.phase, Phase::Queued { .. });
         let Some(parts) = slot.parts.as_mut().filter(|_| is_open) else { return false };
         let changes = if let Reply::Changes { changes, .. } = &reply { changes.len() } else { 0 };
-        let bytes = received + PART_BYTES + changes * CHANGE_BYTES;
+        let bytes = wire_bytes + PART_BYTES + changes * CHANGE_BYTES;
         let is_full = parts.bytes + bytes > PARTS_BYTES_MAX || self.parts_bytes + bytes > ALL_PARTS_BYTES_MAX;
         if is_full && !parts.must_take_next() {
             let reason = "the application takes the answers too slowly, so too many are buffered";
             self.finish(index, Answer::Lost(LinkError::in_client(reason)), wakers);
             return true;
         }
-        (parts.has_begun, slot.is_told_of_silence) = (true, false);
+        parts.has_begun = true;
+        // This answer ends the silence, so an undelivered notice of it is out of date.
+        slot.has_silence_notice = false;
         parts.bytes += bytes;
         self.parts_bytes += bytes;
         parts.replies.push_back((reply, bytes));
@@ -337,18 +348,18 @@ impl Slots {
         }
     }
 
-    /// Ends every open call for which `judge` returns an answer.
+    /// Ends every open call for which `answer_for` returns an answer.
     pub(super) fn answer_all(
         &mut self,
         wakers: &mut Vec<Waker>,
-        mut judge: impl FnMut(&Phase, Option<Instant>) -> Option<Answer>,
+        mut answer_for: impl FnMut(&Phase, Option<Instant>) -> Option<Answer>,
     ) {
         for index in 0..self.slots.len() {
             let slot = &self.slots[index];
             if matches!(slot.phase, Phase::Free | Phase::Done(_)) {
                 continue;
             }
-            if let Some(answer) = judge(&slot.phase, slot.deadline) {
+            if let Some(answer) = answer_for(&slot.phase, slot.deadline) {
                 self.finish(index, answer, wakers);
             }
         }

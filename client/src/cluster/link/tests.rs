@@ -80,7 +80,7 @@ fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
         assert_ne!(state.check_liveness(now), ServerState::Gone);
         if let Some(Ping { id, .. }) = state.liveness.ping {
             let pong = Response { id, outcome: Outcome::Pong };
-            connection::answer(&mut state, pong, &[], &mut Vec::new()).unwrap();
+            connection::handle_response(&mut state, pong, &[], &mut Vec::new()).unwrap();
             state.note_data_received();
         }
     }
@@ -135,7 +135,7 @@ fn a_call_that_has_waited_and_cannot_be_sent_leaves_its_place_to_the_next() {
     drop(first);
     assert!(matches!(block_on(poll_once(&mut too_long)), Some(Err(Error::RequestTooLong(_)))));
     assert!(block_on(poll_once(&mut next)).is_none());
-    let open = lock(&link.state).slots.open();
+    let open = lock(&link.state).slots.open_calls();
     assert_eq!(open, 1, "the next call is sent");
 }
 
@@ -147,7 +147,7 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
     let [mut first, mut next] = [(); 2].map(|()| Box::pin(ping(&link)));
     assert!([&mut first, &mut next].into_iter().all(|call| block_on(poll_once(call)).is_none()));
     link.take_output(&mut Vec::new(), &mut Vec::new());
-    assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::Room)))));
+    assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::BufferSpace)))));
     assert!(block_on(poll_once(&mut next)).is_none());
     let queued = lock(&link.state).slots.queued;
     assert_eq!(queued, 1, "the next call is sent");
@@ -156,9 +156,9 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
 #[test]
 fn a_lack_of_room_is_blamed_on_the_client_unless_the_server_is_overloaded() {
     let link = open_link();
-    assert!(matches!(link.why_no_room(), TryFailure::Full));
+    assert!(matches!(link.congestion_cause(), TryFailure::Full));
     link.note_overload(&Refusal::Overloaded("write less".into()));
-    assert!(matches!(link.why_no_room(), TryFailure::Refused(Refusal::Overloaded(_))));
+    assert!(matches!(link.congestion_cause(), TryFailure::Refused(Refusal::Overloaded(_))));
 }
 
 #[test]
@@ -174,6 +174,7 @@ fn the_address_of_a_follower_is_dialled_again_although_a_brief_connection_has_me
     lock(&link.state).open(Duration::ZERO);
     assert!(handle.shared.note_welcome(&link, &of_leader).is_ok());
     let refusal = Refusal::NotLeader { leader: Some(leader) };
-    let detour = handle.shared.note(&link, |route, at| route.refused(at, &refusal, runtime::now()));
+    let detour =
+        handle.shared.update_server(&link, |route, at| route.note_refusal(at, &refusal, runtime::now()));
     assert!(detour.flatten().unwrap().redials);
 }

@@ -10,7 +10,7 @@ use crate::model::credentials::TlsFiles;
 use crate::runtime::{Socket, Stream};
 
 /// The most bytes that are encrypted at once. More are encrypted only after the socket has taken these.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The size of the buffer for encrypted bytes from the server.
 const INPUT_BYTES: usize = 64 << 10;
@@ -28,64 +28,66 @@ pub(super) struct Channel {
     session: Session,
     /// The error in the certificate files, if they were wrong when the connection began. If the handshake
     /// fails, this is the likely reason.
-    wrong: Option<TlsError>,
+    files_error: Option<TlsError>,
     output: Output,
 }
 
 impl Channel {
     pub(super) async fn begin(files: &Arc<TlsFiles>) -> Result<Self, TlsError> {
         let files = files.clone();
-        let (session, wrong) = smol::unblock(move || files.begin()).await?;
-        Ok(Self { session, wrong, output: Output::default() })
+        // This may read the certificate files, which must not block the other connections.
+        let (session, files_error) = smol::unblock(move || files.begin()).await?;
+        Ok(Self { session, files_error, output: Output::default() })
     }
 
     /// Sends a message during the handshake.
-    pub(super) async fn send(&mut self, stream: &Stream, plain: &[u8]) -> io::Result<()> {
-        self.session.send(plain, &mut self.output.bytes)?;
+    pub(super) async fn send(&mut self, stream: &Stream, plaintext: &[u8]) -> io::Result<()> {
+        self.session.send(plaintext, &mut self.output.bytes)?;
         let sent = stream.send(&self.output.bytes).await;
         self.output.bytes.clear();
         sent
     }
 
-    /// Decrypts bytes that were received during the handshake, and appends them to `plain`. Then sends the
+    /// Decrypts bytes that were received during the handshake, and appends them to `plaintext`. Then sends the
     /// next message of the handshake. The outer error comes from decrypting, and the inner one from sending.
     pub(super) async fn receive(
         &mut self,
         stream: &Stream,
         received: &mut [u8],
-        plain: &mut Vec<u8>,
+        plaintext: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
-        let decrypted = self.session.receive(received, plain);
+        let decrypted = self.session.receive(received, plaintext);
         // This sends the next message of the handshake. After an error, it tells the server the reason.
         let sent = self.send(stream, &[]).await;
-        decrypted.map_err(|error| self.wrong.take().unwrap_or(error))?;
+        decrypted.map_err(|error| self.files_error.take().unwrap_or(error))?;
         Ok(sent)
     }
 
-    /// Encrypts a part of `plain`, and sends as much as the socket takes. Returns how many bytes of `plain`
+    /// Encrypts a part of `plaintext`, and sends as much as the socket takes. Returns how many bytes of `plaintext`
     /// were encrypted. The socket may not have taken all of them yet, so call this again until it returns 0:
-    /// then nothing is left to send. An error means that no byte of `plain` was sent, so the requests that
-    /// begin in `plain` can safely be sent again.
-    pub(super) fn write(&mut self, socket: &dyn Socket, plain: &[u8]) -> io::Result<usize> {
+    /// then nothing is left to send. An error means that no byte of `plaintext` was sent, so the requests that
+    /// begin in `plaintext` can safely be sent again.
+    pub(super) fn write(&mut self, socket: &dyn Socket, plaintext: &[u8]) -> io::Result<usize> {
+        // Encrypted bytes count as sent. So nothing more is encrypted while the socket is full.
         self.output.flush(socket)?;
-        let piece = &plain[..plain.len().min(PIECE_BYTES)];
-        if !piece.is_empty() {
+        let chunk = &plaintext[..plaintext.len().min(CHUNK_BYTES)];
+        if !chunk.is_empty() {
             OUTPUT.with_borrow_mut(|records| {
                 records.clear();
-                self.session.send(piece, records)?;
+                self.session.send(chunk, records)?;
                 self.output.start(socket, records)
             })?;
         }
-        Ok(piece.len())
+        Ok(chunk.len())
     }
 
-    /// Receives once, and appends the decrypted bytes to `plain`. Returns the number of encrypted bytes that
+    /// Receives once, and appends the decrypted bytes to `plaintext`. Returns the number of encrypted bytes that
     /// were received, 0 if the server has closed the connection.
-    pub(super) fn read(&mut self, socket: &dyn Socket, plain: &mut Vec<u8>) -> io::Result<usize> {
+    pub(super) fn read(&mut self, socket: &dyn Socket, plaintext: &mut Vec<u8>) -> io::Result<usize> {
         self.session.prefetch_to_receive();
         INPUT.with_borrow_mut(|input| {
             let bytes = socket.read(input)?;
-            self.session.receive(&mut input[..bytes], plain)?;
+            self.session.receive(&mut input[..bytes], plaintext)?;
             // A caller that gets its answer often sends the next request.
             self.session.prefetch_to_send();
             Ok(bytes)
@@ -122,6 +124,7 @@ impl Output {
     /// sent.
     fn start(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
         let taken = match socket.write(bytes) {
+            // TLS records are numbered, so these bytes must be kept, and cannot be encrypted again later.
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
             taken => taken?,
         };

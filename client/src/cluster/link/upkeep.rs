@@ -30,42 +30,40 @@ impl Link {
         (!state.is_open).then(|| state.down_reason.clone())
     }
 
-    /// Whether the connection is still open, and the count of receives from the server is still `heard`.
-    pub(crate) fn is_silent_since(&self, heard: u64) -> bool {
+    /// Whether the connection is still open, and the count of receives from the server is still `receive_count`.
+    pub(crate) fn is_silent_since(&self, receive_count: u64) -> bool {
         let state = lock(&self.state);
-        state.is_open && state.heard == heard
+        state.is_open && state.receive_count == receive_count
     }
 
     /// Gives each waiting call an [`Answer::Silent`]. Watches lose nothing by going on elsewhere, so they end here.
-    pub(crate) fn tell_of_silence(&self) {
+    pub(crate) fn notify_of_silence(&self) {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
-        state.slots.tell_of_silence(&mut wakers);
+        state.slots.notify_of_silence(&mut wakers);
         for id in state.slots.begun_watches() {
-            state.slots.end(
-                id,
-                Answer::Lost(LinkError::at(&self.address, "the server is silent")),
-                &mut wakers,
-            );
+            let error = LinkError::at(&self.address, "the server is silent");
+            state.slots.end(id, Answer::Lost(error), &mut wakers);
+            // The server may only be slow, and would then keep sending changes.
             state.cancel(id);
-            wakers.extend(state.notify());
+            wakers.extend(state.driver_to_wake());
         }
         drop(state);
         wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Notes that the server has accepted a new connection while it is silent on the current one.
-    pub(crate) fn answers_elsewhere(&self) {
-        lock(&self.state).liveness.answers_elsewhere();
+    pub(crate) fn note_answer_elsewhere(&self) {
+        lock(&self.state).liveness.note_answer_elsewhere();
     }
 
     /// When a part of a long request or answer has last arrived, or [`note_progress`](Self::note_progress) was called.
-    pub(crate) fn progressed(&self) -> Instant {
-        lock(&self.state).progressed
+    pub(crate) fn last_progress_at(&self) -> Instant {
+        lock(&self.state).last_progress_at
     }
 
     pub(crate) fn note_progress(&self) {
-        lock(&self.state).progressed = runtime::now();
+        lock(&self.state).last_progress_at = runtime::now();
     }
 
     pub(crate) fn note_commit_time(&self, time: Duration) {
@@ -91,7 +89,7 @@ impl Link {
     }
 
     pub(crate) fn connected_at(&self) -> Instant {
-        lock(&self.state).lanes.began
+        lock(&self.state).lanes.created_at
     }
 
     /// Whether a call waits for the connection.
@@ -103,60 +101,62 @@ impl Link {
     /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a
     /// connection now give the server's silence as the reason. Waiting calls begin their delay again, because a distant
     /// server needs as long for its welcome.
-    pub(super) fn accepted(&self) {
+    pub(super) fn note_tcp_accepted(&self) {
         lock(&self.state).down_reason = LinkError::at(&self.address, ConnectError::Silent);
         self.release_unconnected_calls();
     }
 
     /// Notes a failed attempt to connect. Waiting calls go to other servers, and so do new calls during
     /// `pause`.
-    pub(super) fn failed(&self, error: &ConnectError, pause: Duration) {
+    pub(super) fn note_connect_failure(&self, error: &ConnectError, pause: Duration) {
         let reason = match error {
             ConnectError::Refused(refusal) => LinkError::refused(&self.address, refusal),
             _ => LinkError::at(&self.address, error),
         };
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
-        state.shut_until = Some(runtime::now() + pause);
+        state.backoff_until = Some(runtime::now() + pause);
         state.redirect_unsent_calls(reason, &mut wakers);
         drop(state);
-        self.freed.tell_all(); // Calls that wait for a slot have to go to other servers, too.
+        self.slot_freed.notify_all(); // Calls that wait for a slot have to go to other servers, too.
         wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Returns a new link to the same address, with what this one has measured.
-    pub(crate) fn twin(&self) -> Self {
-        let twin = Self::new(self.address.clone(), self.at, self.settings.clone());
-        let (old, mut new) = (lock(&self.state), lock(&twin.state));
+    pub(crate) fn duplicate(&self) -> Self {
+        let link = Self::new(self.address.clone(), self.server_index, self.settings.clone());
+        let old = lock(&self.state);
+        let mut new = lock(&link.state);
         new.liveness.round_trip = old.liveness.round_trip;
         new.commit_time = old.commit_time;
         // A new connection is no progress. Otherwise bulk work would never give up in an outage.
-        new.progressed = old.progressed;
+        new.last_progress_at = old.last_progress_at;
         drop(new);
-        twin
+        link
     }
 
     /// Ends the link at once. Calls that were already sent end as if the connection were lost.
     pub(crate) fn close(&self) {
-        self.refuse_calls(false);
+        self.retire(false);
     }
 
     /// Ends the link after the last answer to an open call, so that no write's outcome becomes unknown. Watches do not
     /// count, as they go on by themselves.
     pub(crate) fn drain(&self) {
-        self.refuse_calls(true);
+        self.retire(true);
     }
 
     /// Lets new and unsent calls choose another link.
-    fn refuse_calls(&self, drains: bool) {
+    fn retire(&self, is_draining: bool) {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
-        state.drains = drains && !state.is_over;
-        state.is_over = true;
+        // A link that was closed must not go back to waiting for answers.
+        state.is_draining = is_draining && !state.is_retired;
+        state.is_retired = true;
         state.redirect_unsent_calls(LinkError::at(&self.address, NO_LONGER_USED), &mut wakers);
-        wakers.extend(state.notify());
+        wakers.extend(state.driver_to_wake());
         drop(state);
-        self.freed.tell_all();
+        self.slot_freed.notify_all();
         wakers.into_iter().for_each(Waker::wake);
     }
 
@@ -169,23 +169,27 @@ impl Link {
         state.is_open = false;
         let reason = LinkError::in_client("the client's driver was dropped");
         state.slots.answer_all(&mut wakers, |phase, _| match phase {
+            // Only the connection's task knew how much was sent, so any queued request may have arrived.
             Phase::Queued { .. } => Some(Answer::Lost(reason.clone())),
             _ => Some(Answer::Closed),
         });
         drop(state);
-        self.freed.tell_all();
+        self.slot_freed.notify_all();
         wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 impl ConnectionState {
-    pub(super) fn open(&mut self, handshake: Duration) {
+    pub(super) fn open(&mut self, round_trip: Duration) {
         self.is_open = true;
-        self.shut_until = None;
-        self.is_owed = false;
-        self.slots.answered = self.queued_bytes;
-        self.heard += 1;
-        (self.liveness, self.lanes) = (Liveness::new(handshake), Lanes::new(handshake));
+        self.backoff_until = None;
+        self.owes_answer = false;
+        // Offsets continue across connections, and no earlier byte is on its way any more.
+        self.slots.answered_offset = self.queued_bytes;
+        // The welcome counts as received data, which ends the probes of an earlier silence.
+        self.receive_count += 1;
+        self.liveness = Liveness::new(round_trip);
+        self.lanes = Lanes::new(round_trip);
     }
 
     /// Notes why there is no connection, and lets the calls that were not sent go to other servers.
@@ -197,16 +201,22 @@ impl ConnectionState {
     }
 
     /// Notes that the connection has ended, and ends the calls that were queued on it. The socket took the
-    /// queued bytes up to the offset `sent`, so calls whose frames begin at or after it were not sent.
-    pub(super) fn note_disconnected(&mut self, sent: u64, reason: &Arc<LinkError>, wakers: &mut Vec<Waker>) {
+    /// queued bytes up to the offset `sent_offset`, so calls whose frames begin at or after it were not sent.
+    pub(super) fn note_disconnected(
+        &mut self,
+        sent_offset: u64,
+        reason: &Arc<LinkError>,
+        wakers: &mut Vec<Waker>,
+    ) {
         self.is_open = false;
-        self.is_owed = false;
+        self.owes_answer = false;
         self.watches_max = limits::WATCHES_MAX; // The server may come back with another release.
         self.output.clear();
         self.lanes = Lanes::new(Duration::ZERO);
         self.down_reason = reason.clone();
         self.slots.answer_all(wakers, |phase, _| match phase {
-            Phase::Queued { start, .. } if *start < sent => Some(Answer::Lost(reason.clone())),
+            // To be safe, a request counts as sent from its first byte on.
+            Phase::Queued { start, .. } if *start < sent_offset => Some(Answer::Lost(reason.clone())),
             Phase::Queued { .. } | Phase::Held => Some(Answer::Unsent(reason.clone())),
             _ => None,
         });
@@ -214,60 +224,65 @@ impl ConnectionState {
 
     /// Ends the calls whose deadlines have passed.
     pub(super) fn expire(&mut self, now: Instant, wakers: &mut Vec<Waker>) {
-        let heard = self.heard;
+        let receive_count = self.receive_count;
         let is_open = self.is_open;
         let reason = self.down_reason.clone();
         self.slots.answer_all(wakers, |phase, deadline| match phase {
             _ if deadline.is_none_or(|deadline| now < deadline) => None,
-            // There is a connection, so the call waited for room in the output.
+            // There is a connection, so the call waited for buffer space.
             Phase::Waiting if is_open => Some(Answer::Full),
-            Phase::Held => Some(Answer::Hopeless),
+            Phase::Held => Some(Answer::Shed),
             Phase::Waiting => Some(Answer::Unconnected(reason.clone())),
-            Phase::Queued { heard: then, .. } => Some(Answer::LateSent { silent: *then == heard }),
+            Phase::Queued { receive_count: count_when_queued, .. } => {
+                Some(Answer::LateSent { silent: *count_when_queued == receive_count })
+            }
             Phase::Free | Phase::Done(_) => None,
         });
     }
 
     /// Checks whether the server is alive, if that is due and the server owes answers. Sends a ping to a silent one.
     pub(super) fn check_liveness(&mut self, now: Instant) -> ServerState {
-        if self.look_at.is_none_or(|at| now < at) {
+        if self.next_check_at.is_none_or(|at| now < at) {
             return ServerState::Alive;
         }
-        let interval = (self.is_open && self.slots.is_any_awaited()).then_some(self.look_every);
-        if !self.is_owed && interval.is_none() {
-            self.look_at = None;
-            self.liveness.end_silence(self.heard);
+        let interval = (self.is_open && self.slots.is_any_awaited()).then_some(self.check_interval);
+        // The silence of an idle connection means nothing. The next call starts the checks again.
+        if !self.owes_answer && interval.is_none() {
+            self.next_check_at = None;
+            self.liveness.end_silence(self.receive_count);
             return ServerState::Alive;
         }
-        self.look_at = Some(now + interval.unwrap_or(WATCH_CHECK_INTERVAL));
-        let seen = self.liveness.check_liveness(now, self.heard, self.slots.answered, interval);
-        if seen == ServerState::Silent {
+        self.next_check_at = Some(now + interval.unwrap_or(WATCH_CHECK_INTERVAL));
+        let server_state =
+            self.liveness.check_liveness(now, self.receive_count, self.slots.answered_offset, interval);
+        if server_state == ServerState::Silent {
             self.ping(now);
         }
-        seen
+        server_state
     }
 
     /// Sends a ping, unless one is unanswered.
     pub(super) fn ping(&mut self, now: Instant) {
         if self.liveness.ping.is_none() {
-            let deadline_ms = if std::mem::take(&mut self.lanes.has_refused) { CONGESTED_PING_MS } else { 0 };
+            // The leader never sees the requests that were shed, so the ping reports the congestion.
+            let deadline_ms = if std::mem::take(&mut self.lanes.has_shed) { CONGESTED_PING_MS } else { 0 };
             let start = self.queued_bytes;
             self.liveness.ping =
-                Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent: now, start });
+                Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent_at: now, start });
         }
     }
 
     /// Notes the answer to a ping. The server has received everything before it.
     pub(super) fn note_ping_answered(&mut self, ping: Ping) {
         self.slots.note_frame_answered(ping.start);
-        let is_prompt = self.liveness.is_prompt(runtime::elapsed(ping.sent));
-        self.lanes.note_ping_answered(ping.sent, is_prompt);
+        let is_prompt = self.liveness.note_ping_time(runtime::elapsed(ping.sent_at));
+        self.lanes.note_ping_answered(ping.sent_at, is_prompt);
     }
 
     /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
-    pub(super) fn next_due(&self) -> Option<Instant> {
+    pub(super) fn next_wake_at(&self) -> Option<Instant> {
         let deadline = self.slots.earliest_deadline().map(|deadline| deadline + DEADLINE_GRAIN);
-        deadline.into_iter().chain(self.look_at).min()
+        deadline.into_iter().chain(self.next_check_at).min()
     }
 
     /// Asks the server to end a watch, or the wait of a write for more copies.
@@ -279,12 +294,13 @@ impl ConnectionState {
 
     /// Queues a request that belongs to no call, so its answer will be dropped. Returns the request's id.
     fn queue_without_call(&mut self, operation: Operation<'_>, deadline_ms: u32) -> u64 {
+        // The slot only supplies an id that no call has. Once the slot is freed, the answer matches nothing.
         let id = self.slots.insert(None);
-        let before = self.output.len();
+        let frame_start = self.output.len();
         operation.encode(id, deadline_ms, &mut self.output);
-        self.note_queued_frame(id, before);
-        let nobody = self.slots.remove(id);
-        debug_assert!(nobody.is_none());
+        self.note_queued_frame(id, frame_start);
+        let old_waker = self.slots.remove(id);
+        debug_assert!(old_waker.is_none());
         id
     }
 }

@@ -21,33 +21,34 @@ impl Link {
         mut deadline: Deadline,
         answers: Answers,
     ) -> Result<Result<u64, Answer>, Error> {
-        // While `waited` is set, this call counts as waiting for a slot. When the value is dropped, a slot
+        // While `waiter` is set, this call counts as waiting for a slot. When the value is dropped, a slot
         // that is still reserved for this call goes to the next waiting call.
-        let mut waited: Option<SlotWaiter<'_>> = None;
+        let mut waiter: Option<SlotWaiter<'_>> = None;
         loop {
             match error {
-                BeginError::Shut(reason) => return Ok(Err(Answer::Unconnected(reason))),
+                BeginError::BackingOff(reason) => return Ok(Err(Answer::Unconnected(reason))),
+                // Unlike `Unconnected`, this answer does not mark the server as unreachable.
                 BeginError::Replaced(reason) => return Ok(Err(Answer::Unsent(reason))),
                 BeginError::Failed(error) => return Err(error),
                 // The call has used up its time waiting for a slot.
-                BeginError::Late if waited.is_some() => return Ok(Err(Answer::Full)),
+                BeginError::Late if waiter.is_some() => return Ok(Err(Answer::Full)),
                 BeginError::Late => return Ok(Err(Answer::LateUnsent)),
                 BeginError::NoFreeSlot if self.settings.when_full == WhenFull::Refuse => {
                     return Err(Error::InFlight);
                 }
                 BeginError::NoFreeSlot => {}
             }
-            drop(waited.take());
-            waited = self.wait_for_slot(deadline.at).await;
-            if waited.is_none() {
+            drop(waiter.take());
+            waiter = self.wait_for_slot(deadline.at).await;
+            if waiter.is_none() {
                 return Ok(Err(Answer::Full));
             }
-            // Some time has passed, and the server must be told the shorter timeout.
+            // Some time has passed, and the server must get the shorter timeout.
             deadline.refresh();
-            let was_told = waited.as_ref().is_some_and(|waited| waited.was_told);
-            match self.take_slot(operation, deadline, answers, was_told, None) {
+            let has_reservation = waiter.as_ref().is_some_and(|waiter| waiter.has_reservation);
+            match self.take_slot(operation, deadline, answers, has_reservation, None) {
                 Ok(id) => return Ok(Ok(id)),
-                Err(again) => error = again,
+                Err(next_error) => error = next_error,
             }
         }
     }
@@ -55,25 +56,26 @@ impl Link {
     /// Waits until a slot may be free, or returns none at the deadline. This takes a timer for each waiting call, which
     /// is expensive, but calls rarely have to wait.
     async fn wait_for_slot(&self, deadline: Instant) -> Option<SlotWaiter<'_>> {
-        let mut freed = self.freed.listen();
+        // Listen before checking again, so that a slot that becomes free in between is not missed.
+        let mut slot_freed = self.slot_freed.listen();
         lock(&self.state).slot_waiters += 1;
-        let mut waiting = SlotWaiter { link: self, was_told: false };
+        let mut waiter = SlotWaiter { link: self, has_reservation: false };
         if lock(&self.state).has_free_slot() {
-            return Some(waiting);
+            return Some(waiter);
         }
         loop {
-            let look_at = deadline.min(runtime::now() + WATCH_CHECK_INTERVAL);
-            if within(Timer::at(look_at), &mut freed).await.is_some() {
-                waiting.was_told = true;
-                return Some(waiting);
+            let next_check_at = deadline.min(runtime::now() + WATCH_CHECK_INTERVAL);
+            if within(Timer::at(next_check_at), &mut slot_freed).await.is_some() {
+                waiter.has_reservation = true;
+                return Some(waiter);
             }
-            if look_at == deadline {
+            if next_check_at == deadline {
                 return None;
             }
             // Check for a free slot from time to time. A free slot wakes only one waiting call. If the
             // application no longer polls that call, nothing else would wake this one.
             if lock(&self.state).has_free_slot() {
-                return Some(waiting);
+                return Some(waiter);
             }
         }
     }
@@ -82,7 +84,7 @@ impl Link {
 struct SlotWaiter<'a> {
     link: &'a Link,
     /// Whether a free slot is reserved for this call.
-    was_told: bool,
+    has_reservation: bool,
 }
 
 impl Drop for SlotWaiter<'_> {
@@ -90,7 +92,7 @@ impl Drop for SlotWaiter<'_> {
         let mut state = lock(&self.link.state);
         state.slot_waiters -= 1;
         // If waiting calls are gone, the slots that were reserved for them are free again.
-        state.reserved = state.reserved.min(state.slot_waiters);
-        self.link.tell_of_free_slots(state);
+        state.reserved_slots = state.reserved_slots.min(state.slot_waiters);
+        self.link.offer_free_slots(state);
     }
 }

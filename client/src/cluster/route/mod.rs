@@ -12,7 +12,7 @@
 //! - A server keeps its position in the list. A server that the caller named also keeps its address. When any
 //!   other server moves, its new address replaces the old one. When it leaves the cluster, a new node may get
 //!   its position.
-//! - A server is called *lost* while it does not answer or lags behind. It gets no reads while another one
+//! - A server is *avoided* while it does not answer or lags behind. It gets no reads while another one
 //!   can answer. It is available again once it has accepted a connection, has answered a read that had
 //!   nowhere else to go, or has answered the client's own [probe](Route::next_probe). So no call of the
 //!   application has to wait for a hanging server just to find out whether it is available again.
@@ -39,7 +39,7 @@ use crate::runtime;
 
 const SERVERS_MAX: usize = 64;
 
-/// How long a measured latency is valid, and how long a lost server is not asked where the leader is.
+/// How long a measured latency is valid, and how long an avoided server is not asked where the leader is.
 const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// After this many failed connections in a row, the client also tries the address that the cluster reports
@@ -51,12 +51,12 @@ struct Server {
     address: Arc<str>,
     node: Option<NodeId>,
     /// The node that has accepted the last connection. Unlike `node`, no report of another server changes it.
-    answered: Option<NodeId>,
+    last_node: Option<NodeId>,
     /// The address that the cluster reports for this server. It comes from the server's own handshake, or
     /// before that from another server. None if no server has reported it.
-    reported: Option<String>,
+    reported_address: Option<String>,
     /// Whether the caller has named this server.
-    is_named: bool,
+    is_named_by_caller: bool,
     /// Whether the server has ever answered at this address.
     was_reached: bool,
     /// Whether the last connection has broken, or the last attempt to connect has failed or is overdue.
@@ -69,7 +69,7 @@ struct Server {
     latency: Option<(Duration, Instant)>,
     /// When the client began to avoid the server, or has last probed it since then. None while the server is
     /// available.
-    lost: Option<Instant>,
+    avoided_at: Option<Instant>,
     /// Whether the client avoids the server only because the server lagged behind: it had not applied an
     /// entry that a read needed.
     was_behind: bool,
@@ -94,56 +94,57 @@ pub(crate) struct Route {
     /// The address of the leader, as a server has last reported it.
     leader_address: String,
     /// The server to try while no leader is known.
-    cursor: usize,
+    search_cursor: usize,
     /// The next server for [`ReadFrom::Spread`].
-    next: usize,
+    spread_cursor: usize,
     /// The servers that calls have skipped, and that the client has yet to dial.
-    dials: Vec<usize>,
+    pending_dials: Vec<usize>,
 }
 
 impl Server {
     fn new(address: Arc<str>, node: Option<NodeId>) -> Self {
-        let reported = node.map(|_| address.to_string());
+        let reported_address = node.map(|_| address.to_string());
         Self {
             address,
             node,
-            answered: None,
-            is_named: reported.is_none(),
-            reported,
+            last_node: None,
+            is_named_by_caller: reported_address.is_none(),
+            reported_address,
             was_reached: false,
             is_unreachable: false,
             is_dedicated: false,
             is_unformed: false,
             latency: None,
-            lost: None,
+            avoided_at: None,
             was_behind: false,
             refusal: None,
             failures: 0,
         }
     }
 
-    fn is_lost(&self, now: Instant) -> bool {
-        self.lost.is_some_and(|lost| now.saturating_duration_since(lost) < MEASUREMENT_AGE_MAX)
+    fn is_recently_avoided(&self, now: Instant) -> bool {
+        self.avoided_at
+            .is_some_and(|avoided_at| now.saturating_duration_since(avoided_at) < MEASUREMENT_AGE_MAX)
     }
 
     /// Whether the cluster itself has reported the node at this address. Otherwise the address is one that
     /// only the caller has named, for example that of a proxy.
     fn has_reported_address(&self) -> bool {
-        self.reported.as_deref() == Some(&*self.address)
+        self.reported_address.as_deref() == Some(&*self.address)
     }
 
     fn has_introduced_itself_as(&self, node: &NodeAddress) -> bool {
-        self.answered == Some(node.node) && self.reported.as_ref() == Some(&node.address)
+        self.last_node == Some(node.node) && self.reported_address.as_ref() == Some(&node.address)
     }
 
     /// Whether the client knows this address only from other nodes, and has never had an answer there.
     fn is_unverified(&self) -> bool {
-        !self.is_named && !self.was_reached
+        !self.is_named_by_caller && !self.was_reached
     }
 
     /// Whether the server can be asked where the leader is.
     fn is_usable(&self, now: Instant) -> bool {
-        self.refusal.is_none() && !self.is_lost(now)
+        self.refusal.is_none() && !self.is_recently_avoided(now)
     }
 }
 
@@ -157,11 +158,11 @@ impl Route {
             discovers,
             leader: None,
             leader_address: String::new(),
-            cursor: 0,
-            next: 0,
-            dials: Vec::new(),
+            search_cursor: 0,
+            spread_cursor: 0,
+            pending_dials: Vec::new(),
         };
-        addresses.iter().for_each(|address| route.name(address));
+        addresses.iter().for_each(|address| route.add_named_server(address));
         route
     }
 
@@ -175,13 +176,13 @@ impl Route {
         Self { is_replaceable, ..self }
     }
 
-    /// Adds servers that a map of shards names, as far as there is room.
+    /// Adds servers that a map of shards names, up to [`SERVERS_MAX`].
     pub(crate) fn add(&mut self, addresses: &[String]) {
-        let room = SERVERS_MAX.saturating_sub(self.servers.len());
-        addresses.iter().take(room).for_each(|address| self.name(address));
+        let free_positions = SERVERS_MAX.saturating_sub(self.servers.len());
+        addresses.iter().take(free_positions).for_each(|address| self.add_named_server(address));
     }
 
-    fn name(&mut self, address: &str) {
+    fn add_named_server(&mut self, address: &str) {
         if !self.servers.iter().any(|server| *server.address == *address) {
             self.servers.push(Server::new(address.into(), None));
         }
@@ -209,7 +210,7 @@ impl Route {
 
     /// Returns the position of the server for a call that only the leader can answer.
     pub(crate) fn for_leader(&self) -> usize {
-        self.leader.unwrap_or(self.cursor)
+        self.leader.unwrap_or(self.search_cursor)
     }
 
     /// Returns the position of the server for a read that any replica may answer.
@@ -223,170 +224,185 @@ impl Route {
     /// Returns the positions of all servers that may answer reads. Those that the client avoids come last,
     /// beginning with the one that it has avoided for longest.
     pub(crate) fn readers(&self) -> Vec<usize> {
-        let mut readers: Vec<_> = (0..self.servers.len()).filter(|at| self.may_answer_reads(*at)).collect();
-        readers.sort_by_key(|at| self.servers[*at].lost);
+        let mut readers: Vec<_> =
+            (0..self.servers.len()).filter(|index| self.may_answer_reads(*index)).collect();
+        readers.sort_by_key(|index| self.servers[*index].avoided_at);
         readers
     }
 
     /// Returns the positions of the servers that may answer reads, without those that the client avoids.
     pub(crate) fn readable(&self) -> impl Iterator<Item = usize> {
-        (0..self.servers.len()).filter(|at| self.is_readable(*at))
+        (0..self.servers.len()).filter(|index| self.is_readable(*index))
     }
 
-    fn is_readable(&self, at: usize) -> bool {
-        self.may_answer_reads(at) && self.servers[at].lost.is_none()
+    fn is_readable(&self, index: usize) -> bool {
+        self.may_answer_reads(index) && self.servers[index].avoided_at.is_none()
     }
 
-    fn may_answer_reads(&self, at: usize) -> bool {
-        let server = &self.servers[at];
-        self.is_for_reads(server) && server.refusal.is_none() && !self.is_duplicate(at)
+    fn may_answer_reads(&self, index: usize) -> bool {
+        let server = &self.servers[index];
+        self.is_for_reads(server) && server.refusal.is_none() && !self.is_duplicate(index)
     }
 
     /// Whether an earlier server in the list is the same node, and is available.
-    fn is_duplicate(&self, at: usize) -> bool {
-        let Some(node) = self.servers[at].node else { return false };
-        self.servers[..at].iter().any(|other| other.node == Some(node) && other.lost.is_none())
+    fn is_duplicate(&self, index: usize) -> bool {
+        let Some(node) = self.servers[index].node else { return false };
+        self.servers[..index].iter().any(|other| other.node == Some(node) && other.avoided_at.is_none())
     }
 
     /// Returns a server that the client avoids, if its last probe is `pause` ago. The probe finds out whether
     /// the server is [available](Self::mark_available) again.
     pub(crate) fn next_probe(&mut self, now: Instant, pause: Duration) -> Option<usize> {
-        let was_lost =
-            |server: &Server| server.lost.is_some_and(|lost| now.saturating_duration_since(lost) >= pause);
-        let at =
-            (0..self.servers.len()).find(|at| was_lost(&self.servers[*at]) && self.may_answer_reads(*at))?;
-        self.servers[at].lost = Some(now);
-        Some(at)
+        let is_probe_due = |server: &Server| {
+            server.avoided_at.is_some_and(|avoided_at| now.saturating_duration_since(avoided_at) >= pause)
+        };
+        let index = (0..self.servers.len())
+            .find(|index| is_probe_due(&self.servers[*index]) && self.may_answer_reads(*index))?;
+        // The pause restarts now, so that concurrent reads cause only one probe.
+        self.servers[index].avoided_at = Some(now);
+        Some(index)
     }
 
     /// Whether the client avoids the server because it lagged behind. Reads then return to it only after it
     /// has caught up.
-    pub(crate) fn was_behind(&self, at: usize) -> bool {
-        self.servers[at].was_behind
+    pub(crate) fn was_behind(&self, index: usize) -> bool {
+        self.servers[index].was_behind
     }
 
     /// Notes that a server is available again, so that the client no longer avoids it.
-    pub(crate) fn mark_available(&mut self, at: usize) {
-        self.servers[at].lost = None;
-        self.servers[at].is_unreachable = false;
+    pub(crate) fn mark_available(&mut self, index: usize) {
+        self.servers[index].avoided_at = None;
+        self.servers[index].is_unreachable = false;
     }
 
     /// Returns the servers to dial in the background. If one of them answers, its welcome brings the calls there.
     pub(crate) fn take_dials(&mut self) -> Vec<usize> {
-        std::mem::take(&mut self.dials)
+        std::mem::take(&mut self.pending_dials)
     }
 
     fn nearest(&mut self, now: Instant) -> usize {
         let is_stale = |server: &Server| {
-            server.latency.is_none_or(|(_, at)| now.saturating_duration_since(at) >= MEASUREMENT_AGE_MAX)
+            server.latency.is_none_or(|(_, measured_at)| {
+                now.saturating_duration_since(measured_at) >= MEASUREMENT_AGE_MAX
+            })
         };
         // If a server's latency is unknown or too old, one read goes there to measure it.
-        let stale = self.readable().find(|at| is_stale(&self.servers[*at]));
-        if let Some(at) = stale {
-            let latency = self.servers[at].latency.map_or(Duration::MAX, |(latency, _)| latency);
-            self.servers[at].latency = Some((latency, now));
-            return at;
+        let stale_index = self.readable().find(|index| is_stale(&self.servers[*index]));
+        if let Some(index) = stale_index {
+            let latency = self.servers[index].latency.map_or(Duration::MAX, |(latency, _)| latency);
+            // Renewing the time now keeps further reads from following, in case the server hangs. An unmeasured server
+            // ranks last until it answers.
+            self.servers[index].latency = Some((latency, now));
+            return index;
         }
-        let latency = |at: &usize| self.servers[*at].latency.map(|(latency, _)| latency);
+        let latency = |index: &usize| self.servers[*index].latency.map(|(latency, _)| latency);
         self.readable().min_by_key(latency).unwrap_or_else(|| self.longest_avoided_server())
     }
 
     fn spread(&mut self) -> usize {
         for _ in 0..self.servers.len() {
-            let at = self.next % self.servers.len();
-            self.next = at + 1;
-            if self.is_readable(at) {
-                return at;
+            let index = self.spread_cursor % self.servers.len();
+            self.spread_cursor = index + 1;
+            if self.is_readable(index) {
+                return index;
             }
         }
         self.longest_avoided_server()
     }
 
     fn is_for_reads(&self, server: &Server) -> bool {
-        self.discovers || server.is_named
+        self.discovers || server.is_named_by_caller
     }
 
     /// Returns the server for a read when the client avoids all suitable ones: the one that it has avoided
     /// for longest.
     fn longest_avoided_server(&self) -> usize {
-        let eligible = (0..self.servers.len())
-            .filter(|at| self.is_for_reads(&self.servers[*at]) && !self.is_duplicate(*at));
-        eligible.min_by_key(|at| self.servers[*at].lost).unwrap_or_else(|| self.for_leader())
+        let eligible_indexes = (0..self.servers.len())
+            .filter(|index| self.is_for_reads(&self.servers[*index]) && !self.is_duplicate(*index));
+        eligible_indexes
+            .min_by_key(|index| self.servers[*index].avoided_at)
+            .unwrap_or_else(|| self.for_leader())
     }
 
     /// Notes the latency of an answered read.
-    pub(crate) fn note_read_latency(&mut self, at: usize, took: Duration, now: Instant) {
-        let server = &mut self.servers[at];
+    pub(crate) fn note_read_latency(&mut self, index: usize, sample: Duration, now: Instant) {
+        let server = &mut self.servers[index];
         let latency = match server.latency {
-            Some((known, _)) if known != Duration::MAX => (known * 7 + took) / 8,
-            _ => took,
+            // The weight of 1/8 is that of TCP's smoothed round trip. `Duration::MAX` stands for no measurement.
+            Some((average, _)) if average != Duration::MAX => (average * 7 + sample) / 8,
+            _ => sample,
         };
         server.latency = Some((latency, now));
-        server.lost = None;
+        server.avoided_at = None;
     }
 
     /// Notes that a server has accepted the client. Fails if the server belongs to another cluster than the
     /// first server that accepted the client.
-    pub(crate) fn welcomed(&mut self, at: usize, welcome: &Welcome) -> Result<(), HelloRefusal> {
+    pub(crate) fn note_welcome(&mut self, index: usize, welcome: &Welcome) -> Result<(), HelloRefusal> {
         self.check_cluster(welcome)?;
-        let own = welcome.nodes.iter().find(|node| node.node == welcome.node);
+        let own_entry = welcome.nodes.iter().find(|node| node.node == welcome.node);
         // A node that was removed from the cluster does not list itself in `welcome.nodes`. A new node may
         // have the same node number now, so do not identify a removed node by its number.
-        let is_member = own.is_some() || welcome.nodes.is_empty();
-        let was_skipped = self.servers[at].is_unreachable || self.is_hidden(at);
-        let server = &mut self.servers[at];
+        let is_member = own_entry.is_some() || welcome.nodes.is_empty();
+        // This must be read before the updates below erase it.
+        let was_skipped = self.servers[index].is_unreachable || self.is_hidden(index);
+        let server = &mut self.servers[index];
         server.was_reached = true;
-        let is_same_node = server.answered.replace(welcome.node).is_none_or(|node| node == welcome.node);
+        let is_same_node = server.last_node.replace(welcome.node).is_none_or(|node| node == welcome.node);
         server.is_unformed = welcome.cluster_id.is_none();
         server.node = is_member.then_some(welcome.node);
-        server.reported = own.map(|own| own.address.clone());
+        server.reported_address = own_entry.map(|own_entry| own_entry.address.clone());
+        // An address that has led to two nodes, or that its node does not advertise, may be that of a load balancer.
         server.is_dedicated = is_same_node && !server.is_unformed && server.has_reported_address();
         server.refusal = None;
         server.failures = 0;
-        self.mark_available(at);
+        self.mark_available(index);
         self.add_reported_nodes(welcome);
-        if self.leader == Some(at) && welcome.leader.is_none() {
+        if self.leader == Some(index) && welcome.leader.is_none() {
             // This server is not the leader: a leader names itself in its welcome.
             self.leader = None;
-            self.cursor = at;
+            self.search_cursor = index;
         }
+        // This server's hint may be stale. If the known leader is wrong, its own refusal will show that.
         if self.leader.is_some() {
             return Ok(());
         }
-        self.leader = welcome.leader.as_ref().and_then(|hint| self.follow(at, hint));
+        self.leader = welcome.leader.as_ref().and_then(|hint| self.resolve_leader_hint(index, hint));
         if self.leader.is_none() && was_skipped {
             // Of the servers that are being dialled, the first that answers gets the calls.
-            self.cursor = at;
+            self.search_cursor = index;
         }
         Ok(())
     }
 
     /// Whether the client is bound to a cluster. It must then use no server that has not shown that cluster's id.
-    pub(crate) fn is_bound(&self) -> bool {
+    pub(crate) fn is_bound_to_cluster(&self) -> bool {
         self.cluster.is_some() && !self.is_replaceable
     }
 
     /// Whether a server has welcomed the client without the id of its cluster.
-    pub(crate) fn is_unformed(&self, at: usize) -> bool {
-        self.servers[at].is_unformed
+    pub(crate) fn is_unformed(&self, index: usize) -> bool {
+        self.servers[index].is_unformed
     }
 
     /// Notes that a server has just shown that it leads.
-    pub(crate) fn leads(&mut self, at: usize) {
-        self.leader = Some(at);
-        self.leader_address = self.servers[at].reported.clone().unwrap_or_default();
+    pub(crate) fn mark_leader(&mut self, index: usize) {
+        self.leader = Some(index);
+        self.leader_address = self.servers[index].reported_address.clone().unwrap_or_default();
     }
 
-    /// Notes which leader another server has named, while the server at `at` is silent.
-    pub(crate) fn named_instead_of(&mut self, at: usize, leader: &NodeAddress) {
-        if self.servers[at].node != Some(leader.node) {
-            self.not_leader(at, Some(leader));
+    /// Notes which leader another server has named, while the server at `index` is silent.
+    pub(crate) fn note_leader_hint(&mut self, index: usize, leader: &NodeAddress) {
+        // While the others still name the silent server, writes have nowhere better to go.
+        if self.servers[index].node != Some(leader.node) {
+            self.note_not_leader(index, Some(leader));
         }
     }
 
     /// Lets reads go elsewhere until a silent server answers again. Writes go there until another leader is known.
-    pub(crate) fn mark_silent(&mut self, at: usize, now: Instant) {
-        (self.servers[at].lost, self.servers[at].was_behind) = (Some(now), false);
+    pub(crate) fn mark_silent(&mut self, index: usize, now: Instant) {
+        self.servers[index].avoided_at = Some(now);
+        self.servers[index].was_behind = false;
     }
 
     fn check_cluster(&mut self, welcome: &Welcome) -> Result<(), HelloRefusal> {
@@ -400,97 +416,103 @@ impl Route {
 
     /// Notes that a server is not the leader. `hint` is the leader that the server has named. That is the server
     /// itself if it was elected while it held its refusal. Returns whether calls now go elsewhere.
-    pub(crate) fn not_leader(&mut self, at: usize, hint: Option<&NodeAddress>) -> bool {
-        if self.for_leader() != at {
+    pub(crate) fn note_not_leader(&mut self, index: usize, hint: Option<&NodeAddress>) -> bool {
+        // Many calls report the same refusal, and only the first may advance the search.
+        if self.for_leader() != index {
             return true;
         }
-        if let Some(hint) = hint.filter(|hint| self.servers[at].has_introduced_itself_as(hint)) {
+        if let Some(hint) = hint.filter(|hint| self.servers[index].has_introduced_itself_as(hint)) {
             self.leader_address.clone_from(&hint.address);
-            self.leader = Some(at);
+            self.leader = Some(index);
             return false;
         }
-        if self.only_has_number_of_leader(at) {
-            self.servers[at].node = None;
+        // If a replaced machine kept the leader's number, each hint would lead back to that machine.
+        if self.only_has_number_of_leader(index) {
+            self.servers[index].node = None;
         }
-        self.leader = hint.and_then(|hint| self.follow(at, hint)).filter(|leader| *leader != at);
+        // A hint may lead back to the address that has just refused, as behind a load balancer.
+        self.leader =
+            hint.and_then(|hint| self.resolve_leader_hint(index, hint)).filter(|leader| *leader != index);
         if self.leader.is_none() {
-            self.advance_leader_search(at);
+            self.advance_leader_search(index);
         }
-        self.for_leader() != at
+        self.for_leader() != index
     }
 
     /// Returns the position of the leader that a server has last named, if the address that the leader advertises
     /// seems [hidden](Self::is_hidden).
     pub(crate) fn leader_out_of_reach(&self) -> Option<usize> {
-        let at = self.servers.iter().position(|server| *server.address == *self.leader_address)?;
-        let leader = &self.servers[at];
-        let is_reached = |server: &Server| server.node == leader.node && server.was_reached;
-        (self.is_hidden(at) && !self.servers.iter().any(|other| is_reached(other) && other.lost.is_none()))
-            .then_some(at)
+        let index = self.servers.iter().position(|server| *server.address == *self.leader_address)?;
+        let leader = &self.servers[index];
+        // The advertised address does not matter if another address leads to the same node.
+        let is_reached =
+            |server: &Server| server.node == leader.node && server.was_reached && server.avoided_at.is_none();
+        (self.is_hidden(index) && !self.servers.iter().any(is_reached)).then_some(index)
     }
 
     /// Returns the other node to which the address of `leader` has led, as that of a load balancer may.
-    pub(crate) fn met_instead_of(&self, leader: &NodeAddress) -> Option<NodeId> {
+    pub(crate) fn other_node_at_address_of(&self, leader: &NodeAddress) -> Option<NodeId> {
         let server = self.servers.iter().find(|server| *server.address == *leader.address)?;
-        server.answered.filter(|node| *node != leader.node)
+        server.last_node.filter(|node| *node != leader.node)
     }
 
     /// Returns the node that has accepted the last connection to a server.
-    pub(crate) fn answered(&self, at: usize) -> Option<NodeId> {
-        self.servers[at].answered
+    pub(crate) fn last_node(&self, index: usize) -> Option<NodeId> {
+        self.servers[index].last_node
     }
 
     /// Returns the node at a position in the list, if it is known.
-    pub(crate) fn node(&self, at: usize) -> Option<NodeId> {
-        self.servers[at].node
+    pub(crate) fn node(&self, index: usize) -> Option<NodeId> {
+        self.servers[index].node
     }
 
     /// Returns a node that has accepted the client, and is still available.
     pub(crate) fn reached_node(&self) -> Option<NodeId> {
         self.servers
             .iter()
-            .filter(|server| server.was_reached && server.lost.is_none())
+            .filter(|server| server.was_reached && server.avoided_at.is_none())
             .find_map(|server| server.node)
     }
 
     /// Notes that a server is not ready. A leader is ready after a moment, so calls still go there. Another
     /// replica may have no data for a long time, so calls avoid it. Returns whether calls now go elsewhere.
-    fn not_ready(&mut self, at: usize) -> bool {
-        (self.leader != Some(at) || self.only_has_number_of_leader(at)) && self.not_leader(at, None)
+    fn note_not_ready(&mut self, index: usize) -> bool {
+        (self.leader != Some(index) || self.only_has_number_of_leader(index))
+            && self.note_not_leader(index, None)
     }
 
     /// Whether this server only seems to be the leader. It has the leader's node number, but its own address
     /// differs from the leader's reported address. So it may be an old machine that was replaced.
-    fn only_has_number_of_leader(&self, at: usize) -> bool {
-        let reported = &self.servers[at].reported;
-        self.leader == Some(at) && reported.as_ref().is_some_and(|own| *own != self.leader_address)
+    fn only_has_number_of_leader(&self, index: usize) -> bool {
+        let reported_address = &self.servers[index].reported_address;
+        self.leader == Some(index) && reported_address.as_ref().is_some_and(|own| *own != self.leader_address)
     }
 
     /// Notes that a server has refused the client for having too many connections. So the server's address is right.
-    pub(crate) fn turned_away(&mut self, at: usize) {
-        self.servers[at].was_reached = true;
+    pub(crate) fn note_too_many_connections(&mut self, index: usize) {
+        self.servers[index].was_reached = true;
     }
 
     /// Notes that there is no connection to a server. `refusal` is the reason if the next attempt to connect
     /// will fail, too.
-    pub(crate) fn lost(&mut self, at: usize, refusal: Option<Error>, now: Instant) {
-        self.servers[at].refusal = refusal;
-        self.servers[at].failures += 1;
-        self.mark_unreachable(at, now);
+    pub(crate) fn note_connection_loss(&mut self, index: usize, refusal: Option<Error>, now: Instant) {
+        self.servers[index].refusal = refusal;
+        self.servers[index].failures += 1;
+        self.mark_unreachable(index, now);
     }
 
     /// Notes that a call has got no connection to a server. The attempt to connect may still succeed.
-    pub(crate) fn mark_unreachable(&mut self, at: usize, now: Instant) {
-        self.servers[at].is_unreachable = true;
-        self.avoid(at, now);
+    pub(crate) fn mark_unreachable(&mut self, index: usize, now: Instant) {
+        self.servers[index].is_unreachable = true;
+        self.avoid(index, now);
     }
 
     /// Makes the client avoid a server until it is available again.
-    pub(crate) fn avoid(&mut self, at: usize, now: Instant) {
-        self.mark_silent(at, now);
-        if self.for_leader() == at {
+    pub(crate) fn avoid(&mut self, index: usize, now: Instant) {
+        self.mark_silent(index, now);
+        if self.for_leader() == index {
             self.leader = None;
-            self.advance_leader_search(at);
+            self.advance_leader_search(index);
         }
     }
 
@@ -499,69 +521,72 @@ impl Route {
     /// To find the leader, the client asks the server that it asked last time, if that one is available. If
     /// the client asked the next server in the list after each refused write, it would run into a hanging
     /// server again and again.
-    pub(crate) fn avoid_without_quorum(&mut self, at: usize, now: Instant) {
-        let asked = self.cursor;
-        self.avoid(at, now);
-        if asked != at && self.servers[asked].is_usable(now) {
-            self.cursor = asked;
+    pub(crate) fn avoid_without_quorum(&mut self, index: usize, now: Instant) {
+        let last_asked = self.search_cursor;
+        self.avoid(index, now);
+        if last_asked != index && self.servers[last_asked].is_usable(now) {
+            self.search_cursor = last_asked;
         }
     }
 
     /// Notes that a server has not applied an entry that a read needs. Reads go to other servers until it has
     /// applied that entry.
-    fn mark_behind(&mut self, at: usize, now: Instant) {
-        self.avoid(at, now);
-        self.servers[at].was_behind = true;
+    fn mark_behind(&mut self, index: usize, now: Instant) {
+        self.avoid(index, now);
+        self.servers[index].was_behind = true;
     }
 
     /// Notes that a replica answers pings but has not answered a read in time. It may lag behind, so reads go
     /// elsewhere until it has caught up. Writes still go there if it is the leader.
-    pub(crate) fn mark_slow(&mut self, at: usize, now: Instant) {
-        self.servers[at].lost = Some(now);
-        self.servers[at].was_behind = true;
+    pub(crate) fn mark_slow(&mut self, index: usize, now: Instant) {
+        self.servers[index].avoided_at = Some(now);
+        self.servers[index].was_behind = true;
     }
 
     pub(crate) fn refused_by_all(&self) -> Option<Error> {
-        let all = self.servers.iter().all(|server| server.refusal.is_some());
-        self.servers.last().filter(|_| all)?.refusal.clone()
+        let have_all_refused = self.servers.iter().all(|server| server.refusal.is_some());
+        self.servers.last().filter(|_| have_all_refused)?.refusal.clone()
     }
 
     /// Chooses the next server to ask who the leader is, preferably one that the client does not avoid. The
-    /// server at `at` could not help, so it comes last.
+    /// server at `index` could not help, so it comes last.
     ///
     /// The search always continues after the server that was asked last, even if a server has named a leader
     /// meanwhile. So each server gets its turn. This matters if the client cannot reach the leader at the
     /// address that the nodes report, but only at one that the caller has named.
-    fn advance_leader_search(&mut self, at: usize) {
+    fn advance_leader_search(&mut self, index: usize) {
         let now = runtime::now();
-        let (asked, count) = (self.cursor, self.servers.len());
-        let others = (1..=count).map(|step| (asked + step) % count).filter(|other| *other != at);
+        let last_asked = self.search_cursor;
+        let count = self.servers.len();
+        let others = (1..=count).map(|step| (last_asked + step) % count).filter(|other| *other != index);
         // A named address may lead to another node next time.
-        let others =
-            others.chain([at]).filter(|other| self.servers[*other].is_named || !self.is_duplicate(*other));
-        let (mut hidden, others): (Vec<_>, Vec<_>) = others.partition(|other| self.is_hidden(*other));
+        let others = others
+            .chain([index])
+            .filter(|other| self.servers[*other].is_named_by_caller || !self.is_duplicate(*other));
+        let (mut hidden_indexes, others): (Vec<_>, Vec<_>) = others.partition(|other| self.is_hidden(*other));
         let is_usable = |other: &usize| self.servers[*other].is_usable(now);
-        let usable = others.iter().copied().find(is_usable);
+        let usable_index = others.iter().copied().find(is_usable);
         // A hidden server is dialled whenever the search could have chosen it.
-        hidden.retain(|other| usable.is_none() || is_usable(other));
-        self.dials.append(&mut hidden);
-        self.cursor = usable.or(others.first().copied()).unwrap_or(at);
+        hidden_indexes.retain(|other| usable_index.is_none() || is_usable(other));
+        self.pending_dials.append(&mut hidden_indexes);
+        // If all servers are avoided, they still take turns, because any of them may be back.
+        self.search_cursor = usable_index.or(others.first().copied()).unwrap_or(index);
     }
 
     /// Whether a server's address is probably in a network that the client cannot reach.
-    fn is_hidden(&self, at: usize) -> bool {
-        self.servers[at].is_unverified()
+    fn is_hidden(&self, index: usize) -> bool {
+        self.servers[index].is_unverified()
             && self.servers.iter().any(|server| server.is_unverified() && server.is_unreachable)
     }
 
-    /// Returns the position of the leader that the server at `at` has named. Returns none if calls should not wait at
-    /// the leader's advertised address, because a new connection to `at` may reach the leader sooner.
-    fn follow(&mut self, at: usize, hint: &NodeAddress) -> Option<usize> {
+    /// Returns the position of the leader that the server at `index` has named. Returns none if calls should not wait
+    /// at the leader's advertised address, because a new connection to `index` may reach the leader sooner.
+    fn resolve_leader_hint(&mut self, index: usize, hint: &NodeAddress) -> Option<usize> {
         self.leader_address.clone_from(&hint.address);
-        self.leave_old_address(hint);
-        let leader = self.find(hint)?;
-        if !self.servers[at].is_dedicated && self.is_hidden(leader) {
-            self.dials.push(leader);
+        self.forget_old_address(hint);
+        let leader = self.find_or_add(hint)?;
+        if !self.servers[index].is_dedicated && self.is_hidden(leader) {
+            self.pending_dials.push(leader);
             return None;
         }
         Some(leader)
@@ -569,14 +594,15 @@ impl Route {
 
     /// Forgets the old address of a node, because the cluster now reports another one. An address that the
     /// caller named and the cluster did not report is kept, because it may still lead to the node.
-    fn leave_old_address(&mut self, node: &NodeAddress) {
+    fn forget_old_address(&mut self, node: &NodeAddress) {
         let is_listed = self.servers.iter().any(|server| *server.address == *node.address);
         for server in &mut self.servers {
             let is_old = server.node == Some(node.node) && *server.address != *node.address;
             if !is_old || !server.has_reported_address() {
                 continue;
             }
-            match server.is_named || is_listed {
+            // A named server keeps its address, and no address may be in the list twice.
+            match server.is_named_by_caller || is_listed {
                 true => server.node = None,
                 false => *server = Server::new(node.address.as_str().into(), Some(node.node)),
             }
@@ -584,37 +610,43 @@ impl Route {
     }
 
     /// Returns the position of a node in the list. Adds the node if it is new or seems to have moved, and
-    /// there is room.
-    fn find(&mut self, node: &NodeAddress) -> Option<usize> {
+    /// the list is not full.
+    fn find_or_add(&mut self, node: &NodeAddress) -> Option<usize> {
         let is_same_node = |server: &Server| server.node == Some(node.node);
-        let is_there = |server: &Server| *server.address == *node.address;
-        for server in self.servers.iter_mut().filter(|server| is_there(server)) {
-            server.is_dedicated &= server.answered == Some(node.node);
+        let has_address = |server: &Server| *server.address == *node.address;
+        // If another node has answered at this node's address, several nodes may share that address.
+        for server in self.servers.iter_mut().filter(|server| has_address(server)) {
+            server.is_dedicated &= server.last_node == Some(node.node);
         }
-        let known = (0..).zip(&self.servers).filter(|(_, server)| is_same_node(server) || is_there(server));
+        let candidates =
+            (0..).zip(&self.servers).filter(|(_, server)| is_same_node(server) || has_address(server));
         // Of several equally good servers, take the first one, because the caller may have named it.
-        let best = known.min_by_key(|(_, server)| {
-            if is_same_node(server) && server.lost.is_none() { 0 } else { 1 + server.failures }
+        let best = candidates.min_by_key(|(_, server)| {
+            if is_same_node(server) && server.avoided_at.is_none() { 0 } else { 1 + server.failures }
         });
-        if let Some((at, server)) = best
-            && (server.failures < FAILURES_TO_MOVE || self.servers.iter().any(is_there))
+        // After repeated failures, the reported address is worth a try, unless it is in the list already.
+        if let Some((index, server)) = best
+            && (server.failures < FAILURES_TO_MOVE || self.servers.iter().any(has_address))
         {
-            let server = &mut self.servers[at];
+            let server = &mut self.servers[index];
             server.node = Some(node.node);
-            if is_there(server) {
-                server.reported.get_or_insert_with(|| node.address.clone());
+            if has_address(server) {
+                server.reported_address.get_or_insert_with(|| node.address.clone());
             }
-            return Some(at);
+            return Some(index);
         }
-        let moved = Server::new(node.address.as_str().into(), Some(node.node));
-        if let Some(at) = self.servers.iter().position(|server| is_same_node(server) && !server.is_named) {
-            self.servers[at] = moved;
-            return Some(at);
+        let new_server = Server::new(node.address.as_str().into(), Some(node.node));
+        // Reusing the node's position keeps the list from growing with each move.
+        if let Some(index) =
+            self.servers.iter().position(|server| is_same_node(server) && !server.is_named_by_caller)
+        {
+            self.servers[index] = new_server;
+            return Some(index);
         }
         if self.servers.len() >= SERVERS_MAX {
             return None;
         }
-        self.servers.push(moved);
+        self.servers.push(new_server);
         Some(self.servers.len() - 1)
     }
 }

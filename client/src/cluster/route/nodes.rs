@@ -26,7 +26,7 @@ impl Route {
     /// Returns the servers that the caller has named, and that have turned out to be in other clusters.
     pub(crate) fn outsiders(&self) -> Vec<String> {
         let is_outsider = |server: &&Server| {
-            server.is_named
+            server.is_named_by_caller
                 && matches!(
                     server.refusal,
                     Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. })
@@ -37,9 +37,9 @@ impl Route {
 
     /// Whether the client could still choose another cluster: it is bound to none, and has an address that has not
     /// failed, and is not among the nodes in `welcome`.
-    pub(crate) fn has_choice(&self, at: usize, welcome: &Welcome) -> bool {
+    pub(crate) fn may_choose_other_cluster(&self, index: usize, welcome: &Welcome) -> bool {
         let is_other = |(other, server): (usize, &Server)| {
-            other != at
+            other != index
                 && server.failures == 0
                 && welcome.nodes.iter().all(|node| *node.address != *server.address)
         };
@@ -52,17 +52,18 @@ impl Route {
     /// connections. Returns whether the server is the leader, because only the leader is sure to know all
     /// nodes. Fails if the server belongs to another cluster.
     pub(crate) fn note_reported_nodes(&mut self, welcome: &Welcome) -> Result<bool, HelloRefusal> {
-        if welcome.cluster_id.is_none() && self.is_bound() {
+        // A node without a cluster id may be forming another cluster, whose nodes must not enter the list.
+        if welcome.cluster_id.is_none() && self.is_bound_to_cluster() {
             return Ok(false);
         }
         self.check_cluster(welcome)?;
         self.add_reported_nodes(welcome);
         // A follower also reports the address of its leader, which may have changed.
         if let Some(leader) = &welcome.leader {
-            self.leave_old_address(leader);
-            self.find(leader);
+            self.forget_old_address(leader);
+            self.find_or_add(leader);
         }
-        Ok(leads(welcome))
+        Ok(is_from_leader(welcome))
     }
 
     /// Adds the nodes that a server has reported.
@@ -70,11 +71,11 @@ impl Route {
         // Only the leader is sure to know which nodes have moved or left. Another node may have been cut off
         // meanwhile.
         for node in &welcome.nodes {
-            if leads(welcome) {
-                self.leave_old_address(node);
+            if is_from_leader(welcome) {
+                self.forget_old_address(node);
                 self.replace_departed_server(node, &welcome.nodes);
             }
-            self.find(node);
+            self.find_or_add(node);
         }
     }
 
@@ -83,17 +84,18 @@ impl Route {
     /// replaced.
     fn replace_departed_server(&mut self, new: &NodeAddress, nodes: &[NodeAddress]) {
         let is_other = |server: &Server| server.node != Some(new.node) && *server.address != *new.address;
-        let has_left =
-            |server: &Server| !server.is_named && nodes.iter().all(|node| server.node != Some(node.node));
+        let has_left = |server: &Server| {
+            !server.is_named_by_caller && nodes.iter().all(|node| server.node != Some(node.node))
+        };
         if self.servers.iter().all(is_other)
-            && let Some(at) = self.servers.iter().position(has_left)
+            && let Some(index) = self.servers.iter().position(has_left)
         {
-            self.servers[at] = Server::new(new.address.as_str().into(), Some(new.node));
+            self.servers[index] = Server::new(new.address.as_str().into(), Some(new.node));
         }
     }
 }
 
 /// Whether the server that has sent this answer to the handshake is the leader.
-fn leads(welcome: &Welcome) -> bool {
+fn is_from_leader(welcome: &Welcome) -> bool {
     welcome.leader.as_ref().is_some_and(|leader| leader.node == welcome.node)
 }

@@ -22,18 +22,18 @@ pub(crate) struct Detour {
 
 impl Route {
     /// Notes that a server has refused a call. Returns none if the refusal is no reason to leave the server.
-    pub(crate) fn refused(&mut self, at: usize, refusal: &Refusal, now: Instant) -> Option<Detour> {
+    pub(crate) fn note_refusal(&mut self, index: usize, refusal: &Refusal, now: Instant) -> Option<Detour> {
         let changes_server = match refusal {
-            Refusal::NotLeader { leader } => self.not_leader(at, leader.as_ref()),
-            Refusal::NotReady(_) => self.not_ready(at),
+            Refusal::NotLeader { leader } => self.note_not_leader(index, leader.as_ref()),
+            Refusal::NotReady(_) => self.note_not_ready(index),
             Refusal::Behind { .. } => {
-                self.mark_behind(at, now);
+                self.mark_behind(index, now);
                 true
             }
             Refusal::Stopping => {
                 // A removed node says this for as long as it runs, and its address may pass to a new member.
-                self.servers[at].is_dedicated = false;
-                self.avoid(at, now);
+                self.servers[index].is_dedicated = false;
+                self.avoid(index, now);
                 true
             }
             _ => return None,
@@ -41,13 +41,13 @@ impl Route {
         // Without discovery, the leader is of no use to a read that may go only to the named servers.
         let is_for_leader = matches!(refusal, Refusal::NotLeader { .. });
         let leader = self.leader.map(|leader| &self.servers[leader]);
-        let knows_better = leader
+        let has_usable_leader = leader
             .is_some_and(|leader| !leader.is_unreachable && (is_for_leader || self.is_for_reads(leader)));
-        Some(Detour { changes_server, redials: !knows_better && !self.servers[at].is_dedicated })
+        Some(Detour { changes_server, redials: !has_usable_leader && !self.servers[index].is_dedicated })
     }
 
-    /// Whether writes go to the `silent` server, and a new connection to the server at `at` may reach its node.
-    pub(crate) fn may_bypass(&self, at: usize, silent: usize) -> bool {
-        self.for_leader() == silent && !self.servers[at].is_dedicated
+    /// Whether writes go to the silent server, and a new connection to the server at `index` may reach its node.
+    pub(crate) fn may_bypass(&self, index: usize, silent_index: usize) -> bool {
+        self.for_leader() == silent_index && !self.servers[index].is_dedicated
     }
 }

@@ -26,14 +26,14 @@ fn route(addresses: &[&str]) -> Route {
     Route::new(&addresses.iter().map(|address| (*address).to_owned()).collect::<Vec<_>>(), true)
 }
 
-fn address_of(route: &Route, at: usize) -> &str {
-    &route.servers[at].address
+fn address_of(route: &Route, index: usize) -> &str {
+    &route.servers[index].address
 }
 
 #[test]
 fn the_nodes_that_a_server_names_are_found_and_its_leader_is_asked() {
     let mut route = route(&["host1:7401"]);
-    route.welcomed(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
+    route.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
     assert_eq!(route.addresses().count(), 3);
     assert_eq!(address_of(&route, route.for_leader()), "host3:7401");
 }
@@ -41,20 +41,20 @@ fn the_nodes_that_a_server_names_are_found_and_its_leader_is_asked() {
 #[test]
 fn a_server_that_is_not_ready_is_left_unless_it_leads() {
     let mut route = route(&["host1:7401", "host2:7401"]);
-    assert!(route.not_ready(0));
-    route.welcomed(1, &welcome(2, Some(2), &[])).unwrap();
-    assert!(!route.not_ready(1), "it soon will be");
+    assert!(route.note_not_ready(0));
+    route.note_welcome(1, &welcome(2, Some(2), &[])).unwrap();
+    assert!(!route.note_not_ready(1), "it soon will be");
     assert_eq!(address_of(&route, route.for_leader()), "host2:7401");
-    route.welcomed(1, &welcome(2, None, &[])).unwrap(); // The disk of node 2 was replaced.
-    assert!(route.not_ready(1));
+    route.note_welcome(1, &welcome(2, None, &[])).unwrap(); // The disk of node 2 was replaced.
+    assert!(route.note_not_ready(1));
     assert_eq!(address_of(&route, route.for_leader()), "host1:7401");
 }
 
 #[test]
 fn a_server_that_was_named_otherwise_is_kept_as_it_was_named() {
     let mut route = route(&["proxy1:1", "proxy2:1"]);
-    route.welcomed(1, &welcome(2, None, &[])).unwrap();
-    route.welcomed(0, &welcome(1, Some(2), &[1, 2, 3])).unwrap();
+    route.note_welcome(1, &welcome(2, None, &[])).unwrap();
+    route.note_welcome(0, &welcome(1, Some(2), &[1, 2, 3])).unwrap();
     assert_eq!(address_of(&route, route.for_leader()), "proxy2:1");
     assert_eq!(route.addresses().count(), 3, "only node 3 is new");
 }
@@ -63,26 +63,28 @@ fn a_server_that_was_named_otherwise_is_kept_as_it_was_named() {
 fn a_node_that_has_moved_is_found_where_it_is_said_to_be_now() {
     let mut route = route(&["proxy1:1", "host2:7401"]);
     let now = Instant::now();
-    route.welcomed(0, &welcome(1, None, &[1, 2, 3])).unwrap();
-    route.welcomed(1, &welcome(2, None, &[1, 2, 3])).unwrap();
+    route.note_welcome(0, &welcome(1, None, &[1, 2, 3])).unwrap();
+    route.note_welcome(1, &welcome(2, None, &[1, 2, 3])).unwrap();
     let count = route.addresses().count();
     for round in 1..100 {
         let moved = |id| NodeAddress { address: format!("moved{round}:{id}"), ..node(id) };
         for id in [1, 3] {
-            let at = route.find(&moved(id)).unwrap();
-            while route.find(&moved(id)) == Some(at) && address_of(&route, at) != moved(id).address {
-                route.lost(at, None, now); // Two failures show that the node has moved.
+            let index = route.find_or_add(&moved(id)).unwrap();
+            while route.find_or_add(&moved(id)) == Some(index)
+                && address_of(&route, index) != moved(id).address
+            {
+                route.note_connection_loss(index, None, now); // Two failures show that the node has moved.
             }
-            let at = route.find(&moved(id)).unwrap();
-            assert_eq!(address_of(&route, at), moved(id).address);
-            route.welcomed(at, &welcome(id, None, &[])).unwrap();
-            assert!(route.readable().any(|readable| readable == at), "it is reached by no other address");
+            let index = route.find_or_add(&moved(id)).unwrap();
+            assert_eq!(address_of(&route, index), moved(id).address);
+            route.note_welcome(index, &welcome(id, None, &[])).unwrap();
+            assert!(route.readable().any(|readable| readable == index), "it is reached by no other address");
         }
     }
     assert_eq!(route.addresses().count(), count + 1, "node 1, beside what the caller has named");
-    route.welcomed(0, &welcome(1, None, &[])).unwrap();
-    let at = route.find(&node(1)).unwrap();
-    assert_eq!(address_of(&route, at), "proxy1:1", "as it was named, if it can be");
+    route.note_welcome(0, &welcome(1, None, &[])).unwrap();
+    let index = route.find_or_add(&node(1)).unwrap();
+    assert_eq!(address_of(&route, index), "proxy1:1", "as it was named, if it can be");
     assert_eq!(route.readable().count(), 3);
 }
 
@@ -91,32 +93,32 @@ fn a_proxy_whose_connection_broke_is_tried_again_before_what_is_behind_it() {
     let mut route = route(&["proxy1:1", "proxy2:1"]);
     let now = Instant::now();
     for id in [1, 2] {
-        route.welcomed(usize::from(id) - 1, &welcome(id, None, &[1, 2])).unwrap();
+        route.note_welcome(usize::from(id) - 1, &welcome(id, None, &[1, 2])).unwrap();
     }
-    route.lost(0, None, now);
-    assert_eq!(route.find(&node(1)), Some(0), "it may only have broken");
-    route.lost(0, None, now);
-    let behind = route.find(&node(1)).unwrap();
+    route.note_connection_loss(0, None, now);
+    assert_eq!(route.find_or_add(&node(1)), Some(0), "it may only have broken");
+    route.note_connection_loss(0, None, now);
+    let behind = route.find_or_add(&node(1)).unwrap();
     assert_eq!(address_of(&route, behind), "host1:7401");
     for _ in 0..2 {
-        route.lost(behind, None, now);
+        route.note_connection_loss(behind, None, now);
     }
-    assert_eq!(route.find(&node(1)), Some(0), "both are tried in turn");
+    assert_eq!(route.find_or_add(&node(1)), Some(0), "both are tried in turn");
 }
 
 #[test]
 fn many_calls_with_the_same_news_move_on_once() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
-    assert!(route.not_leader(0, None));
-    assert!(route.not_leader(0, None), "that is no news of the one that is asked now");
+    assert!(route.note_not_leader(0, None));
+    assert!(route.note_not_leader(0, None), "that is no news of the one that is asked now");
     assert_eq!(route.for_leader(), 1);
 }
 
 #[test]
 fn a_leader_that_is_lost_is_left_for_one_that_is_not() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
-    route.lost(1, None, Instant::now());
-    route.lost(0, None, Instant::now());
+    route.note_connection_loss(1, None, Instant::now());
+    route.note_connection_loss(0, None, Instant::now());
     assert_eq!(route.for_leader(), 2, "b is lost, too");
 }
 
@@ -126,10 +128,10 @@ fn a_leader_without_a_quorum_is_left_for_the_server_that_was_asked_last() {
     for _ in 0..3 {
         route.avoid_without_quorum(0, Instant::now());
         assert_eq!(route.for_leader(), 1, "host3 may hang");
-        assert!(route.not_leader(1, Some(&node(1))));
+        assert!(route.note_not_leader(1, Some(&node(1))));
         assert_eq!(route.for_leader(), 0);
     }
-    route.lost(1, None, Instant::now());
+    route.note_connection_loss(1, None, Instant::now());
     route.avoid_without_quorum(0, Instant::now());
     assert_eq!(route.for_leader(), 2, "the one that was asked last is lost");
 }
@@ -139,11 +141,11 @@ fn a_leader_that_cannot_be_reached_at_its_own_address_is_found_at_the_one_that_t
     let mut route = route(&["proxy1:1", "proxy2:1", "proxy3:1"]);
     for _ in 0..10 {
         match route.for_leader() {
-            at @ 0..3 => {
-                route.welcomed(at, &welcome(at as u8 + 1, Some(3), &[1, 2, 3])).unwrap();
-                route.not_leader(at, Some(&node(3)));
+            index @ 0..3 => {
+                route.note_welcome(index, &welcome(index as u8 + 1, Some(3), &[1, 2, 3])).unwrap();
+                route.note_not_leader(index, Some(&node(3)));
             }
-            at => route.lost(at, None, Instant::now()), // Only the nodes can connect to `host3`.
+            index => route.note_connection_loss(index, None, Instant::now()), // Only the nodes can connect to `host3`.
         }
     }
     assert_eq!(address_of(&route, route.for_leader()), "proxy3:1");
@@ -154,12 +156,12 @@ fn a_leader_is_found_although_the_machine_that_it_has_replaced_still_answers() {
     let leader = NodeAddress { address: "new3:7401".into(), ..node(3) };
     for has_state in [true, false] {
         let mut route = route(&["host1:7401", "proxy3:1"]);
-        route.welcomed(1, &welcome(3, None, &[1, 3])).unwrap();
-        assert!(route.not_leader(0, Some(&leader)));
+        route.note_welcome(1, &welcome(3, None, &[1, 3])).unwrap();
+        assert!(route.note_not_leader(0, Some(&leader)));
         assert_eq!(route.for_leader(), 1, "it is node 3, as far as the client knows");
-        let goes_on = if has_state { route.not_leader(1, None) } else { route.not_ready(1) };
+        let goes_on = if has_state { route.note_not_leader(1, None) } else { route.note_not_ready(1) };
         assert!(goes_on);
-        assert!(route.not_leader(0, Some(&leader)));
+        assert!(route.note_not_leader(0, Some(&leader)));
         assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
     }
 }
@@ -169,11 +171,11 @@ fn a_leader_that_has_moved_is_asked_at_its_new_address_at_once() {
     let leader = NodeAddress { address: "new3:7401".into(), ..node(3) };
     for named in [&["host1:7401"][..], &["host1:7401", "host3:7401"]] {
         let mut route = route(named);
-        route.welcomed(0, &welcome(1, None, &[1, 3])).unwrap();
+        route.note_welcome(0, &welcome(1, None, &[1, 3])).unwrap();
         assert_eq!(address_of(&route, 1), "host3:7401");
-        assert!(route.not_leader(0, Some(&leader)));
+        assert!(route.note_not_leader(0, Some(&leader)));
         assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
-        let found = route.readable().find(|at| address_of(&route, *at) == "new3:7401");
+        let found = route.readable().find(|index| address_of(&route, *index) == "new3:7401");
         assert!(found.is_some(), "its old address keeps no reads from it");
     }
 }
@@ -181,20 +183,20 @@ fn a_leader_that_has_moved_is_asked_at_its_new_address_at_once() {
 #[test]
 fn a_leader_that_stays_reports_new_nodes_which_take_the_positions_of_those_that_have_left() {
     let mut route = route(&["host1:7401"]);
-    route.welcomed(0, &welcome(1, Some(1), &[1])).unwrap();
+    route.note_welcome(0, &welcome(1, Some(1), &[1])).unwrap();
     for new in 3..=NodeId::MAX.get() {
         route.note_reported_nodes(&welcome(1, Some(1), &[1, new - 1, new])).unwrap();
         assert_eq!(route.addresses().count(), 3);
     }
-    route.lost(0, None, Instant::now());
+    route.note_connection_loss(0, None, Instant::now());
     assert!(["host62:7401", "host63:7401"].contains(&address_of(&route, route.for_leader())));
 }
 
 #[test]
 fn a_server_that_has_only_reported_the_nodes_is_not_available_again() {
     let mut route = route(&["host1:7401", "host2:7401"]);
-    route.welcomed(0, &welcome(1, Some(1), &[1, 2])).unwrap();
-    route.lost(0, None, Instant::now());
+    route.note_welcome(0, &welcome(1, Some(1), &[1, 2])).unwrap();
+    route.note_connection_loss(0, None, Instant::now());
     route.note_reported_nodes(&welcome(1, Some(1), &[1, 2])).unwrap();
     assert_eq!(route.for_leader(), 1);
     assert_eq!(route.readable().collect::<Vec<_>>(), [1]);
@@ -203,23 +205,23 @@ fn a_server_that_has_only_reported_the_nodes_is_not_available_again() {
 #[test]
 fn a_node_that_was_removed_is_not_taken_for_another_that_has_its_number_now() {
     let mut route = route(&["host1:7401", "host3:7401"]);
-    route.welcomed(1, &welcome(3, None, &[1])).unwrap();
-    assert!(route.not_leader(0, Some(&NodeAddress { address: "new3:7401".into(), ..node(3) })));
+    route.note_welcome(1, &welcome(3, None, &[1])).unwrap();
+    assert!(route.note_not_leader(0, Some(&NodeAddress { address: "new3:7401".into(), ..node(3) })));
     assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
 }
 
 #[test]
 fn a_node_that_names_itself_as_it_did_in_its_welcome_is_the_leader() {
     let mut route = route(&["proxy1:1", "host2:7401"]);
-    route.welcomed(0, &welcome(1, None, &[1, 2])).unwrap();
-    assert!(!route.not_leader(0, Some(&node(1))));
+    route.note_welcome(0, &welcome(1, None, &[1, 2])).unwrap();
+    assert!(!route.note_not_leader(0, Some(&node(1))));
     assert_eq!(route.leader(), Some(0));
 }
 
 #[test]
 fn a_server_whose_address_is_named_is_otherwise_asked_again_only_after_the_others() {
     let mut route = route(&["host1:7401", "host2:7401"]);
-    assert!(route.not_leader(0, Some(&node(1))));
+    assert!(route.note_not_leader(0, Some(&node(1))));
     assert_eq!(route.for_leader(), 1);
 }
 
@@ -229,11 +231,11 @@ fn reads_go_to_the_fastest_and_now_and_then_to_the_others() {
     let now = Instant::now();
     let first: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, now)).collect();
     assert_eq!(first, [0, 1, 2], "each is measured");
-    for (at, ms) in [(0, 5), (1, 2), (2, 9)] {
-        route.note_read_latency(at, Duration::from_millis(ms), now);
+    for (index, ms) in [(0, 5), (1, 2), (2, 9)] {
+        route.note_read_latency(index, Duration::from_millis(ms), now);
     }
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 1);
-    route.lost(1, None, now);
+    route.note_connection_loss(1, None, now);
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 0);
     let later = now + MEASUREMENT_AGE_MAX;
     let again: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, later)).collect();
@@ -244,7 +246,7 @@ fn reads_go_to_the_fastest_and_now_and_then_to_the_others() {
 fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back() {
     let mut route = route(&["a:1", "b:1"]);
     let lost = Instant::now();
-    route.lost(0, None, lost);
+    route.note_connection_loss(0, None, lost);
     assert_eq!(route.next_probe(lost, MEASUREMENT_AGE_MAX), None, "it has just been found out");
     let reads = |route: &mut Route, now| {
         [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.for_read(read_from, now))
@@ -264,8 +266,8 @@ fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back(
 fn reads_that_have_nowhere_else_to_go_show_that_a_server_is_back() {
     let mut route = route(&["a:1", "b:1"]);
     let now = Instant::now();
-    route.lost(1, None, now);
-    route.lost(0, None, now + MEASUREMENT_AGE_MAX);
+    route.note_connection_loss(1, None, now);
+    route.note_connection_loss(0, None, now + MEASUREMENT_AGE_MAX);
     for read_from in [ReadFrom::Nearest, ReadFrom::Spread] {
         assert_eq!(route.for_read(read_from, now), 1, "the one that was lost first");
     }
@@ -276,11 +278,11 @@ fn reads_that_have_nowhere_else_to_go_show_that_a_server_is_back() {
 #[test]
 fn without_discovery_only_the_leader_is_found() {
     let mut route = Route::new(&["host1:7401".to_owned()], false);
-    route.welcomed(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
+    route.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
     assert_eq!(address_of(&route, route.for_leader()), "host3:7401");
     let now = Instant::now();
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 0);
-    route.lost(0, None, now);
+    route.note_connection_loss(0, None, now);
     assert_eq!(route.for_read(ReadFrom::Nearest, now), 0, "there is no other");
     assert_eq!(route.for_read(ReadFrom::Spread, now), 0);
 }
@@ -289,18 +291,18 @@ fn without_discovery_only_the_leader_is_found() {
 fn a_server_of_another_cluster_of_the_same_name_is_refused() {
     let mut route = route(&["a:1", "b:1"]);
     let of = |id| Welcome { cluster_id: Some(ClusterId([id; 16])), ..welcome(id, None, &[]) };
-    route.welcomed(0, &welcome(1, None, &[])).unwrap(); // The cluster had not formed yet.
-    route.welcomed(0, &of(1)).unwrap();
+    route.note_welcome(0, &welcome(1, None, &[])).unwrap(); // The cluster had not formed yet.
+    route.note_welcome(0, &of(1)).unwrap();
     let refusal = HelloRefusal::OtherFormation(ClusterId([2; 16]));
     assert_eq!(route.note_reported_nodes(&of(2)), Err(refusal.clone()));
-    assert_eq!(route.welcomed(1, &of(2)), Err(refusal));
+    assert_eq!(route.note_welcome(1, &of(2)), Err(refusal));
 }
 
 #[test]
 fn spread_reads_go_round() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     let now = Instant::now();
-    route.lost(1, None, now);
+    route.note_connection_loss(1, None, now);
     let all: Vec<_> = (0..4).map(|_| route.for_read(ReadFrom::Spread, now)).collect();
     assert_eq!(all, [0, 2, 0, 2]);
 }
@@ -312,16 +314,16 @@ fn a_client_that_nobody_lets_in_is_told_why() {
         let refusal = HelloRefusal::OtherCluster("other".into());
         Some(Error::HelloRefused { server: server.into(), refusal })
     };
-    route.lost(0, refused("a:1"), Instant::now());
+    route.note_connection_loss(0, refused("a:1"), Instant::now());
     assert_eq!(route.refused_by_all(), None);
-    route.lost(1, refused("b:1"), Instant::now());
+    route.note_connection_loss(1, refused("b:1"), Instant::now());
     assert_eq!(route.refused_by_all(), refused("b:1"));
 }
 
 #[test]
 fn a_follower_that_is_asked_for_the_nodes_tells_where_the_leader_is_now() {
     let mut route = route(&["host1:7401"]);
-    route.welcomed(0, &welcome(1, Some(1), &[1, 2, 3])).unwrap();
+    route.note_welcome(0, &welcome(1, Some(1), &[1, 2, 3])).unwrap();
     let moved = NodeAddress { address: "new2:7401".into(), ..node(2) };
     let mut report = welcome(1, Some(2), &[1, 2, 3]);
     (report.leader, report.nodes[1]) = (Some(moved.clone()), moved);
@@ -336,7 +338,7 @@ fn formed(id: u8, leader: Option<u8>) -> Welcome {
 }
 
 fn redials(route: &mut Route, refusal: &Refusal) -> bool {
-    route.refused(0, refusal, Instant::now()).is_some_and(|detour| detour.redials)
+    route.note_refusal(0, refusal, Instant::now()).is_some_and(|detour| detour.redials)
 }
 
 #[test]
@@ -352,7 +354,7 @@ fn only_an_address_that_may_lead_to_another_node_is_dialled_again() {
         ("host1:7401", formed(1, None), Refusal::Stopping, true),
     ] {
         let mut route = route(&[address]);
-        route.welcomed(0, &welcome).unwrap();
+        route.note_welcome(0, &welcome).unwrap();
         assert_eq!(redials(&mut route, &refusal), expected, "{address}, {welcome:?}, {refusal:?}");
     }
 }
@@ -361,7 +363,7 @@ fn only_an_address_that_may_lead_to_another_node_is_dialled_again() {
 fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_background() {
     let naming = |id| Refusal::NotLeader { leader: Some(node(id)) };
     let mut route = route(&["balancer:1"]);
-    route.welcomed(0, &formed(1, None)).unwrap();
+    route.note_welcome(0, &formed(1, None)).unwrap();
     assert!(!redials(&mut route, &naming(2)));
     assert_eq!((route.for_leader(), route.take_dials()), (1, vec![]));
 
@@ -370,7 +372,7 @@ fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_backgroun
     assert!(redials(&mut route, &naming(3)));
     assert!(route.for_leader() == 0 && route.take_dials().contains(&2));
 
-    route.welcomed(2, &formed(3, Some(3))).unwrap();
+    route.note_welcome(2, &formed(3, Some(3))).unwrap();
     assert_eq!(route.leader(), Some(2));
     assert!(!redials(&mut route, &naming(3)));
 }
@@ -379,7 +381,7 @@ fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_backgroun
 fn a_reader_without_discovery_dials_again_although_it_knows_the_leader() {
     for discovers in [false, true] {
         let mut route = Route::new(&["balancer:1".to_owned()], discovers);
-        route.welcomed(0, &formed(1, Some(2))).unwrap();
+        route.note_welcome(0, &formed(1, Some(2))).unwrap();
         assert_eq!(redials(&mut route, &Refusal::Stopping), !discovers);
     }
 }
@@ -387,8 +389,8 @@ fn a_reader_without_discovery_dials_again_although_it_knows_the_leader() {
 #[test]
 fn a_balancer_is_asked_although_it_has_led_to_the_same_node_as_a_tunnel() {
     let mut route = route(&["tunnel:1", "balancer:1"]);
-    (0..2).for_each(|at| route.welcomed(at, &formed(1, None)).unwrap());
-    assert!(route.not_leader(0, None));
+    (0..2).for_each(|index| route.note_welcome(index, &formed(1, None)).unwrap());
+    assert!(route.note_not_leader(0, None));
     assert_eq!(route.for_leader(), 1);
 }
 
@@ -396,7 +398,7 @@ fn a_balancer_is_asked_although_it_has_led_to_the_same_node_as_a_tunnel() {
 fn an_address_that_has_led_to_two_nodes_is_dialled_again() {
     for (earlier, expected) in [(1, false), (2, true)] {
         let mut route = route(&["host1:7401"]);
-        [earlier, 1].into_iter().for_each(|id| route.welcomed(0, &formed(id, None)).unwrap());
+        [earlier, 1].into_iter().for_each(|id| route.note_welcome(0, &formed(id, None)).unwrap());
         assert_eq!(redials(&mut route, &NO_LEADER), expected);
     }
 }
@@ -404,9 +406,9 @@ fn an_address_that_has_led_to_two_nodes_is_dialled_again() {
 #[test]
 fn a_leader_is_out_of_reach_only_until_another_address_has_led_to_it() {
     let mut route = route(&["balancer:1"]);
-    route.welcomed(0, &formed(1, Some(2))).unwrap();
-    route.lost(1, None, Instant::now());
+    route.note_welcome(0, &formed(1, Some(2))).unwrap();
+    route.note_connection_loss(1, None, Instant::now());
     assert_eq!(route.leader_out_of_reach(), Some(1));
-    route.welcomed(0, &formed(2, Some(2))).unwrap();
+    route.note_welcome(0, &formed(2, Some(2))).unwrap();
     assert_eq!(route.leader_out_of_reach(), None);
 }
