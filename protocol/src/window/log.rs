@@ -1,47 +1,73 @@
-//! The window of a leader's log. All connections share the log, and only writes that wait before it can take turns.
-//! So its queue is as short as its links and disks allow.
+//! The window of a leader's log, whose path leads from the append of an entry to its application.
+//!
+//! It differs from the window of a connection in three ways:
+//!
+//! - All connections share the log, and only writes that wait before it can take turns. So its queue is as short as
+//!   its links and disks allow.
+//! - A batch mixes writes with different timeouts. So the target suits the most urgent recent write.
+//! - A full log finishes only large batches, which do not show the latency. So it *probes* now and then, as in BBR: it
+//!   drains, and then takes one write alone.
 
 use std::time::Duration;
 
-use super::{InitialWindow, MEMORY, Window, Work};
+use super::{InitialWindow, MEMORY_PERIOD, QUEUE_DELAY_MAX, Seconds, Window, Work};
 
 const INITIAL_WINDOW: InitialWindow = InitialWindow { floor: 4 << 10, burst: 256 << 10 };
 
 /// This queue keeps links busy, even if a thread is late.
-const QUEUE_DELAY: Duration = Duration::from_millis(100);
+const QUEUE_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// An entry waits for two syncs. A queue of twice as many lets their batches grow.
 const QUEUE_SYNCS: u32 = 4;
 
-/// With a queue of this many small syncs, a disk spends nine tenths of its time on bytes. More would only add delay.
-const QUEUE_DISTANCES_MAX: u32 = 20;
+/// A queue of this many latencies takes two syncs, so a disk spends nine tenths of its time on bytes. A longer queue
+/// would only add delay.
+const QUEUE_LATENCIES_MAX: u32 = 20;
 
-/// A timeout of fewer distances counts as this many, as its target would keep the log idle for all other writes.
-const TIMEOUT_DISTANCES_MIN: u32 = 8;
+/// A timeout counts as at least this many latencies of small work.
+const TIMEOUT_LATENCIES_MIN: u32 = 8;
 
-/// A [`Window`] whose target suits the most urgent recent write.
+/// The timeouts of the writes in one period.
+#[derive(Clone, Copy, Debug)]
+struct TimeoutRange {
+    shortest: Duration,
+    longest: Duration,
+}
+
+impl Default for TimeoutRange {
+    fn default() -> Self {
+        Self { shortest: Duration::MAX, longest: Duration::ZERO }
+    }
+}
+
+/// The batch that measures the latency.
+#[derive(Clone, Copy, Debug)]
+struct Probe {
+    last_index: u64,
+    entered_at: Duration,
+}
+
+/// A [`Window`] for batches of entries.
 #[derive(Debug)]
 pub struct LogWindow {
     /// The batches that are not applied, each by its last entry.
     pub window: Window,
-    /// The shortest timeouts of this period and of the last one. A period lasts until it has one.
-    timeouts: [Duration; 2],
-    /// The longest timeouts of the same two periods.
-    longest_timeouts: [Duration; 2],
-    period_ends: Duration,
-    /// The batch that measures the latency, and when it has entered.
-    probe: Option<(u64, Duration)>,
+    /// With two periods, each timeout counts for at least a whole period.
+    current_timeouts: TimeoutRange,
+    previous_timeouts: TimeoutRange,
+    period_ends_at: Duration,
+    probe: Option<Probe>,
 }
 
 impl Default for LogWindow {
     fn default() -> Self {
         let mut window = Window::new(INITIAL_WINDOW, Duration::ZERO);
-        window.queue_delay_max = QUEUE_DELAY.as_secs_f64();
+        window.queue_delay_max = QUEUE_DELAY_MIN.as_secs_f64();
         Self {
             window,
-            timeouts: [Duration::MAX; 2],
-            longest_timeouts: [Duration::ZERO; 2],
-            period_ends: Duration::ZERO,
+            current_timeouts: TimeoutRange::default(),
+            previous_timeouts: TimeoutRange::default(),
+            period_ends_at: Duration::ZERO,
             probe: None,
         }
     }
@@ -50,85 +76,158 @@ impl Default for LogWindow {
 impl LogWindow {
     /// Notes the timeout of a new write.
     pub fn note_timeout(&mut self, timeout: Duration) {
-        self.timeouts[0] = self.timeouts[0].min(timeout);
-        self.longest_timeouts[0] = self.longest_timeouts[0].max(timeout);
+        self.current_timeouts.shortest = self.current_timeouts.shortest.min(timeout);
+        self.current_timeouts.longest = self.current_timeouts.longest.max(timeout);
     }
 
+    /// The timeout from which the target follows.
+    ///
+    /// ```text
+    /// timeout = max(the shortest recent timeout, TIMEOUT_LATENCIES_MIN × small_work_latency)
+    /// ```
+    ///
+    /// Without the lower bound, one client with a very short timeout would keep the log idle for all others.
     fn timeout(&self) -> Duration {
-        self.timeouts[0].min(self.timeouts[1]).max(TIMEOUT_DISTANCES_MIN * self.window.distance())
+        let shortest = self.current_timeouts.shortest.min(self.previous_timeouts.shortest);
+        shortest.max(TIMEOUT_LATENCIES_MIN * self.window.small_work_latency())
     }
 
     /// Must be called regularly with the time that a sync takes now.
-    pub fn tick(&mut self, now: Duration, sync: Duration) {
-        let timeout = self.timeout();
-        let Self { window, .. } = self;
-        window.sync = sync.as_secs_f64();
-        let mut queue = QUEUE_SYNCS * sync;
-        if window.is_full(now) {
-            // The distance is out of date if all writes are large.
-            queue = queue.min((QUEUE_DISTANCES_MAX * window.distance()).max(window.latency()));
-        }
-        // A write may wait for one target before the log, and for another in it. So the time that large writes
-        // add to the target is taken from the queue, unless slow syncs need that queue.
-        let time_for_bytes = window.latency().saturating_sub(window.distance());
-        let affordable = (timeout / 3).saturating_sub(2 * time_for_bytes);
-        let needed = (QUEUE_SYNCS * window.distance()).max(window.latency());
-        queue = queue.min(affordable.max(needed));
-        window.queue_delay_max = queue.max(QUEUE_DELAY).as_secs_f64().min(super::QUEUE_DELAY_MAX);
-        if now >= self.period_ends && self.timeouts[0] < Duration::MAX {
-            self.timeouts = [Duration::MAX, self.timeouts[0]];
-            self.longest_timeouts = [Duration::ZERO, self.longest_timeouts[0]];
-            self.period_ends = now + MEMORY;
+    pub fn tick(&mut self, now: Duration, sync_time: Duration) {
+        self.window.sync_time = sync_time.as_secs_f64();
+        self.window.queue_delay_max = self.queue_delay_max(now, sync_time);
+        // A period lasts until it has a timeout, so that an idle log remembers what its clients need.
+        if now >= self.period_ends_at && self.current_timeouts.shortest < Duration::MAX {
+            self.previous_timeouts = std::mem::take(&mut self.current_timeouts);
+            self.period_ends_at = now + MEMORY_PERIOD;
         }
     }
 
-    /// A full log may only have a higher latency. So it drains now and then, and takes one write alone, as in BBR.
+    /// The longest queue in the target: what the disks can use, if the clients can afford it.
+    ///
+    /// ```text
+    /// queue_delay_max = min(useful_queue, affordable_queue), within QUEUE_DELAY_MIN and QUEUE_DELAY_MAX
+    /// ```
+    fn queue_delay_max(&self, now: Duration, sync_time: Duration) -> Seconds {
+        let queue = self.useful_queue(now, sync_time).min(self.affordable_queue());
+        queue.max(QUEUE_DELAY_MIN).as_secs_f64().min(QUEUE_DELAY_MAX)
+    }
+
+    /// The queue up to which larger batches raise the throughput of the disks.
+    ///
+    /// ```text
+    /// useful_queue = QUEUE_SYNCS × sync_time
+    /// in a full log, at most max(QUEUE_LATENCIES_MAX × small_work_latency, recent_latency)
+    /// ```
+    ///
+    /// In a full log, a longer queue makes larger batches, whose slower syncs would lengthen the queue again. The
+    /// bound ends that feedback.
+    fn useful_queue(&self, now: Duration, sync_time: Duration) -> Duration {
+        let queue = QUEUE_SYNCS * sync_time;
+        if self.window.is_full(now) {
+            queue.min(self.small_work_latencies(QUEUE_LATENCIES_MAX))
+        } else {
+            queue
+        }
+    }
+
+    /// The queue that the most urgent write can afford.
+    ///
+    /// ```text
+    /// affordable_queue = timeout / 3 − 2 × (recent_latency − small_work_latency)
+    /// at least max(QUEUE_SYNCS × small_work_latency, recent_latency)
+    /// ```
+    ///
+    /// A write may wait for one target before the log, and for another in it. So the time that large writes add to
+    /// the target is taken from the queue. The lower bound keeps group commit working if even small syncs are slow.
+    fn affordable_queue(&self) -> Duration {
+        let transfer_time = self.window.recent_latency().saturating_sub(self.window.small_work_latency());
+        (self.timeout() / 3).saturating_sub(2 * transfer_time).max(self.small_work_latencies(QUEUE_SYNCS))
+    }
+
+    fn small_work_latencies(&self, count: u32) -> Duration {
+        // If all writes are large, the latency of small work is out of date, and may be far too low.
+        (count * self.window.small_work_latency()).max(self.window.recent_latency())
+    }
+
     fn needs_probe(&self, now: Duration) -> bool {
-        self.window.is_full(now) && now.as_secs_f64() > self.window.probe_due
+        self.window.is_full(now) && now.as_secs_f64() > self.window.probe_due_at
     }
 
-    /// The load up to which a write may enter now.
+    /// The load up to which a write may enter now. The caller admits one write to a drained log at any limit.
+    /// `has_waited` says that the write comes from the queue before the log.
     pub fn limit(&self, now: Duration, has_waited: bool) -> usize {
+        // A probe delays writes, so it is made only if the window already holds writes back.
         if has_waited && self.needs_probe(now) {
             return 0;
         }
-        // After a change of leader, the retries of a flood have little time left. A larger burst for them would
-        // congest the links for all other clients.
+        // The burst suits the longest timeout. After a change of leader, the retries of a flood have little time
+        // left, and a larger burst for them would congest the links for all other clients.
         let timeout = self.timeout();
-        self.window.limit(now, timeout, self.longest_timeouts.into_iter().fold(timeout, Duration::max))
+        let burst_timeout = timeout.max(self.current_timeouts.longest).max(self.previous_timeouts.longest);
+        self.window.limit(now, timeout, burst_timeout)
     }
 
     /// Like [`Window::refuses`], for a write that waits before the log.
-    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration, is_flood: bool) -> bool {
-        // A log that drains for a probe is empty afterwards, so its present delay predicts nothing. A light client's
-        // write then waits only for the probe and for its own commit.
-        let fits_after_probe = !is_flood && self.needs_probe(now) && left > 2 * self.window.latency();
-        !fits_after_probe && self.window.refuses(now, left, timeout, is_flood)
+    pub fn refuses(&mut self, now: Duration, time_left: Duration, timeout: Duration, is_flood: bool) -> bool {
+        let may_wait = !is_flood && self.fits_after_probe(now, time_left);
+        !may_wait && self.window.refuses(now, time_left, timeout, is_flood)
     }
 
-    /// Adds a batch that ends with the entry `last`.
-    pub fn enter(&mut self, now: Duration, last: u64, size: usize, is_single: bool, has_waited: bool) {
+    /// Whether the log drains for a probe, after which a write can still commit.
+    ///
+    /// ```text
+    /// time_left > 2 × recent_latency
+    /// ```
+    ///
+    /// The log is empty afterwards, so its present delay predicts nothing. A light client's write then waits only for
+    /// the probe and for its own commit.
+    fn fits_after_probe(&self, now: Duration, time_left: Duration) -> bool {
+        self.needs_probe(now) && time_left > 2 * self.window.recent_latency()
+    }
+
+    /// Adds a batch that ends with the entry `last_index`.
+    pub fn enter(&mut self, now: Duration, last_index: u64, size: usize, is_single: bool, has_waited: bool) {
+        // Under this condition the limit is zero, so the batch is normally one write in a drained log.
         if has_waited && self.needs_probe(now) {
-            self.probe = Some((last, now));
+            self.probe = Some(Probe { last_index, entered_at: now });
         }
-        self.window.enter(now, last, Work { size, timeout: self.timeout(), is_single });
+        self.window.enter(now, last_index, Work { size, timeout: self.timeout(), is_single });
     }
 
     /// Notes that the entries up to `applied` are done. Returns the delay of the oldest batch among them.
     #[inline]
     pub fn finish(&mut self, now: Duration, applied: u64) -> Option<Duration> {
-        let count = self.window.flights().take_while(|(last, ..)| *last <= applied).count();
-        let age = (count > 0).then(|| self.window.age(now))?;
-        if let Some((_, entered)) = self.probe.take_if(|(last, _)| *last <= applied) {
-            self.window.latency = now.saturating_sub(entered).as_secs_f64();
-            self.window.postpone_probe(now, self.timeout());
-            self.window.counted = now; // The log was idle on purpose, which says nothing about its rate.
+        let count = self.window.flights().take_while(|(last_index, ..)| *last_index <= applied).count();
+        let delay = (count > 0).then(|| self.window.age(now))?;
+        if let Some(probe) = self.probe.take_if(|probe| probe.last_index <= applied) {
+            self.finish_probe(now, probe);
         }
         self.window.finish(now, count);
-        // Syncs that are slow for their bytes raise the target, but leave no room for a burst.
-        if age > QUEUE_DELAY && age > QUEUE_DELAY + QUEUE_SYNCS * self.window.latency() {
+        if self.is_slow_for_its_bytes(delay) {
             self.window.note_full(now);
         }
-        Some(age)
+        Some(delay)
+    }
+
+    fn finish_probe(&mut self, now: Duration, probe: Probe) {
+        self.window.recent_latency = now.saturating_sub(probe.entered_at).as_secs_f64();
+        self.window.postpone_probe(now, self.window.target(self.timeout()));
+        // The log was idle on purpose, which says nothing about its rate.
+        self.window.rate_measured_at = now;
+    }
+
+    /// Whether the bandwidth, and not the latency, has decided a batch's delay.
+    ///
+    /// ```text
+    /// delay > QUEUE_DELAY_MIN + QUEUE_SYNCS × recent_latency
+    /// ```
+    ///
+    /// The slow syncs of large batches raise the target, so such a batch may stay well within its target. The log is
+    /// full nevertheless, and must take no burst.
+    #[inline]
+    fn is_slow_for_its_bytes(&self, delay: Duration) -> bool {
+        // The first comparison saves the usual batch a conversion.
+        delay > QUEUE_DELAY_MIN && delay > QUEUE_DELAY_MIN + QUEUE_SYNCS * self.window.recent_latency()
     }
 }

@@ -1,60 +1,58 @@
 //! Congestion control for work that cannot be taken back: requests on a connection, and entries in a leader's log.
 //!
-//! A [`Window`] lets work onto such a path. The rest waits in its owner's queue, where it can still be refused. The
-//! window measures only delays, so a link, a disk or a CPU may be the limit. It has no clock.
+//! A [`Window`] admits work to such a *path*. The rest waits in its owner's queue, where it can still be refused. The
+//! window measures only delays, so a link, a disk or a CPU may be the bottleneck. It has no clock.
 //!
-//! 1. The *target* for the delay is two latencies, as group commit needs, and a queue of up to a third of the timeout.
-//! 2. The path takes what it finishes within the target at its recent rate. By Little's law, a steady load then never
-//!    waits while its delay is below the target. A path without a queue also takes a burst.
-//! 3. Nothing enters behind late work, which bounds the harm of a sudden slowdown.
-//! 4. Waiting work is refused once it would miss its timeout. The rest of a flood then waits less long, as in CoDel.
+//! | term | meaning |
+//! |---|---|
+//! | load | The bytes on the path |
+//! | age | How long the oldest work has been on the path |
+//! | latency | How long work takes on the empty path |
+//! | rate | The bytes that the path finishes in a second |
+//! | target | The delay that the window aims at: two latencies, and a queue of up to a third of the timeout |
+//! | full | Work has recently taken nearly its target, or has been refused, or the owner has noted congestion |
+//! | late | Work has taken much longer than its target |
+//! | flood | A sender that offers more than the path can finish. The owner of the window says which sender does |
+//!
+//! 1. The load may reach `rate × target`. By Little's law, a steady sender then never waits while its delay is below
+//!    the target.
+//! 2. A path that is not full and has no queue takes a burst instead, as its rate only shows what was offered so far.
+//! 3. Almost nothing enters behind late work, which bounds the harm of a sudden slowdown.
+//! 4. Waiting work is refused once it would miss its timeout. The rest of a flood is then refused earlier.
+//!
+//! This file tracks the work on the path. `admission` has rules 1 to 3, and `refusal` has rule 4. `estimates` measures
+//! the latency and the rate. `log` adds the rules that only a leader's log needs.
 
+mod admission;
+mod estimates;
 mod log;
+mod refusal;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use log::LogWindow;
-
-/// Work may queue on the path for this share of its timeout. The rest is for waiting, and for wrong estimates.
-const QUEUE_SHARE: f64 = 1.0 / 3.0;
+pub use self::log::LogWindow;
+use self::refusal::Refusing;
 
 /// No timeout allows a longer queue, as renewals of locks and calls with the default timeout wait in it, too.
 const QUEUE_DELAY_MAX: Seconds = 0.75;
 
-/// The delay of a full path varies between these multiples of the target. Slower work is late.
-const FULL_TARGETS: f64 = 0.8;
-const LATE_TARGETS: f64 = 1.5;
+/// The scheduler can delay a thread for this long, so a shorter delay is no sign of a queue.
+const JITTER: Duration = Duration::from_millis(40);
 
-/// The latency of a full path is out of date after this many targets. A probe idles the path for less than one.
-const PROBE_TARGETS: f64 = 10.0;
-
-/// The load grows by at most this factor in a round trip, as other senders may grow theirs, too.
-const GROWTH_MAX: f64 = 4.0;
-
-/// A timeout of fewer round trips leaves too little time for that growth, so the first burst is larger.
-const GROWTH_ROUND_TRIPS: f64 = 20.0;
-
-/// One of so many parts of the load is small: if its time were taken for latency, the target would hardly rise.
-const SMALL_PARTS: usize = 8;
-
-/// Work that enters this soon after other work may get into the same sync.
-const SAME_BATCH: Duration = Duration::from_millis(10);
-
-/// A late thread causes such a delay, so it shows no queue.
-const NOISE: Duration = Duration::from_millis(40);
-
-/// A full path and a refusal are remembered for this long, which outlasts the pauses of clients that back off.
-const MEMORY: Duration = Duration::from_secs(2);
+/// A full path, a refusal and a timeout are remembered for this long, which outlasts the pauses of clients that back
+/// off.
+const MEMORY_PERIOD: Duration = Duration::from_secs(2);
 
 type Seconds = f64;
+type BytesPerSecond = f64;
 
 /// The loads that a window allows without a measurement, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct InitialWindow {
-    /// The load that is too small to cause a queue.
+    /// A load that is too small to cause a queue. Only a log's probe lowers the limit further.
     pub floor: usize,
-    /// The first burst.
+    /// The first burst on a path with a short round trip.
     pub burst: usize,
 }
 
@@ -63,60 +61,73 @@ pub struct InitialWindow {
 pub struct Work {
     /// The size in bytes.
     pub size: usize,
-    /// The whole time that the caller allows.
+    /// The timeout from which the target of this work follows.
     pub timeout: Duration,
-    /// Whether the work could not have been smaller.
+    /// Whether the work is one request or one entry, and so could not have been smaller.
     pub is_single: bool,
 }
 
+/// Work on the path, and the state of the path when the work entered.
 #[derive(Clone, Copy, Debug)]
 struct Flight {
     id: u64,
     work: Work,
-    entered: Duration,
-    /// The size of this work and of all before it, and since when the path had been working on that.
-    load: usize,
-    since: Duration,
-    /// How long that load has taken to enter. This caps the measured rate when answers arrive bunched up.
-    entering: Duration,
-    was_path_full: bool,
+    entered_at: Duration,
+    /// Includes the size of this work.
+    load_at_entry: usize,
+    age_at_entry: Duration,
+    last_progress_at_entry: Duration,
+    was_full_at_entry: bool,
 }
 
 /// The work on one path, and what the path has been seen to carry. Times count from any fixed moment.
 #[derive(Debug, Default)]
 pub struct Window {
     initial: InitialWindow,
-    round_trip: Seconds,
+    /// The longest queue in the target. A [`LogWindow`] adapts it to the disks.
     queue_delay_max: Seconds,
-    /// How long a sync takes now, if the path has disks.
-    sync: Seconds,
+    /// How long a sync takes now. It is zero for a connection.
+    sync_time: Seconds,
+
     flights: VecDeque<Flight>,
     load: usize,
-    /// When work was last done, or has entered the empty path.
-    progressed: Duration,
-    /// The delay on the empty path: of recent work, and of work that is too small for its size to matter.
-    latency: Seconds,
-    distance: Seconds,
-    probe_due: Seconds,
-    /// The bytes finished per second, when that was last computed, and the bytes finished since.
-    rate: f64,
-    counted: Duration,
-    uncounted_bytes: usize,
+    /// When work last finished, or entered the empty path.
+    last_progress: Duration,
+
+    /// The latency of work of the recent size.
+    recent_latency: Seconds,
+    /// The latency of work that is too small for its size to matter.
+    small_work_latency: Seconds,
+    /// The lowest latency so far. It is zero for a log.
+    round_trip_min: Seconds,
+    /// When `recent_latency` is out of date. Only a [`LogWindow`] then probes the latency.
+    probe_due_at: Seconds,
+
+    rate: BytesPerSecond,
+    rate_measured_at: Duration,
+    /// The bytes that have finished since `rate_measured_at`.
+    unmeasured_bytes: usize,
     /// The time that the rate averages over beyond one target, because a long sync has just ended.
     extra_span: Seconds,
-    /// The highest limit since the path was last full.
-    burst: f64,
+    /// The highest measured `rate × target` since the path was last found full, in bytes.
+    peak_limit: f64,
+
     full_until: Duration,
-    /// Until when work counts as being refused, and the timeout of that work.
-    refusing: (Duration, Duration),
+    refusing: Refusing,
 }
 
 impl Window {
-    /// Creates the window of an empty path, on which no work takes less than `round_trip`.
+    /// Creates the window of an empty path. `round_trip` is the first estimate of its latency.
     pub fn new(initial: InitialWindow, round_trip: Duration) -> Self {
         let round_trip = round_trip.as_secs_f64();
-        let (latency, distance) = (round_trip, round_trip);
-        Self { initial, round_trip, latency, distance, queue_delay_max: QUEUE_DELAY_MAX, ..Self::default() }
+        Self {
+            initial,
+            queue_delay_max: QUEUE_DELAY_MAX,
+            recent_latency: round_trip,
+            small_work_latency: round_trip,
+            round_trip_min: round_trip,
+            ..Self::default()
+        }
     }
 
     /// The size of the work on the path.
@@ -128,185 +139,67 @@ impl Window {
     /// The id, the size and the time of entry of each piece of work on the path, oldest first.
     #[inline]
     pub fn flights(&self) -> impl Iterator<Item = (u64, usize, Duration)> {
-        self.flights.iter().map(|flight| (flight.id, flight.work.size, flight.entered))
+        self.flights.iter().map(|flight| (flight.id, flight.work.size, flight.entered_at))
     }
 
     /// How long the oldest work has been on the path.
     #[inline]
     pub fn age(&self, now: Duration) -> Duration {
-        self.flights.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.entered))
+        self.flights.front().map_or(Duration::ZERO, |oldest| now.saturating_sub(oldest.entered_at))
     }
 
     /// How long recent work takes on the empty path.
-    pub fn latency(&self) -> Duration {
-        Duration::from_secs_f64(self.latency)
+    pub fn recent_latency(&self) -> Duration {
+        Duration::from_secs_f64(self.recent_latency)
     }
 
-    /// How long the smallest work takes on the empty path.
-    fn distance(&self) -> Duration {
-        Duration::from_secs_f64(self.distance)
+    fn small_work_latency(&self) -> Duration {
+        Duration::from_secs_f64(self.small_work_latency)
     }
 
-    /// Whether work has recently taken about as long as its target, or been refused.
     #[inline]
     fn is_full(&self, now: Duration) -> bool {
         now < self.full_until
     }
 
-    /// Allows no burst for a while.
+    /// Counts the path as full for a while, so that it takes no burst.
     pub fn note_full(&mut self, now: Duration) {
-        self.full_until = now + MEMORY;
-        self.burst = 0.0;
+        self.full_until = now + MEMORY_PERIOD;
+        self.peak_limit = 0.0;
     }
 
-    fn target(&self, timeout: Duration) -> Seconds {
-        let timeout = timeout.as_secs_f64();
-        let target = 2.0 * self.latency + self.queue_delay_max.min(QUEUE_SHARE * timeout);
-        // The queue of other senders looks like latency. Without a bound, they would outbid each other.
-        target.min(self.round_trip.midpoint(timeout)).max(self.round_trip + NOISE.as_secs_f64())
-    }
-
-    /// Whether work may enter now. An empty path takes any size.
-    #[inline]
-    pub fn has_room(&self, now: Duration, size: usize, timeout: Duration) -> bool {
-        let load = self.load + size;
-        let is_calm = || load <= self.initial.burst && !self.is_full(now) && self.age(now) < NOISE;
-        self.load == 0 || is_calm() || load <= self.limit(now, timeout, timeout)
-    }
-
-    /// The load up to which work with this timeout may enter now. The first burst suits the `longest` timeout on the path.
-    fn limit(&self, now: Duration, timeout: Duration, longest: Duration) -> usize {
-        let (age, target) = (self.age(now).as_secs_f64(), self.target(timeout));
-        let limit = if age > LATE_TARGETS * target {
-            0.0
-        } else if self.is_full(now) || age > self.latency + NOISE.as_secs_f64() {
-            self.rate * target
-        } else {
-            let haste = GROWTH_ROUND_TRIPS * self.distance / longest.as_secs_f64();
-            self.burst.max(self.initial.burst as f64 * (1.0 + haste * haste))
-        };
-        self.initial.floor.max(limit as usize)
-    }
-
-    /// Whether waiting work was recently refused.
-    pub fn is_refusing(&self, now: Duration) -> bool {
-        now < self.refusing.0
-    }
-
-    /// Decides whether to refuse waiting work that has only this time `left`. Only a flood is refused early.
-    pub fn refuses(&mut self, now: Duration, left: Duration, timeout: Duration, is_flood: bool) -> bool {
-        let target = self.target(timeout);
-        let (until, refused_timeout) = self.refusing;
-        let needed = match self.flights.front() {
-            // The refusal of impatient work says nothing about work with twice its timeout.
-            _ if is_flood && now < until && timeout / 2 < refused_timeout => {
-                target.midpoint(timeout.as_secs_f64())
-            }
-            // Other work may be old because of a stall, which need not recur.
-            Some(oldest) if oldest.was_path_full => {
-                let share = self.load.min(oldest.load) as f64 / oldest.load as f64;
-                share * self.age(now).as_secs_f64().min(LATE_TARGETS * target)
-            }
-            _ => 0.0,
-        };
-        let is_hopeless = left.as_secs_f64() <= needed.max(self.round_trip);
-        if is_hopeless && (now >= until || timeout > refused_timeout / 2) {
-            self.refusing = (now + MEMORY, timeout);
-            self.note_full(now);
-        }
-        is_hopeless
-    }
-
-    /// Adds work to the path, whether there is room or not.
+    /// Adds work to the path, even beyond the limit.
     #[inline(always)]
     pub fn enter(&mut self, now: Duration, id: u64, work: Work) {
+        // The idle time before this work must not count as its service time.
         if self.load == 0 {
-            self.progressed = now;
+            self.last_progress = now;
         }
         self.load += work.size;
-        let Self { load, progressed: since, .. } = *self;
-        let (entering, was_path_full) = (self.age(now), self.is_full(now));
-        self.flights.push_back(Flight { id, work, entered: now, load, since, entering, was_path_full });
+        self.flights.push_back(Flight {
+            id,
+            work,
+            entered_at: now,
+            load_at_entry: self.load,
+            age_at_entry: self.age(now),
+            last_progress_at_entry: self.last_progress,
+            was_full_at_entry: self.is_full(now),
+        });
     }
 
     /// Notes that the `count` oldest pieces of work are done, and learns from their delay.
     #[inline(always)]
     pub fn finish(&mut self, now: Duration, count: usize) {
-        // On a quick path, one measurement for each round trip is enough.
-        if self.flights[0].entered >= self.counted || self.age(now) >= NOISE {
+        // Every answer comes through here. To save CPU time, a quick path is measured only once in a round trip.
+        if self.flights[0].entered_at >= self.rate_measured_at || self.age(now) >= JITTER {
             self.measure(now, count);
         } else {
-            self.uncounted_bytes += self.remove(count);
+            self.unmeasured_bytes += self.remove(count);
         }
-        self.progressed = now;
+        self.last_progress = now;
     }
 
-    fn measure(&mut self, now: Duration, count: usize) {
-        let since = |time| now.saturating_sub(time).as_secs_f64();
-        let (oldest, newest) = (self.flights[0], self.flights[count - 1]);
-        let (age, load) = (since(oldest.entered), self.load);
-        let targets = (age - self.round_trip) / (self.target(oldest.work.timeout) - self.round_trip);
-        let pause = since(self.progressed);
-        let served = self.bytes_served(pause, count);
-        let size = self.remove(count);
-
-        // No queue explains the time for one piece, or for hardly anything.
-        let small = self.initial.floor.max(load / SMALL_PARTS);
-        let is_latency = served <= small || served == oldest.work.size && oldest.work.is_single;
-        let is_distance = served.max(newest.load) <= small;
-        self.latency = self.latency.max(if is_latency { pause } else { 0.0 }).min(since(newest.entered));
-        self.distance = self.distance.max(if is_distance { pause } else { 0.0 }).min(self.latency);
-        self.round_trip = self.round_trip.min(self.latency);
-        let target = self.target(oldest.work.timeout);
-        if age > LATE_TARGETS * target {
-            self.probe_due = 0.0;
-        } else if is_latency && pause > age - pause {
-            self.postpone_probe(now, oldest.work.timeout);
-        }
-
-        // The rate is an average over about one target. Work that has missed its target corrects it at once.
-        let bytes = (std::mem::take(&mut self.uncounted_bytes) + size) as f64;
-        let average = self.average_rate(bytes, since(self.counted), target);
-        let recent = if targets > 1.0 { self.rate.min(load as f64 / age) } else { average };
-        let took = since(newest.since).max(newest.entering.as_secs_f64());
-        self.rate = recent.max(newest.load as f64 / took.max(target / GROWTH_MAX));
-        self.counted = now;
-        self.burst = self.burst.max(self.rate * target);
-        if targets > FULL_TARGETS {
-            self.note_full(now);
-        }
-    }
-
-    /// Adds `bytes` that have taken the time `elapsed` to the moving average of the rate.
-    ///
-    /// The entries of one sync are applied in several steps, and only the first step brings the time of the sync. So
-    /// that time stays in the average for the later steps, whose bytes would otherwise count up to twice.
-    fn average_rate(&mut self, bytes: f64, elapsed: Seconds, target: Seconds) -> f64 {
-        let extra_span = (self.extra_span - elapsed).max(0.0);
-        self.extra_span = extra_span.max(elapsed.min(self.sync).min(target));
-        let span = target + extra_span;
-        (self.rate * span + bytes) / (span + elapsed)
-    }
-
-    /// The bytes on which the path may have worked during a `pause` after which `count` pieces are done.
-    fn bytes_served(&self, pause: Seconds, count: usize) -> usize {
-        // Disks work on all that has arrived, even if only a part is then on enough of them.
-        let is_batch = pause < SMALL_PARTS as f64 * self.sync;
-        let in_batch = |flight: &&Flight| is_batch && flight.entered <= self.progressed + SAME_BATCH;
-        let behind = self.flights.range(count..).take_while(in_batch);
-        self.flights.range(..count).chain(behind).map(|flight| flight.work.size).sum()
-    }
-
-    fn postpone_probe(&mut self, now: Duration, timeout: Duration) {
-        self.probe_due = now.as_secs_f64() + PROBE_TARGETS * self.target(timeout);
-    }
-
-    /// Forgets the `count` oldest pieces of work, because they have left the path, and wait for something else.
-    pub fn pass(&mut self, now: Duration, count: usize) {
-        let age = self.age(now).max(NOISE);
-        self.rate = self.rate.max(self.remove(count) as f64 / age.as_secs_f64());
-    }
-
+    /// Removes the `count` oldest pieces of work, and returns their size.
     #[inline(always)]
     fn remove(&mut self, count: usize) -> usize {
         let size = (0..count).filter_map(|_| self.flights.pop_front()).map(|flight| flight.work.size).sum();

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use super::estimates::FULL_TARGETS;
 use super::*;
 
 const TIMEOUT_MS: u64 = 2000;
@@ -69,7 +70,7 @@ impl Sender {
             if is_leader { log.window.initial } else { InitialWindow { floor: 512, burst: 256 << 10 } };
         log.window = Window::new(initial, round_trip);
         if is_leader {
-            log.window.round_trip = 0.0;
+            log.window.round_trip_min = 0.0;
         }
         Self { log, is_leader, waiting: VecDeque::new(), sent: 0, answered: 0 }
     }
@@ -80,7 +81,7 @@ impl Sender {
         let load = self.log.window.load();
         if self.is_leader && (load == 0 || load + size <= self.log.limit(now, has_waited)) {
             self.log.enter(now, self.sent + 1, size, true, has_waited);
-        } else if !self.is_leader && self.log.window.has_room(now, size, timeout) {
+        } else if !self.is_leader && self.log.window.admits(now, size, timeout) {
             self.log.window.enter(now, self.sent + 1, Work { size, timeout, is_single: true });
         } else {
             return false;
@@ -203,7 +204,7 @@ fn a_load_that_fits_never_fails_and_no_client_holds_it_back_however_the_latency_
 
 /// At first, both clients see the same delay, and neither can know which of them causes it.
 #[test]
-fn a_flood_soon_gives_way_to_a_light_client_on_its_link() {
+fn a_flood_soon_yields_to_a_light_client_on_its_link() {
     for latency_ms in [2.0, 100.0] {
         for (size, one_of) in [(1000, 8), (1000, 50), (20_000, 8)] {
             let calls =
@@ -286,7 +287,7 @@ fn disks_that_finish_their_batches_in_turn_show_neither_a_higher_latency_nor_a_h
     log.enter(ms(20), 3, 30_000, false, false);
     // Each disk writes 100 kB/s. One has taken the first two batches together, and the other the last two.
     log.finish(ms(300), 1);
-    assert_eq!(log.window.latency(), Duration::ZERO);
+    assert_eq!(log.window.recent_latency(), Duration::ZERO);
     log.finish(ms(590), 2);
     log.enter(ms(590), 4, 10_000, false, false);
     log.finish(ms(600), 3);
@@ -295,10 +296,10 @@ fn disks_that_finish_their_batches_in_turn_show_neither_a_higher_latency_nor_a_h
 }
 
 /// The target of a full log whose batches take 400 ms, by the times of a small write and of a usual one.
-fn target_of_full_log(distance: Seconds, latency: Seconds) -> Seconds {
+fn target_of_full_log(small_work_latency: Seconds, latency: Seconds) -> Seconds {
     let mut log = LogWindow::default();
-    log.window.distance = distance;
-    log.window.latency = latency;
+    log.window.small_work_latency = small_work_latency;
+    log.window.recent_latency = latency;
     log.window.note_full(Duration::ZERO);
     log.note_timeout(TIMEOUT);
     log.tick(Duration::ZERO, Duration::from_millis(400));
@@ -311,7 +312,7 @@ fn large_batches_leave_a_write_the_time_to_wait_before_the_log_and_in_it() {
 }
 
 #[test]
-fn a_disk_on_which_each_sync_is_slow_keeps_room_for_two_batches() {
+fn a_disk_on_which_each_sync_is_slow_admits_two_batches() {
     assert!(target_of_full_log(0.25, 0.25) > 0.99);
     assert!(target_of_full_log(0.002, 0.3) > 2.0 * 0.3 / FULL_TARGETS);
 }
@@ -327,9 +328,9 @@ fn loaded_window(is_full: bool) -> Window {
 }
 
 #[test]
-fn a_calm_path_takes_a_burst_and_no_more() {
-    let has_room = |size| loaded_window(false).has_room(Duration::ZERO, size, TIMEOUT);
-    assert_eq!([3000, 3001].map(has_room), [true, false]);
+fn a_path_without_a_queue_takes_a_burst_and_no_more() {
+    let admits = |size| loaded_window(false).admits(Duration::ZERO, size, TIMEOUT);
+    assert_eq!([3000, 3001].map(admits), [true, false]);
 }
 
 #[test]
@@ -345,7 +346,7 @@ fn a_sync_that_is_applied_in_steps_gives_the_same_rate_as_one_that_is_applied_at
     let [in_steps, at_once] = [1, 6].map(|step| {
         let (mut window, sync) =
             (Window::new(InitialWindow::default(), Duration::ZERO), Duration::from_millis(600));
-        window.sync = sync.as_secs_f64();
+        window.sync_time = sync.as_secs_f64();
         let work = Work { size: 400_000, timeout: Duration::from_secs(2), is_single: false };
         for round in 0..5 {
             (0..6).for_each(|id| window.enter(round * sync, id, work));
@@ -360,7 +361,7 @@ fn a_sync_that_is_applied_in_steps_gives_the_same_rate_as_one_that_is_applied_at
 fn a_short_timeout_enlarges_the_first_burst_only_if_no_write_has_a_longer_one() {
     let burst_kib = |timeouts_ms: &[u64]| {
         let mut log = LogWindow::default();
-        log.window.distance = 0.05;
+        log.window.small_work_latency = 0.05;
         timeouts_ms.iter().for_each(|ms| log.note_timeout(Duration::from_millis(*ms)));
         log.limit(Duration::ZERO, false) >> 10
     };
@@ -369,9 +370,9 @@ fn a_short_timeout_enlarges_the_first_burst_only_if_no_write_has_a_longer_one() 
 
 #[test]
 fn a_log_that_drains_for_a_probe_refuses_no_light_write_that_fits_into_the_empty_log() {
-    let refuses = |(probe_due, left_ms, is_flood)| {
+    let refuses = |(probe_due_at, left_ms, is_flood)| {
         let mut log = LogWindow::default();
-        log.window = Window { probe_due, latency: 0.05, ..loaded_window(true) };
+        log.window = Window { probe_due_at, recent_latency: 0.05, ..loaded_window(true) };
         log.refuses(TIMEOUT / 2, Duration::from_millis(left_ms), TIMEOUT, is_flood)
     };
     let cases = [(0.0, 900, false), (0.0, 90, false), (0.0, 900, true), (9.0, 900, false)];

@@ -128,17 +128,29 @@ impl Gathering {
             self.pause /= 2;
         }
 
-        let is_crowd = self.expected >= CROWD_MIN && self.sync < CROWD_WAIT_MAX;
-        let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
         self.wait = if is_complete {
             None
         } else if now >= self.paused_until && !self.is_past_deadline(Wait::AllWrites, now) {
             Some(Wait::AllWrites)
-        } else if is_crowd && is_early && !self.is_past_deadline(Wait::ShareOfCrowd, now) {
+        } else if self.is_early_in_crowd(new) && !self.is_past_deadline(Wait::ShareOfCrowd, now) {
             Some(Wait::ShareOfCrowd)
         } else {
             None
         };
+    }
+
+    /// Whether a batch of the `new` writes would be too small a part of a crowd.
+    ///
+    /// ```text
+    /// crowd   expected ≥ CROWD_MIN, and sync < CROWD_WAIT_MAX
+    /// early   new < CROWD_PERCENT % of expected, or the disk is still busy
+    /// ```
+    ///
+    /// A wait costs nothing while the disk is busy, as the batch could not be synced yet.
+    fn is_early_in_crowd(&self, new: usize) -> bool {
+        let is_crowd = self.expected >= CROWD_MIN && self.sync < CROWD_WAIT_MAX;
+        let is_early = self.stored_at.is_none() || 100 * new < CROWD_PERCENT * self.expected;
+        is_crowd && is_early
     }
 
     /// When a wait must end; `None` if that depends on a sync that is under way.

@@ -122,7 +122,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
                 listener.on_open(link.round_trip());
                 let (end_reason, reason) = poll_fn(|cx| {
                     let poll = connection.iterate(cx, &mut deadlines);
-                    if let Some(receive_count) = deadlines.suspicion.take() {
+                    if let Some(receive_count) = deadlines.silence_to_report.take() {
                         listener.on_silence(&link, receive_count);
                     }
                     poll
@@ -354,9 +354,9 @@ impl<'a> Connection<'a> {
         let time = state.lanes.window_time(now);
         loop {
             let rest = &self.input[parsed_bytes..self.filled_bytes];
-            let decoded =
+            let next_frame =
                 frame::decode(rest, limits::RESPONSE_BYTES_MAX).map_err(|error| error.to_string())?;
-            let Some(frame) = decoded else { break };
+            let Some(frame) = next_frame else { break };
             parsed_bytes += frame.bytes;
             match parse::<Response<'_>>(frame.body) {
                 // A pong without a request is the server's report that a replicator's request is still arriving.
@@ -447,9 +447,9 @@ struct Deadlines {
     link: Arc<Link>,
     timer: Timer,
     /// The time for which the timer is set.
-    armed_for: Option<Instant>,
+    timer_due: Option<Instant>,
     /// The `receive_count` argument of a pending call to [`Listener::on_silence`].
-    suspicion: Option<u64>,
+    silence_to_report: Option<u64>,
     wakers: Vec<Waker>,
 }
 
@@ -463,12 +463,12 @@ enum DeadlineCheck {
 
 impl Deadlines {
     fn new(link: Arc<Link>) -> Self {
-        Self { link, timer: Timer::never(), armed_for: None, suspicion: None, wakers: Vec::new() }
+        Self { link, timer: Timer::never(), timer_due: None, silence_to_report: None, wakers: Vec::new() }
     }
 
     /// Whether a deadline has passed, or it is time to check whether the server is still there.
     fn are_due(&self, now: Instant) -> bool {
-        self.armed_for.is_some_and(|armed_for| armed_for <= now)
+        self.timer_due.is_some_and(|timer_due| timer_due <= now)
     }
 
     /// Must be called each time that the connection's task is polled, before the task takes the queued
@@ -486,9 +486,9 @@ impl Deadlines {
         let mut is_gone = false;
         // The timer is never postponed when a call ends. One early wake-up costs less than a new timer for each call.
         let is_earlier =
-            state.wake_at.is_some_and(|wake_at| self.armed_for.is_none_or(|armed_for| wake_at < armed_for));
+            state.wake_at.is_some_and(|wake_at| self.timer_due.is_none_or(|timer_due| wake_at < timer_due));
         if is_earlier {
-            self.armed_for = state.wake_at;
+            self.timer_due = state.wake_at;
             let wake_at = state.wake_at.expect("it is earlier");
             // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
             // the socket. The timer wakes this task again, and the task reads the socket before it ends any
@@ -501,11 +501,11 @@ impl Deadlines {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);
                 match state.check_liveness(now) {
-                    ServerState::Suspected => self.suspicion = Some(state.receive_count),
+                    ServerState::Suspected => self.silence_to_report = Some(state.receive_count),
                     server_state => is_gone |= server_state == ServerState::Gone,
                 }
                 state.wake_at = state.next_wake_at();
-                self.armed_for = state.wake_at;
+                self.timer_due = state.wake_at;
                 match state.wake_at {
                     // The due time may already be past, because `now` was read earlier.
                     Some(wake_at) => self.timer = Timer::at(wake_at.max(runtime::now() + DEADLINE_GRAIN)),
@@ -524,7 +524,7 @@ impl Deadlines {
     async fn wait_for_call(&mut self) -> bool {
         poll_fn(|cx| match self.poll(cx, runtime::now()) {
             DeadlineCheck::Finished => Poll::Ready(false),
-            _ if lock(&self.link.state).slots.waiting > 0 => Poll::Ready(true),
+            _ if lock(&self.link.state).slots.waiting_count > 0 => Poll::Ready(true),
             _ => Poll::Pending,
         })
         .await

@@ -159,8 +159,8 @@ impl<'a> Connector<'a> {
     pub(crate) async fn connect(&mut self) -> Result<Connected, ConnectError> {
         let lookup = async { Ok(self.name.addresses().await?) };
         let mut addresses = within(self.settings.connect_timeout, lookup).await?;
-        let first = self.attempts % addresses.len();
-        addresses.rotate_left(first);
+        let first_address_index = self.attempts % addresses.len();
+        addresses.rotate_left(first_address_index);
         self.attempts += 1;
         self.connect_to_any(&addresses).await
     }
@@ -182,7 +182,7 @@ impl<'a> Connector<'a> {
 
     /// Begins a handshake with one address after the other.
     async fn connect_to_any(&mut self, addresses: &[SocketAddr]) -> Result<Connected, ConnectError> {
-        let is_accepted = Arc::new(AtomicBool::new(false));
+        let is_tcp_accepted = Arc::new(AtomicBool::new(false));
         let mut time_left = self.settings.connect_timeout;
         // Every address must get its turn within the timeout. The last one gets all the time that is left.
         let delay = attempt_delay(self.settings).min(time_left / addresses.len() as u32);
@@ -191,7 +191,7 @@ impl<'a> Connector<'a> {
         for (address, addresses_left) in addresses.iter().zip((0..addresses.len()).rev()) {
             let wait_max = if addresses_left == 0 { time_left } else { delay };
             time_left -= wait_max;
-            self.begin_handshake(*address, is_accepted.clone());
+            self.begin_handshake(*address, is_tcp_accepted.clone());
             connected = within(wait_max, self.next_result()).await;
             if connected.is_ok() {
                 break;
@@ -201,7 +201,7 @@ impl<'a> Connector<'a> {
         // A timeout after TCP has connected points to the program at that address, and not to the network.
         match connected {
             Err(ConnectError::Io(error))
-                if error.kind() == io::ErrorKind::TimedOut && is_accepted.load(Ordering::Relaxed) =>
+                if error.kind() == io::ErrorKind::TimedOut && is_tcp_accepted.load(Ordering::Relaxed) =>
             {
                 Err(ConnectError::Silent)
             }
@@ -209,15 +209,15 @@ impl<'a> Connector<'a> {
         }
     }
 
-    fn begin_handshake(&mut self, address: SocketAddr, is_accepted: Arc<AtomicBool>) {
-        let same_address: Vec<_> =
+    fn begin_handshake(&mut self, address: SocketAddr, is_tcp_accepted: Arc<AtomicBool>) {
+        let same_address_indexes: Vec<_> =
             (0..self.handshakes.len()).filter(|index| self.handshakes[*index].address == address).collect();
-        if same_address.len() >= HANDSHAKES_PER_ADDRESS_MAX {
-            self.handshakes.remove(same_address[1]);
+        if same_address_indexes.len() >= HANDSHAKES_PER_ADDRESS_MAX {
+            self.handshakes.remove(same_address_indexes[1]);
         }
         let Self { settings, on_accept, .. } = *self;
         let on_accept = move || {
-            is_accepted.store(true, Ordering::Relaxed);
+            is_tcp_accepted.store(true, Ordering::Relaxed);
             on_accept();
         };
         let time_max = HANDSHAKE_TIME_MAX.max(settings.connect_timeout);
@@ -272,7 +272,7 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
     };
     let answer = within(timeout, exchange).await?;
     // A refusal has the basic format, and a health report has that of the extensions.
-    let serves = match (parse(&answer), parse(&answer)) {
+    let serves_keys = match (parse(&answer), parse(&answer)) {
         (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
             // An older release does not know this request, which is no reason to reject its node.
             refusal.reason() == Reason::Unsupported
@@ -282,15 +282,15 @@ pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings)
         }
         _ => true,
     };
-    if serves { Ok(()) } else { Err(ConnectError::ServesNoKey) }
+    if serves_keys { Ok(()) } else { Err(ConnectError::ServesNoKey) }
 }
 
 async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, ConnectError>>,
 ) -> Result<T, ConnectError> {
-    let in_time = deadline::within(Timer::after(timeout), work).await;
-    in_time.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    let result = deadline::within(Timer::after(timeout), work).await;
+    result.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
 }
 
 async fn handshake_with(
@@ -342,16 +342,16 @@ async fn read_frame(
     bytes_max: usize,
 ) -> Result<Vec<u8>, ConnectError> {
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
-    let mut received = Vec::new();
+    let mut input = Vec::new();
     loop {
         let read_bytes = stream.receive(&mut buffer).await?;
         match &mut channel {
             _ if read_bytes == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-            Some(channel) => channel.receive(stream, &mut buffer[..read_bytes], &mut received).await??,
-            None => received.extend_from_slice(&buffer[..read_bytes]),
+            Some(channel) => channel.receive(stream, &mut buffer[..read_bytes], &mut input).await??,
+            None => input.extend_from_slice(&buffer[..read_bytes]),
         }
-        match frame::decode(&received, bytes_max) {
-            Ok(Some(frame)) if frame.bytes == received.len() => return Ok(frame.body.into()),
+        match frame::decode(&input, bytes_max) {
+            Ok(Some(frame)) if frame.bytes == input.len() => return Ok(frame.body.into()),
             Ok(None) => {}
             Ok(Some(_)) | Err(_) => return Err(ConnectError::NotQuorate),
         }

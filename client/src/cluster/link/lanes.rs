@@ -70,7 +70,7 @@ pub(super) struct Lanes {
     lanes: [Lane; 2],
     /// The expected size of the next answer to a read.
     read_estimate_bytes: usize,
-    /// Whether a held call was shed since the last ping.
+    /// Whether a window has refused a held request since the last ping.
     pub(super) has_shed: bool,
     /// The server's last silence or refusal for overload, and its time.
     cause: Option<(TryFailure, Instant)>,
@@ -182,15 +182,15 @@ fn is_delay_at_server(lane_index: usize, oldest_age: Duration, ping_time: Durati
     is_prompt || lane_index == WRITE_LANE && oldest_age > 2 * ping_time
 }
 
-/// Whether the held requests of a lane show that the client sends more than the connection carries.
+/// Whether a lane should lower its target, as its held requests show that it sends more than the connection carries.
 ///
 /// Held writes always do. Reads may have waited for a stalled server instead, which no ping shows once the round trip
 /// has risen. So they count only while their window sheds requests.
-fn is_flooded(lane_index: usize, window: &Window, time: Duration) -> bool {
+fn yields_to_others(lane_index: usize, window: &Window, time: Duration) -> bool {
     lane_index == WRITE_LANE || window.is_refusing(time)
 }
 
-/// The timeout from which the window of a [flooded](is_flooded) lane derives its target delay for a held request.
+/// The timeout from which a [yielding](yields_to_others) lane derives its target delay for a held request.
 ///
 /// ```text
 /// timeout' = clamp(time left, timeout / 2, timeout)
@@ -198,7 +198,7 @@ fn is_flooded(lane_index: usize, window: &Window, time: Duration) -> bool {
 ///
 /// A request that has waited can afford less of a queue. So a flood yields to other clients on its link. The lower
 /// bound keeps the window from collapsing when all held requests are close to their deadlines.
-fn timeout_in_flood(time_left: Duration, timeout: Duration) -> Duration {
+fn timeout_while_yielding(time_left: Duration, timeout: Duration) -> Duration {
     time_left.clamp(timeout / 2, timeout)
 }
 
@@ -269,8 +269,8 @@ impl ConnectionState {
             let timeout = deadline.timeout;
             let size = self.lanes.window_cost(lane_index, bytes);
             let lane = &mut self.lanes.lanes[lane_index];
-            // No request overtakes a held one. Otherwise small requests could starve a large one.
-            if has_waited || !lane.held.is_empty() || !lane.window.has_room(time, size, timeout) {
+            // No request overtakes a held one of its lane. Otherwise small requests could starve a large one.
+            if has_waited || !lane.held.is_empty() || !lane.window.admits(time, size, timeout) {
                 let request = HeldRequest { id, deadline, waits_for_copies };
                 lane.held.push_back((request, self.output[frame_start..].into()));
                 lane.held_bytes += bytes;
@@ -311,17 +311,19 @@ impl ConnectionState {
             lane.pop_held();
             return true;
         }
-        if may_shed && lane.window.refuses(time, time_left, deadline.timeout, true) {
+        // A lane has only one sender, so any standing queue is that sender's flood.
+        let is_flood = true;
+        if may_shed && lane.window.refuses(time, time_left, deadline.timeout, is_flood) {
             lane.pop_held();
             self.lanes.has_shed = true;
             self.slots.end(id, Answer::Shed, wakers);
             return true;
         }
-        let timeout = match is_flooded(lane_index, &lane.window, time) {
-            true => timeout_in_flood(time_left, deadline.timeout),
+        let timeout = match yields_to_others(lane_index, &lane.window, time) {
+            true => timeout_while_yielding(time_left, deadline.timeout),
             false => deadline.timeout,
         };
-        if !lane.window.has_room(time, size, timeout) {
+        if !lane.window.admits(time, size, timeout) {
             if needs_ping(lane.window.age(time), self.liveness.round_trip) {
                 self.ping(now);
             }

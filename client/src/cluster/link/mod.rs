@@ -205,7 +205,7 @@ impl ConnectionState {
     }
 
     fn accepts_watch(&self) -> bool {
-        self.slots.watches < self.watches_max
+        self.slots.watch_count < self.watches_max
     }
 
     /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.
@@ -215,7 +215,7 @@ impl ConnectionState {
 
     /// Tells the calls that wait for the connection, or for buffer space, that they can be sent now.
     fn release_waiting(&mut self, awaited: Awaited, wakers: &mut Vec<Waker>) {
-        if self.slots.waiting > 0 {
+        if self.slots.waiting_count > 0 {
             self.slots.answer_all(wakers, |phase, _| {
                 matches!(phase, Phase::Waiting).then_some(Answer::Proceed(awaited))
             });
@@ -225,7 +225,7 @@ impl ConnectionState {
     /// Notes that data was received, and that the answers in it were handed out.
     fn note_data_received(&mut self) {
         self.receive_count += 1;
-        self.owes_answer = self.slots.queued > 0;
+        self.owes_answer = self.slots.queued_count > 0;
     }
 
     /// Notes that the output has a call's frame, from the offset `frame_start` to its end.

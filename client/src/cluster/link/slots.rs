@@ -99,14 +99,14 @@ impl Slot {
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     slots: Vec<Slot>,
-    free: Vec<u32>,
+    free_indexes: Vec<u32>,
     /// The number of calls whose frames do not exist yet.
-    pub(super) waiting: usize,
-    held: usize,
+    pub(super) waiting_count: usize,
+    held_count: usize,
     /// The number of calls that are sent and still wait for an answer.
-    pub(super) queued: usize,
+    pub(super) queued_count: usize,
     /// How many of the waiting and queued calls are watches.
-    pub(super) watches: usize,
+    pub(super) watch_count: usize,
     /// The memory of the buffered answers of all calls, in bytes.
     parts_bytes: usize,
     /// The position of the latest frame that was answered, among all bytes ever queued on the link. The
@@ -122,7 +122,7 @@ impl Slots {
     /// The number of calls without an answer. Watches do not count, as they do not at the server: they may never
     /// end, and would leave no slot for other calls.
     pub(super) fn open_calls(&self) -> usize {
-        self.waiting + self.held + self.queued - self.watches
+        self.waiting_count + self.held_count + self.queued_count - self.watch_count
     }
 
     /// Notes that the frame at the position `start` was answered.
@@ -133,9 +133,9 @@ impl Slots {
 
     /// Adds a waiting call and returns its id, which is never 0.
     pub(super) fn insert(&mut self, deadline: Option<Instant>) -> u64 {
-        self.waiting += 1;
-        self.watches += usize::from(deadline.is_none());
-        if let Some(index) = self.free.pop() {
+        self.waiting_count += 1;
+        self.watch_count += usize::from(deadline.is_none());
+        if let Some(index) = self.free_indexes.pop() {
             let slot = &mut self.slots[index as usize];
             slot.phase = Phase::Waiting;
             slot.deadline = deadline;
@@ -183,17 +183,17 @@ impl Slots {
     pub(super) fn queue(&mut self, id: u64, start: u64, receive_count: u64) {
         let slot = &mut self.slots[split_id(id).0];
         match std::mem::replace(&mut slot.phase, Phase::Queued { start, receive_count }) {
-            Phase::Held => self.held -= 1,
-            _ => self.waiting -= 1,
+            Phase::Held => self.held_count -= 1,
+            _ => self.waiting_count -= 1,
         }
-        self.queued += 1;
+        self.queued_count += 1;
     }
 
     /// Notes that a waiting call's frame is held.
     pub(super) fn hold(&mut self, id: u64) {
         self.slots[split_id(id).0].phase = Phase::Held;
-        self.waiting -= 1;
-        self.held += 1;
+        self.waiting_count -= 1;
+        self.held_count += 1;
     }
 
     /// Whether a call is held, and has not ended.
@@ -239,7 +239,7 @@ impl Slots {
         slot.generation = slot.generation.wrapping_add(1).max(1);
         let waker = slot.waker.take();
         self.parts_bytes -= parts.map_or(0, |parts| parts.bytes);
-        self.free.push(index as u32);
+        self.free_indexes.push(index as u32);
         waker
     }
 
@@ -248,15 +248,15 @@ impl Slots {
     fn close(&mut self, index: usize, phase: Phase) -> &mut Slot {
         let slot = &mut self.slots[index];
         let count = match slot.phase {
-            Phase::Waiting => Some(&mut self.waiting),
-            Phase::Held => Some(&mut self.held),
-            Phase::Queued { .. } => Some(&mut self.queued),
+            Phase::Waiting => Some(&mut self.waiting_count),
+            Phase::Held => Some(&mut self.held_count),
+            Phase::Queued { .. } => Some(&mut self.queued_count),
             Phase::Done(_) => None,
             Phase::Free => unreachable!("a call is removed once"),
         };
         if let Some(count) = count {
             *count -= 1;
-            self.watches -= usize::from(slot.deadline.is_none());
+            self.watch_count -= usize::from(slot.deadline.is_none());
         }
         slot.phase = phase;
         slot
@@ -474,10 +474,10 @@ mod tests {
         slots.queue(queued, 0, 0);
         slots.queue(answered, 5, 0);
         slots.answer(answered, Answer::Closed, &mut wakers);
-        assert_eq!((slots.waiting, slots.queued), (1, 1));
+        assert_eq!((slots.waiting_count, slots.queued_count), (1, 1));
         for id in [waiting, queued, answered] {
             assert!(slots.remove(id).is_none());
         }
-        assert_eq!((slots.waiting, slots.queued, slots.free.len()), (0, 0, 3));
+        assert_eq!((slots.waiting_count, slots.queued_count, slots.free_indexes.len()), (0, 0, 3));
     }
 }

@@ -66,7 +66,7 @@ fn watches_leave_the_slots_to_other_calls() {
     let watches = [watch(&link), watch(&link)];
     assert!(lock(&link.state).has_free_slot());
     drop(watches);
-    assert_eq!(lock(&link.state).slots.watches, 0);
+    assert_eq!(lock(&link.state).slots.watch_count, 0);
 }
 
 #[test]
@@ -149,8 +149,8 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
     link.take_output(&mut Vec::new(), &mut Vec::new());
     assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::BufferSpace)))));
     assert!(block_on(poll_once(&mut next)).is_none());
-    let queued = lock(&link.state).slots.queued;
-    assert_eq!(queued, 1, "the next call is sent");
+    let queued_count = lock(&link.state).slots.queued_count;
+    assert_eq!(queued_count, 1, "the next call is sent");
 }
 
 #[test]

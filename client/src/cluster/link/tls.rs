@@ -43,9 +43,9 @@ impl Channel {
     /// Sends a message during the handshake.
     pub(super) async fn send(&mut self, stream: &Stream, plaintext: &[u8]) -> io::Result<()> {
         self.session.send(plaintext, &mut self.output.bytes)?;
-        let sent = stream.send(&self.output.bytes).await;
+        let send_result = stream.send(&self.output.bytes).await;
         self.output.bytes.clear();
-        sent
+        send_result
     }
 
     /// Decrypts bytes that were received during the handshake, and appends them to `plaintext`. Then sends the
@@ -56,11 +56,11 @@ impl Channel {
         received: &mut [u8],
         plaintext: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
-        let decrypted = self.session.receive(received, plaintext);
+        let decrypt_result = self.session.receive(received, plaintext);
         // This sends the next message of the handshake. After an error, it tells the server the reason.
-        let sent = self.send(stream, &[]).await;
-        decrypted.map_err(|error| self.files_error.take().unwrap_or(error))?;
-        Ok(sent)
+        let send_result = self.send(stream, &[]).await;
+        decrypt_result.map_err(|error| self.files_error.take().unwrap_or(error))?;
+        Ok(send_result)
     }
 
     /// Encrypts a part of `plaintext`, and sends as much as the socket takes. Returns how many bytes of `plaintext`
@@ -100,22 +100,22 @@ impl Channel {
 struct Output {
     bytes: Vec<u8>,
     /// The socket has taken this many of the bytes.
-    sent: usize,
+    sent_bytes: usize,
 }
 
 impl Output {
     /// Sends all bytes. Fails if the socket does not take them all now.
     fn flush(&mut self, mut socket: impl Write) -> io::Result<()> {
-        while self.sent < self.bytes.len() {
-            match socket.write(&self.bytes[self.sent..]) {
+        while self.sent_bytes < self.bytes.len() {
+            match socket.write(&self.bytes[self.sent_bytes..]) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(bytes) => self.sent += bytes,
+                Ok(bytes) => self.sent_bytes += bytes,
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }
         }
         self.bytes.clear();
-        self.sent = 0;
+        self.sent_bytes = 0;
         Ok(())
     }
 
@@ -123,12 +123,12 @@ impl Output {
     /// must have been sent. There is no second write, so that an error always means that none of `bytes` was
     /// sent.
     fn start(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
-        let taken = match socket.write(bytes) {
+        let written_bytes = match socket.write(bytes) {
             // TLS records are numbered, so these bytes must be kept, and cannot be encrypted again later.
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
-            taken => taken?,
+            result => result?,
         };
-        self.bytes.extend_from_slice(&bytes[taken..]);
+        self.bytes.extend_from_slice(&bytes[written_bytes..]);
         Ok(())
     }
 }

@@ -95,7 +95,7 @@ impl Link {
     /// Whether a call waits for the connection.
     pub(crate) fn is_dialling(&self) -> bool {
         let state = lock(&self.state);
-        !state.is_open && state.slots.waiting > 0
+        !state.is_open && state.slots.waiting_count > 0
     }
 
     /// Notes that the server has accepted the connection, but not answered yet. Calls that fail for lack of a

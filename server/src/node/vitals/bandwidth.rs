@@ -66,14 +66,14 @@ impl BandwidthProbe {
         &mut self,
         now: Time,
         [sent, arrived]: [Time; 2],
-        distance: Time,
+        round_trip_min: Time,
         load: u64,
     ) -> Option<usize> {
         let (_, bytes) = self.sent.take_if(|(at, _)| *at == sent)?;
         let way = arrived.as_secs_f64() - sent.as_secs_f64();
         self.shortest = if bytes == 0 { way } else { self.shortest.min(way) };
         let (took, noticeable) =
-            (way - self.shortest, (NOTICEABLE_DELAY + SLOW_START_ROUNDS * distance).as_secs_f64());
+            (way - self.shortest, (NOTICEABLE_DELAY + SLOW_START_ROUNDS * round_trip_min).as_secs_f64());
         let enough =
             (LOAD_FACTOR_MIN * load as f64 * PADDING_DURATION.as_secs_f64().max(2.0 * noticeable)) as usize;
         self.largest = if bytes == BALLAST_BYTES_MAX { self.largest + 1 } else { 0 };

@@ -20,7 +20,7 @@ pub(super) struct Link {
     answered: Time,
     round_trip: Time,
     /// The shortest round trip.
-    pub(super) distance: Option<Time>,
+    pub(super) round_trip_min: Option<Time>,
     pub(super) probe: BandwidthProbe,
 }
 
@@ -40,7 +40,8 @@ impl Link {
         }
         self.awaited = (asked < self.last_question).then(|| self.last_question.min(asked + ASK_EVERY));
         (self.answered, self.round_trip) = (now, now.saturating_sub(asked));
-        self.distance = Some(self.distance.map_or(self.round_trip, |distance| distance.min(self.round_trip)));
+        self.round_trip_min =
+            Some(self.round_trip_min.map_or(self.round_trip, |shortest| shortest.min(self.round_trip)));
     }
 
     /// Roughly when a message that arrives now was sent: after the last answer, and before the next question arrived.
@@ -70,10 +71,11 @@ impl Link {
         self.round_trip.max(self.wait(now))
     }
 
-    /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `lone`
-    /// write that takes as long shows that the route has become longer.
-    pub(super) fn has_queue(&self, now: Time, sync: Time, lone: Time) -> bool {
-        self.delay(now) > QUEUE_DELAY_MIN + lone.max(self.distance.unwrap_or_default() + sync / 2)
+    /// Whether messages wait on this link, and that matters beside the `sync` at its other end. A `single_write`
+    /// that takes as long shows that the route has become longer.
+    pub(super) fn has_queue(&self, now: Time, sync: Time, single_write: Time) -> bool {
+        self.delay(now)
+            > QUEUE_DELAY_MIN + single_write.max(self.round_trip_min.unwrap_or_default() + sync / 2)
     }
 
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {

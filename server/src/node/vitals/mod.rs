@@ -94,7 +94,8 @@ impl Monitor {
             }
             (Postscript::BallastArrived(sent, arrived), Some(link)) => {
                 let load = replica.survey().load.unwrap_or(u64::MAX);
-                let next = link.probe.go_on(*now, [*sent, *arrived], link.distance.unwrap_or_default(), load);
+                let next =
+                    link.probe.go_on(*now, [*sent, *arrived], link.round_trip_min.unwrap_or_default(), load);
                 send_padding(context, from, next, effects);
             }
             (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
@@ -186,9 +187,9 @@ impl Monitor {
         if writes.has_refused {
             self.failing_until = now + SLOW_WRITE_REMEMBERED_FOR;
         }
-        // A lone write is also slow if it is large, or clients fill the link. That doubt ends once calls fail.
-        let lone = if now < self.failing_until { Time::ZERO } else { writes.lone };
-        let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node), lone));
+        // A single write is also slow if it is large, or clients fill the link. That allowance ends once calls fail.
+        let single_write = if now < self.failing_until { Time::ZERO } else { writes.single_write };
+        let queued = self.links.iter().filter(|(node, link)| link.has_queue(now, sync(node), single_write));
         let queued = NodeSet::from_iter(queued.map(|(node, _)| *node));
         // If the links to most replicas are free, a client's link is slow at its own end.
         let is_congested = now < self.failing_until && 2 * queued.len() > self.links.len();

@@ -29,7 +29,7 @@ use crate::replica::{Replica, Time, time_limit};
 const FIRST_BATCH_PARTS: usize = 4;
 
 /// A write that waits behind no other write may take this many times the log's recent latency.
-const LONE_MARGIN: f64 = 4.0 / 3.0;
+const SINGLE_WRITE_MARGIN: f64 = 4.0 / 3.0;
 
 /// The deadline of a write that its client has given up. Its refusal is no sign of overload.
 const CANCELLED_DEADLINE: Time = Time::ZERO;
@@ -49,7 +49,7 @@ pub(crate) struct Delays {
     /// The longest time in the queue plus the longest in the log.
     pub(crate) longest: Time,
     /// How long a write may take if it waits behind no other write.
-    pub(crate) lone: Time,
+    pub(crate) single_write: Time,
     /// Whether a write was refused for overload.
     pub(crate) has_refused: bool,
 }
@@ -67,10 +67,10 @@ pub(crate) struct WriteQueue {
     limit: Option<usize>,
     /// The last index of the newest batch with a write that the window has admitted. It is [`Index::MAX`] while
     /// that batch is still growing.
-    admitted: Index,
-    /// Whether this iteration has taken a write from the queue, and whether the last one has.
-    has_waited: bool,
-    had_waited: bool,
+    last_admitted: Index,
+    /// Whether this iteration's batch has a write from the queue.
+    batch_has_waited: bool,
+    previous_batch_has_waited: bool,
     /// Whether the last iteration has left work for the next.
     has_more_to_do: bool,
     delays: Delays,
@@ -90,7 +90,8 @@ impl WriteQueue {
             return false;
         }
 
-        // The limit is computed only once in an iteration, because every write comes through here.
+        // The limit is computed only once in an iteration, because every write comes through here. So the window
+        // learns the timeout of only the first write in each iteration.
         let limit = *self.limit.get_or_insert_with(|| {
             self.log.note_timeout(requester.timeout());
             self.log.limit(context.now, false)
@@ -98,20 +99,20 @@ impl WriteQueue {
         self.try_admit(context, 1, limit)
     }
 
-    /// Admits a write of this size to this iteration's batch if the window has room. Returns whether it has.
+    /// Admits a write of this size to this iteration's batch if it fits into the window. Returns whether it does.
     #[inline]
     fn try_admit(&mut self, context: &Context<'_>, bytes: usize, limit: usize) -> bool {
         let load = self.log.window.load() + context.replica.batch_bytes();
         // A write of any size fits once all admitted writes are applied. If it waited for an empty window, it
         // could starve: entries with priority bypass the queue, and may keep the log busy for ever.
-        let fits = load + bytes <= limit || self.admitted <= context.replica.applied();
+        let fits = load + bytes <= limit || self.last_admitted <= context.replica.applied();
         if fits {
-            self.admitted = Index::MAX;
+            self.last_admitted = Index::MAX;
         }
         fits
     }
 
-    /// Lets a new write wait for room in the log.
+    /// Lets a new write wait until the window admits it.
     pub(crate) fn keep(&mut self, context: &Context<'_>, write: HeldWrite) -> Result<(), Refusal> {
         if !self.reserve_memory(context, &write) {
             return Err(self.refuse(context, &write.requester));
@@ -144,19 +145,27 @@ impl WriteQueue {
     /// Reserves memory for a write that has to wait. Returns false if there is none.
     fn reserve_memory(&mut self, context: &Context<'_>, write: &HeldWrite) -> bool {
         // Waiting writes and uncommitted entries share one limit.
-        let bytes_max = context.base.settings.uncommitted_bytes_max;
-
-        // The last eighth is kept for connections that use at most half of an equal share, so that busy
-        // connections cannot shut them out.
-        let equal_share = bytes_max / (self.waiting.connections() + 1);
-        let connection_bytes = self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes();
-        let reserve = if connection_bytes > equal_share / 2 { bytes_max / 8 } else { 0 };
-
-        let has_memory = self.memory_bytes + context.replica.pending_bytes() + reserve < bytes_max;
+        let has_memory =
+            self.memory_bytes + context.replica.pending_bytes() < self.memory_limit(context, write);
         if has_memory {
             self.memory_bytes += write.memory_bytes();
         }
         has_memory
+    }
+
+    /// The memory in use from which this write may not wait.
+    ///
+    /// ```text
+    /// the connection uses at most half of an equal share   uncommitted_bytes_max
+    /// otherwise                                            7/8 × uncommitted_bytes_max
+    /// ```
+    ///
+    /// Without the reserve, busy connections could take all memory, and the others would never get a turn.
+    fn memory_limit(&self, context: &Context<'_>, write: &HeldWrite) -> usize {
+        let bytes_max = context.base.settings.uncommitted_bytes_max;
+        let equal_share = bytes_max / (self.waiting.connections() + 1);
+        let connection_bytes = self.waiting.memory_bytes_of(write.requester.client) + write.memory_bytes();
+        if connection_bytes > equal_share / 2 { bytes_max - bytes_max / 8 } else { bytes_max }
     }
 
     fn release_memory(&mut self, write: &HeldWrite) {
@@ -170,7 +179,8 @@ impl WriteQueue {
         let limit = self.log.limit(context.now, true);
         // A large write needs only half of the window, as small ones that pass it may never leave more.
         let bytes = first.bytes.len().min(limit / 2);
-        let is_batch_full = !self.had_waited && context.replica.batch_bytes() > limit / FIRST_BATCH_PARTS;
+        let is_batch_full =
+            !self.previous_batch_has_waited && context.replica.batch_bytes() > limit / FIRST_BATCH_PARTS;
         let is_flood = self.waiting.is_flood(context.now, requester.client);
 
         let verdict = if !takes_writes(context) {
@@ -179,7 +189,7 @@ impl WriteQueue {
         } else if would_miss_deadline(&mut self.log, context.now, &requester, is_flood) {
             Verdict::TooLate
         } else if !is_batch_full && self.try_admit(context, bytes, limit) {
-            self.has_waited = true;
+            self.batch_has_waited = true;
             Verdict::Proceed
         } else {
             return None;
@@ -197,11 +207,11 @@ impl WriteQueue {
 
     /// Takes the writes that can no longer commit in time, wherever they are in the queue.
     pub(crate) fn take_too_late_writes(&mut self, now: Time) -> Vec<HeldWrite> {
-        let hopeless = self.waiting.take_all(now, |write, is_flood| {
+        let too_late = self.waiting.take_all(now, |write, is_flood| {
             would_miss_deadline(&mut self.log, now, &write.requester, is_flood)
         });
-        hopeless.iter().for_each(|write| self.release_memory(write));
-        hopeless
+        too_late.iter().for_each(|write| self.release_memory(write));
+        too_late
     }
 
     /// Takes the retries of the next entry that is applied.
@@ -271,30 +281,38 @@ impl WriteQueue {
     pub(crate) fn note_batch(&mut self, now: Time, replica: &Replica) {
         self.limit = None;
         let size = replica.batch_bytes();
-        let has_waited = std::mem::take(&mut self.has_waited);
-        self.had_waited = has_waited;
+        let has_waited = std::mem::take(&mut self.batch_has_waited);
+        self.previous_batch_has_waited = has_waited;
         self.has_more_to_do = has_waited && !self.waiting.is_empty();
 
         // The batch is complete, so its last index takes the place of `Index::MAX`.
-        self.admitted = self.admitted.min(replica.last());
+        self.last_admitted = self.last_admitted.min(replica.last());
         if size > 0 && replica.is_leader() {
             let is_single_entry = replica.batch_entries() == 1;
             self.log.enter(now, replica.last(), size, is_single_entry, has_waited);
         }
     }
 
-    /// The refusal of a write for which there is no room in time.
+    /// The refusal of a write that the window cannot admit in time.
     pub(crate) fn refuse(&mut self, context: &Context<'_>, requester: &Requester) -> Refusal {
-        // Under any load, a write may wait for one commit before its own. If its timeout is too short for that,
-        // the refusal is no sign of overload, and must not lower this leader's rank (R44).
-        let usual_delay =
-            (2 * self.log.window.latency()).min(time_limit(context.base.settings.election_timeout));
         if requester.deadline != Some(CANCELLED_DEADLINE) {
-            self.delays.has_refused |= requester.timeout() > usual_delay;
+            self.delays.has_refused |= requester.timeout() > self.usual_delay(context);
             self.waiting.note_refusal(context.now, requester.client);
         }
         // The text is short, because refusals share the leader's link with its entries.
         Refusal::Overloaded("the cluster is overloaded: write less".into())
+    }
+
+    /// How long a write may take without an overload.
+    ///
+    /// ```text
+    /// usual_delay = min(2 × recent_latency, the time limit of a leader)
+    /// ```
+    ///
+    /// Under any load, a write may wait for one commit before its own. If its timeout is too short for that, the
+    /// refusal is no sign of overload, and must not lower this leader's rank (R44).
+    fn usual_delay(&self, context: &Context<'_>) -> Time {
+        (2 * self.log.window.recent_latency()).min(time_limit(context.base.settings.election_timeout))
     }
 
     /// The delays since the last call, with those of the writes that are under way.
@@ -303,7 +321,7 @@ impl WriteQueue {
         let waits = self.waiting.firsts().map(|write| write.requester.age(now));
         Delays {
             longest: longest.max(self.log.window.age(now)) + waits.max().unwrap_or_default(),
-            lone: self.log.window.latency().mul_f64(LONE_MARGIN),
+            single_write: self.log.window.recent_latency().mul_f64(SINGLE_WRITE_MARGIN),
             has_refused,
         }
     }
@@ -321,7 +339,7 @@ impl WriteQueue {
     /// Resets the congestion window and its measurements when this node stops leading.
     pub(crate) fn reset_window(&mut self) {
         self.log = LogWindow::default();
-        self.admitted = 0;
+        self.last_admitted = 0;
     }
 }
 
@@ -333,7 +351,7 @@ fn would_miss_deadline(log: &mut LogWindow, now: Time, requester: &Requester, is
     })
 }
 
-/// Whether this node would append a write if its log had room.
+/// Whether this node would append a write if the window admitted it.
 pub(super) fn takes_writes(context: &Context<'_>) -> bool {
     context.goes_on_leading()
         && context.replica.leads_quorum(context.now)

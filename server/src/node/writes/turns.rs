@@ -33,6 +33,12 @@ struct Account {
 
 impl Account {
     /// The virtual time at which the first write is due.
+    ///
+    /// ```text
+    /// turn = served + cost, or served + cost / IDLE_PARTS if the connection was idle
+    /// ```
+    ///
+    /// This is the finish time of fair queuing, by which a small write passes a large one.
     fn turn(&self) -> Option<u64> {
         Some(self.served + cost(self.writes.front()?) / if self.was_idle { IDLE_PARTS } else { 1 })
     }

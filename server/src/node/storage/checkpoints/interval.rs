@@ -1,6 +1,6 @@
 //! How much log lies between two checkpoints of a small store. A larger store waits for as much log as it has data.
 
-/// A checkpoint is due at the first of two limits. Each batch fills whole blocks, so lone small writes take far more
+/// A checkpoint is due at the first of two limits. Each batch fills whole blocks, so single small writes take far more
 /// space in the log's files than their entries have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CheckpointInterval {

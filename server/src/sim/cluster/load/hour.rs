@@ -1,4 +1,4 @@
-//! An hour of lone small writes, with default settings and segments of the real size.
+//! An hour of single small writes, with default settings and segments of the real size.
 //!
 //! Each write fills a block of the log. So a node writes more than the manual plans for its files, and the check in
 //! [`space`](crate::sim::cluster::space) fails unless checkpoints free the log in time.

@@ -2,7 +2,7 @@
 //! default timings, and the oracle checks each step as in any other run.
 //!
 //! - `ordinary`: a load that fits does not fail. `overload`: goodput during an overload, and the recovery from it.
-//! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many lone writes.
+//! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many single writes.
 //! - `routing`: clients find the leader through a load balancer, and past silent addresses.
 //! - `application`: makes the calls, and records how they end. `bottleneck`: what limits the capacity.
 //!
