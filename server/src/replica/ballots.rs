@@ -60,21 +60,26 @@ impl Ballots {
 impl Replica {
     /// This node's own answer, as it would send it now.
     pub(super) fn own_ballot(&self) -> Ballot {
-        Ballot { member: self.member(), committed: self.members.admitted_by(self.commit, self.member()) }
+        Ballot {
+            member: self.member(),
+            committed: self.members.admitted_by(self.log.commit(), self.member()),
+        }
     }
 
     /// Sends a vote, or where this node's log ends.
     pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>) {
         let index = self.own_ballot().committed;
         // After a crash, the log may lack an admission that is known to be committed, or have another entry there.
-        let committed = (index, self.terms.term(index).filter(|_| index <= self.commit).unwrap_or(0));
+        let committed =
+            (index, self.log.terms().term(index).filter(|_| index <= self.log.commit()).unwrap_or(0));
         self.outputs.push(Output::Send { to, message: Message::Ballot { message, committed } });
     }
 
     /// The index of the committed entry that an answer names; 0 if this node's log does not lead to that entry.
     /// An admission in this log may then be one that was never committed.
     pub(super) fn unless_contradicted(&self, (index, term): (Index, Term)) -> Index {
-        let fits = self.terms.term(index).map_or(self.terms.last_term() <= term, |own| own == term);
+        let fits =
+            self.log.terms().term(index).map_or(self.log.terms().last_term() <= term, |own| own == term);
         if fits || term == 0 { index } else { 0 }
     }
 
@@ -94,10 +99,10 @@ impl Replica {
     /// an earlier directory, so it could otherwise win with a replica that it cannot commit with. As it leads, its
     /// log has every committed entry (R8), which is not true of a candidate.
     pub(super) fn learn_admissions(&mut self, ballots: &Ballots) {
-        let known = self.members.last_committed(self.commit);
+        let known = self.members.last_committed(self.log.commit());
         let proofs = ballots.0.iter().filter(|(member, index)| self.members.admits(known, **index, **member));
         let committed = proofs.map(|(_, index)| *index).max().unwrap_or(0);
-        if self.members.commit(committed.min(self.durable)) {
+        if self.members.commit(committed.min(self.log.durable())) {
             self.note_members();
         }
     }

@@ -43,9 +43,11 @@ impl Replica {
         // so it is accepted at once. Otherwise it is refused until the first entry of the leader's term is
         // committed (R15), and until the log records that the last change is committed.
         let may_commit = self.reachable(now) >= self.quorums().quorum();
-        let waits = may_commit && self.commit < leader.first_of_term;
+        let waits = may_commit && self.log.commit() < leader.first_of_term;
         let is_changing = match self.pending_changes() {
-            0 => self.members.lacks_settle_entry() || may_commit && !self.members.is_settled(self.commit),
+            0 => {
+                self.members.lacks_settle_entry() || may_commit && !self.members.is_settled(self.log.commit())
+            }
             // If too few members are left to commit the last change, this one need not wait for it.
             1..UNCOMMITTED_CHANGES_MAX => self.could_commit_change(self.reachable_voters(now)),
             _ => true,
@@ -54,7 +56,8 @@ impl Replica {
         // A change to a quorum of 1 must wait until this node has recorded on disk that it leads. Otherwise
         // the election after a restart would need all nodes. The node writes that record once all entries of
         // earlier terms are durable.
-        let is_unnoted = configuration.quorums().quorum() == 1 && self.durable + 1 < leader.first_of_term;
+        let is_unnoted =
+            configuration.quorums().quorum() == 1 && self.log.durable() + 1 < leader.first_of_term;
         if waits || is_changing || is_unnoted || leader.leadership_transfer.is_some() {
             return Err(ConfigureError::Busy);
         }
@@ -69,8 +72,9 @@ impl Replica {
         let member = |(node, incarnation)| Member { node, incarnation };
         let (old, new) =
             (self.members.at(Index::MAX), configuration.voters().map(member).collect::<Vec<_>>());
-        let is_member =
-            |member: &Member| self.members.has(*member) || self.members.has_committed(self.commit, *member);
+        let is_member = |member: &Member| {
+            self.members.has(*member) || self.members.has_committed(self.log.commit(), *member)
+        };
         if let Some(newcomer) = new.iter().find(|member| !is_member(member) && !is_reachable(member)) {
             return Err(ConfigureError::NotCaughtUp(newcomer.node));
         }
@@ -109,8 +113,9 @@ impl Replica {
     /// Records in the log that the last configuration is committed. From this entry on, quorums are counted
     /// only among the members of that configuration.
     pub(super) fn settle_configuration(&mut self) {
-        let is_due =
-            || self.members.lacks_settle_entry() && self.members.is_configuration_committed(self.commit);
+        let is_due = || {
+            self.members.lacks_settle_entry() && self.members.is_configuration_committed(self.log.commit())
+        };
         if self.is_leader() && is_due() && !self.is_handing_over() {
             self.append(&Payload::Settle);
         }

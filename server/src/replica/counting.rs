@@ -24,14 +24,16 @@ impl Replica {
         // committed entry (R13). That is a fixed leader (`!is_elected()`), or one whose vote every election needs.
         let needs_own_disk = !self.is_elected() || self.may_need_every_vote();
         let bound = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
-            true => self.durable,
+            true => self.log.durable(),
             false => Index::MAX,
         };
 
         // Unless the members are changing, there is only one group of voters, which has the number 0.
         let held = match self.voting.pending.is_empty() {
-            true => reached(leader, 0, self.quorums().quorum(), self.durable, |progress| progress.durable)
-                .min(bound),
+            true => {
+                reached(leader, 0, self.quorums().quorum(), self.log.durable(), |progress| progress.durable)
+                    .min(bound)
+            }
             false => self.held_during_change(leader, bound),
         };
 
@@ -54,7 +56,9 @@ impl Replica {
         let groups: SmallVec<[Voters; 4]> =
             pending.iter().map(|(_, before)| *before).chain([self.voting.newest]).collect();
         let held = |group: usize, needed: fn(Quorums) -> u8| {
-            reached(leader, group, needed(groups[group].quorums), self.durable, |progress| progress.durable)
+            reached(leader, group, needed(groups[group].quorums), self.log.durable(), |progress| {
+                progress.durable
+            })
         };
 
         // The newest change is tried first, because its commit includes all earlier ones.

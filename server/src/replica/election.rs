@@ -215,7 +215,7 @@ impl Replica {
     /// votes. But a node does not vote while a replica with the same number and another data directory is a
     /// voting member: candidates of older releases count votes by node number.
     fn gives_votes(&self) -> bool {
-        self.is_voting() || !self.members.may_have_voter(self.commit, self.settings.node)
+        self.is_voting() || !self.members.may_have_voter(self.log.commit(), self.settings.node)
     }
 
     /// Whether this node may vote, or begin a new term. It does neither while its disk does not answer,
@@ -277,8 +277,8 @@ impl Replica {
             term: if pre_vote { self.hard_state.term + 1 } else { self.hard_state.term },
             pre_vote,
             hand_over: reason == CampaignReason::LeadershipTransfer,
-            last_index: self.last,
-            last_term: self.terms.last_term(),
+            last_index: self.log.last(),
+            last_term: self.log.terms().last_term(),
         };
         self.send_to_others(&PeerMessage::RequestVote(request));
     }

@@ -16,7 +16,7 @@ use quorate_protocol::{Index, NodeId, Term};
 
 use super::election::RequestedPreVote;
 use super::repair::LogEndQuestion;
-use super::{Durable, LogCommand, Output, Replica, Role, Time};
+use super::{Durable, Output, Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
 
 /// While a long message from the leader arrives, each part of it counts as a heartbeat, but only for this
@@ -71,7 +71,7 @@ impl Replica {
 
         // Two logs with the same term at an index are equal up to there (Raft's Log Matching Property). Without
         // such a match, the leader must try again from an earlier entry, which the hint helps it to find.
-        if self.terms.term(append.previous_index) != Some(append.previous_term) {
+        if !self.log.contains(append.previous_index, append.previous_term) {
             let hint = self.last_possible_match(append.previous_index);
             let reason = RejectReason::Mismatch { hint };
             return self.reject(from, append.previous_index, append.round, reason);
@@ -189,16 +189,16 @@ impl Replica {
     /// `previous`. To find this index quickly, all entries of the same term as the one at `previous` are
     /// skipped at once.
     fn last_possible_match(&self, previous: Index) -> Index {
-        if previous > self.last {
-            return self.last;
+        if previous > self.log.last() {
+            return self.log.last();
         }
         // The entries up to `matched` are known to equal the leader's, and this node may have acknowledged
         // them. A lower answer would look as if this node had lost them.
         let matched = match &self.role {
-            Role::Follower(follower) => follower.matched.max(self.commit),
-            _ => self.commit,
+            Role::Follower(follower) => follower.matched.max(self.log.commit()),
+            _ => self.log.commit(),
         };
-        let before_term = self.terms.first_of_same_term(previous).saturating_sub(1);
+        let before_term = self.log.terms().first_of_same_term(previous).saturating_sub(1);
         before_term.max(matched.min(previous.saturating_sub(1)))
     }
 
@@ -232,7 +232,7 @@ impl Replica {
 
             // An append may be late or repeated, so an entry that the log already has changes nothing. Truncating
             // there could remove later entries that this node has acknowledged.
-            let own_term = self.terms.term(entry.index);
+            let own_term = self.log.terms().term(entry.index);
             if own_term != Some(entry.term) {
                 if self.obstacle.is_some() {
                     self.say_blocked();
@@ -244,10 +244,7 @@ impl Replica {
                     return None;
                 }
 
-                debug_assert_eq!(entry.index, self.last + 1);
-                self.batch.extend_from_slice(entry.bytes);
-                self.last = entry.index;
-                self.terms.push(entry.index, entry.term);
+                self.log.append_encoded(&entry);
                 self.note_change(entry.index, entry.membership_change());
             }
             (index, term) = (entry.index, entry.term);
@@ -268,7 +265,7 @@ impl Replica {
     /// and the node stops.
     fn remove_conflict(&mut self, entry: &Entry<'_>, term: Term) -> bool {
         let Entry { index, term: other, .. } = entry;
-        if *index <= self.commit {
+        if *index <= self.log.commit() {
             self.outputs.push(Output::Stop(format!(
                 "entry {index} is committed with term {term}, but the leader has sent it with term {other}, \
                  so this node or the leader has lost acknowledged writes. This node stops, and has changed \
@@ -284,42 +281,26 @@ impl Replica {
     /// Removes the entries after the index `after`, which were never committed (R16). Syncs that are still
     /// running no longer count, because they may cover removed entries.
     fn truncate(&mut self, after: Index) {
-        assert!(
-            after >= self.commit,
-            "the log cannot end with entry {after}: entries up to {} are committed",
-            self.commit
-        );
-
         // This iteration's entries go to the tail and the log first, so that the truncation applies to them, too.
-        let batches = self.cut_batches();
-        self.outputs.extend(batches);
+        self.outputs.extend(self.log.flush_batch());
 
-        self.generation += 1;
-        self.tail.truncate(after);
-        self.terms.truncate(after);
+        let truncation = self.log.truncate(after);
         if self.members.truncate(after) {
             self.note_members();
         }
-        self.last = after;
-        self.batch_first = after + 1;
-        self.durable = self.durable.min(after);
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.min(after);
         }
         self.elections.truncations += 1;
-        self.outputs.push(Output::Log(LogCommand::Truncate { generation: self.generation, after }));
+        self.outputs.push(truncation);
     }
 
     /// Records that the log has made the entries up to `index` durable. This runs in every role: a leader may then
     /// count its own copy (R13), and a follower owes its leader an acknowledgement.
     pub(super) fn synced(&mut self, Durable { generation, index, disk, sync, .. }: Durable) {
-        if generation != self.generation && !is_on(Mutant::StaleSyncCounted) {
-            return; // The log was truncated since, so the sync may cover removed entries (R12).
+        if !self.log.synced(generation, index) {
+            return;
         }
-
-        let index = if is_on(Mutant::StaleSyncCounted) { index.min(self.last) } else { index };
-        assert!(index <= self.last, "the log synced entry {index}, but ends with entry {}", self.last);
-        self.durable = self.durable.max(index);
         if let Role::Follower(follower) = &mut self.role {
             follower.owe_ack();
             // One acknowledgement may cover several syncs. It reports the entry that took longest to become
@@ -336,8 +317,8 @@ impl Replica {
     /// a sign to send more entries.
     pub(super) fn acknowledge(&mut self, now: Time) {
         let term = self.hard_state.term;
-        let durable = self.durable;
-        let applied = self.applied;
+        let durable = self.log.durable();
+        let applied = self.log.applied();
         let applied_ago = now.saturating_sub(self.applied_at);
         let Some(leader) = self.leader else { return };
         let Role::Follower(follower) = &mut self.role else { return };

@@ -115,7 +115,7 @@ impl Replica {
     /// gives up at the deadline.
     pub(super) fn advance_leadership_transfer(&mut self, now: Time) {
         let timeout = self.settings.election_timeout;
-        let is_draining = self.commit < self.last && self.leads_quorum(now);
+        let is_draining = self.log.commit() < self.log.last() && self.leads_quorum(now);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.leadership_transfer else { return };
         let LeadershipTransfer { to, began, asked, .. } = *transfer;
@@ -136,7 +136,7 @@ impl Replica {
         let takes_any = to.is_none() && now >= began + timeout;
         let others = self.successors(now).into_iter().map(|(_, node)| node).filter(|_| takes_any);
         let holds_all =
-            |node: &NodeId| self.follower(*node).is_some_and(|progress| progress.durable == self.last);
+            |node: &NodeId| self.follower(*node).is_some_and(|progress| progress.durable == self.log.last());
         let Some(to) = self.successor(now, to).into_iter().chain(others).find(holds_all) else { return };
         if self.check_electable(now, to).is_ok() {
             self.ask_to_campaign(now, to, 0);

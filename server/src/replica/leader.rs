@@ -12,11 +12,11 @@ use crate::mutant::{Mutant, is_on};
 
 use super::election::Candidate;
 use super::hand_over::LeadershipTransfer;
+use super::log::longest_prefix;
 use super::membership::CHANGES_MAX;
 use super::reads::Confirmations;
 use super::repair::list;
 use super::sending::Sender;
-use super::tail::longest_prefix;
 use super::voting::GroupSet;
 use super::{
     AdmitError, Flow, LogRead, Message, Output, Progress, ReadFor, Replica, Role, Standing, Tail, Terms, Time,
@@ -99,7 +99,7 @@ impl Replica {
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
         let followers = others.map(|node| (node, self.new_progress(node))).collect();
         let goes_on_alone = self.may_go_on_alone();
-        let is_intact = self.durable == self.last;
+        let is_intact = self.log.durable() == self.log.last();
         if goes_on_alone && is_intact {
             // Every election needs this node's vote. So after a restart it may lead without an election, if
             // its disk says that it led in its last term (docs/internals/replication.md#at-n--1). One write
@@ -148,7 +148,7 @@ impl Replica {
 
     /// What a leader knows of a follower before the follower has answered in this term.
     fn new_progress(&self, node: NodeId) -> Progress {
-        let mut progress = Progress::new(self.last + 1);
+        let mut progress = Progress::new(self.log.last() + 1);
         let linked = self.connected.get(&node).copied();
         progress.incarnation = linked.or_else(|| self.members.incarnation(node));
         progress.connected = linked.is_some();
@@ -159,7 +159,7 @@ impl Replica {
     pub(super) fn note_leadership(&mut self) {
         if let Role::Leader(leader) = &mut self.role
             && leader.is_unnoted
-            && self.durable + 1 >= leader.first_of_term
+            && self.log.durable() + 1 >= leader.first_of_term
         {
             leader.is_unnoted = false;
             self.outputs.push(Output::Lead(self.hard_state));
@@ -175,7 +175,7 @@ impl Replica {
         self.outputs.retain(
             |output| !matches!(output, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
         );
-        let next = self.last + 1;
+        let next = self.log.last() + 1;
         self.with_progress(node, |progress| {
             if progress.incarnation != Some(incarnation) && progress.incarnation.is_some() {
                 *progress = Progress::new(next);
@@ -214,7 +214,7 @@ impl Replica {
             };
             let member = incarnation.map(|incarnation| Member { node, incarnation });
             let standing =
-                member.map_or(Standing::NonMember, |member| self.members.standing(self.commit, member));
+                member.map_or(Standing::NonMember, |member| self.members.standing(self.log.commit(), member));
             let groups = member.map(|member| self.groups_of(member)).unwrap_or_default();
             self.with_progress(node, |progress| {
                 (progress.standing, progress.groups) = (standing, groups);
@@ -245,7 +245,7 @@ impl Replica {
         let member = Member { node, incarnation };
         // A member that is being replaced may be admitted again. Its replacement may be gone, and at n = m
         // nothing could be committed without it.
-        if self.members.standing(self.commit, member).counts() {
+        if self.members.standing(self.log.commit(), member).counts() {
             return Err(AdmitError::IsMember(node));
         }
         // Normally, an admission waits until the first entry of the leader's term is committed (R15). But if
@@ -253,10 +253,10 @@ impl Replica {
         // Then the admission must come first.
         let quorums = self.quorums();
         let have = self.reachable(now);
-        let waits = self.commit < leader.first_of_term && have >= quorums.quorum();
+        let waits = self.log.commit() < leader.first_of_term && have >= quorums.quorum();
         // While one admission is uncommitted, no other may begin. The exception is a node whose disk was
         // replaced again: the pending admission is for a disk that is gone, and might never be committed.
-        let pending = self.members.admission_after(self.commit);
+        let pending = self.members.admission_after(self.log.commit());
         // Like every change, an admission waits until the log records that the last configuration is committed.
         let is_configuring = self.members.lacks_settle_entry() || self.pending_changes() >= CHANGES_MAX;
         let is_leaving = leader.leadership_transfer.is_some() && !is_on(Mutant::AdmitsWhileHandingOver);
@@ -319,7 +319,7 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.settings.election_timeout;
         let is_new = leader.since.is_none_or(|since| now.saturating_sub(since) < timeout);
-        self.is_elected() && is_new && self.commit < leader.first_of_term
+        self.is_elected() && is_new && self.log.commit() < leader.first_of_term
     }
 
     pub(super) fn with_progress(&mut self, node: NodeId, change: impl FnOnce(&mut Progress)) {
@@ -336,12 +336,12 @@ impl Replica {
     /// leader could commit nothing more, not even the admission of the new disk.
     pub(super) fn applied_by_a_follower(&self, leader: &Leader) -> Index {
         let applied = leader.followers.values().map(|progress| progress.applied).max();
-        applied.unwrap_or(0).min(self.durable)
+        applied.unwrap_or(0).min(self.log.durable())
     }
 
     pub(super) fn receive_ack(&mut self, now: Time, from: Member, ack: &Ack) {
-        let last = self.last;
-        let first_in_memory = self.tail.first().unwrap_or(self.batch_first);
+        let last = self.log.last();
+        let first_in_memory = self.log.first_in_memory();
         let Some(progress) = self.current_follower(now, from, ack.term) else { return };
         if ack.durable > last {
             return self.report(format!(
@@ -375,8 +375,8 @@ impl Replica {
             return;
         }
         let window = self.settings.window_bytes_max;
-        let bytes = match self.tail.first().is_some_and(|first| first <= durable + 1) {
-            true => self.tail.bytes_above(durable) - self.tail.bytes_above(matched),
+        let bytes = match self.log.tail().first().is_some_and(|first| first <= durable + 1) {
+            true => self.log.tail().bytes_above(durable) - self.log.tail().bytes_above(matched),
             // Some of these entries are no longer in memory, so their size is unknown. They count as a full
             // window, so that the follower gets no more entries until it has stored them. The follower's
             // first answer to a new leader is an exception. A new leader has few entries in memory, so this
@@ -473,7 +473,7 @@ impl Replica {
             return; // The connection was lost meanwhile, so the leader must first send a probe again.
         }
         let entries = match read {
-            LogRead::Entries(entries) if has_all(&self.terms, &entries) => Some(entries),
+            LogRead::Entries(entries) if has_all(self.log.terms(), &entries) => Some(entries),
             LogRead::Dropped => return self.send_checkpoint(to),
             LogRead::Entries(_) | LogRead::Unreadable => None,
         };
@@ -487,7 +487,7 @@ impl Replica {
         }
         progress.flow = Flow::Reading { pending: false };
         let (last, length) = longest_prefix(entries, progress.next, limits::APPEND_BYTES_MAX);
-        let message = head.append(&self.terms, progress, 0, entries.slice(..length));
+        let message = head.append(self.log.terms(), progress, 0, entries.slice(..length));
         progress.sent(last, length);
         self.outputs.push(Output::Send { to, message });
     }
@@ -518,12 +518,12 @@ impl Replica {
                 progress.flow = Flow::Probing { round };
             }
             if !matches!(progress.flow, Flow::Probing { .. } | Flow::Checkpoint) {
-                head.feed(*to, progress, &self.terms, &self.tail, &mut self.outputs);
+                head.feed(*to, progress, self.log.terms(), self.log.tail(), &mut self.outputs);
             }
             if progress.flow == Flow::Streaming {
                 progress.transfer = None; // The follower no longer needs the checkpoint.
             }
-            head.send_heartbeat(*to, progress, round, &self.terms, &mut self.outputs);
+            head.send_heartbeat(*to, progress, round, self.log.terms(), &mut self.outputs);
         }
     }
 
@@ -532,8 +532,8 @@ impl Replica {
             term: self.hard_state.term,
             leadership: self.leaderships,
             last: self.last_to_send(),
-            commit: self.commit,
-            in_files: self.applied.min(self.durable),
+            commit: self.log.commit(),
+            in_files: self.log.applied_and_durable(),
             window_bytes_max: self.settings.window_bytes_max,
         }
     }

@@ -21,13 +21,9 @@
 //!
 //! # Invariants
 //!
-//! - `applied ≤ commit ≤ last`, and `durable ≤ last`. The commit index never falls (R16).
-//! - The tail is the end of the log, kept in memory. It has all entries that are not applied yet, or not
-//!   durable on this node.
+//! - Only `ReplicaLog` changes the log and its indexes. `log/mod.rs` lists the invariants that it asserts.
 //! - A follower's log is known to equal the leader's log up to the index `matched`. The follower acknowledges
 //!   `min(durable, matched)` and nothing else (R12).
-//! - Each truncation of the log begins a new generation. A sync that began in an earlier generation does not
-//!   count, because it may cover removed entries (R12).
 //! - A leader counts its own copy of an entry only once that copy is durable. If a write needs only one copy
 //!   (n = 1), or the settings name a fixed leader, no entry is committed without the leader's own copy (R13).
 //! - If a follower needs entries that the leader's log no longer has, the leader sends it a checkpoint
@@ -50,6 +46,7 @@ mod failover;
 mod follower;
 mod hand_over;
 mod leader;
+mod log;
 mod membership;
 mod messages;
 mod progress;
@@ -62,8 +59,6 @@ mod sending;
 mod settings;
 mod state;
 mod succession;
-mod tail;
-mod terms;
 mod voting;
 
 #[cfg(test)]
@@ -78,8 +73,7 @@ use quorate_protocol::entry::{MembershipChange, Payload};
 use quorate_protocol::extension;
 use quorate_protocol::peer::{PeerMessage, Reject, RejectReason};
 use quorate_protocol::response::{ElectionStatus, Obstacle};
-use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term, limits};
-use smallvec::SmallVec;
+use quorate_protocol::{Incarnation, Index, Leadership, Member, NodeId, Term};
 
 use crate::mutant::{Mutant, is_on};
 
@@ -88,6 +82,7 @@ pub(crate) use configure::UNCOMMITTED_CHANGES_MAX;
 pub use counting::nth_highest;
 pub use hand_over::HandOverError;
 pub(crate) use hand_over::TRANSFER_TIMEOUTS_MAX;
+pub use log::{Tail, Terms};
 pub use membership::{Membership, Standing};
 pub use messages::{AdmitError, ConfigureError, Input, LogRead, Message, Output, ProposeError};
 pub use progress::{Flow, Progress};
@@ -96,13 +91,12 @@ pub use roster::Roster;
 pub use sending::{CHECKPOINT_WINDOW_BYTES, Checkpoint, Transfer};
 pub use settings::{HardState, Recovered, Settings, led_since};
 pub(crate) use succession::{Survey, settling_time, time_limit};
-pub use tail::Tail;
-pub use terms::Terms;
 
 use ballots::Ballot;
 use election::{Candidate, Silenced, Timeouts};
 use follower::Follower;
 use leader::Leader;
+use log::ReplicaLog;
 use receiving::Receiver;
 use repair::Inquiry;
 use succession::Succession;
@@ -136,7 +130,6 @@ pub struct Replica {
     /// The replicas to which this node has an outgoing connection.
     connected: BTreeMap<NodeId, Incarnation>,
     elections: ElectionStatus,
-    terms: Terms,
     members: Membership,
     /// The members among which quorums are counted now.
     voting: Voting,
@@ -157,19 +150,9 @@ pub struct Replica {
     /// See [`withdraw`](Self::withdraw).
     has_withdrawn: bool,
     succession: Succession,
-    tail: Tail,
-    /// The last entry of the log, including those in `batch`.
-    last: Index,
-    /// The last entry that is durable on this node.
-    durable: Index,
-    /// The last entry that this node knows to be committed.
-    commit: Index,
-    /// The last entry that the caller was given to apply.
-    applied: Index,
-    /// When `applied` last rose.
+    log: ReplicaLog,
+    /// When the log's applied index last rose.
     applied_at: Time,
-    /// A number that rises whenever the log is truncated or replaced, so that earlier syncs do not count (R12).
-    generation: u64,
     /// The number of times that this replica has become leader. Each read of the log or of a checkpoint for a
     /// follower carries this number. If it has changed when the result arrives, the result is dropped.
     leaderships: u64,
@@ -178,13 +161,6 @@ pub struct Replica {
     receiver: Receiver,
     /// The reason why this node takes no entries; `None` if it takes them.
     obstacle: Option<Obstacle>,
-    /// The size in bytes of the entries that were not applied, or not durable on this node, when the last
-    /// iteration of the event loop ended.
-    pending_bytes: usize,
-    /// The entries that were added to the log in this iteration of the event loop, encoded.
-    batch: Vec<u8>,
-    /// The index at which `batch` begins.
-    batch_first: Index,
     outputs: Vec<Output>,
 }
 
@@ -202,7 +178,6 @@ impl Replica {
     /// it is the only one. The first call of [`finish_iteration`](Self::finish_iteration) returns what they have to
     /// store and send.
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
-        let last = recovered.tail.last().unwrap_or(recovered.applied);
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
         let known_members = KnownMembers::of(&recovered.members, recovered.hard_state.term);
         let led = recovered.terms_led();
@@ -227,20 +202,11 @@ impl Replica {
             has_withdrawn: recovered.has_withdrawn,
             succession: Succession::default(),
             elections: ElectionStatus::default(),
-            terms: recovered.terms,
-            tail: recovered.tail,
-            last,
-            durable: last,
-            commit: recovered.applied,
-            applied: recovered.applied,
+            log: ReplicaLog::new(recovered.terms, recovered.tail, recovered.applied),
             applied_at: Time::ZERO,
-            generation: 0,
             leaderships: 0,
             receiver: Receiver::default(),
             obstacle: None,
-            pending_bytes: 0,
-            batch: Vec::new(),
-            batch_first: last + 1,
             outputs: Vec::new(),
             settings,
         };
@@ -340,10 +306,10 @@ impl Replica {
         payload: &extension::Payload<'_>,
     ) -> Result<Index, ProposeError> {
         self.check_proposal(now)?;
-        self.last += 1;
-        entry::encode_extension(self.hard_state.term, self.last, payload, &mut self.batch);
-        self.terms.push(self.last, self.hard_state.term);
-        Ok(self.last)
+        let term = self.hard_state.term;
+        Ok(self.log.append(term, |index, batch| {
+            entry::encode_extension(term, index, payload, batch);
+        }))
     }
 
     /// Refuses a new entry unless this node leads, and can expect to commit it.
@@ -379,7 +345,7 @@ impl Replica {
     /// order in which they must be taken. `outputs` must be empty before.
     pub fn finish_iteration(&mut self, now: Time, outputs: &mut Vec<Output>) {
         self.take_outputs(now, true, outputs);
-        self.applied_through(self.applied);
+        self.applied_through(self.log.applied());
     }
 
     /// Raises the commit index, and moves this iteration's actions into the empty `outputs`, in the order in which
@@ -394,7 +360,7 @@ impl Replica {
             self.take_up_loaded(now, can_apply);
         }
         self.settle_configuration();
-        let batches = self.cut_batches();
+        let log_writes = self.log.flush_batch();
         self.note_leadership();
 
         // The commit index rises first, so that the messages below can carry the new one.
@@ -415,7 +381,7 @@ impl Replica {
 
         // The messages to followers come before the writes to this node's own log. So the followers write
         // their copies while this node writes its own (Ongaro's thesis, §10.2.1).
-        self.outputs.extend(batches);
+        self.outputs.extend(log_writes);
         // Applying entries takes time, so it comes after the messages to other nodes and the writes to the
         // log.
         self.outputs.extend(committed.into_iter().map(Output::Apply));
@@ -434,29 +400,16 @@ impl Replica {
     /// entries again. A follower may already have reported them as applied. That is harmless, because its leader
     /// concludes only that they are committed.
     pub(crate) fn applied_through(&mut self, index: Index) {
-        self.applied = self.applied.min(index);
-        self.forget_tail();
-        self.pending_bytes = match is_on(Mutant::OwnDiskWithoutBound) {
-            true => self.tail.bytes_above(self.commit),
-            // Committed entries count towards the limit for pending writes until they are applied. Otherwise
-            // they could pile up, because one iteration may append more than it applies.
-            false => self.tail.bytes_above(self.applied.min(self.durable)),
-        };
-
-        // A release build checks this, too, as wrong indexes would acknowledge or apply what is not there.
-        assert!(self.applied <= self.commit && self.commit <= self.last && self.durable <= self.last);
+        // A leader keeps some applied entries, so that it can serve a follower that is behind without reading the disk.
+        let keep_bytes = if self.is_leader() { self.settings.tail_bytes_max } else { 0 };
+        self.log.applied_through(index, keep_bytes);
         self.check_invariants();
     }
 
     /// Checks what holds between any two steps. A falling term is caught in `store_hard_state` and [`Terms::push`].
     fn check_invariants(&self) {
         let term = self.hard_state.term;
-        let last_term = self.terms.last_term();
-        debug_assert!(self.applied <= self.commit, "an uncommitted entry is applied");
-        debug_assert!(self.commit <= self.last, "a committed entry is missing");
-        debug_assert!(self.durable <= self.last, "a missing entry counts as durable");
-        debug_assert_eq!(self.terms.last(), self.last, "the terms do not end with the log");
-        debug_assert!(self.tail.last() <= Some(self.last), "the tail has a truncated entry");
+        let last_term = self.log.terms().last_term();
         debug_assert!(last_term <= term, "the log has an entry of a future term");
         debug_assert!(
             !self.is_leader() || self.leader == Some(self.settings.node),
@@ -516,7 +469,11 @@ impl Replica {
 
     /// Appends an entry to the log. When an iteration of the event loop ends, all its entries are written together.
     fn append(&mut self, payload: &Payload<'_>) -> Index {
-        self.last += 1;
+        let term = self.hard_state.term;
+        let index = self.log.append(term, |index, batch| {
+            entry::encode(term, index, payload, batch);
+        });
+
         let change = match payload {
             Payload::Admit(member) => Some(MembershipChange::Admit(*member)),
             Payload::Configure(configuration) => Some(MembershipChange::Configure(configuration.clone())),
@@ -525,12 +482,9 @@ impl Replica {
         };
         // A change of members affects the quorums as soon as it is in the log, before it is committed (R27).
         if change.is_some() {
-            self.note_change(self.last, change);
+            self.note_change(index, change);
         }
-
-        entry::encode(self.hard_state.term, self.last, payload, &mut self.batch);
-        self.terms.push(self.last, self.hard_state.term);
-        self.last
+        index
     }
 
     /// Records the `change` of the members that the entry at `index` makes; `change` is `None` if the entry
@@ -541,76 +495,27 @@ impl Replica {
         }
     }
 
-    /// Makes one batch of the entries that were added in this iteration of the event loop, or several if they are
-    /// too long for one message. The list of recent entries in memory, the writes to the log and the messages
-    /// to followers share the batch's bytes. Returns the outputs that write the batches to the log.
-    fn cut_batches(&mut self) -> SmallVec<[Output; 1]> {
-        let mut outputs = SmallVec::new();
-        if self.batch.is_empty() {
-            return outputs;
-        }
-
-        // The batch is copied to a buffer of its exact size. If the tail took the vector itself, it would also
-        // keep the vector's unused capacity.
-        let mut rest = Bytes::copy_from_slice(&self.batch);
-        self.batch.clear();
-        self.batch.shrink_to(limits::APPEND_BYTES_MAX);
-
-        while !rest.is_empty() {
-            let first = self.batch_first;
-            let (last, length) = match rest.len() {
-                length if length <= limits::APPEND_BYTES_MAX => (self.last, length),
-                _ => tail::longest_prefix(&rest, first, limits::APPEND_BYTES_MAX),
-            };
-            let entries = rest.split_to(length);
-            self.batch_first = last + 1;
-            self.tail.push(first, last, entries.clone());
-            let generation = self.generation;
-            let commit = self.commit;
-            outputs.push(Output::Log(LogCommand::Append { generation, first, last, commit, entries }));
-        }
-        outputs
-    }
-
     /// Raises the commit index. Returns committed entries that the caller must apply in this iteration.
     fn advance(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
         let committed = match &self.role {
             Role::Leader(leader) => {
                 self.committed_by_counting(leader).max(self.applied_by_a_follower(leader))
             }
-            Role::Follower(_) if is_on(Mutant::FollowerAppliesAboveCommit) => self.last,
-            Role::Follower(follower) => follower.commit.min(self.last),
+            Role::Follower(_) if is_on(Mutant::FollowerAppliesAboveCommit) => self.log.last(),
+            Role::Follower(follower) => follower.commit.min(self.log.last()),
             Role::Candidate(_) | Role::Inquirer(_) => 0,
         };
-        // The result may be lower than before, for instance in a new term, but a commit is final (R16).
-        self.commit = self.commit.max(committed);
-        if self.members.commit(self.commit) {
+        self.log.commit_to(committed);
+        if self.members.commit(self.log.commit()) {
             self.note_members();
         }
         self.notice_settled();
 
-        if self.applied >= self.commit || !can_apply {
+        if self.log.applied() >= self.log.commit() || !can_apply {
             return Vec::new();
         }
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        for (last, run) in self.tail.range(self.applied, self.commit) {
-            bytes += run.len();
-            entries.push(run);
-            self.applied = last;
-            if bytes >= APPLIED_BYTES_MAX {
-                break;
-            }
-        }
         self.applied_at = now;
-        entries
-    }
-
-    /// Frees the memory of entries that are both applied and durable.
-    fn forget_tail(&mut self) {
-        // A leader keeps some of them, so that it can serve a follower that is behind without reading the disk.
-        let keep_bytes = if self.is_leader() { self.settings.tail_bytes_max } else { 0 };
-        self.tail.forget(self.applied.min(self.durable), keep_bytes);
+        self.log.take_committed(APPLIED_BYTES_MAX)
     }
 
     /// Promises a higher term, or gives this node's vote in the current term. A hard state counts only once it

@@ -125,7 +125,7 @@ impl Replica {
     /// [`ReadState::Ready`].
     pub fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
         let Role::Leader(leader) = &self.role else { return Err(ReadError::NotLeader) };
-        let (commit, first_of_term) = (self.commit, leader.first_of_term);
+        let (commit, first_of_term) = (self.log.commit(), leader.first_of_term);
         let may_commit = || self.reachable(now) >= self.quorums().quorum();
         if commit < first_of_term && !may_commit() && !is_on(Mutant::ReadBeforeNoop) {
             return Err(ReadError::NotReady);
@@ -158,7 +158,7 @@ impl Replica {
         match &self.role {
             Role::Leader(leader) if self.hard_state.term == ticket.term => {
                 let is_confirmed = ticket.round == 0 || self.confirmed_round(leader) >= ticket.round;
-                match is_confirmed && self.applied >= ticket.index {
+                match is_confirmed && self.log.applied() >= ticket.index {
                     true => ReadState::Ready,
                     false => ReadState::Waiting,
                 }
@@ -195,6 +195,6 @@ impl Replica {
         let usable: Duration = lease - lease / DRIFT_DIVISOR;
         let is_running = confirmations.leased_from.is_some_and(|from| now.saturating_sub(from) < usable);
         let may_have_one = self.counts_itself() && !confirmations.lease_has_ended;
-        is_running && may_have_one && self.applied >= leader.first_of_term.max(self.commit)
+        is_running && may_have_one && self.log.applied() >= leader.first_of_term.max(self.log.commit())
     }
 }

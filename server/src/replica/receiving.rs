@@ -19,7 +19,7 @@ use crate::mutant::{Mutant, is_on};
 
 use super::sending::CHECKPOINT_WINDOW_BYTES;
 use super::voting::KnownMembers;
-use super::{Membership, Output, PieceCommand, Replica, Role, Tail, Terms, Time};
+use super::{Membership, Output, PieceCommand, Replica, Role, Terms, Time};
 
 /// The state of the checkpoint that this follower receives.
 #[derive(Clone, Debug, Default)]
@@ -114,7 +114,7 @@ impl Replica {
     /// leader asks how much of the checkpoint this node has.
     pub(super) fn take_chunk(&mut self, from: NodeId, chunk: &CheckpointChunk<'_>) {
         let is_question = chunk.bytes.is_empty();
-        if chunk.index <= self.commit {
+        if chunk.index <= self.log.commit() {
             if is_question {
                 self.acknowledge_checkpoint(from, chunk.index, chunk.round, CheckpointState::Installed);
             }
@@ -206,8 +206,8 @@ impl Replica {
         let index = terms.last();
         let from = self.receiver.finish_disk_operation(index).map(|incoming| incoming.from);
         self.receiver.incoming = None;
-        let is_unapplied = index > self.applied && self.terms.term(index) == Some(terms.last_term());
-        if index > self.commit && !self.is_leader() || is_unapplied && !can_apply {
+        let is_unapplied = index > self.log.applied() && self.log.contains(index, terms.last_term());
+        if index > self.log.commit() && !self.is_leader() || is_unapplied && !can_apply {
             self.continue_after_checkpoint(now, terms, members);
         }
         if let Some(from) = from {
@@ -220,13 +220,9 @@ impl Replica {
     /// They were never committed, because every leader's log contains the checkpoint's last entry.
     fn continue_after_checkpoint(&mut self, now: Time, terms: Terms, members: Membership) {
         let index = terms.last();
-        let before = self.generation;
-        let matches = self.terms.term(index) == Some(terms.last_term());
-        if !matches || is_on(Mutant::MatchingLogRestarted) {
-            self.batch.clear();
-            self.batch_first = index + 1;
-            self.tail = Tail::default();
-            self.terms = terms;
+        let replaces_log =
+            !self.log.contains(index, terms.last_term()) || is_on(Mutant::MatchingLogRestarted);
+        if replaces_log {
             let members = Membership::of_checkpoint(members, index, Some(&self.members));
             let noted = std::mem::replace(&mut self.members, members);
             if self.held.is_some() {
@@ -234,17 +230,15 @@ impl Replica {
             }
             self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
             self.note_members();
-            self.last = index;
-            self.durable = index;
-            self.generation += 1; // Syncs of the old log no longer count.
+            self.log.restore(terms);
+        } else {
+            self.log.fast_forward(index);
         }
-        self.durable = self.durable.max(index);
-        self.commit = self.commit.max(index);
-        (self.applied, self.applied_at) = (index, now);
+        self.applied_at = now;
         if let Role::Follower(follower) = &mut self.role {
             follower.matched_through(index);
         }
-        let generation = (self.generation > before).then_some(self.generation);
+        let generation = replaces_log.then_some(self.log.generation());
         self.outputs.push(Output::Restore { index, generation });
     }
 
@@ -252,7 +246,8 @@ impl Replica {
     /// is written.
     pub(super) fn go_on_receiving(&mut self) {
         let (is_busy, promised) = (self.receiver.is_busy, self.hard_state.term);
-        let is_needless = |incoming: &Incoming| incoming.index <= self.commit && !incoming.is_installing;
+        let is_needless =
+            |incoming: &Incoming| incoming.index <= self.log.commit() && !incoming.is_installing;
         if self.is_leader() || self.receiver.incoming.as_ref().is_some_and(is_needless) {
             self.receiver.incoming = None;
         }

@@ -57,7 +57,7 @@ impl Replica {
     /// those of this node's last entry. If this node's log was damaged, and reached further before, that
     /// earlier end counts.
     pub(super) fn position(&self) -> (Term, Index) {
-        let own = (self.terms.last_term(), self.last);
+        let own = (self.log.terms().last_term(), self.log.last());
         match self.held {
             Some(held) if !is_on(Mutant::DamagedLogForgotten) => own.max(held),
             _ => own,
@@ -96,18 +96,21 @@ impl Replica {
     /// because the damaged log never had them.
     fn has_all_that_was_committed(&self) -> bool {
         let Role::Follower(Follower { asked: Some(asked), matched, .. }) = &self.role else { return false };
-        asked.end.is_some_and(|end| end <= (*matched).min(self.durable))
+        asked.end.is_some_and(|end| end <= (*matched).min(self.log.durable()))
     }
 
     /// Ends the repair when the log is durable up to the index at which it ended before the damage, or has
     /// every committed entry again.
     pub(super) fn notice_repair(&mut self) {
         let Some(held) = self.held else { return };
-        let own = (self.terms.term(self.durable).unwrap_or(0), self.durable);
+        let own = (self.log.terms().term(self.log.durable()).unwrap_or(0), self.log.durable());
         if own >= held || self.has_all_that_was_committed() {
             self.held = None;
-            self.forget_lost_members(self.last);
-            self.note(format!("the damaged log is repaired, and complete up to entry {}", self.durable));
+            self.forget_lost_members(self.log.last());
+            self.note(format!(
+                "the damaged log is repaired, and complete up to entry {}",
+                self.log.durable()
+            ));
             self.outputs.push(Output::Held(None));
         }
     }
@@ -184,8 +187,8 @@ impl Replica {
     fn send_position(&mut self, to: NodeId, inquire: &Inquire) {
         let Inquire { pre_vote, question, .. } = *inquire;
         let term = self.hard_state.term;
-        let last_index = self.last;
-        let last_term = self.terms.last_term();
+        let last_index = self.log.last();
+        let last_term = self.log.terms().last_term();
         let position = Position { term, pre_vote, question, last_index, last_term };
         self.with_progress(to, |progress| progress.intact_from = last_index);
         self.send_ballot(to, PeerMessage::Position(position));
@@ -229,7 +232,7 @@ impl Replica {
                 highest.1, highest.0
             ));
             self.held = Some(highest);
-            self.forget_lost_members(self.last.max(highest.1));
+            self.forget_lost_members(self.log.last().max(highest.1));
             self.outputs.push(Output::Held(Some(highest)));
             self.failed_inquiries = 0;
         } else {

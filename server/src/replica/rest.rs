@@ -6,8 +6,8 @@ impl Replica {
     /// Until when ticks would change nothing, if no other input comes: until the next heartbeat of a leader, or the
     /// election timeout of a follower. `None` if anything is under way or amiss.
     pub(crate) fn rests_until(&self) -> Option<Time> {
-        let is_settled = self.applied == self.last
-            && self.durable == self.last
+        let is_settled = self.log.applied() == self.log.last()
+            && self.log.durable() == self.log.last()
             && self.obstacle.is_none()
             && self.held.is_none()
             && self.receiver.is_idle();

@@ -32,7 +32,7 @@ impl Replica {
 
     /// Whether this node is a voting member, as far as its own log tells.
     pub(super) fn standing(&self) -> Standing {
-        self.members.standing(self.commit, self.member())
+        self.members.standing(self.log.commit(), self.member())
     }
 
     pub(crate) fn node(&self) -> NodeId {
@@ -64,7 +64,7 @@ impl Replica {
 
     /// Whether this node leads, and has applied all entries of earlier leaders.
     pub fn has_applied_earlier_terms(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.applied >= leader.first_of_term)
+        matches!(&self.role, Role::Leader(leader) if self.log.applied() >= leader.first_of_term)
     }
 
     /// The leader of this node's term, if this node knows it.
@@ -89,32 +89,32 @@ impl Replica {
 
     /// The last entry, durable or not.
     pub fn last(&self) -> Index {
-        self.last
+        self.log.last()
     }
 
     /// The last entry that is durable on this node's disk.
     pub fn durable(&self) -> Index {
-        self.durable
+        self.log.durable()
     }
 
     /// The last entry known to be committed.
     pub fn commit(&self) -> Index {
-        self.commit
+        self.log.commit()
     }
 
     /// The last entry that the caller was told to apply.
     pub fn applied(&self) -> Index {
-        self.applied
+        self.log.applied()
     }
 
     /// The first index of each term in the log.
     pub fn terms(&self) -> &Terms {
-        &self.terms
+        self.log.terms()
     }
 
     /// The replicas known to hold an entry durably. This node is one of them if it holds the entry.
     pub fn holders(&self, index: Index) -> NodeSet {
-        let own = (self.durable >= index && self.counts_itself()).then_some(self.settings.node);
+        let own = (self.log.durable() >= index && self.counts_itself()).then_some(self.settings.node);
         let others = self.followers().filter(|(_, progress)| progress.voting && progress.durable >= index);
         others.map(|(node, _)| node).chain(own).collect()
     }
@@ -148,33 +148,33 @@ impl Replica {
 
     /// The index of the first entry that is in memory.
     pub fn tail_first(&self) -> Option<Index> {
-        self.tail.first()
+        self.log.tail().first()
     }
 
     /// The size in bytes of the entries in memory that come after `index`.
     pub fn bytes_above(&self, index: Index) -> usize {
-        self.tail.bytes_above(index)
+        self.log.tail().bytes_above(index)
     }
 
     /// The size in bytes of the entries that were added in this iteration of the event loop.
     pub(crate) fn batch_bytes(&self) -> usize {
-        self.batch.len()
+        self.log.batch_bytes()
     }
 
     /// The number of these entries.
     pub(crate) fn batch_entries(&self) -> u64 {
-        self.last + 1 - self.batch_first
+        self.log.batch_entries()
     }
 
     /// The size in bytes of the entries that are not applied, or not durable on this node.
     pub(crate) fn pending_bytes(&self) -> usize {
-        self.pending_bytes + self.batch.len()
+        self.log.pending_bytes()
     }
 
     /// The entries that are not applied yet, batch by batch. Entries of the current iteration of the event loop
     /// are left out.
     pub fn unapplied(&self) -> impl Iterator<Item = Bytes> {
-        self.tail.range(self.applied, self.last).map(|(_, entries)| entries)
+        self.log.tail().range(self.log.applied(), self.log.last()).map(|(_, entries)| entries)
     }
 
     /// The size in bytes of the entries that were sent to a follower and are not acknowledged.

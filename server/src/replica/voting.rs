@@ -180,7 +180,7 @@ impl Replica {
 
     /// Puts a change of the members into effect, and tells the caller to store the members (R26).
     pub(super) fn note_members(&mut self) {
-        self.voting = Voting::of(&self.members, self.commit, &self.settings);
+        self.voting = Voting::of(&self.members, self.log.commit(), &self.settings);
         if self.members.last_committed(0) != self.known_members.index {
             self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
         }
@@ -190,7 +190,7 @@ impl Replica {
 
     /// Stops talking to removed nodes once all members that can be elected know the new configuration.
     pub(super) fn notice_settled(&mut self) {
-        if self.voting.is_unsettled && self.members.is_settled(self.commit) {
+        if self.voting.is_unsettled && self.members.is_settled(self.log.commit()) {
             self.note_members();
         }
     }
@@ -216,8 +216,9 @@ impl Replica {
     /// unanimously, and this node is one of them.
     pub(super) fn is_needed_until_own_change(&self, led: &RangeInclusive<Term>) -> bool {
         let own = self.settings.node;
-        let is_own =
-            |(change, _): &(Index, Voters)| self.terms.term(*change).is_some_and(|term| led.contains(&term));
+        let is_own = |(change, _): &(Index, Voters)| {
+            self.log.terms().term(*change).is_some_and(|term| led.contains(&term))
+        };
         self.voting.pending.first().is_some_and(|(_, before)| before.need_vote_of(own))
             && self.voting.pending.iter().all(is_own)
     }
@@ -250,8 +251,8 @@ impl Replica {
         let is_changing = !self.voting.pending.is_empty();
         let has_quorum_of_1 = || self.voters().any(|voters| voters.quorums.quorum() == 1);
         match is_changing && has_quorum_of_1() && !self.needs_every_vote() && !self.is_handing_over() {
-            true => self.durable,
-            false => self.last,
+            true => self.log.durable(),
+            false => self.log.last(),
         }
     }
 
@@ -271,11 +272,11 @@ impl Replica {
     pub(super) fn has_all_that_counts(&self, candidate: &RequestVote) -> bool {
         let RequestVote { last_term, last_index, .. } = *candidate;
         // All entries of one term come from one leader. So the two logs are equal up to this index.
-        let equal = self.terms.last_of(last_term).min(last_index);
+        let equal = self.log.terms().last_of(last_term).min(last_index);
         // This node's log may have no entry of the candidate's last term. The candidate still has the changes
         // of the members if that term began after they were committed.
-        let has_members =
-            equal >= self.members.last_committed(self.commit) || last_term > self.members_committed_by();
+        let has_members = equal >= self.members.last_committed(self.log.commit())
+            || last_term > self.members_committed_by();
         (last_term, last_index) >= self.position() || self.counts_nowhere() && has_members
     }
 
@@ -283,7 +284,7 @@ impl Replica {
     /// lower of two terms: the term in which this node learned of the commit, and the term of the log entry
     /// that records the commit, if there is one.
     fn members_committed_by(&self) -> Term {
-        let settled_in = self.members.settle_entry().and_then(|index| self.terms.term(index));
+        let settled_in = self.members.settle_entry().and_then(|index| self.log.terms().term(index));
         settled_in.unwrap_or(Term::MAX).min(self.known_members.term)
     }
 

@@ -98,7 +98,7 @@ impl Replica {
         vitals.clogged_leader = self.recent_leader().filter(|leader| survey.congested.contains(*leader));
         vitals.excuse = hysteresis.map(|hysteresis| (hysteresis.rank, hysteresis.load));
         let may_lead = match self.is_leader() {
-            true => !(self.is_removed_leader() && self.members.is_settled(self.commit)),
+            true => !(self.is_removed_leader() && self.members.is_settled(self.log.commit())),
             false => self.may_campaign() && self.held.is_none() && self.standing().counts(),
         };
         if !may_lead {
@@ -109,7 +109,7 @@ impl Replica {
         let others = self.nodes().without(self.settings.node.into());
         (vitals.not_voting, vitals.not_storing) = (others, others);
         for member in self.heard(now) {
-            if self.members.standing(self.commit, member).confirms() {
+            if self.members.standing(self.log.commit(), member).confirms() {
                 vitals.not_voting.remove(member.node);
             }
             if self.members.incarnation(member.node).is_none_or(|newest| newest == member.incarnation) {

@@ -120,6 +120,17 @@ fn a_sync_of_entries_that_were_cut_since_does_not_count() {
 }
 
 #[test]
+fn a_truncation_keeps_applied_entries_in_memory_until_a_later_sync_covers_them() {
+    let mut replica = follower(&[1], 1);
+    receive(&mut replica, 1, &append(1, (1, 1), 3, &entries(1, 2..=4)));
+    receive(&mut replica, 1, &append(2, (3, 1), 3, &entries(2, [4])));
+    synced(&mut replica, 0, 4);
+    assert_eq!((replica.applied(), replica.durable(), replica.tail_first()), (3, 1, Some(2)));
+    synced(&mut replica, 1, 4);
+    assert_eq!((replica.applied(), replica.durable(), replica.tail_first()), (3, 4, Some(4)));
+}
+
+#[test]
 fn entries_replaced_within_one_iteration_go_to_the_log_in_order() {
     let mut replica = follower(&[1], 1);
     for append in [append(1, (1, 1), 1, &entries(1, 2..=3)), append(2, (2, 1), 1, &entries(2, 3..=4))] {

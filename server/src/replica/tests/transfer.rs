@@ -1,10 +1,11 @@
 //! Followers that catch up with a checkpoint, because the log no longer holds the entries that they lack.
 
-use quorate_protocol::peer::{CheckpointAck, CheckpointChunk, CheckpointState, PeerMessage};
+use quorate_protocol::peer::{Append, CheckpointAck, CheckpointChunk, CheckpointState, PeerMessage};
 use quorate_protocol::response::Obstacle;
 
 use super::super::{
-    Flow, HardState, Message, PieceCommand, PieceEvent, Progress, ProposeError, Recovered, Role, Tail, Terms,
+    Flow, HardState, LogCommand, Message, PieceCommand, PieceEvent, Progress, ProposeError, Recovered, Role,
+    Tail, Terms,
 };
 use super::cluster::Cluster;
 use super::*;
@@ -315,6 +316,48 @@ fn a_log_that_goes_on_behind_the_checkpoint_stays_as_it_may_have_been_acknowledg
         iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 2]), members: founders(3) });
     assert!(outputs.contains(&Output::Restore { index: 3, generation: None }), "{outputs:?}");
     assert_eq!((replica.last(), replica.durable(), replica.commit(), replica.applied()), (4, 4, 3, 3));
+}
+
+#[test]
+fn a_checkpoint_that_ends_within_the_current_batch_leaves_no_gap_in_the_log() {
+    let mut replica = follower(&[1]);
+    let batch = entries(1, 2..=4);
+    let append =
+        Append { term: 1, previous_index: 1, previous_term: 1, commit: 0, round: 0, entries: &batch };
+    replica.step(NOW, Input::Message { from: member(1), message: &PeerMessage::Append(append) });
+    let outputs =
+        iterate(&mut replica, NOW, Input::PartInstalled { terms: terms(&[1, 1, 1]), members: founders(3) });
+
+    let write =
+        LogCommand::Append { generation: 0, first: 2, last: 4, commit: 3, entries: entries(1, 2..=4).into() };
+    assert!(outputs.contains(&Output::Log(write)), "{outputs:?}");
+    assert_eq!((replica.last(), replica.durable(), replica.commit(), replica.applied()), (4, 3, 3, 3));
+    iterate(&mut replica, NOW, durable(0, 4, Duration::ZERO, Duration::ZERO));
+    assert_eq!(replica.durable(), 4);
+}
+
+#[test]
+fn a_node_that_cannot_apply_entries_takes_a_checkpoint_below_its_commit_index() {
+    let mut replica = follower(&[1, 1, 1, 1]);
+    let heartbeat = PeerMessage::Append(Append {
+        term: 1,
+        previous_index: 4,
+        previous_term: 1,
+        commit: 4,
+        round: 0,
+        entries: &[],
+    });
+    for input in [
+        Input::Message { from: member(1), message: &heartbeat },
+        Input::PartInstalled { terms: terms(&[1, 1]), members: founders(3) },
+    ] {
+        replica.step(NOW, input);
+        replica.take_outputs(NOW, false, &mut Vec::new());
+        replica.applied_through(replica.applied());
+        assert_eq!(replica.commit(), 4, "R16");
+    }
+    assert_eq!(replica.applied(), 2);
+    assert_eq!(finish(&mut replica, NOW), [Output::Apply(entries(1, 3..=4).into())]);
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Marks {
         let mut own = Digest::default();
         (node.kind, directories.own, configurations(replica), noted_configurations(disk)).hash(&mut own);
         hash_replica(replica, &mut own);
-        hash_disk(disk, replica.generation, &mut own);
+        hash_disk(disk, replica.log.generation(), &mut own);
         node.reads.hash(&mut own);
         node.shelf.disks.values().for_each(|disk| disk.commit.hash(&mut own));
         let towards = replica.settings.nodes.iter().zip(directories.towards);
@@ -116,14 +116,14 @@ impl Marks {
 }
 
 fn hash_replica(replica: &Replica, digest: &mut Digest) {
-    let indexes = (replica.last, replica.durable, replica.commit, replica.applied);
+    let indexes = (replica.last(), replica.durable(), replica.commit(), replica.applied());
     (replica.hard_state.term, indexes, replica.obstacle.is_some(), replica.held).hash(digest);
-    replica.terms.starts(replica.last).hash(digest);
+    replica.terms().starts(replica.last()).hash(digest);
     // The hash includes the boundaries of the batches, because they determine which entries are sent
     // together.
-    let first = replica.tail.first();
+    let first = replica.log.tail().first();
     let batches: Vec<Bytes> =
-        replica.tail.range(first.unwrap_or(1) - 1, replica.last).map(|(_, run)| run).collect();
+        replica.log.tail().range(first.unwrap_or(1) - 1, replica.last()).map(|(_, run)| run).collect();
     (first, batches).hash(digest);
     match &replica.role {
         Role::Leader(leader) => {

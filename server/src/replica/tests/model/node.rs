@@ -197,7 +197,7 @@ pub(super) fn gives_up_alone(replica: &Replica) -> bool {
 pub(super) fn is_about_to_settle(replica: &Replica) -> bool {
     replica.is_leader()
         && replica.members.lacks_settle_entry()
-        && replica.members.configured_at() <= replica.commit
+        && replica.members.configured_at() <= replica.commit()
 }
 
 /// Whether a node leads or may campaign. Nodes that are not voting members never campaign, although they

@@ -107,7 +107,7 @@ impl AbstractNode {
     pub(super) fn of(node: &Node) -> Self {
         let Node { replica, disk, reads, .. } = node;
         let followed = |node| replica.follower(node).map(Followed::of).unwrap_or_default();
-        let indexes = (replica.last, replica.durable, replica.commit);
+        let indexes = (replica.last(), replica.durable(), replica.commit());
         // A leader that has stepped down may resume its leadership in the same term.
         let silenced = replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term);
         let known = (configurations(replica), silenced.is_some());
@@ -124,8 +124,8 @@ impl AbstractNode {
             gives_up: gives_up_alone(replica) && !replica.may_be_irreplaceable(),
             settles: is_about_to_settle(replica),
             leader: replica.leader,
-            last: replica.last,
-            commit: replica.commit,
+            last: replica.last(),
+            commit: replica.commit(),
             is_syncing: !disk.submitted.is_empty(),
             directories: Marks::of_directories(node),
             shelved_term: node.shelf.disks.values().map(|disk| disk.hard_state.term).min(),
@@ -133,7 +133,7 @@ impl AbstractNode {
             followers: replica.settings.nodes.iter().map(followed).collect(),
             ..Self::default()
         };
-        disk.submitted.iter().for_each(|operation| abstraction.add(operation, replica.generation));
+        disk.submitted.iter().for_each(|operation| abstraction.add(operation, replica.log.generation()));
         match &replica.role {
             Role::Leader(leader) => {
                 let confirmations = (leader.confirmations.wanted, leader.confirmations.round);

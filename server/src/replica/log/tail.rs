@@ -130,7 +130,7 @@ impl Tail {
 
 /// Finds how many of `entries` fit into `bytes_max` bytes, but takes at least one. Returns the index of the
 /// last one taken, and the length of all of them in bytes.
-pub(super) fn longest_prefix(entries: &[u8], from: Index, bytes_max: usize) -> (Index, usize) {
+pub(in crate::replica) fn longest_prefix(entries: &[u8], from: Index, bytes_max: usize) -> (Index, usize) {
     let (mut last, mut length) = (from, 0);
     for entry in entry::iterate(entries) {
         let entry = entry.expect("only checked entries are sent");
