@@ -14,7 +14,7 @@ type Job = Box<dyn FnOnce() + Send>;
 pub(super) struct Background {
     thread: Option<(Sender<Job>, JoinHandle<()>)>,
     /// Tells jobs to leave for the next start what can wait, because the log is being closed.
-    pub(super) is_ending: Arc<AtomicBool>,
+    pub(super) is_closing: Arc<AtomicBool>,
 }
 
 impl Background {
@@ -25,15 +25,18 @@ impl Background {
         mut idle_step: impl FnMut() -> bool + Send + 'static,
     ) -> io::Result<()> {
         let (sender, jobs) = mpsc::channel::<Job>();
-        let started = Instant::now();
+        let started_at = Instant::now();
         let thread = Builder::new().name("log-background".into()).spawn(move || {
             loop {
-                match jobs.recv_timeout(delay.saturating_sub(started.elapsed())) {
+                // After the delay the timeout is zero, so the idle steps run without a pause, but jobs still come
+                // first.
+                match jobs.recv_timeout(delay.saturating_sub(started_at.elapsed())) {
                     Ok(job) => job(),
                     Err(RecvTimeoutError::Timeout) if idle_step() => {}
                     Err(_) => break,
                 }
             }
+            // No idle step is left to do, so the thread can block until the next job or the end of the log.
             jobs.into_iter().for_each(|job| job());
         })?;
         self.thread = Some((sender, thread));
@@ -46,24 +49,26 @@ impl Background {
 
     pub(super) fn run(&self, job: impl FnOnce() + Send + 'static) {
         match &self.thread {
-            Some((jobs, _)) => jobs.send(Box::new(job)).unwrap_or_else(|unsent| unsent.0()),
+            // Sending fails only if the thread has panicked. The job may be a sync, so it must run all the same.
+            Some((jobs, _)) => jobs.send(Box::new(job)).unwrap_or_else(|error| error.0()),
             None => job(),
         }
     }
 
     /// Waits for all jobs so far.
     #[cfg(test)]
-    pub(super) fn settle(&self) {
-        let (done, awaited) = mpsc::channel();
-        self.run(move || done.send(()).unwrap());
-        awaited.recv().unwrap();
+    pub(super) fn wait_for_jobs(&self) {
+        let (sender, receiver) = mpsc::channel();
+        self.run(move || sender.send(()).unwrap());
+        receiver.recv().unwrap();
     }
 }
 
 impl Drop for Background {
     fn drop(&mut self) {
-        self.is_ending.store(true, Ordering::Relaxed);
+        self.is_closing.store(true, Ordering::Relaxed);
         if let Some((jobs, thread)) = self.thread.take() {
+            // The thread ends only when its channel is closed.
             drop(jobs);
             let _ = thread.join(); // A thread that has panicked has reported that.
         }

@@ -1,4 +1,4 @@
-//! Looks past a sector of a segment's file that the disk cannot read.
+//! Reads beyond a sector of a segment's file that the disk cannot read.
 //!
 //! # Limits
 //!
@@ -21,17 +21,20 @@ pub(super) const FILE_BYTES_MAX: usize = 2 << 30;
 const SKIPPED_BYTES: [u64; 4] = [4 << 10, 32 << 10, 256 << 10, 2 << 20];
 
 /// The offset of the first sector that the disk cannot read, and the disk's error.
-pub(super) type Unreadable = (u64, io::Error);
+pub(super) type BadSector = (u64, io::Error);
 
-/// Whether a file of `length` bytes is blank after the unreadable sector at `lost`.
-pub(super) fn is_blank_after(file: &dyn DiskFile, layout: Layout, lost: u64, length: u64) -> bool {
-    let found = SKIPPED_BYTES.into_iter().find_map(|skipped| {
-        let from = lost + skipped;
+/// Whether a file of `length` bytes is blank after the unreadable sector at `bad_offset`.
+pub(super) fn is_blank_after(file: &dyn DiskFile, layout: Layout, bad_offset: u64, length: u64) -> bool {
+    let is_blank = SKIPPED_BYTES.into_iter().find_map(|skipped_bytes| {
+        let from = bad_offset + skipped_bytes;
         let mut rest = vec![0; length.saturating_sub(from) as usize];
         let is_read = file.read_exact_at(&mut rest, from).is_ok();
         layout.clear_stale(&mut rest, from);
         let is_zero = rest.iter().all(|byte| *byte == 0);
+        // Even a failed read may have returned some data, which proves that the file is not blank. Zeros prove
+        // something only if the whole read has succeeded.
         (is_read || !is_zero).then_some(is_zero)
     });
-    found == Some(true)
+    // A part that cannot be read at all may contain batches, so it does not count as blank.
+    is_blank == Some(true)
 }

@@ -38,7 +38,7 @@ const READS_MAX: usize = 8;
 
 /// A summary of the log that [`OpenLog::copy`] has copied.
 #[derive(Debug)]
-pub(crate) struct Copied {
+pub(crate) struct CopySummary {
     /// The index of the first entry. If the log is empty, this is the index that the next entry will have.
     pub(crate) first: Index,
     pub(crate) last: Index,
@@ -52,17 +52,18 @@ pub(crate) struct Copied {
 }
 
 /// An open segment.
-struct Source {
+struct SourceSegment {
     name: String,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     header: SegmentHeader,
 }
 
-/// The segments with the entries after a checkpoint. An error [may mean](may_have_changed) that the node has changed them.
+/// The segments with the entries after a checkpoint. An error [may mean](may_have_changed) that the node has
+/// changed them.
 pub(crate) struct OpenLog {
     after: Index,
-    sources: Vec<Source>,
+    source_segments: Vec<SourceSegment>,
 }
 
 impl OpenLog {
@@ -73,20 +74,22 @@ impl OpenLog {
         directory: &Path,
         may_be_absent: bool,
     ) -> Result<Self, LogError> {
-        Ok(Self { after, sources: open(disk, directory, after, may_be_absent)? })
+        Ok(Self { after, source_segments: open_segments(disk, directory, after, may_be_absent)? })
     }
 
     /// Checks the segments that a copy of only the entries after `index` would leave out.
     pub(crate) fn check_covered(&self, index: Index) -> Result<(), LogError> {
-        let Some(oldest) = self.sources.first() else { return Ok(()) };
-        let (mut scan, mut terms) = (Scan::new(oldest.header.first - 1), Vec::new());
-        for (place, source) in self.sources.iter().enumerate() {
+        let Some(oldest) = self.source_segments.first() else { return Ok(()) };
+        let mut scan = Scan::new(oldest.header.first - 1);
+        let mut terms = Vec::new();
+        for (position, source) in self.source_segments.iter().enumerate() {
             scan.begin(source.file.clone(), source.path.clone(), source.header)?;
-            let next = self.sources.get(place + 1).map(|next| next.header);
+            let next = self.source_segments.get(position + 1).map(|next| next.header);
+            // The copy itself checks every segment that may have entries after `index`.
             if next.is_none_or(|next| next.first > index + 1) {
                 break;
             }
-            read(&mut scan, &source.path, next, &mut terms, &mut Packer::new(source.header, 0))?;
+            read_segment(&mut scan, &source.path, next, &mut terms, &mut Packer::new(source.header, 0))?;
             scan.segments.clear();
         }
         Ok(())
@@ -98,19 +101,20 @@ impl OpenLog {
         self,
         term: Term,
         mut put: impl FnMut(&str, &[u8]) -> Result<(), E>,
-    ) -> Result<Copied, E> {
-        let Self { after, sources } = self;
-        let (first, segments) =
-            (sources.first().map_or(after + 1, |source| source.header.first), sources.len());
+    ) -> Result<CopySummary, E> {
+        let Self { after, source_segments } = self;
+        let first = source_segments.first().map_or(after + 1, |source| source.header.first);
+        let segments = source_segments.len();
         let mut scan = Scan::new(first - 1);
         let mut terms = Vec::new();
         let mut bytes = 0;
         let mut chain = 0;
-        let mut sources = sources.into_iter().peekable();
-        while let Some(source) = sources.next() {
+        let mut source_segments = source_segments.into_iter().peekable();
+        while let Some(source) = source_segments.next() {
             scan.begin(source.file.clone(), source.path.clone(), source.header)?;
             let mut packer = Packer::new(source.header, chain);
-            read(&mut scan, &source.path, sources.peek().map(|next| next.header), &mut terms, &mut packer)?;
+            let next = source_segments.peek().map(|next| next.header);
+            read_segment(&mut scan, &source.path, next, &mut terms, &mut packer)?;
             // The header is the first thing that changes in a file that is reused.
             if read_header(&*source.file, &source.path)? != source.header {
                 return Err(damaged(&source.path, 0, "it has become another segment".to_owned()).into());
@@ -118,7 +122,7 @@ impl OpenLog {
             // The node may have installed a checkpoint from its leader, but not have replaced its log yet. The
             // entries after the checkpoint are then from an earlier leader, and were never committed.
             if scan.last > after && term_at(&terms, after + 1) < term {
-                return Ok(Copied {
+                return Ok(CopySummary {
                     first: after + 1,
                     last: after,
                     last_term: 0,
@@ -127,14 +131,16 @@ impl OpenLog {
                     bytes: 0,
                 });
             }
-            let (packed, end) = packer.finish();
-            put(&source.name, &packed)?;
-            (bytes, chain) = (bytes + end.offset, end.chain);
+            let (packed_segment, tail) = packer.finish();
+            put(&source.name, &packed_segment)?;
+            bytes += tail.offset;
+            chain = tail.chain;
             // This closes the file, so that the node can free or reuse it.
             scan.segments.clear();
         }
-        let (last_term, commit) = (term_at(&terms, scan.last), scan.commit.min(scan.last));
-        Ok(Copied { first, last: scan.last, last_term, commit, segments, bytes })
+        let last_term = term_at(&terms, scan.last);
+        let commit = scan.commit.min(scan.last);
+        Ok(CopySummary { first, last: scan.last, last_term, commit, segments, bytes })
     }
 }
 
@@ -144,7 +150,7 @@ fn term_at(terms: &[(Index, Term)], index: Index) -> Term {
 
 /// Copies a whole log to the directory `to`.
 #[cfg(test)]
-pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Copied, LogError> {
+pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> Result<CopySummary, LogError> {
     OpenLog::after(0, disk, from, false)?.copy(0, |name, bytes| {
         disk.create(&to.join(name))
             .and_then(|file| file.write_all_at(bytes, 0))
@@ -154,28 +160,30 @@ pub(super) fn copy(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Copied, Lo
 
 /// Opens all segments with entries after `after`, before any of them is read. So a segment can usually still
 /// be read if the node removes it meanwhile.
-fn open(
+fn open_segments(
     disk: &dyn Disk,
     directory: &Path,
     after: Index,
     may_be_absent: bool,
-) -> Result<Vec<Source>, LogError> {
+) -> Result<Vec<SourceSegment>, LogError> {
     // The file `newest` is read before the directory is listed. So the listing contains the segment that this
     // file names, unless a truncation removes that segment in between.
-    let noted = newest::load(disk, directory)?;
+    let recorded_newest = newest::load(disk, directory)?;
     let names = disk.list(directory).map_err(LogError::io("list", directory))?;
     let mut names: Vec<(Index, String)> =
         names.into_iter().filter_map(|name| Some((segment_first(&name)?, name))).collect();
-    newest::check(directory, noted, names.last().map(|(first, _)| *first), may_be_absent)?;
-    let reaching = names.partition_point(|(first, _)| *first <= after + 1);
-    if reaching == 0
+    newest::check(directory, recorded_newest, names.last().map(|(first, _)| *first), may_be_absent)?;
+    // Of the segments that begin at or before the entry after `after`, only the last can contain that entry.
+    let candidate_count = names.partition_point(|(first, _)| *first <= after + 1);
+    if candidate_count == 0
         && let Some((first, name)) = names.first()
     {
         let what = format!("entries {} to {} are missing before this segment", after + 1, first - 1);
         return Err(damaged(&directory.join(name), 0, what));
     }
-    names.drain(..reaching.saturating_sub(1));
-    let opened: Vec<_> = names
+    names.drain(..candidate_count.saturating_sub(1));
+    // No header is read until all files are open, which leaves the node the least time to remove one.
+    let open_files: Vec<_> = names
         .into_iter()
         .map(|(_, name)| {
             let path = directory.join(&name);
@@ -183,34 +191,35 @@ fn open(
             Ok((name, path, file))
         })
         .collect::<Result<_, LogError>>()?;
-    let with_header = opened.into_iter().map(|(name, path, file)| {
+    let source_segments = open_files.into_iter().map(|(name, path, file)| {
         let header = read_header(&*file, &path)?;
         if name != segment_name(header.first) {
             let what = format!("its header belongs to {}", segment_name(header.first));
             return Err(damaged(&path, 0, what));
         }
-        Ok(Source { name, path, file, header })
+        Ok(SourceSegment { name, path, file, header })
     });
-    with_header.collect()
+    source_segments.collect()
 }
 
 /// Reads a segment up to its last complete batch, checks it, and passes it to `packer`.
-fn read(
+fn read_segment(
     scan: &mut Scan,
     path: &Path,
     next: Option<SegmentHeader>,
     terms: &mut Vec<(Index, Term)>,
     packer: &mut Packer,
 ) -> Result<(), LogError> {
-    let mut reads = 1;
+    let mut read_count = 1;
     loop {
         while let Some(batch) = scan.next()? {
+            // The entries that replace truncated ones may have a lower term, which must not count as out of order.
             if batch.header.kind == BatchKind::Truncate {
                 terms.retain(|(first, _)| *first <= batch.header.index);
             }
             let mut problem = None;
-            check_entries(path, &batch, scan.payload(), terms, |seen| {
-                if let LogItem::Problem(error) = seen {
+            check_entries(path, &batch, scan.payload(), terms, |item| {
+                if let LogItem::Problem(error) = item {
                     problem.get_or_insert(error);
                 }
             });
@@ -218,24 +227,25 @@ fn read(
             packer.push(batch.header, scan.payload());
         }
         match scan.end(next) {
-            Err(LogError::Damaged { .. }) if next.is_none() && reads < READS_MAX => scan.read_again()?,
-            ended => return ended,
+            // A read that overlaps the node's write can see any mix of old and new sectors. Real damage persists.
+            Err(LogError::Damaged { .. }) if next.is_none() && read_count < READS_MAX => scan.read_again()?,
+            result => return result,
         }
-        reads += 1;
+        read_count += 1;
     }
 }
 
-/// Whether the copied log in the directory `copied` still has all its segment files. `segments` is their
+/// Whether the copied log in `directory` still has all its segment files. `segments` is their
 /// expected number. No file may be shorter than its header says. This reads only the headers.
-pub(crate) fn is_complete(disk: &dyn Disk, copied: &Path, segments: u64) -> bool {
+pub(crate) fn is_complete(disk: &dyn Disk, directory: &Path, segments: u64) -> bool {
     let is_intact = |name: &String| {
-        let path = copied.join(name);
+        let path = directory.join(name);
         disk.open_read(&path).is_ok_and(|file| {
             let size = read_header(&*file, &path).map(|header| header.size);
             size.is_ok_and(|size| file.length().is_ok_and(|length| length >= size))
         })
     };
-    let mut names = disk.list(copied).unwrap_or_default();
+    let mut names = disk.list(directory).unwrap_or_default();
     names.retain(|name| segment_first(name).is_some());
     names.len() as u64 == segments && names.iter().all(is_intact)
 }

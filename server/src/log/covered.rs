@@ -11,10 +11,10 @@ use std::sync::Arc;
 use quorate_protocol::Index;
 
 use super::LogError;
-use super::scan::{BreakReason, scan_continued};
-use super::segment::{Segment, Segments, Shared, Standing};
+use super::scan::{BreakReason, verify_segment};
+use super::segment::{Segment, Segments, SharedSegments, Verification};
 
-impl Shared {
+impl SharedSegments {
     /// Verifies all unread segments that have the entry `index` or later ones.
     pub(super) fn verify_from(&self, index: Index) -> Result<(), LogError> {
         while self.verify_next(index)? {}
@@ -23,31 +23,36 @@ impl Shared {
 
     /// Verifies the newest unread segment, unless all its entries are before `index`. Returns whether it has.
     pub(super) fn verify_next(&self, index: Index) -> Result<bool, LogError> {
-        let newest_unread = self.lock().list.iter().rev().find_map(|segment| match segment.standing {
-            Standing::Unread { header, next } => {
+        // A segment belongs to the log only if the next one does, so the verification goes from new to old.
+        let newest_unread = self.lock().list.iter().rev().find_map(|segment| match segment.verification {
+            Verification::Unread { header, next } => {
                 Some((Arc::clone(&segment.file), (segment.path.clone(), header), next))
             }
-            Standing::Verified | Standing::CutOff => None,
+            Verification::Verified | Verification::CutOff => None,
         });
-        let Some((file, listed, next)) = newest_unread.filter(|(_, _, next)| index < next.first) else {
+        let Some((file, segment_file, next)) = newest_unread.filter(|(_, _, next)| index < next.first) else {
             return Ok(false);
         };
-        let mut scanned = scan_continued(Arc::clone(&file), &listed, next)?;
-        if matches!(scanned, Err(BreakReason::Damage(_))) {
-            scanned = scan_continued(Arc::clone(&file), &listed, next)?; // The error may have been temporary.
+        // The lock is not held during the scan, because every append needs it.
+        let mut scan_result = verify_segment(Arc::clone(&file), &segment_file, next)?;
+        if matches!(scan_result, Err(BreakReason::Damage(_))) {
+            // The error may have been temporary.
+            scan_result = verify_segment(Arc::clone(&file), &segment_file, next)?;
         }
 
         let mut segments = self.lock();
+        // Positions in the table may have shifted meanwhile, so the segment is identified by its open file.
         let is_still_unread = |segment: &Segment| {
-            Arc::ptr_eq(&segment.file, &file) && matches!(segment.standing, Standing::Unread { .. })
+            Arc::ptr_eq(&segment.file, &file) && matches!(segment.verification, Verification::Unread { .. })
         };
-        match (segments.list.iter().position(is_still_unread), scanned) {
+        match (segments.list.iter().position(is_still_unread), scan_result) {
             (None, _) => {} // The writer has dropped the segment, or another thread was faster.
-            (Some(place), Ok(verified)) => segments.list[place] = verified,
+            (Some(position), Ok(segment)) => segments.list[position] = segment,
             (Some(_), Err(reason)) => {
                 segments.cut_off_before(next.first);
+                // Logging may block, and must not delay an append.
                 drop(segments);
-                report(&reason);
+                report_break(&reason);
             }
         }
         Ok(true)
@@ -57,15 +62,15 @@ impl Shared {
 impl Segments {
     /// Lets the log begin with the segment whose first entry is `first`. The earlier files go with the next drop.
     fn cut_off_before(&mut self, first: Index) {
-        self.begins = self.begins.max(first);
+        self.first_index_min = self.first_index_min.max(first);
         for segment in self.list.iter_mut().take_while(|segment| segment.first < first) {
-            segment.standing = Standing::CutOff;
+            segment.verification = Verification::CutOff;
         }
     }
 }
 
 /// Tells the operator why old segments are no longer part of the log, as another replica may still need them.
-fn report(reason: &BreakReason) {
+fn report_break(reason: &BreakReason) {
     match reason {
         BreakReason::Gap(error) => tracing::warn!(
             "the log has a gap between old segments, so this node will remove the segments before the gap. No data \

@@ -111,7 +111,10 @@ impl LogError {
     /// Turns an I/O error into [`NoRoom`](Self::NoRoom) if space or file descriptors ran out, and otherwise
     /// into [`Io`](Self::Io). This must not be used for the error of a sync, because a failed sync may have
     /// lost data.
-    pub(super) fn room(operation: &'static str, file: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+    pub(super) fn io_or_shortage(
+        operation: &'static str,
+        file: &Path,
+    ) -> impl FnOnce(io::Error) -> Self + use<> {
         let file = file.to_owned();
         move |source| match is_shortage(&source) {
             true => Self::NoRoom { operation, file, source },
@@ -131,15 +134,15 @@ impl LogError {
 }
 
 /// Describes, for an error message, that the disk cannot read a part of a file.
-pub(super) fn unreadable(error: &io::Error) -> String {
+pub(super) fn unreadable_text(error: &io::Error) -> String {
     format!("the disk cannot read it ({error})")
 }
 
 /// The first error of a job in the background. The log must stop because of it.
 #[derive(Default)]
-pub(super) struct Failure(Mutex<Option<LogError>>);
+pub(super) struct BackgroundError(Mutex<Option<LogError>>);
 
-impl Failure {
+impl BackgroundError {
     fn lock(&self) -> MutexGuard<'_, Option<LogError>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
@@ -162,6 +165,7 @@ impl Failure {
     pub(super) fn sync_directory(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         disk.sync_directory(directory).inspect_err(|error| {
             if !is_shortage(error) || disk::is_full(error) {
+                // The caller gets the error, too, and an `io::Error` cannot be cloned.
                 let error = io::Error::new(error.kind(), error.to_string());
                 self.set(LogError::io("sync", directory)(error));
             }
@@ -179,10 +183,10 @@ mod tests {
     #[test]
     fn a_sync_that_finds_the_disk_full_has_failed_and_one_without_a_descriptor_was_not_tried() {
         for (kind, has_failed) in [(io::ErrorKind::StorageFull, true), (io::ErrorKind::WouldBlock, false)] {
-            let (disk, failure) = (TraceDisk::default(), Failure::default());
+            let (disk, background_error) = (TraceDisk::default(), BackgroundError::default());
             disk.fail("sync directory log", kind);
-            failure.sync_directory(&disk, Path::new("log")).unwrap_err();
-            assert_eq!(failure.take().is_some(), has_failed, "{kind}");
+            background_error.sync_directory(&disk, Path::new("log")).unwrap_err();
+            assert_eq!(background_error.take().is_some(), has_failed, "{kind}");
         }
     }
 }

@@ -6,10 +6,11 @@ impl Log {
     /// Makes the complete log durable, and records this in the log if there is space for another batch.
     pub fn finish(&mut self) -> Result<(), LogError> {
         self.sync()?;
-        self.mark = self.last;
+        self.durable = self.last;
         match self.write_durable_mark() {
+            // The entries are durable even without the mark. The next start only has more to rewrite (R18).
             Err(error) if error.is_no_room() => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -22,23 +23,24 @@ impl Log {
         // This drop waits for the jobs in the background, which may store an error.
         drop(std::mem::take(&mut self.background));
         self.check_usable()?;
-        let done = self.sync_beyond_mark();
-        self.or_stop(done)
+        let result = self.sync_pending_segments();
+        self.stop_on_failure(result)
     }
 
     /// Syncs every segment that has entries not known to be durable, oldest first. It is not enough to sync
     /// the newest segment, because the next batch records all earlier entries as durable.
-    fn sync_beyond_mark(&self) -> Result<(), LogError> {
-        if self.mark == self.last {
+    fn sync_pending_segments(&self) -> Result<(), LogError> {
+        if self.durable == self.last {
             return Ok(());
         }
+        // The handles are copied, so that readers do not wait for the lock during the syncs.
         let files: Vec<_> = {
             let segments = self.shared.lock();
-            let first = segments.below(self.mark + 1);
+            let durable_count = segments.count_below(self.durable + 1);
             segments
                 .list
                 .iter()
-                .skip(first)
+                .skip(durable_count)
                 .map(|segment| (segment.path.clone(), segment.file.clone()))
                 .collect()
         };

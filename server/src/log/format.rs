@@ -65,10 +65,11 @@ impl SegmentHeader {
     /// Reads the header at the start of `bytes`. Every version has the magic number, version and checksum in
     /// the same places, so that a newer version is not mistaken for damage.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, SegmentHeaderError> {
-        let whole = bytes.len() >= SEGMENT_HEADER_BYTES && bytes[..8] == SEGMENT_MAGIC;
-        if !whole || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != u32_at(bytes, SEGMENT_CHECKED_BYTES) {
+        let has_magic = bytes.len() >= SEGMENT_HEADER_BYTES && bytes[..8] == SEGMENT_MAGIC;
+        if !has_magic || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != u32_at(bytes, SEGMENT_CHECKED_BYTES) {
             return Err(SegmentHeaderError::Damaged);
         }
+        // The version is read only after the checksum, so that a flipped bit is not reported as another format.
         let layout = match u16_at(bytes, 8) {
             PACKED_VERSION => Layout::Packed,
             VERSION => Layout::Stamped(Stamp { file: u32_at(bytes, 44), generation: u16_at(bytes, 48) }),
@@ -190,21 +191,22 @@ pub(super) fn checksum_append(checksum: u32, bytes: &[u8]) -> u32 {
 
 /// Reads the length and the index in an entry's header, without checking them. Returns `None` if `bytes` ends
 /// inside the header.
-pub(super) fn entry_claim(bytes: &[u8]) -> Option<(u64, Index)> {
+pub(super) fn peek_length_and_index(bytes: &[u8]) -> Option<(u64, Index)> {
     let header = bytes.get(..quorate_protocol::entry::HEADER_BYTES)?;
+    // The stored length leaves out the first 8 bytes of the entry: the length itself and the checksum.
     Some((u64::from(u32_at(header, 0)) + 8, u64_at(header, 16)))
 }
 
-fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes([bytes[at], bytes[at + 1]])
+fn u16_at(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_le_bytes([bytes[offset], bytes[offset + 1]])
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }
 
 #[cfg(test)]

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::{Index, Term};
 
-use super::format::{BatchKind, SegmentHeader, entry_claim};
+use super::format::{BatchKind, SegmentHeader, peek_length_and_index};
 use super::newest;
-use super::scan::{Batch, Run, Scan, SegmentFile, SegmentFiles, TornTail, damaged, open_shared};
-use super::segment::{Segments, Shared};
+use super::scan::{Batch, Scan, SegmentFile, SegmentFiles, SegmentSplit, TornTail, damaged, open_shared};
+use super::segment::{Segments, SharedSegments};
 use super::{LogError, LogReader};
 use crate::disk::Disk;
 
@@ -51,7 +51,7 @@ pub(crate) enum LogBatchKind {
 
 /// A summary of a log.
 #[derive(Debug, Default)]
-pub(crate) struct Inspected {
+pub(crate) struct InspectionSummary {
     /// The index of the first entry, or `last` + 1 if there is none.
     pub(crate) first: Index,
     pub(crate) last: Index,
@@ -67,13 +67,13 @@ pub(crate) struct Inspected {
     /// The total size of all segment files in bytes.
     pub(crate) bytes: u64,
     /// Files that were prepared or kept for future segments. The next start of the node removes them.
-    pub(crate) temporary: Vec<PathBuf>,
+    pub(crate) temporary_files: Vec<PathBuf>,
     /// Intact segments that are older than a damaged one. The log begins after the damage, and checkpoints
     /// contain all earlier entries. A node removes these segments by its next checkpoint.
-    pub(crate) cut_off: Vec<PathBuf>,
+    pub(crate) cut_off_segments: Vec<PathBuf>,
     /// Intact old segments that the node had removed, but that reappeared after a crash. The node
     /// removes them again.
-    pub(crate) obsolete: Vec<PathBuf>,
+    pub(crate) obsolete_segments: Vec<PathBuf>,
 }
 
 /// Whether the log is intact from entry 1 on, and records `index` as committed. It is not enough that the log
@@ -81,11 +81,11 @@ pub(crate) struct Inspected {
 /// it.
 pub(crate) fn has_committed_from_first(disk: &dyn Disk, directory: &Path, index: Index) -> bool {
     let mut is_intact = true;
-    let found = inspect(disk, directory, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
-    is_intact && found.is_ok_and(|found| found.first == 1 && found.commit.min(found.last) >= index)
+    let result = inspect(disk, directory, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
+    is_intact && result.is_ok_and(|summary| summary.first == 1 && summary.commit.min(summary.last) >= index)
 }
 
-/// Reads the log in `directory`, and passes everything that it finds to `on`. The log must have all entries
+/// Reads the log in `directory`, and passes everything that it finds to `on_item`. The log must have all entries
 /// after `base`, the last entry of the older of the two checkpoints that a node keeps. If `may_be_absent` is
 /// true, a missing log is not a problem. Returns an error only if the directory cannot be read.
 pub(crate) fn inspect(
@@ -93,89 +93,80 @@ pub(crate) fn inspect(
     directory: &Path,
     base: Index,
     may_be_absent: bool,
-    mut on: impl FnMut(LogItem<'_>),
-) -> Result<Inspected, LogError> {
+    mut on_item: impl FnMut(LogItem<'_>),
+) -> Result<InspectionSummary, LogError> {
+    // Whether a damaged segment is still needed depends on the later ones, so errors wait until all are listed.
     let mut problems = Vec::new();
-    let found = SegmentFiles::list(disk, directory, |error| {
+    let files = SegmentFiles::list(disk, directory, |error| {
         problems.push(error);
         Ok(())
     })?;
     for error in problems {
-        on(match found.is_of_obsolete(&error, base) {
+        on_item(match files.is_in_obsolete_segment(&error, base) {
             true => LogItem::ObsoleteProblem(error),
             false => LogItem::Problem(error),
         });
     }
-    let end = newest::load(disk, directory)
-        .and_then(|noted| newest::check(directory, noted, found.newest, may_be_absent));
-    if let Err(error) = end {
-        on(LogItem::Problem(error));
+    let end_check = newest::load(disk, directory)
+        .and_then(|recorded_newest| newest::check(directory, recorded_newest, files.newest, may_be_absent));
+    if let Err(error) = end_check {
+        on_item(LogItem::Problem(error));
     }
-    let mut inspected = Inspected { temporary: found.temporary.clone(), ..Inspected::default() };
-    let kept = match found.split_at_base(disk, base) {
-        Ok(Run { kept, obsolete, cut_off }) => {
-            for listed in cut_off {
-                let problems = look_at_obsolete(disk, &listed);
+    let mut summary =
+        InspectionSummary { temporary_files: files.temporary_files.clone(), ..InspectionSummary::default() };
+    let log_segments = match files.split_at_base(disk, base) {
+        Ok(SegmentSplit { log_segments, obsolete_segments, cut_off_segments }) => {
+            for segment_file in cut_off_segments {
+                let problems = problems_in_obsolete_segment(disk, &segment_file);
                 if problems.is_empty() {
-                    inspected.cut_off.push(listed.0);
+                    summary.cut_off_segments.push(segment_file.0);
                 }
-                problems.into_iter().for_each(|error| on(LogItem::ObsoleteProblem(error)));
+                problems.into_iter().for_each(|error| on_item(LogItem::ObsoleteProblem(error)));
             }
-            for listed in obsolete {
-                let problems = look_at_obsolete(disk, &listed);
+            for segment_file in obsolete_segments {
+                let problems = problems_in_obsolete_segment(disk, &segment_file);
                 if problems.is_empty() {
-                    inspected.obsolete.push(listed.0);
+                    summary.obsolete_segments.push(segment_file.0);
                 }
-                problems.into_iter().for_each(|error| on(LogItem::ObsoleteProblem(error)));
+                problems.into_iter().for_each(|error| on_item(LogItem::ObsoleteProblem(error)));
             }
-            kept
+            log_segments
         }
         Err(error) => {
-            on(LogItem::Problem(error));
-            found.segments
+            on_item(LogItem::Problem(error));
+            // It is unknown which segments form the log, so the report covers all of them.
+            files.segments
         }
     };
-    let mut look = Inspector {
-        disk,
-        scan: Scan::new(base),
-        terms: Vec::new(),
-        mark: 0,
-        commit: 0,
-        harmless: Vec::new(),
-        on,
-    };
-    inspected.first = kept.first().map_or(base + 1, |(_, header)| header.first);
-    for (place, listed) in kept.iter().enumerate() {
-        inspected.segments += 1;
-        inspected.bytes += look.segment(listed, kept.get(place + 1).map(|(_, next)| *next));
+    let mut inspector = Inspector::new(disk, base, on_item);
+    summary.first = log_segments.first().map_or(base + 1, |(_, header)| header.first);
+    for (position, segment_file) in log_segments.iter().enumerate() {
+        let next = log_segments.get(position + 1).map(|(_, next)| *next);
+        summary.segments += 1;
+        summary.bytes += inspector.inspect_segment(segment_file, next);
     }
-    look.harmless.into_iter().map(LogItem::Problem).for_each(look.on);
-    inspected.last = look.scan.last;
-    inspected.last_term = look.terms.last().map_or(0, |(_, term)| *term);
-    (inspected.mark, inspected.commit) = (look.mark, look.commit.min(inspected.last));
-    inspected.torn = look.scan.torn;
-    Ok(inspected)
+    inspector.deferred_problems.into_iter().map(LogItem::Problem).for_each(inspector.on_item);
+    summary.last = inspector.scan.last;
+    summary.last_term = inspector.terms.last().map_or(0, |(_, term)| *term);
+    summary.mark = inspector.mark;
+    summary.commit = inspector.commit.min(summary.last);
+    summary.torn = inspector.scan.torn;
+    Ok(summary)
 }
 
 /// The problems within an old segment. This does not check whether the next segment continues it.
-fn look_at_obsolete(disk: &dyn Disk, listed: &SegmentFile) -> Vec<LogError> {
+fn problems_in_obsolete_segment(disk: &dyn Disk, segment_file: &SegmentFile) -> Vec<LogError> {
     let mut problems = Vec::new();
-    let on = |seen: LogItem<'_>| {
-        if let LogItem::Problem(error) = seen {
+    let on_item = |item: LogItem<'_>| {
+        if let LogItem::Problem(error) = item {
             problems.push(error);
         }
     };
-    let mut look = Inspector {
-        disk,
-        scan: Scan::new(0),
-        terms: Vec::new(),
-        mark: 0,
-        commit: 0,
-        harmless: Vec::new(),
-        on,
-    };
-    look.segment(listed, None);
-    let torn = look.scan.torn;
+    let mut inspector = Inspector::new(disk, 0, on_item);
+    inspector.inspect_segment(segment_file, None);
+    // Without a next header, the scan has treated the segment as the newest. In an old segment, a torn batch is
+    // damage.
+    let torn = inspector.scan.torn;
     problems.extend(torn.map(|torn| damaged(&torn.file, torn.offset, "a batch is incomplete".to_owned())));
     problems
 }
@@ -187,42 +178,56 @@ struct Inspector<'a, F> {
     mark: Index,
     commit: Index,
     /// Damage that has cost no batch. It is reported last, so that it ends no reader's log.
-    harmless: Vec<LogError>,
-    on: F,
+    deferred_problems: Vec<LogError>,
+    on_item: F,
 }
 
-impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
+impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
+    fn new(disk: &'a dyn Disk, base: Index, on_item: F) -> Self {
+        Self {
+            disk,
+            scan: Scan::new(base),
+            terms: Vec::new(),
+            mark: 0,
+            commit: 0,
+            deferred_problems: Vec::new(),
+            on_item,
+        }
+    }
+
     /// Reads one segment, and returns the length of its file. Problems in this segment do not affect the next
     /// one.
-    fn segment(&mut self, (path, header): &SegmentFile, next: Option<SegmentHeader>) -> u64 {
+    fn inspect_segment(&mut self, (path, header): &SegmentFile, next: Option<SegmentHeader>) -> u64 {
         // This drops the scan of the previous segment, and so closes its file. The caller needs only the scan
         // of the newest segment.
         self.scan = Scan::new(header.first - 1);
-        let begun =
+        let result =
             open_shared(self.disk, path).and_then(|file| self.scan.begin(file, path.clone(), *header));
         let Some(bytes) = self.scan.segments.back().map(|segment| segment.bytes) else {
-            self.report_if_error(begun);
+            self.report_if_error(result);
             return 0;
         };
-        (self.on)(LogItem::Segment { file: path, first: header.first, bytes });
-        let mut read_again_at = None;
+        (self.on_item)(LogItem::Segment { file: path, first: header.first, bytes });
+        let mut reread_offset = None;
         loop {
             match self.scan.next() {
                 Ok(Some(batch)) => self.report_batch(path, &batch),
-                // A running node may have written on since this part of the file was read.
-                Ok(None) if !self.scan.ends_clean() && read_again_at != Some(self.scan.tail().offset) => {
-                    read_again_at = Some(self.scan.tail().offset);
-                    let read = self.scan.read_again();
-                    self.report_if_error(read);
+                // A running node may have written more since this part of the file was read. Each offset is read again
+                // only once, so that real damage does not cause an endless loop.
+                Ok(None) if !self.scan.has_blank_tail() && reread_offset != Some(self.scan.tail().offset) => {
+                    reread_offset = Some(self.scan.tail().offset);
+                    let result = self.scan.read_again();
+                    self.report_if_error(result);
                 }
                 Ok(None) => {
-                    let from = self.scan.tail().offset;
-                    let Some(later) = self.scan.skip_damage() else { break };
-                    let what = format!("an invalid batch, followed by a valid one at offset {later}");
-                    (self.on)(LogItem::Problem(damaged(path, from, what)));
+                    let bad_offset = self.scan.tail().offset;
+                    // Without a later batch, `Scan::end` decides whether the rest is blank, torn or damaged.
+                    let Some(later_offset) = self.scan.skip_damage() else { break };
+                    let what = format!("an invalid batch, followed by a valid one at offset {later_offset}");
+                    (self.on_item)(LogItem::Problem(damaged(path, bad_offset, what)));
                 }
                 Err(error) => {
-                    (self.on)(LogItem::Problem(error));
+                    (self.on_item)(LogItem::Problem(error));
                     if self.scan.skip_damage().is_none() {
                         return bytes;
                     }
@@ -230,17 +235,18 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
             }
         }
         match self.scan.end(next) {
+            // The next header proves that no batch is missing, so the file has lost only its unused end.
             Err(error) if next.is_some_and(|next| self.scan.is_continued_by(next)) => {
-                self.harmless.push(error)
+                self.deferred_problems.push(error)
             }
-            ended => self.report_if_error(ended),
+            result => self.report_if_error(result),
         }
         bytes
     }
 
     fn report_if_error(&mut self, result: Result<(), LogError>) {
         if let Err(error) = result {
-            (self.on)(LogItem::Problem(error));
+            (self.on_item)(LogItem::Problem(error));
         }
     }
 
@@ -251,12 +257,12 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
             BatchKind::Mark => LogBatchKind::Mark,
             BatchKind::Truncate => LogBatchKind::Truncate { after: header.index },
         };
-        let (offset, bytes) = (*offset, header.batch_bytes(*layout));
+        let bytes = header.batch_bytes(*layout);
         self.mark = header.mark;
         self.commit = self.commit.max(header.commit);
-        (self.on)(LogItem::Batch(LogBatch {
+        (self.on_item)(LogItem::Batch(LogBatch {
             file,
-            offset,
+            offset: *offset,
             bytes,
             what,
             mark: header.mark,
@@ -264,8 +270,9 @@ impl<F: FnMut(LogItem<'_>)> Inspector<'_, F> {
         }));
         match what {
             LogBatchKind::Entries { .. } => {
-                check_entries(file, batch, self.scan.payload(), &mut self.terms, &mut self.on);
+                check_entries(file, batch, self.scan.payload(), &mut self.terms, &mut self.on_item);
             }
+            // The entries that replace truncated ones may have a lower term, which must not count as out of order.
             LogBatchKind::Truncate { after } => self.terms.retain(|(first, _)| *first <= after),
             LogBatchKind::Mark => {}
         }
@@ -280,17 +287,18 @@ pub(super) fn check_entries(
     batch: &Batch,
     payload: &[u8],
     terms: &mut Vec<(Index, Term)>,
-    mut on: impl FnMut(LogItem<'_>),
+    mut on_item: impl FnMut(LogItem<'_>),
 ) {
-    let mut at = 0;
-    while let Some((length, index)) = entry_claim(&payload[at..]) {
-        match check_entry(&payload[at..], terms) {
-            Ok(entry) => on(LogItem::Entry(entry)),
+    let mut offset = 0;
+    while let Some((length, index)) = peek_length_and_index(&payload[offset..]) {
+        match check_entry(&payload[offset..], terms) {
+            Ok(entry) => on_item(LogItem::Entry(entry)),
             Err(why) => {
-                on(LogItem::Problem(damaged(file, batch.offset_of(at), format!("entry {index}: {why}"))));
+                let what = format!("entry {index}: {why}");
+                on_item(LogItem::Problem(damaged(file, batch.offset_of(offset), what)));
             }
         }
-        at = at.saturating_add(length as usize).min(payload.len());
+        offset = offset.saturating_add(length as usize).min(payload.len());
     }
 }
 
@@ -308,12 +316,14 @@ pub(crate) fn check_order(entry: &Entry<'_>, index: Index, last_term: Term) -> R
 fn check_entry<'a>(bytes: &'a [u8], terms: &mut Vec<(Index, Term)>) -> Result<Entry<'a>, String> {
     let entry = Entry::parse(bytes).map_err(|error: EntryError| error.to_string())?;
     let last_term = terms.last().map_or(0, |(_, term)| *term);
+    // The scan has already checked the indexes, so only the term can be out of order.
     check_order(&entry, entry.index, last_term)?;
     if entry.term > last_term {
         terms.push((entry.index, entry.term));
     }
-    let decoded = entry.extension().map_or_else(|| entry.payload().map(drop), |payload| payload.map(drop));
-    decoded.map_err(|error| format!("its content cannot be decoded: {error}"))?;
+    // A correct checksum does not show that a node could apply the entry.
+    let result = entry.extension().map_or_else(|| entry.payload().map(drop), |payload| payload.map(drop));
+    result.map_err(|error| format!("its content cannot be decoded: {error}"))?;
     Ok(entry)
 }
 
@@ -331,14 +341,16 @@ pub(crate) fn open_read_only(
     directory: &Path,
     base: Index,
 ) -> Result<ReadOnlyLog, LogError> {
-    let Run { kept, .. } = SegmentFiles::list(disk, directory, Err)?.split_at_base(disk, base)?;
-    let mut scan = Scan::new(kept.first().map_or(base, |(_, header)| header.first - 1));
-    for (place, (path, header)) in kept.iter().enumerate() {
+    let SegmentSplit { log_segments, .. } =
+        SegmentFiles::list(disk, directory, Err)?.split_at_base(disk, base)?;
+    let mut scan = Scan::new(log_segments.first().map_or(base, |(_, header)| header.first - 1));
+    for (position, (path, header)) in log_segments.iter().enumerate() {
         let file = disk.open_read(path).map_err(LogError::io("open", path))?;
-        scan.segment(file, path.clone(), *header, kept.get(place + 1).map(|(_, next)| *next))?;
+        let next = log_segments.get(position + 1).map(|(_, next)| *next);
+        scan.read_segment(file, path.clone(), *header, next)?;
     }
     let last = scan.last;
-    let shared = Arc::new(Shared::new(Segments::new(scan.segments, last)));
+    let shared = Arc::new(SharedSegments::new(Segments::new(scan.segments, last)));
     Ok(ReadOnlyLog { reader: LogReader { shared }, last })
 }
 

@@ -50,7 +50,7 @@ impl Stamp {
     }
 }
 
-/// Ties a stamp to its generation and its place. The factor is odd, so no two generations have the same product.
+/// Ties a stamp to its generation and its offset. The factor is odd, so no two generations have the same product.
 fn mask(generation: u16, offset: u64) -> u32 {
     u32::from(generation).wrapping_mul(0x9E37_79B1) ^ (offset / SECTOR_BYTES) as u32
 }
@@ -74,18 +74,18 @@ impl Layout {
     }
 
     /// The offset in the file of the byte that has this offset in the content.
-    pub(super) fn file_offset(self, content: u64) -> u64 {
+    pub(super) fn file_offset(self, content_offset: u64) -> u64 {
         match self {
-            Self::Packed => content,
-            Self::Stamped(_) => content + content / CONTENT_BYTES as u64 * STAMP_BYTES as u64,
+            Self::Packed => content_offset,
+            Self::Stamped(_) => content_offset + content_offset / CONTENT_BYTES as u64 * STAMP_BYTES as u64,
         }
     }
 
     /// The offset in the content of the sector that begins at this offset in the file.
-    pub(super) fn content_offset(self, file: u64) -> u64 {
+    pub(super) fn content_offset(self, file_offset: u64) -> u64 {
         match self {
-            Self::Packed => file,
-            Self::Stamped(_) => file / SECTOR_BYTES * CONTENT_BYTES as u64,
+            Self::Packed => file_offset,
+            Self::Stamped(_) => file_offset / SECTOR_BYTES * CONTENT_BYTES as u64,
         }
     }
 
@@ -117,15 +117,17 @@ impl Layout {
     /// The others yield zeros, so nothing of an earlier segment gets past this function.
     pub(super) fn decode(self, bytes: &mut Vec<u8>, offset: u64) -> bool {
         let Self::Stamped(stamp) = self else { return true };
-        let (count, mut are_stamped) = (bytes.len() / SECTOR, true);
+        let count = bytes.len() / SECTOR;
+        let mut are_stamped = true;
         for number in 0..count {
-            let at = number * SECTOR;
-            let sector = &mut bytes[at..at + SECTOR];
-            if Stamp::decode(sector, offset + at as u64) != Some(stamp) {
+            let start = number * SECTOR;
+            let sector = &mut bytes[start..start + SECTOR];
+            if Stamp::decode(sector, offset + start as u64) != Some(stamp) {
                 sector.fill(0);
                 are_stamped = false;
             }
-            bytes.copy_within(at..at + CONTENT_BYTES, number * CONTENT_BYTES);
+            // Content moves only towards the front, so it never overwrites a sector that is still to be checked.
+            bytes.copy_within(start..start + CONTENT_BYTES, number * CONTENT_BYTES);
         }
         bytes.truncate(count * CONTENT_BYTES);
         are_stamped
@@ -134,8 +136,10 @@ impl Layout {
     /// Replaces with zeros those of the sectors at `offset` that an earlier use of the file has left. The file then
     /// looks like one that was new.
     pub(super) fn clear_stale(self, sectors: &mut [u8], offset: u64) {
+        // A file in its first use has no stale sectors.
         let Self::Stamped(Stamp { file, generation: generation @ 1.. }) = self else { return };
         for (sector, offset) in sectors.chunks_exact_mut(SECTOR).zip((offset..).step_by(SECTOR)) {
+            // A stamp of another file or of a later generation is a sign of damage, which must stay visible.
             if Stamp::decode(sector, offset)
                 .is_some_and(|old| old.file == file && old.generation < generation)
             {

@@ -3,7 +3,8 @@
 //! The log is a directory of files, the segments. Each segment is a header followed by batches. A batch is
 //! one write and one sync, or one direct write. It holds entries exactly as they are sent between nodes
 //! ([`quorate_protocol::entry`]). The log never overwrites entries: a truncation is a batch, too. So a crash
-//! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in `docs/internals/replication.md`.
+//! at any moment leaves a readable log. Numbers such as R16 are the rules of replication in
+//! `docs/internals/replication.md`.
 //!
 //! - `format`: encodes and decodes the headers. `layout`: spreads batches over sectors and blocks.
 //! - `segment`: a table in memory of where the entries are, for the writer and its readers.
@@ -183,7 +184,7 @@ use quorate_protocol::{Durability, Index, Term};
 
 pub(crate) use crate::directory::log_names::segment_first;
 pub use crate::disk_work::{Durable, LogCommand};
-use error::Failure;
+use error::BackgroundError;
 pub use error::LogError;
 pub use reader::{LogReader, ReadError};
 pub use recovery::Recovery;
@@ -198,10 +199,10 @@ use crate::directory::log_names::{ROLL_FILE_NAME, segment_name};
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
 use background::Background;
-use direct::Aligned;
+use direct::AlignedBuffer;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
-use segment::{Point, Segment, Shared, Tail, collect_points};
+use segment::{SeekPoint, Segment, SharedSegments, Tail, collect_points};
 
 /// The default size of a segment in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -219,7 +220,7 @@ const _: () = assert!(SEGMENT_BYTES_MAX <= bad_sector::FILE_BYTES_MAX as u64);
 pub const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// How long the verification of old segments leaves the disk to a node that has just started.
-const VERIFY_AFTER: Duration = Duration::from_secs(5);
+const VERIFICATION_DELAY: Duration = Duration::from_secs(5);
 
 /// The settings of a log.
 #[derive(Clone, Copy, Debug)]
@@ -265,7 +266,7 @@ pub struct Position {
 }
 
 /// The segment that is being written.
-struct Active {
+struct ActiveSegment {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     first: Index,
@@ -277,10 +278,10 @@ struct Active {
     /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
     direct: Option<Option<Arc<dyn DiskFile>>>,
     /// The offset up to which the file's blocks are known to have been written before.
-    written: u64,
+    written_end: u64,
 }
 
-impl Active {
+impl ActiveSegment {
     fn new(segment: &Segment) -> Self {
         let Segment { path, file, first, salt, layout, tail, .. } = segment;
         Self {
@@ -292,7 +293,8 @@ impl Active {
             tail: *tail,
             is_torn: false,
             direct: None,
-            written: if layout.stamp().is_some_and(|stamp| stamp.generation > 0) {
+            // A reused file was filled by its earlier segment, so its blocks need no zeros.
+            written_end: if layout.stamp().is_some_and(|stamp| stamp.generation > 0) {
                 tail.size
             } else {
                 tail.offset
@@ -306,29 +308,30 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     settings: LogSettings,
-    shared: Arc<Shared>,
-    active: Active,
+    shared: Arc<SharedSegments>,
+    active: ActiveSegment,
     last: Index,
     commit: Index,
     /// The highest index that is known to be durable.
-    mark: Index,
+    durable: Index,
     /// The durable index that the last batch records.
     mark_written: Index,
     /// The first index of the segment that the file `newest` names. See the module [`newest`].
-    noted: Index,
-    stopped: bool,
+    recorded_newest: Index,
+    is_stopped: bool,
     background: Background,
     /// Dropped segments whose files will be used again.
     spares: Vec<Segment>,
     /// The last entry of the newest checkpoint when the log was opened.
     base: Index,
     /// The first error of a job in the background.
-    failure: Arc<Failure>,
-    /// The batch that is being written, the same as it lies in the file, and the positions of some of its entries.
-    /// They are kept to reuse their memory.
+    background_error: Arc<BackgroundError>,
+    /// The batch that is being written. This buffer and the next two are kept to reuse their memory.
     buffer: Vec<u8>,
-    sectors: Aligned,
-    points: Vec<Point>,
+    /// The same batch with its stamps, as it lies in the file.
+    sectors: AlignedBuffer,
+    /// The positions of some of the batch's entries.
+    points: Vec<SeekPoint>,
 }
 
 impl Log {
@@ -346,6 +349,7 @@ impl Log {
         let (log, recovery) =
             recover(Survey::read(disk, directory, settings, base, |_| Ok::<_, LogError>(()))?)?;
         log.shared.verify_from(0)?;
+        // The verification may have cut off old segments, so the log may begin later than recovery has reported.
         let first = log.reader().first();
         Ok((log, Recovery { first, ..recovery }))
     }
@@ -360,7 +364,7 @@ impl Log {
             })
         };
         self.background
-            .start(VERIFY_AFTER, verify)
+            .start(VERIFICATION_DELAY, verify)
             .map_err(LogError::io("start a thread for", &self.directory))
     }
 
@@ -371,13 +375,13 @@ impl Log {
 
     /// The highest index that is known to be durable.
     pub fn durable(&self) -> Index {
-        self.mark
+        self.durable
     }
 
     /// Whether more entries are durable than the last batch records. A call of [`mark`](Self::mark) then
     /// writes a batch that records them.
     pub fn needs_mark(&self) -> bool {
-        !self.stopped && self.mark > self.mark_written
+        !self.is_stopped && self.durable > self.mark_written
     }
 
     /// Returns a reader that any thread can use.
@@ -400,6 +404,7 @@ impl Log {
         commit: Index,
     ) -> Result<(), LogError> {
         self.check_usable()?;
+        // The header contains the payload's length and checksum, so it is filled in last.
         self.buffer.clear();
         self.buffer.resize(BATCH_HEADER_BYTES, 0);
         for run in runs {
@@ -410,15 +415,21 @@ impl Log {
         if let Err(what) = self.check_entries(first, last) {
             return Err(LogError::Entries { first, last, end: self.last, what });
         }
+
+        // The log must not record an entry as committed before it has that entry.
         self.commit = self.commit.max(commit.min(last));
         self.roll_if_full(payload_bytes)?;
+        // The batch's offset is known only now, because the log may have begun another segment.
         let start = self.active.tail.offset;
         let count = (last - first + 1) as u32;
         self.write_batch(BatchKind::Entries, first, count, self.settings.durability == Durability::Fsync)?;
         self.last = last;
+        // Marks state only real syncs (R30).
         if self.settings.durability == Durability::Fsync {
-            self.mark = last;
+            self.durable = last;
         }
+
+        // Readers access the file without the lock, so they must not learn of the entries before the write.
         let mut segments = self.shared.lock();
         segments.last = last;
         let segment = segments.list.back_mut().expect("an open log has a segment");
@@ -440,8 +451,8 @@ impl Log {
         match self.roll_if_full(0) {
             // The disk may be too full for a new segment. But the current segment can often grow by one
             // block, which is enough for this batch.
-            Err(error) if error.is_no_room() && self.has_room_for_mark() => {}
-            rolled => rolled?,
+            Err(error) if error.is_no_room() && self.has_space_for_mark() => {}
+            result => result?,
         }
         self.buffer.clear();
         self.buffer.resize(BATCH_HEADER_BYTES, 0);
@@ -456,7 +467,7 @@ impl Log {
     fn mark_recovered(&mut self) -> Result<(), LogError> {
         match self.write_durable_mark() {
             Err(error) if error.is_no_room() => Ok(()),
-            done => done,
+            result => result,
         }
     }
 
@@ -467,26 +478,32 @@ impl Log {
             return Ok(());
         }
         let first = self.shared.lock().first();
+        // The entries before the first segment are in a checkpoint, so they are committed, too (R16).
         if after < self.commit || after + 1 < first {
-            return Err(LogError::Committed { after, commit: self.commit.max(first - 1) }); // R16
+            return Err(LogError::Committed { after, commit: self.commit.max(first - 1) });
         }
-        self.mark = self.mark.min(after);
-        // The oldest segment that the start has read stays, as the log cannot go on in an unread one.
-        let staying = after.max(self.base + 1);
-        self.note_newest_of(staying)?;
-        self.remove_segments_after(staying)?;
+
+        // The batch must record a lower mark. Otherwise recovery would find that the log ends before a durable entry,
+        // and report damage.
+        self.durable = self.durable.min(after);
+        // The oldest segment that the start has read stays, as the log cannot continue in an unread one.
+        let kept_index = after.max(self.base + 1);
+        self.lower_recorded_newest(kept_index)?;
+        self.remove_segments_after(kept_index)?;
         self.buffer.clear();
         self.buffer.resize(BATCH_HEADER_BYTES, 0);
+        // This batch is synced even with `Durability::Os`, so that a crash cannot bring the removed entries back.
         self.write_batch(BatchKind::Truncate, after, 0, true)?;
         self.last = after;
         let mut segments = self.shared.lock();
         segments.last = after;
         segments.list.back_mut().expect("an open log has a segment").truncate(after, self.active.tail.offset);
         drop(segments);
+
         // This batch may have filled the last sector before an unreadable block. Recovery could then tell
         // where this segment ends only from the next segment's header, so the next segment is begun now. If
-        // the disk has no room for it, the next append tries again.
-        if !self.has_room_for_mark()
+        // the disk has no space for it, the next append tries again.
+        if !self.has_space_for_mark()
             && let Err(error) = self.roll_if_full(0)
             && !error.is_no_room()
         {
@@ -499,27 +516,28 @@ impl Log {
     /// Checks what holds after each successful open, append and truncation.
     fn check_invariants(&self) {
         debug_assert!(self.commit <= self.last, "a committed entry is missing");
-        debug_assert!(self.mark <= self.last, "a missing entry counts as durable");
+        debug_assert!(self.durable <= self.last, "a missing entry counts as durable");
         debug_assert!(self.active.first <= self.last + 1, "the active segment begins after a gap");
         debug_assert_eq!(self.shared.lock().last, self.last, "readers see another end of the log");
         debug_assert!(self.shared.lock().are_contiguous(), "the segments have a gap, or overlap");
     }
 
     fn check_usable(&mut self) -> Result<(), LogError> {
-        if self.stopped {
+        if self.is_stopped {
             return Err(LogError::Stopped);
         }
-        let failed = self.failure.take();
-        self.or_stop(failed.map_or(Ok(()), Err))
+        // A sync that has failed in the background may have lost data, just like one of this thread.
+        let error = self.background_error.take();
+        self.stop_on_failure(error.map_or(Ok(()), Err))
     }
 
     /// Stops the log after a failure, because the content of the disk is then unknown. A lack of space does
     /// not stop the log, because the operation had no effect. Instead, the files that wait for future segments
     /// are removed, so that the next attempt can use their space.
-    fn or_stop<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
+    fn stop_on_failure<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
         match &result {
-            Err(error) if error.is_no_room() => self.give_up_spares(),
-            Err(_) => self.stopped = true,
+            Err(error) if error.is_no_room() => self.remove_spares(),
+            Err(_) => self.is_stopped = true,
             Ok(_) => {}
         }
         result
@@ -538,34 +556,37 @@ impl Log {
             .map_err(|_| "the given bytes do not contain exactly these entries")
     }
 
-    /// Begins the next segment if the current one has no room for a batch with `payload_bytes`, or is packed
+    /// Begins the next segment if the current one has no space for a batch with `payload_bytes`, or is packed
     /// without need. This may succeed on a full disk, because the next segment's file may exist already. A segment
     /// without entries remains in use, because the next segment would have the same name.
     fn roll_if_full(&mut self, payload_bytes: usize) -> Result<(), LogError> {
-        let Active { first, layout, tail, is_torn, .. } = self.active;
+        let ActiveSegment { first, layout, tail, is_torn, .. } = self.active;
         let is_full = tail.offset + batch_bytes(layout, payload_bytes) > tail.size;
+        // A packed segment ends early only if space is ample, because its unused part is wasted. A partly written
+        // batch must first be completed in place.
         let is_outdated = layout == Layout::Packed
             && !is_torn
-            && self.begins_stamped()
+            && self.is_next_segment_stamped()
             && self.shared.lock().quota.keeps_spares;
         if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 
-    /// Whether the current segment has room for a mark, a batch that only records which entries are durable.
-    /// Usually there is room even if the segment is full, because its file can grow.
-    fn has_room_for_mark(&self) -> bool {
+    /// Whether the current segment has space for a mark, a batch that only records which entries are durable.
+    /// Usually there is space even if the segment is full, because its file can grow.
+    fn has_space_for_mark(&self) -> bool {
         let Tail { size, is_shortened, offset, .. } = self.active.tail;
         !is_shortened || offset + batch_bytes(self.active.layout, 0) <= size
     }
 
     /// Writes a batch. Its payload is already in the buffer, after the space for the header.
     fn write_batch(&mut self, kind: BatchKind, index: Index, count: u32, sync: bool) -> Result<(), LogError> {
-        // Mutants are known bugs that tests switch on. `NewestNotNoted` skips this call.
-        // `SegmentNameNotSynced` must skip it, too, because writing the file `newest` would also sync the
-        // segment's name.
+        // Only the file `newest` can show that the last segment is lost, so it names a segment before any batch.
+        // Mutants are known bugs that tests switch on. `SegmentNameNotSynced` must skip this step, too, because
+        // writing the file `newest` would also sync the segment's name.
         if !is_on(Mutant::NewestNotNoted) && !is_on(Mutant::SegmentNameNotSynced) {
-            self.note(self.active.first)?;
+            self.record_newest(self.active.first)?;
         }
+
         let payload = &self.buffer[BATCH_HEADER_BYTES..];
         let header = BatchHeader {
             kind,
@@ -574,7 +595,7 @@ impl Log {
             sequence: self.active.tail.sequence,
             index,
             count,
-            mark: self.mark,
+            mark: self.durable,
             commit: self.commit,
             payload_bytes: payload.len() as u32,
             payload_checksum: checksum_append(0, payload),
@@ -582,52 +603,58 @@ impl Log {
         let bytes = header.batch_bytes(self.active.layout);
         self.buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
         let chain = header.encode(&mut self.buffer);
-        let zeros = self.active.zeros_after(count, bytes);
-        let done = self.write_buffer(zeros, sync && !is_on(Mutant::AckBeforeSync));
-        self.active.is_torn = done.is_err();
-        self.or_stop(done)?;
+        let zero_bytes = self.active.zero_fill_bytes(count, bytes);
+        let result = self.write_buffer(zero_bytes, sync && !is_on(Mutant::AckBeforeSync));
+        self.active.is_torn = result.is_err();
+        self.stop_on_failure(result)?;
+
+        // The tail advances only after a success, so that a retry overwrites what a full disk has left of the batch.
         self.active.tail.chain = chain;
         self.active.tail.sequence += 1;
         self.active.tail.offset += bytes;
-        self.mark_written = self.mark;
+        self.mark_written = self.durable;
         Ok(())
     }
 
-    /// Writes the buffer at the end of the log. If that can be done directly, `zeros` follow it.
-    fn write_buffer(&mut self, zeros: u64, sync: bool) -> Result<(), LogError> {
-        let Active { file, path, layout, tail: Tail { offset, size, .. }, direct, written, .. } =
-            &mut self.active;
+    /// Writes the buffer at the end of the log. If that can be done directly, `zero_bytes` zeros follow it.
+    fn write_buffer(&mut self, zero_bytes: u64, sync: bool) -> Result<(), LogError> {
+        let ActiveSegment {
+            file, path, layout, tail: Tail { offset, size, .. }, direct, written_end, ..
+        } = &mut self.active;
         let length = layout.file_offset(self.buffer.len() as u64) as usize;
         let bytes = if *layout == Layout::Packed {
             &self.buffer[..]
         } else {
-            let sectors = self.sectors.bytes(length + zeros as usize);
+            let sectors = self.sectors.bytes(length + zero_bytes as usize);
             layout.encode(&self.buffer, &mut sectors[..length], *offset);
+            // The file must be blank after its last batch, but the reused buffer still contains earlier batches.
             if !is_on(Mutant::OldBytesInZeros) {
                 sectors[length..].fill(0);
             }
             sectors
         };
         let end = *offset + bytes.len() as u64;
-        *written = end.max(*written);
+        *written_end = end.max(*written_end);
+
         // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
-        let are_all_synced = sync && self.settings.durability == Durability::Fsync;
+        let is_every_batch_synced = sync && self.settings.durability == Durability::Fsync;
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
-        let is_direct = are_all_synced && *layout != Layout::Packed && end <= *size;
+        let is_direct = is_every_batch_synced && *layout != Layout::Packed && end <= *size;
         let open = || self.disk.open_direct(path).ok();
         if is_direct && let Some(direct_file) = direct.get_or_insert_with(open) {
             match direct_file.write_all_at(bytes, *offset) {
-                // The usual way tells a write without space, which may be repeated, from a failed sync.
-                Err(error) if direct::is_declined(&error) => *direct = Some(None),
-                done => return done.map_err(LogError::io("write and sync", path)),
+                // This error may come from the write, which can be repeated, or from the sync, which cannot. The
+                // separate calls below tell them apart.
+                Err(error) if direct::allows_buffered_retry(&error) => *direct = Some(None),
+                result => return result.map_err(LogError::io("write and sync", path)),
             }
         }
-        file.write_all_at(&bytes[..length], *offset).map_err(LogError::room("write", path))?;
+        file.write_all_at(&bytes[..length], *offset).map_err(LogError::io_or_shortage("write", path))?;
         if sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
     }
 
     fn sync_directory(&mut self) -> Result<(), LogError> {
-        let done = self.disk.sync_directory(&self.directory).map_err(LogError::io("sync", &self.directory));
-        self.or_stop(done)
+        let result = self.disk.sync_directory(&self.directory).map_err(LogError::io("sync", &self.directory));
+        self.stop_on_failure(result)
     }
 }

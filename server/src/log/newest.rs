@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::{Index, parse};
 
-use super::error::unreadable;
+use super::error::unreadable_text;
 use super::{Log, LogError, format, segment_name};
 use crate::directory::DirectoryError;
 use crate::directory::log_names::{NEWEST, NEWEST_TEMPORARY};
@@ -42,69 +42,77 @@ const FILE: SmallFile = SmallFile {
 
 /// Returns the first index of the segment that the file `newest` names; `None` if there is no such file.
 pub(super) fn load(disk: &dyn Disk, directory: &Path) -> Result<Option<Index>, LogError> {
-    let mut loaded = FILE.load(disk, directory);
-    if let Err(DirectoryError::Io { source, .. }) = &loaded
+    let mut result = FILE.load(disk, directory);
+    if let Err(DirectoryError::Io { source, .. }) = &result
         && is_unreadable(source)
     {
-        loaded = FILE.load(disk, directory); // The error may have been temporary.
+        result = FILE.load(disk, directory); // The error may have been temporary.
     }
-    let payload = match loaded {
+    let payload = match result {
         Err(DirectoryError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             return Ok(None);
         }
         Err(DirectoryError::Io { path: file, source, .. }) if is_unreadable(&source) => {
-            return Err(LogError::Damaged { file, offset: 0, what: unreadable(&source) });
+            return Err(LogError::Damaged { file, offset: 0, what: unreadable_text(&source) });
         }
-        loaded => loaded.map_err(log_error)?,
+        result => result.map_err(to_log_error)?,
     };
-    let damaged = |_| LogError::Damaged {
+    let malformed_error = |_| LogError::Damaged {
         file: directory.join(NEWEST),
         offset: 0,
         what: "its content is malformed".to_owned(),
     };
-    parse(&payload).map(Some).map_err(damaged)
+    parse(&payload).map(Some).map_err(malformed_error)
 }
 
 /// Durably replaces the file `newest`. It then names the segment that begins at `first`.
 pub(crate) fn store(disk: &dyn Disk, directory: &Path, first: Index) -> Result<(), LogError> {
     let payload = postcard::to_stdvec(&first).expect("a number serialises, and a Vec takes every byte");
-    FILE.store(disk, directory, &payload).map_err(log_error)
+    FILE.store(disk, directory, &payload).map_err(to_log_error)
 }
 
 /// Reserves disk space for the next version of the file `newest`. If the disk is full, the log continues
 /// without this reserve.
-pub(super) fn keep_room(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub(super) fn reserve_space(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let path = directory.join(NEWEST_TEMPORARY);
+    // One byte allocates a block, which is enough for the whole file.
     match disk.create(&path).and_then(|file| file.write_all_at(&[0], 0)) {
         Err(error) if is_shortage(&error) => Ok(()),
-        kept => kept.map_err(LogError::io("create", &path)),
+        result => result.map_err(LogError::io("create", &path)),
     }
 }
 
 impl Log {
     /// Durably records in the file `newest` that there is a segment that begins at `first` or later. So the
     /// next start notices if this segment is missing.
-    pub(super) fn note(&mut self, first: Index) -> Result<(), LogError> {
-        if self.noted == first {
+    pub(super) fn record_newest(&mut self, first: Index) -> Result<(), LogError> {
+        if self.recorded_newest == first {
             return Ok(());
         }
-        let noted = store(&*self.disk, &self.directory, first);
-        self.or_stop(noted)?;
-        self.noted = first;
-        let kept = keep_room(&*self.disk, &self.directory);
-        self.or_stop(kept)
+        let result = store(&*self.disk, &self.directory, first);
+        self.stop_on_failure(result)?;
+        self.recorded_newest = first;
+        // `store` has used up the reserve by renaming it.
+        let result = reserve_space(&*self.disk, &self.directory);
+        self.stop_on_failure(result)
     }
 
     /// Records in the file `newest` which segment will be the newest after a truncation to `after`. This must
     /// happen before the later segments are removed.
-    pub(super) fn note_newest_of(&mut self, after: Index) -> Result<(), LogError> {
-        let staying = {
+    pub(super) fn lower_recorded_newest(&mut self, after: Index) -> Result<(), LogError> {
+        let remaining_newest = {
             let segments = self.shared.lock();
-            let above = segments.list.iter().skip(1).filter(|segment| segment.first > after).count();
-            segments.list[segments.list.len() - 1 - above].first
+            // The oldest segment is skipped, because a truncation never removes it.
+            let removed_count = segments.list.iter().skip(1).filter(|segment| segment.first > after).count();
+            segments.list[segments.list.len() - 1 - removed_count].first
         };
-        let is_claimed = staying < self.noted && !is_on(Mutant::NewestNotLowered);
-        if is_claimed { self.note(staying) } else { Ok(()) }
+        // If `newest` still named a removed segment after a crash, recovery would report that segment as lost.
+        let names_removed_segment = remaining_newest < self.recorded_newest;
+        if names_removed_segment && !is_on(Mutant::NewestNotLowered) {
+            self.record_newest(remaining_newest)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -114,33 +122,40 @@ pub(crate) fn absent(directory: &Path) -> LogError {
     LogError::Missing { file: directory.to_owned(), what }
 }
 
-/// Returns an error if the newest segments of the log are missing. Both `noted` and `newest` are the first
-/// index of a segment: `noted` of the one that should be the newest, and `newest` of the newest one that was
-/// found. If `may_be_absent` is true, a log that does not exist yet is no error.
+/// Returns an error if the newest segments of the log are missing. `recorded_newest` is the first index of the
+/// segment that should be the newest, and `listed_newest` that of the newest one in the directory. If
+/// `may_be_absent` is true, a log that does not exist yet is no error.
 pub(super) fn check(
     directory: &Path,
-    noted: Option<Index>,
-    newest: Option<Index>,
+    recorded_newest: Option<Index>,
+    listed_newest: Option<Index>,
     may_be_absent: bool,
 ) -> Result<(), LogError> {
-    let missing = |file: PathBuf, what: &str| Err(LogError::Missing { file, what: what.to_owned() });
-    match (noted, newest) {
-        (None, _) if may_be_absent || is_on(Mutant::MissingLogBegunAnew) => Ok(()),
+    let missing_error = |file: PathBuf, what: &str| Err(LogError::Missing { file, what: what.to_owned() });
+    let result = match (recorded_newest, listed_newest) {
+        (None, _) if may_be_absent => Ok(()),
         (None, None) => Err(absent(directory)),
         (None, Some(_)) => {
-            missing(directory.join(NEWEST), "it is missing, so it is unknown where the log ended")
+            missing_error(directory.join(NEWEST), "it is missing, so it is unknown where the log ended")
         }
-        (Some(first), newest) if newest.unwrap_or(0) < first => missing(
+        (Some(first), _) if listed_newest.unwrap_or(0) < first => missing_error(
             directory.join(segment_name(first)),
             "it is missing, but the log had this segment or a later one",
         ),
+        // A later segment than the recorded one is no error: a segment is created before `newest` names it, and is
+        // removed after `newest` has stopped naming it.
         _ => Ok(()),
+    };
+    if recorded_newest.is_none() && !may_be_absent && is_on(Mutant::MissingLogBegunAnew) {
+        return Ok(());
     }
+    result
 }
 
-fn log_error(error: DirectoryError) -> LogError {
+fn to_log_error(error: DirectoryError) -> LogError {
+    let is_retryable = error.is_shortage();
     match error {
-        DirectoryError::Io { doing, path: file, source } if doing != "sync" && is_shortage(&source) => {
+        DirectoryError::Io { doing, path: file, source } if is_retryable => {
             LogError::NoRoom { operation: doing, file, source }
         }
         DirectoryError::Io { doing, path: file, source } => LogError::Io { operation: doing, file, source },

@@ -10,10 +10,10 @@ use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::limits::ENTRY_BYTES_MAX;
 use thiserror::Error;
 
-use super::error::unreadable;
-use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, entry_claim};
+use super::error::unreadable_text;
+use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, peek_length_and_index};
 use super::layout::Layout;
-use super::segment::{POINT_SPACING_BYTES, Point, Shared};
+use super::segment::{POINT_SPACING_BYTES, SeekPoint, SharedSegments};
 use super::{LogError, LogQuota};
 use crate::disk::{DiskFile, read_readable_at};
 
@@ -23,7 +23,7 @@ use crate::disk::{DiskFile, read_readable_at};
 /// truncated entries.
 #[derive(Clone)]
 pub struct LogReader {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<SharedSegments>,
 }
 
 /// The reason why no entry is returned.
@@ -68,7 +68,7 @@ struct FilePosition {
     file: Arc<dyn DiskFile>,
     salt: u64,
     layout: Layout,
-    point: Point,
+    point: SeekPoint,
     last: Index,
     /// The offset in the content at which the extent ends.
     end: u64,
@@ -86,9 +86,11 @@ impl LogReader {
     /// without a lock. So the caller must ensure that the entries up to `through` are not truncated
     /// meanwhile.
     pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
+        // The table has no positions for a segment that the start has left unread.
         self.verify_from(from)?;
         let mut position = self.find(from)?;
         position.last = position.last.min(through.max(from));
+        // A failed read may mean a bad block, so the file must not be reused for new entries.
         position.read(from, bytes_max).inspect_err(|_| {
             let mut segments = self.shared.lock();
             if let Some(segment) = segments.list.iter_mut().find(|segment| segment.path == position.path) {
@@ -116,28 +118,29 @@ impl LogReader {
     /// newest segment.
     pub fn bytes_below(&self, index: Index) -> u64 {
         let segments = self.shared.lock();
-        segments.list.iter().take(segments.below(index)).map(|segment| segment.bytes).sum()
+        segments.list.iter().take(segments.count_below(index)).map(|segment| segment.bytes).sum()
     }
 
     /// The total size in bytes of the full segments that contain only entries after `after`, up to `last`.
     pub(crate) fn bytes_between(&self, after: Index, last: Index) -> u64 {
         let segments = self.shared.lock();
-        let full = segments.list.iter().take(segments.below(last + 1));
-        full.filter(|segment| segment.first > after).map(|segment| segment.bytes).sum()
+        let full_segments = segments.list.iter().take(segments.count_below(last + 1));
+        full_segments.filter(|segment| segment.first > after).map(|segment| segment.bytes).sum()
     }
 
     /// The first index that the log can keep if the segments before `index` may use at most `bytes_max`
     /// bytes. The result is the first entry of a segment, or `index`.
     pub fn first_within(&self, index: Index, bytes_max: u64) -> Index {
         let segments = self.shared.lock();
-        let below = segments.below(index);
+        let older_count = segments.count_below(index);
         let mut bytes = 0;
-        let fits = segments.list.iter().take(below).rev().take_while(|segment| {
+        // The log can lose only its oldest segments, so the budget goes to the newest ones first.
+        let kept_segments = segments.list.iter().take(older_count).rev().take_while(|segment| {
             bytes += segment.bytes;
             bytes <= bytes_max
         });
-        let kept = fits.count();
-        segments.list.get(below - kept).map_or(index, |segment| segment.first)
+        let kept_count = kept_segments.count();
+        segments.list.get(older_count - kept_count).map_or(index, |segment| segment.first)
     }
 
     /// Lets the log begin segments that releases before 0.1.3 cannot read.
@@ -145,7 +148,8 @@ impl LogReader {
         self.shared.lock().stays_packed = false;
     }
 
-    /// Tells the log how much space it has. Needless spares go with the next [`drop_before`](super::Log::drop_before).
+    /// Sets how much space the log has. Surplus spares are removed by the next
+    /// [`drop_before`](super::Log::drop_before).
     pub(crate) fn set_quota(&self, quota: LogQuota) {
         self.shared.lock().quota = quota;
     }
@@ -159,7 +163,7 @@ impl LogReader {
     /// simulation can check a log without doing its node's work.
     #[cfg(test)]
     pub(crate) fn verified_copy(&self) -> Result<Self, ReadError> {
-        let copy = Self { shared: Arc::new(Shared::new(self.shared.lock().clone())) };
+        let copy = Self { shared: Arc::new(SharedSegments::new(self.shared.lock().clone())) };
         copy.verify_from(0)?;
         Ok(copy)
     }
@@ -173,15 +177,16 @@ impl LogReader {
 
     fn find(&self, index: Index) -> Result<FilePosition, ReadError> {
         let segments = self.shared.lock();
-        let (first, last) = (segments.first(), segments.last);
+        let first = segments.first();
+        let last = segments.last;
         if index < first {
             return Err(ReadError::Gone { first });
         }
         if index > last {
             return Err(ReadError::Beyond { last });
         }
-        let holder = segments.list.partition_point(|segment| segment.first <= index);
-        let segment = &segments.list[holder - 1];
+        let position = segments.list.partition_point(|segment| segment.first <= index) - 1;
+        let segment = &segments.list[position];
         let Some((extent, point)) = segment.find(index) else {
             return Err(ReadError::Beyond { last });
         };
@@ -199,32 +204,37 @@ impl LogReader {
 
 impl FilePosition {
     fn read(&self, from: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
-        let mut walk = Walk { position: self, index: self.point.index, entries: Vec::new(), bytes_max, from };
-        // One read of the file is usually enough. If the first entry is large, a second read follows.
-        let window = bytes_max.saturating_add(POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
-        let mut window = window.min(WINDOW_BYTES_MAX) as u64;
+        let mut collector =
+            EntryCollector { position: self, index: self.point.index, entries: Vec::new(), bytes_max, from };
+        // The read begins at a seek point, so it must also cover the distance from there to `from`. One read of the
+        // file is then usually enough. If the first entry is large, a second read follows.
+        let window_bytes = bytes_max.saturating_add(POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
+        let mut window_bytes = window_bytes.min(WINDOW_BYTES_MAX) as u64;
         let mut offset = self.point.offset;
         let mut payload_end = self.point.payload_end;
         loop {
-            let sectors = self.layout.sectors_of(offset..self.end.min(offset + window));
-            let mut raw = vec![0; (sectors.end - sectors.start) as usize];
-            let (readable, lost) = read_readable_at(&*self.file, &mut raw, sectors.start)
+            let sectors = self.layout.sectors_of(offset..self.end.min(offset + window_bytes));
+            let mut buffer = vec![0; (sectors.end - sectors.start) as usize];
+            let (readable_bytes, sector_error) = read_readable_at(&*self.file, &mut buffer, sectors.start)
                 .map_err(|source| ReadError::Io { file: self.path.clone(), source })?;
-            raw.truncate(readable);
-            self.layout.decode(&mut raw, sectors.start);
-            let content =
-                raw.get((offset - self.layout.content_offset(sectors.start)) as usize..).unwrap_or_default();
+            buffer.truncate(readable_bytes);
+            // The result is ignored: a sector with a wrong stamp becomes zeros, so its entries fail their checksums.
+            self.layout.decode(&mut buffer, sectors.start);
+            let content = buffer
+                .get((offset - self.layout.content_offset(sectors.start)) as usize..)
+                .unwrap_or_default();
             let end = offset + content.len() as u64;
-            let walked = walk.entries(content, &mut offset, &mut payload_end);
+            let needs_more = collector.collect_entries(content, &mut offset, &mut payload_end);
             // Intact entries before any damage are returned. The next call begins at the damage and reports
             // it.
-            if !walk.entries.is_empty() || !walked? {
-                return Ok(walk.entries.into());
+            if !collector.entries.is_empty() || !needs_more? {
+                return Ok(collector.entries.into());
             }
-            if let Some(error) = lost {
-                return Err(walk.damaged(end, unreadable(&error)));
+            // An unreadable sector is an error only now that the first entry has proved to need it.
+            if let Some(error) = sector_error {
+                return Err(collector.damaged(end, unreadable_text(&error)));
             }
-            window = window.max((ENTRY_BYTES_MAX + BATCH_HEADER_BYTES) as u64);
+            window_bytes = window_bytes.max((ENTRY_BYTES_MAX + BATCH_HEADER_BYTES) as u64);
         }
     }
 }
@@ -233,7 +243,7 @@ impl FilePosition {
 const WINDOW_BYTES_MAX: usize = 8 << 20;
 
 /// Collects entries from consecutive batches of a segment.
-struct Walk<'a> {
+struct EntryCollector<'a> {
     position: &'a FilePosition,
     /// The index of the entry that follows next in the file.
     index: Index,
@@ -242,48 +252,58 @@ struct Walk<'a> {
     bytes_max: usize,
 }
 
-impl Walk<'_> {
-    /// Collects entries from `raw`, the content from `offset` on. Returns true if `raw` ends too
+impl EntryCollector<'_> {
+    /// Collects entries from `content`, which begins at `offset`. Returns true if `content` ends too
     /// early, so that more of the file must be read.
-    fn entries(&mut self, raw: &[u8], offset: &mut u64, payload_end: &mut u64) -> Result<bool, ReadError> {
+    fn collect_entries(
+        &mut self,
+        content: &[u8],
+        offset: &mut u64,
+        payload_end: &mut u64,
+    ) -> Result<bool, ReadError> {
         let start = *offset;
         loop {
-            let rest = &raw[(*offset - start) as usize..];
+            let rest = &content[(*offset - start) as usize..];
+            // The file may continue with truncated entries, or with a batch that is still being written.
             if self.index > self.position.last {
                 return Ok(false);
             }
             if *offset == *payload_end {
                 // All entries of this batch have been read. The next batch begins after the padding.
                 let layout = self.position.layout;
-                let next = layout.content_offset(layout.batch_end(*payload_end));
-                let Some(bytes) = raw.get((next - start) as usize..) else { return Ok(true) };
+                let next_batch_offset = layout.content_offset(layout.batch_end(*payload_end));
+                let Some(bytes) = content.get((next_batch_offset - start) as usize..) else {
+                    return Ok(true);
+                };
                 if bytes.len() < BATCH_HEADER_BYTES {
-                    return if next + BATCH_HEADER_BYTES as u64 > self.position.end {
-                        Err(self.damaged(next, "a batch is missing".to_owned()))
+                    return if next_batch_offset + BATCH_HEADER_BYTES as u64 > self.position.end {
+                        Err(self.damaged(next_batch_offset, "a batch is missing".to_owned()))
                     } else {
                         Ok(true)
                     };
                 }
-                let header = self.header(bytes, next)?;
-                *offset = next + BATCH_HEADER_BYTES as u64;
+                let header = self.decode_header(bytes, next_batch_offset)?;
+                *offset = next_batch_offset + BATCH_HEADER_BYTES as u64;
                 *payload_end = *offset + u64::from(header.payload_bytes);
                 continue;
             }
-            let in_batch = rest.len().min((*payload_end - *offset) as usize);
+            let available_bytes = rest.len().min((*payload_end - *offset) as usize);
             // Entries before `from` are skipped without a check, so that damage in them does not matter.
             if self.index < self.from
-                && let Some((length, index)) = entry_claim(&rest[..in_batch])
+                && let Some((length, index)) = peek_length_and_index(&rest[..available_bytes])
                 && index == self.index
-                && length <= in_batch as u64
+                && length <= available_bytes as u64
             {
                 self.index += 1;
                 *offset += length;
                 continue;
             }
-            let entry = match Entry::parse(&rest[..in_batch]) {
+            let entry = match Entry::parse(&rest[..available_bytes]) {
                 Ok(entry) => entry,
+                // An entry that continues beyond this read needs another read. One that exceeds its batch or its
+                // extent is damaged.
                 Err(EntryError::Incomplete)
-                    if in_batch == rest.len() && self.ends_before_extent(raw, start) =>
+                    if available_bytes == rest.len() && self.ends_before_extent(content, start) =>
                 {
                     return Ok(true);
                 }
@@ -296,6 +316,7 @@ impl Walk<'_> {
                 return Err(self.damaged(*offset, what));
             }
             if self.index >= self.from {
+                // The first entry is returned whatever its size, so that the caller always makes progress.
                 if !self.entries.is_empty() && self.entries.len() + entry.bytes.len() > self.bytes_max {
                     return Ok(false);
                 }
@@ -306,11 +327,12 @@ impl Walk<'_> {
         }
     }
 
-    fn ends_before_extent(&self, raw: &[u8], start: u64) -> bool {
-        start + (raw.len() as u64) < self.position.end
+    fn ends_before_extent(&self, content: &[u8], start: u64) -> bool {
+        start + (content.len() as u64) < self.position.end
     }
 
-    fn header(&self, bytes: &[u8], offset: u64) -> Result<BatchHeader, ReadError> {
+    fn decode_header(&self, bytes: &[u8], offset: u64) -> Result<BatchHeader, ReadError> {
+        // Marks may lie between the entries of an extent, but a truncation would have ended the extent.
         match BatchHeader::decode(bytes) {
             Some((header, _))
                 if header.salt == self.position.salt

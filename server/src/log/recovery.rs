@@ -18,16 +18,16 @@ use std::sync::Arc;
 use quorate_protocol::{Durability, Index};
 
 use super::background::Background;
-use super::direct::Aligned;
+use super::direct::AlignedBuffer;
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES};
 use super::layout::Layout;
 use super::newest;
-use super::rewrite::{REWRITE_BYTES, rewrite};
+use super::rewrite::{REWRITE_BYTES_MAX, rewrite};
 use super::roll::{NewFile, NewSegment};
 use super::scan::{Scan, TornTail};
-use super::segment::{Segment, Segments, Shared};
-use super::size::least_bytes;
-use super::{Active, Log, LogError, LogSettings, ROLL_FILE_NAME, Survey};
+use super::segment::{Segment, Segments, SharedSegments};
+use super::size::smallest_segment_bytes;
+use super::{ActiveSegment, Log, LogError, LogSettings, ROLL_FILE_NAME, Survey};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
 
@@ -54,39 +54,55 @@ pub struct Recovery {
 
 /// Opens a surveyed log for writing. If it ends before the checkpoint, an empty log begins after the checkpoint.
 pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
-    let Survey { disk, directory, settings, base, mut noted, temporary, mut covered, mut scan } = survey;
+    let Survey {
+        disk,
+        directory,
+        settings,
+        base,
+        mut recorded_newest,
+        temporary_files,
+        mut covered_segments,
+        mut scan,
+    } = survey;
     // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
-    let was_packed = scan.segments.back().map_or(noted.is_some(), |segment| segment.layout == Layout::Packed);
+    let was_packed =
+        scan.segments.back().map_or(recorded_newest.is_some(), |segment| segment.layout == Layout::Packed);
     let mut recovery = Recovery { mark: scan.mark, torn: scan.torn.clone(), ..Recovery::default() };
-    remove_oldest_first(&*disk, &directory, &temporary)?;
+    remove_oldest_first(&*disk, &directory, &temporary_files)?;
+
+    // A log that ends before the checkpoint cannot be continued without a gap, and none of its entries is needed.
     if scan.last < base {
         // The unread segments go first. Otherwise a crash could leave a damaged one as the newest segment.
-        let paths: Vec<_> = covered.drain(..).chain(scan.segments).map(|segment| segment.path).collect();
-        remove_all(&*disk, &directory, &paths, &mut noted)?;
+        let paths: Vec<_> =
+            covered_segments.drain(..).chain(scan.segments).map(|segment| segment.path).collect();
+        remove_all(&*disk, &directory, &paths, &mut recorded_newest)?;
         recovery.segments_removed = paths.len();
         scan = Scan::new(base);
     }
     if scan.segments.is_empty() {
         // The file `newest` is created before the first segment. Otherwise a crash could leave a segment
         // without this file, and the next start would report that as damage.
-        if noted.is_none() {
+        if recorded_newest.is_none() {
             newest::store(&*disk, &directory, 0)?;
-            noted = Some(0);
+            recorded_newest = Some(0);
         }
         let is_stamped = settings.durability == Durability::Fsync && !was_packed;
-        scan.segments.push_back(first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
+        scan.segments.push_back(create_first_segment(&*disk, &directory, settings, base + 1, is_stamped)?);
     }
-    scan.cut_torn()?;
-    recovery.rewritten_bytes = scan.write_again(&*disk)?;
+
+    // The next batch may be shorter than the torn one, whose remains could then look like damage.
+    scan.erase_torn_tail()?;
+    recovery.rewritten_bytes = scan.rewrite_unmarked_batches(&*disk)?;
     if settings.durability == Durability::Os {
         // The earlier process may have been killed before it synced a full segment.
-        for Segment { file, path, .. } in &covered {
+        for Segment { file, path, .. } in &covered_segments {
             file.sync_data().map_err(LogError::io("sync", path))?;
         }
     }
-    let noted = note_newest(&*disk, &directory, noted, &scan)?;
+    // `newest` is written even if it names this segment already, as an earlier process may have failed to sync it.
+    let recorded_newest = record_newest_at_start(&*disk, &directory, recorded_newest, &scan)?;
 
-    let mut log = Log::from_scan(disk, directory, settings, scan, noted, covered, base);
+    let mut log = Log::from_scan(disk, directory, settings, scan, recorded_newest, covered_segments, base);
     log.mark_recovered()?;
     // That mark must not call the checkpoint's entries committed, as the log may yet prove to have other ones.
     log.commit = log.commit.max(base);
@@ -104,13 +120,13 @@ fn remove_all(
     disk: &dyn Disk,
     directory: &Path,
     mut paths: &[PathBuf],
-    noted: &mut Option<Index>,
+    recorded_newest: &mut Option<Index>,
 ) -> Result<(), LogError> {
-    if let Some((_, older)) = paths.split_last().filter(|_| noted.is_some()) {
-        remove_oldest_first(disk, directory, older)?;
-        paths = &paths[older.len()..];
+    if let Some((_, older_paths)) = paths.split_last().filter(|_| recorded_newest.is_some()) {
+        remove_oldest_first(disk, directory, older_paths)?;
+        paths = &paths[older_paths.len()..];
         newest::store(disk, directory, 0)?;
-        *noted = Some(0);
+        *recorded_newest = Some(0);
     }
     remove_oldest_first(disk, directory, paths)
 }
@@ -122,15 +138,16 @@ impl Log {
         directory: PathBuf,
         settings: LogSettings,
         scan: Scan,
-        noted: Index,
-        covered: Vec<Segment>,
+        recorded_newest: Index,
+        covered_segments: Vec<Segment>,
         base: Index,
     ) -> Self {
-        let active = Active::new(scan.segments.back().expect("an open log has a segment"));
-        let (last, mark_written) = (scan.last, scan.mark);
+        let active = ActiveSegment::new(scan.segments.back().expect("an open log has a segment"));
+        let last = scan.last;
+        let mark_written = scan.mark;
         let commit = scan.commit.min(last);
-        let segments = covered.into_iter().chain(scan.segments).collect();
-        let shared = Arc::new(Shared::new(Segments::new(segments, last)));
+        let segments = covered_segments.into_iter().chain(scan.segments).collect();
+        let shared = Arc::new(SharedSegments::new(Segments::new(segments, last)));
         Self {
             disk,
             directory,
@@ -139,25 +156,25 @@ impl Log {
             active,
             last,
             commit,
-            mark: last,
+            durable: last,
             mark_written,
-            noted,
-            stopped: false,
+            recorded_newest,
+            is_stopped: false,
             background: Background::default(),
             spares: Vec::new(),
             base,
-            failure: Arc::default(),
+            background_error: Arc::default(),
             buffer: Vec::new(),
-            sectors: Aligned::default(),
+            sectors: AlignedBuffer::default(),
             points: Vec::new(),
         }
     }
 
     /// Writes a batch that records which entries are durable. It is synced even with [`Durability::Os`]. If
-    /// the current segment has no room for this batch, nothing is written, and the log [still needs
+    /// the current segment has no space for this batch, nothing is written, and the log [still needs
     /// it](Log::needs_mark).
     pub(super) fn write_durable_mark(&mut self) -> Result<(), LogError> {
-        if self.mark_written == self.mark || !self.has_room_for_mark() {
+        if self.mark_written == self.durable || !self.has_space_for_mark() {
             return Ok(());
         }
         self.buffer.clear();
@@ -168,18 +185,18 @@ impl Log {
 
 /// Records in the file `newest` which segment is the newest. If there is no space, the old version of the
 /// file remains until the next batch is written. If there is no old version either, this returns an error.
-fn note_newest(
+fn record_newest_at_start(
     disk: &dyn Disk,
     directory: &Path,
-    noted: Option<Index>,
+    recorded_newest: Option<Index>,
     scan: &Scan,
 ) -> Result<Index, LogError> {
     let first = scan.segments.back().expect("an open log has a segment").first;
-    match (noted, newest::store(disk, directory, first)) {
-        (Some(noted), Err(error)) if error.is_no_room() => Ok(noted),
-        (_, stored) => {
-            stored?;
-            newest::keep_room(disk, directory)?;
+    match (recorded_newest, newest::store(disk, directory, first)) {
+        (Some(recorded_newest), Err(error)) if error.is_no_room() => Ok(recorded_newest),
+        (_, result) => {
+            result?;
+            newest::reserve_space(disk, directory)?;
             Ok(first)
         }
     }
@@ -196,7 +213,7 @@ fn remove_oldest_first(disk: &dyn Disk, directory: &Path, paths: &[PathBuf]) -> 
 }
 
 /// Creates the first segment of an empty log. It is small, so that filling it with zeros takes little time.
-fn first_segment(
+fn create_first_segment(
     disk: &dyn Disk,
     directory: &Path,
     settings: LogSettings,
@@ -204,7 +221,7 @@ fn first_segment(
     is_stamped: bool,
 ) -> Result<Segment, LogError> {
     let path = directory.join(ROLL_FILE_NAME);
-    let size = least_bytes(0, settings.segment_bytes);
+    let size = smallest_segment_bytes(0, settings.segment_bytes);
     let file = disk.create(&path).map_err(LogError::io("create", &path))?;
     file.write_all_at(&vec![0; size as usize], 0).map_err(LogError::io("write", &path))?;
     let segment =
@@ -214,40 +231,44 @@ fn first_segment(
 
 impl Scan {
     /// Overwrites the torn batch at the end of the log with zeros, so that no trace of it remains.
-    fn cut_torn(&mut self) -> Result<(), LogError> {
-        let Some(torn) = self.torn.take() else { return Ok(()) };
+    fn erase_torn_tail(&mut self) -> Result<(), LogError> {
+        let Some(torn_tail) = self.torn.take() else { return Ok(()) };
         let Segment { file, path, .. } = self.segments.back().expect("a log with a torn batch has a segment");
         // The last byte of the batch's header is cleared first. If a crash interrupts the other writes, the
         // batch then still looks torn, not damaged.
-        let header_end = torn.offset + BATCH_HEADER_BYTES as u64;
+        let header_end = torn_tail.offset + BATCH_HEADER_BYTES as u64;
         file.write_all_at(&[0], header_end - 1).map_err(LogError::io("write", path))?;
         file.sync_data().map_err(LogError::io("sync", path))?;
         // The last written byte of the torn batch is cleared only after the zeros before it are durable. If
         // the sync of these zeros fails, that byte makes the next start write them again. Otherwise the next
         // start could read the zeros from the page cache and believe that they are durable.
-        let last = torn.offset + torn.bytes - 1;
-        let zeros = vec![0; torn.bytes.min(REWRITE_BYTES) as usize];
-        for offset in (torn.offset..last).step_by(REWRITE_BYTES as usize) {
-            let piece = (last - offset).min(REWRITE_BYTES) as usize;
-            file.write_all_at(&zeros[..piece], offset).map_err(LogError::io("write", path))?;
+        let last_offset = torn_tail.offset + torn_tail.bytes - 1;
+        let zeros = vec![0; torn_tail.bytes.min(REWRITE_BYTES_MAX) as usize];
+        for offset in (torn_tail.offset..last_offset).step_by(REWRITE_BYTES_MAX as usize) {
+            let chunk_bytes = (last_offset - offset).min(REWRITE_BYTES_MAX) as usize;
+            file.write_all_at(&zeros[..chunk_bytes], offset).map_err(LogError::io("write", path))?;
         }
         file.sync_data().map_err(LogError::io("sync", path))?;
-        file.write_all_at(&[0], last).map_err(LogError::io("write", path))?;
+        file.write_all_at(&[0], last_offset).map_err(LogError::io("write", path))?;
         file.sync_data().map_err(LogError::io("sync", path))?;
         Ok(())
     }
 
     /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.
-    fn write_again(&mut self, disk: &dyn Disk) -> Result<u64, LogError> {
-        let Some(from) = self.unproven.filter(|_| !is_on(Mutant::TailNotWrittenAgain)) else { return Ok(0) };
-        let mut total = 0;
-        for (place, segment) in self.segments.iter().enumerate().skip(from.segment) {
-            let start = if place == from.segment { from.offset } else { SEGMENT_HEADER_BYTES as u64 };
-            let direct = disk.open_direct(&segment.path).ok();
-            rewrite(&*segment.file, direct.as_deref(), start..segment.tail.offset)
-                .map_err(LogError::io("rewrite", &segment.path))?;
-            total += segment.tail.offset - start;
+    fn rewrite_unmarked_batches(&mut self, disk: &dyn Disk) -> Result<u64, LogError> {
+        let Some(from) = self.rewrite_start else { return Ok(0) };
+        if is_on(Mutant::TailNotWrittenAgain) {
+            return Ok(0);
         }
-        Ok(total)
+        let mut total_bytes = 0;
+        for (position, segment) in self.segments.iter().enumerate().skip(from.segment) {
+            // A segment's header was synced before the file got its name, so only the batches need a rewrite.
+            let start = if position == from.segment { from.offset } else { SEGMENT_HEADER_BYTES as u64 };
+            let direct_file = disk.open_direct(&segment.path).ok();
+            rewrite(&*segment.file, direct_file.as_deref(), start..segment.tail.offset)
+                .map_err(LogError::io("rewrite", &segment.path))?;
+            total_bytes += segment.tail.offset - start;
+        }
+        Ok(total_bytes)
     }
 }

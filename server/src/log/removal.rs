@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_protocol::Index;
 
-use super::error::Failure;
-use super::segment::{Segment, Standing};
-use super::{Active, Log, LogError};
+use super::error::BackgroundError;
+use super::segment::{Segment, Verification};
+use super::{ActiveSegment, Log, LogError};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
 
@@ -23,17 +23,18 @@ pub(super) fn remove(
     disk: &dyn Disk,
     directory: &Path,
     segments: Vec<Segment>,
-    is_ending: &AtomicBool,
-    failure: &Failure,
+    is_closing: &AtomicBool,
+    background_error: &BackgroundError,
 ) {
-    let segments = segments.into_iter().take_while(|_| !is_ending.load(Ordering::Relaxed));
+    let segments = segments.into_iter().take_while(|_| !is_closing.load(Ordering::Relaxed));
     // Each segment's file is closed before the next segment is removed. Closing a removed file takes long,
     // because the disk frees its blocks only then. So a log that is being closed waits for one file at most.
-    let mut removed = Ok(());
+    let mut result = Ok(());
     for segment in segments {
-        removed = removed.and(remove_if_there(disk, &segment.path));
+        // A file that cannot be removed must not keep the others from freeing their space.
+        result = result.and(remove_if_exists(disk, &segment.path));
     }
-    if let Err(error) = removed.and_then(|()| failure.sync_directory(disk, directory)) {
+    if let Err(error) = result.and_then(|()| background_error.sync_directory(disk, directory)) {
         tracing::warn!(
             "cannot remove old log segments in {}, so they use disk space until the next start: {error}",
             directory.display()
@@ -42,10 +43,10 @@ pub(super) fn remove(
 }
 
 /// Removes a file, unless [`Log::restart`] or an operator has done so.
-fn remove_if_there(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+fn remove_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<()> {
     match disk.remove(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
+        result => result,
     }
 }
 
@@ -54,26 +55,28 @@ impl Log {
     /// that damage has cut off go, too. Some of the files are kept for future segments.
     pub fn drop_before(&mut self, index: Index) -> Result<(), LogError> {
         self.check_usable()?;
-        let removed = {
+        let dropped_segments = {
             let mut segments = self.shared.lock();
-            let count = segments.below(index);
+            let count = segments.count_below(index);
             segments.list.drain(..count).collect()
         };
-        let needless = self.keep_spares(removed);
-        self.remove_later(needless);
+        let surplus_segments = self.keep_spares(dropped_segments);
+        self.remove_later(surplus_segments);
         Ok(())
     }
 
     /// Removes the files of segments in another thread, because this takes tens of milliseconds in which the
     /// log could not sync. The segments must no longer be part of the log, and no new segment may get one of
     /// their names.
-    pub(super) fn remove_later(&mut self, removed: Vec<Segment>) {
-        if removed.is_empty() {
+    pub(super) fn remove_later(&mut self, segments: Vec<Segment>) {
+        if segments.is_empty() {
             return;
         }
-        let (disk, directory) = (Arc::clone(&self.disk), self.directory.clone());
-        let (is_ending, failure) = (Arc::clone(&self.background.is_ending), Arc::clone(&self.failure));
-        self.background.run(move || remove(&*disk, &directory, removed, &is_ending, &failure));
+        let disk = Arc::clone(&self.disk);
+        let directory = self.directory.clone();
+        let is_closing = Arc::clone(&self.background.is_closing);
+        let background_error = Arc::clone(&self.background_error);
+        self.background.run(move || remove(&*disk, &directory, segments, &is_closing, &background_error));
     }
 
     /// Durably replaces the log with an empty one, whose first entry will be the one after `after`. This is
@@ -83,40 +86,50 @@ impl Log {
     /// could take so long that the node would consider the disk stalled.
     pub fn restart(&mut self, after: Index) -> Result<(), LogError> {
         self.check_usable()?;
+        // The old entries may contradict the checkpoint, so readers must stop seeing them at once, even if a later
+        // step has to wait for space.
         {
             let mut segments = self.shared.lock();
-            (segments.begins, segments.last) = (after + 1, after);
+            segments.first_index_min = after + 1;
+            segments.last = after;
         }
-        let removed = self.remove_unverified();
-        self.or_stop(removed)?;
+        let result = self.remove_unverified();
+        self.stop_on_failure(result)?;
+
+        // The file `newest` must name no segment before the newest one is removed. Otherwise recovery would report
+        // that segment as lost after a crash.
         if !is_on(Mutant::NewestNotLowered) {
-            let noted = self.note(0);
+            let result = self.record_newest(0);
             // If the disk has no space to rewrite the file `newest`, the oldest segment is removed to free
             // some. But the segment with the entry `after` must stay until `newest` is rewritten: after a
             // crash, that entry shows that the log differs from the checkpoint.
-            if noted.as_ref().is_err_and(LogError::is_no_room) && self.shared.lock().below(after) > 0 {
+            if result.as_ref().is_err_and(LogError::is_no_room) && self.shared.lock().count_below(after) > 0 {
                 self.remove_segment(0)?;
             }
-            noted?;
+            result?;
         }
-        // `older` counts the oldest segments, whose removal can wait. The remaining segments must be removed
-        // before the new log begins, because recovery could take them for a part of the new log.
-        let (older, count) = {
+
+        // Recovery could take the newest segment, and any that begins after `after`, for a part of the new log. So
+        // these are removed before the new log begins. The removal of the older segments can wait.
+        let urgent_positions = {
             let list = &self.shared.lock().list;
-            let below = list.iter().filter(|segment| segment.first <= after).count();
-            (below.min(list.len().saturating_sub(1)), list.len())
+            let older_count = list.iter().filter(|segment| segment.first <= after).count();
+            older_count.min(list.len().saturating_sub(1))..list.len()
         };
-        for place in (older..count).rev() {
-            self.remove_segment(place)?;
+        // The newest is removed first, so that a crash leaves no gap.
+        for position in urgent_positions.rev() {
+            self.remove_segment(position)?;
         }
+
         let segment = self.begin_segment(after + 1, 0, 0)?;
-        self.active = Active::new(&segment);
+        self.active = ActiveSegment::new(&segment);
         self.last = after;
+        // A durable checkpoint has all entries up to `after`, so they are committed (R16), and need no mark.
         self.commit = after;
-        self.mark = after;
+        self.durable = after;
         self.mark_written = after;
-        let needless = mem::replace(&mut self.shared.lock().list, VecDeque::from([segment]));
-        self.remove_later(needless.into());
+        let old_segments = mem::replace(&mut self.shared.lock().list, VecDeque::from([segment]));
+        self.remove_later(old_segments.into());
         Ok(())
     }
 
@@ -129,36 +142,38 @@ impl Log {
     fn remove_unverified(&mut self) -> Result<(), LogError> {
         let paths: Vec<_> = {
             let segments = self.shared.lock();
-            let unverified =
-                segments.list.iter().take_while(|segment| segment.standing != Standing::Verified);
-            unverified.map(|segment| segment.path.clone()).collect()
+            let unverified_segments =
+                segments.list.iter().take_while(|segment| segment.verification != Verification::Verified);
+            unverified_segments.map(|segment| segment.path.clone()).collect()
         };
         if paths.is_empty() {
             return Ok(());
         }
         for path in &paths {
-            remove_if_there(&*self.disk, path).map_err(LogError::room("remove", path))?;
+            remove_if_exists(&*self.disk, path).map_err(LogError::io_or_shortage("remove", path))?;
         }
-        if let Err(error) = self.failure.sync_directory(&*self.disk, &self.directory) {
+        if let Err(error) = self.background_error.sync_directory(&*self.disk, &self.directory) {
             self.check_usable()?; // A failed sync stops the log.
             // There was no free file descriptor, so the sync was not even tried.
-            return Err(LogError::room("sync", &self.directory)(error));
+            return Err(LogError::io_or_shortage("sync", &self.directory)(error));
         }
-        let removed = self.shared.lock().list.drain(..paths.len()).collect();
-        self.remove_later(removed);
+        // The segments leave the table only now, so that a retry after a shortage repeats the sync.
+        let removed_segments = self.shared.lock().list.drain(..paths.len()).collect();
+        self.remove_later(removed_segments);
         Ok(())
     }
 
     /// Durably removes a segment. Also truncates its file, because the disk keeps the space of a file that is
     /// still open.
-    fn remove_segment(&mut self, place: usize) -> Result<(), LogError> {
-        let removed = self.shared.lock().list.remove(place).expect("the table has this segment");
-        let Segment { path, file, .. } = &removed;
-        let done = self.disk.remove(path).map_err(LogError::io("remove", path));
-        self.or_stop(done)?;
+    fn remove_segment(&mut self, position: usize) -> Result<(), LogError> {
+        let segment = self.shared.lock().list.remove(position).expect("the table has this segment");
+        let Segment { path, file, .. } = &segment;
+        let result = self.disk.remove(path).map_err(LogError::io("remove", path));
+        self.stop_on_failure(result)?;
+        // The name must be durably gone first, or a crash could leave an empty segment, which is damage.
         self.sync_directory()?;
-        let cut = file.set_length(0).map_err(LogError::room("truncate", path));
-        self.or_stop(cut)
+        let result = file.set_length(0).map_err(LogError::io_or_shortage("truncate", path));
+        self.stop_on_failure(result)
     }
 
     /// Removes the segments that contain only entries after `after`, newest first. Each removal is durable
@@ -168,19 +183,19 @@ impl Log {
     /// that it is not complete.
     pub(super) fn remove_segments_after(&mut self, after: Index) -> Result<(), LogError> {
         loop {
-            let (removed, left) = {
-                let mut segments = self.shared.lock();
-                let newest = segments.list.back().expect("an open log has a segment");
-                if segments.list.len() == 1 || newest.first <= after {
-                    return Ok(());
-                }
-                let removed = segments.list.pop_back().expect("an open log has a segment");
-                segments.last = removed.first - 1;
-                (removed, Active::new(segments.list.back().expect("the first segment stays")))
-            };
-            self.active = left;
-            let done = self.disk.remove(&removed.path).map_err(LogError::io("remove", &removed.path));
-            self.or_stop(done)?;
+            let mut segments = self.shared.lock();
+            let newest = segments.list.back().expect("an open log has a segment");
+            if segments.list.len() == 1 || newest.first <= after {
+                return Ok(());
+            }
+            let segment = segments.list.pop_back().expect("an open log has a segment");
+            segments.last = segment.first - 1;
+            let previous = ActiveSegment::new(segments.list.back().expect("the first segment stays"));
+            // Readers must not wait for the lock while files are closed and removed.
+            drop(segments);
+            self.active = previous;
+            let result = self.disk.remove(&segment.path).map_err(LogError::io("remove", &segment.path));
+            self.stop_on_failure(result)?;
             self.sync_directory()?;
         }
     }

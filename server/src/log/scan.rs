@@ -2,7 +2,7 @@
 //! explains the rules. Nothing here changes a file.
 //!
 //! Recovery and the offline tools use the same steps. [`SegmentFiles`] lists the segments in a directory.
-//! [`Run`] contains those that form the log. [`Scan`] reads them one after the other, batch by batch.
+//! [`SegmentSplit`] says which of them form the log. [`Scan`] reads these one after the other, batch by batch.
 
 mod window;
 mod zeros;
@@ -15,23 +15,26 @@ use std::sync::Arc;
 use quorate_protocol::Index;
 
 use super::bad_sector::{FILE_BYTES_MAX, is_blank_after};
-use super::error::unreadable;
+use super::error::unreadable_text;
 use super::format::{
     BATCH_HEADER_BYTES, BatchHeader, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError,
     batch_bytes, checksum_append,
 };
 use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
-use super::segment::{Point, Segment, Tail, collect_points};
+use super::segment::{SeekPoint, Segment, Tail, collect_points};
 use super::{BATCH_BYTES_MAX, LogError};
 use crate::directory::log_names::{is_own_file, is_temporary, segment_first, segment_name};
 use crate::disk::{Disk, DiskFile, is_unreadable};
 use crate::mutant::{Mutant, is_on};
 
 use window::Window;
-use zeros::{has_unwritten, last_written};
+use zeros::{has_unwritten_part, last_nonzero_offset};
 
-/// The longest padding. A comparison with it takes much less time than a look at each byte.
+/// The longest padding. A comparison with it takes much less time than a test of each byte.
 static FULL_PADDING: [u8; BLOCK_BYTES as usize] = [PADDING; BLOCK_BYTES as usize];
+
+/// The number of truncations for which space stays free before an unreadable sector.
+const RESERVED_TRUNCATIONS: u64 = 8;
 
 /// The torn batch at the end of a log, whose write a crash has interrupted.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,26 +56,26 @@ pub(super) struct SegmentFiles {
     /// The segments, oldest first.
     pub(super) segments: Vec<SegmentFile>,
     /// Segments whose header is damaged and cannot be reconstructed. Only their first index is known.
-    pub(super) headless: Vec<SegmentFile>,
+    pub(super) headerless_segments: Vec<SegmentFile>,
     /// The index in the name of the newest segment, whether or not this segment has a readable header.
     pub(super) newest: Option<Index>,
     /// Files that were prepared or kept for future segments.
-    pub(super) temporary: Vec<PathBuf>,
+    pub(super) temporary_files: Vec<PathBuf>,
     /// The names of files that do not belong to the log.
-    pub(super) foreign: Vec<String>,
+    pub(super) foreign_names: Vec<String>,
 }
 
 /// The segments in a directory, separated into those that form the log and those that do not.
-pub(super) struct Run {
+pub(super) struct SegmentSplit {
     /// The segments that form the log, oldest first. Each one continues the previous one, according to their
     /// headers.
-    pub(super) kept: Vec<SegmentFile>,
+    pub(super) log_segments: Vec<SegmentFile>,
     /// Older segments that were removed, but have reappeared after a crash. Checkpoints contain their
     /// entries.
-    pub(super) obsolete: Vec<SegmentFile>,
+    pub(super) obsolete_segments: Vec<SegmentFile>,
     /// If a segment is damaged: this segment and all older ones. The log begins after them, and checkpoints
     /// contain their entries.
-    pub(super) cut_off: Vec<SegmentFile>,
+    pub(super) cut_off_segments: Vec<SegmentFile>,
 }
 
 /// The reason why a segment and all older ones are not part of the log.
@@ -92,91 +95,96 @@ impl SegmentFiles {
         directory: &Path,
         mut on_damage: impl FnMut(LogError) -> Result<(), LogError>,
     ) -> Result<Self, LogError> {
-        let mut found = Self::default();
+        let mut files = Self::default();
         for name in disk.list(directory).map_err(LogError::io("list", directory))? {
             let path = directory.join(&name);
             if is_temporary(&name) {
-                found.temporary.push(path);
+                files.temporary_files.push(path);
             } else if let Some(first) = segment_first(&name) {
-                found.newest = found.newest.max(Some(first));
+                // The name counts even if the header is bad, so that a damaged segment is not also reported as
+                // missing.
+                files.newest = files.newest.max(Some(first));
                 match read_named_header(disk, &path, &name) {
-                    Ok(header) => found.segments.push((path, header)),
+                    Ok(header) => files.segments.push((path, header)),
                     Err(error) => {
                         on_damage(error)?;
-                        match guess_header(disk, &path, &name) {
-                            Some(header) => found.segments.push((path, header)),
-                            None => found
-                                .headless
+                        match reconstruct_header(disk, &path, &name) {
+                            Some(header) => files.segments.push((path, header)),
+                            None => files
+                                .headerless_segments
                                 .push((path, SegmentHeader { first, ..SegmentHeader::default() })),
                         }
                     }
                 }
             } else if !is_own_file(&name) {
-                found.foreign.push(name);
+                files.foreign_names.push(name);
             }
         }
-        Ok(found)
+        Ok(files)
     }
 
     /// Whether an error from [`list`](Self::list) concerns only a segment that is no longer needed, because
     /// the checkpoint up to `base` contains its entries. This is the case if a later segment begins at the
     /// entry after `base`, or before it.
-    pub(super) fn is_of_obsolete(&self, error: &LogError, base: Index) -> bool {
+    pub(super) fn is_in_obsolete_segment(&self, error: &LogError, base: Index) -> bool {
         let first = error.damaged_segment();
-        let mut later = self.segments.iter().map(|(_, header)| header.first);
-        first.is_some_and(|first| later.any(|later| first < later && later <= base + 1))
+        let mut first_indexes = self.segments.iter().map(|(_, header)| header.first);
+        first.is_some_and(|first| first_indexes.any(|next| first < next && next <= base + 1))
     }
 
-    /// The place of the oldest segment that may have entries after `base`.
+    /// The position of the oldest segment that may have entries after `base`.
     pub(super) fn first_needed(&self, base: Index) -> Result<usize, LogError> {
-        let reaching = self.segments.partition_point(|(_, header)| header.first <= base + 1);
-        if reaching == 0
+        // Of the segments that begin at or before the entry after `base`, only the last can contain that entry.
+        let candidate_count = self.segments.partition_point(|(_, header)| header.first <= base + 1);
+        if candidate_count == 0
             && let Some((path, header)) = self.segments.first()
         {
             let what =
                 format!("entries {} to {} are missing before this segment", base + 1, header.first - 1);
             return Err(LogError::Damaged { file: path.clone(), offset: 0, what });
         }
-        Ok(reaching.saturating_sub(1))
+        Ok(candidate_count.saturating_sub(1))
     }
 
     /// Finds the segments that form the log. They must contain all entries after `base`, the last entry of a
     /// checkpoint. Older segments are included as long as each one continues the previous one, because other
     /// replicas may still need them.
-    pub(super) fn split_at_base(&self, disk: &dyn Disk, base: Index) -> Result<Run, LogError> {
+    pub(super) fn split_at_base(&self, disk: &dyn Disk, base: Index) -> Result<SegmentSplit, LogError> {
         let mut first_kept = self.first_needed(base)?;
-        let mut broken_off = None;
-        while first_kept > 0 && broken_off.is_none() {
-            let listed @ (path, _) = &self.segments[first_kept - 1];
+        let mut break_reason = None;
+        while first_kept > 0 && break_reason.is_none() {
+            let segment_file @ (path, _) = &self.segments[first_kept - 1];
             let file = disk.open_read(path).map_err(LogError::io("open", path))?;
-            match scan_continued(file, listed, self.segments[first_kept].1)? {
+            match verify_segment(file, segment_file, self.segments[first_kept].1)? {
                 Ok(_) => first_kept -= 1,
                 // The segment at `first_kept` − 1 and all older ones are not part of the log. Checkpoints
                 // contain their entries.
-                Err(reason) => broken_off = Some(reason),
+                Err(reason) => break_reason = Some(reason),
             }
         }
-        let (before, kept) = self.segments.split_at(first_kept);
-        let (mut obsolete, mut cut_off) = (Vec::new(), Vec::new());
-        match broken_off {
-            Some(BreakReason::Damage(_)) => cut_off = before.to_vec(),
-            _ => obsolete = before.to_vec(),
+        let (older_segments, log_segments) = self.segments.split_at(first_kept);
+        let mut obsolete_segments = Vec::new();
+        let mut cut_off_segments = Vec::new();
+        match break_reason {
+            Some(BreakReason::Damage(_)) => cut_off_segments = older_segments.to_vec(),
+            _ => obsolete_segments = older_segments.to_vec(),
         }
-        Ok(Run { kept: kept.to_vec(), obsolete, cut_off })
+        Ok(SegmentSplit { log_segments: log_segments.to_vec(), obsolete_segments, cut_off_segments })
     }
 }
 
 /// Reads a segment. The inner error says that it is not intact, or that the segment with the header `next` does not
 /// continue it. The outer error says that the file cannot be read now.
-pub(super) fn scan_continued(
+pub(super) fn verify_segment(
     file: Arc<dyn DiskFile>,
     (path, header): &SegmentFile,
     next: SegmentHeader,
 ) -> Result<Result<Segment, BreakReason>, LogError> {
     let mut scan = Scan::new(header.first - 1);
-    match scan.segment(file, path.clone(), *header, Some(next)) {
+    match scan.read_segment(file, path.clone(), *header, Some(next)) {
         Ok(()) => Ok(Ok(scan.segments.pop_back().expect("it was read"))),
-        Err(error @ LogError::Damaged { .. }) if scan.ends_clean() => Ok(Err(BreakReason::Gap(error))),
+        // If nothing bad follows the last batch, the only fault is that `next` does not continue this segment.
+        Err(error @ LogError::Damaged { .. }) if scan.has_blank_tail() => Ok(Err(BreakReason::Gap(error))),
         Err(error @ LogError::Damaged { .. }) => Ok(Err(BreakReason::Damage(error))),
         Err(error) => Err(error),
     }
@@ -200,15 +208,16 @@ pub(super) fn open_shared(disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFi
 /// Reads a segment's header.
 pub(super) fn read_header(file: &dyn DiskFile, path: &Path) -> Result<SegmentHeader, LogError> {
     let mut block = [0; SEGMENT_HEADER_BYTES];
-    let mut read = file.read_exact_at(&mut block, 0);
-    if read.as_ref().is_err_and(is_unreadable) {
-        read = file.read_exact_at(&mut block, 0); // The error may have been temporary.
+    let mut result = file.read_exact_at(&mut block, 0);
+    if result.as_ref().is_err_and(is_unreadable) {
+        result = file.read_exact_at(&mut block, 0); // The error may have been temporary.
     }
-    read.map_err(|error| match error.kind() {
+    result.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
             damaged(path, 0, "the file is too short for a segment header".to_owned())
         }
-        _ if is_unreadable(&error) => damaged(path, 0, unreadable(&error)),
+        // A bad sector is damage. Other I/O errors, such as a lack of memory, say nothing about the file.
+        _ if is_unreadable(&error) => damaged(path, 0, unreadable_text(&error)),
         _ => LogError::io("read", path)(error),
     })?;
     SegmentHeader::decode(&block).map_err(|error| match error {
@@ -219,23 +228,27 @@ pub(super) fn read_header(file: &dyn DiskFile, path: &Path) -> Result<SegmentHea
 }
 
 /// Reconstructs an unreadable header from the segment's name, length and first batch.
-fn guess_header(disk: &dyn Disk, path: &Path, name: &str) -> Option<SegmentHeader> {
+fn reconstruct_header(disk: &dyn Disk, path: &Path, name: &str) -> Option<SegmentHeader> {
     let first = segment_first(name)?;
     let file = disk.open_read(path).ok()?;
     let mut bytes = [0; SECTOR_BYTES as usize];
     file.read_exact_at(&mut bytes, SEGMENT_HEADER_BYTES as u64).ok()?;
+    // The first batch repeats the salt and the chain of the segment's header.
     let (batch, _) = BatchHeader::decode(&bytes).filter(|(batch, _)| batch.sequence == 0)?;
     // In a reused file, the batch may be of the earlier segment.
-    if batch.index != if batch.kind == BatchKind::Entries { first } else { first - 1 } {
+    let expected_index = if batch.kind == BatchKind::Entries { first } else { first - 1 };
+    if batch.index != expected_index {
         return None;
     }
-    let (size, BatchHeader { salt, chain, .. }) = (file.length().ok()?, batch);
+    let size = file.length().ok()?;
+    let BatchHeader { salt, chain, .. } = batch;
     // In a packed segment, the end of a sector may look like a stamp. But the next sector does not repeat it.
     let stamp = Stamp::decode(&bytes, SEGMENT_HEADER_BYTES as u64);
-    let second = SEGMENT_HEADER_BYTES as u64 + SECTOR_BYTES;
-    file.read_exact_at(&mut bytes, second).ok()?;
-    let layout =
-        stamp.filter(|_| Stamp::decode(&bytes, second) == stamp).map_or(Layout::Packed, Layout::Stamped);
+    let second_sector_offset = SEGMENT_HEADER_BYTES as u64 + SECTOR_BYTES;
+    file.read_exact_at(&mut bytes, second_sector_offset).ok()?;
+    let layout = stamp
+        .filter(|_| Stamp::decode(&bytes, second_sector_offset) == stamp)
+        .map_or(Layout::Packed, Layout::Stamped);
     Some(SegmentHeader { size, first, salt, chain, layout })
 }
 
@@ -246,7 +259,7 @@ pub(super) fn damaged(file: &Path, offset: u64, what: String) -> LogError {
 /// The position of the first batch that the log does not record as durable. Recovery writes this batch and
 /// all later ones again.
 #[derive(Clone, Copy)]
-pub(super) struct Unproven {
+pub(super) struct RewriteStart {
     pub(super) segment: usize,
     pub(super) offset: u64,
 }
@@ -260,7 +273,7 @@ pub(super) struct Scan {
     pub(super) mark: Index,
     /// The highest commit index that any batch records.
     pub(super) commit: Index,
-    pub(super) unproven: Option<Unproven>,
+    pub(super) rewrite_start: Option<RewriteStart>,
     /// The torn batch at the end of the newest segment, if any.
     pub(super) torn: Option<TornTail>,
     /// The file of the segment that is being read.
@@ -292,7 +305,7 @@ impl Scan {
             last,
             mark: 0,
             commit: 0,
-            unproven: None,
+            rewrite_start: None,
             torn: None,
             window: Window::default(),
             batch: Vec::new(),
@@ -301,7 +314,7 @@ impl Scan {
 
     /// Reads and checks one segment. `next` is the header of the following segment, if there is one. This
     /// segment must end where the following one begins.
-    pub(super) fn segment(
+    pub(super) fn read_segment(
         &mut self,
         file: Arc<dyn DiskFile>,
         path: PathBuf,
@@ -325,6 +338,7 @@ impl Scan {
             return Err(damaged(&path, 16, what));
         }
         let length = file.length().map_err(LogError::io("read", &path))?;
+        // The window may have to hold the whole rest of a damaged file, so this limit bounds its memory.
         if length > FILE_BYTES_MAX as u64 {
             return Err(damaged(
                 &path,
@@ -340,19 +354,20 @@ impl Scan {
     /// The segment's next valid batch; `None` if there are no more. [`end`](Self::end) then checks the rest
     /// of the segment.
     pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
-        let next = self.next_valid();
+        let next = self.apply_next_batch();
+        // `end`, `has_blank_tail` and `skip_damage` examine the window, so the following bytes must be read now.
         if !matches!(next, Ok(Some(_))) {
-            self.read_beyond_valid()?;
+            self.read_beyond_valid_batches()?;
         }
         next
     }
 
     /// Reads what follows the last valid batch, which tells the end of the log from a torn batch and from damage. A
     /// later batch settles that, so a damaged segment need not fit into memory.
-    fn read_beyond_valid(&mut self) -> Result<(), LogError> {
+    fn read_beyond_valid_batches(&mut self) -> Result<(), LogError> {
         let segment = self.segments.back().expect("it was begun");
-        let (_, mut from) = self.extent_of_bad();
-        while self.later_batch(from).is_none() {
+        let (_, mut from) = self.bad_batch_bounds();
+        while self.find_later_batch(from).is_none() {
             from += self.window.rest(from).len();
             if !self.window.read_more(segment).map_err(LogError::io("read", &segment.path))? {
                 break;
@@ -361,8 +376,8 @@ impl Scan {
         Ok(())
     }
 
-    fn next_valid(&mut self) -> Result<Option<Batch>, LogError> {
-        let Some((header, checksum)) = self.next_batch()? else { return Ok(None) };
+    fn apply_next_batch(&mut self) -> Result<Option<Batch>, LogError> {
+        let Some((header, checksum)) = self.read_next_batch()? else { return Ok(None) };
         let &Segment { layout, tail: Tail { offset, .. }, .. } = self.segments.back().expect("it was begun");
         self.apply(header, checksum)?;
         Ok(Some(Batch { header, offset, layout }))
@@ -383,23 +398,27 @@ impl Scan {
             let what = format!("the file ends here, but its header says {} bytes", tail.size);
             return Err(damaged(&segment.path, segment.bytes, what));
         }
-        match (next, &self.window.lost) {
+        match (next, &self.window.bad_sector) {
+            // The next header has the checksum of the last valid batch, so the rest of this file holds no part of the
+            // log.
             (Some(next), _) if self.is_continued_by(next) => {
                 self.end_before_bad_sector(); // After a truncation, the log may continue in this segment.
                 Ok(())
             }
-            (None, Some((lost, error))) if self.has_not_reached(*lost) => {
+            (None, Some((bad_offset, error))) if self.is_sector_unused(*bad_offset) => {
                 let file = segment.path.display();
                 tracing::warn!(
-                    %file, offset = lost, %error,
+                    %file, offset = bad_offset, %error,
                     "the disk cannot read a part of a log segment, so check the disk. No data is lost: this \
                      part had no entries yet, and the log skips it"
                 );
-                self.torn = self.judge_end()?;
+                self.torn = self.find_torn_tail()?;
                 self.end_before_bad_sector();
                 Ok(())
             }
-            (_, Some((offset, error))) => Err(damaged(&segment.path, *offset, unreadable(error))),
+            // The unreadable sector may hold acknowledged entries.
+            (_, Some((offset, error))) => Err(damaged(&segment.path, *offset, unreadable_text(error))),
+            // Only the newest segment can end with a torn batch.
             (Some(next), None) => {
                 let what = format!(
                     "the log ends here at entry {}, but a segment with entry {} follows",
@@ -408,7 +427,7 @@ impl Scan {
                 Err(damaged(&segment.path, tail.offset, what))
             }
             (None, None) => {
-                self.torn = self.judge_end()?;
+                self.torn = self.find_torn_tail()?;
                 Ok(())
             }
         }
@@ -420,29 +439,31 @@ impl Scan {
     }
 
     /// If the segment has an unreadable sector, shortens the segment so that it ends before that sector's
-    /// block. The log must not write to this block, because the system would have to read it first. Room for
+    /// block. The log must not write to this block, because the system would have to read it first. Space for
     /// some truncations stays free before it, so that recovery can see where the log ends.
     fn end_before_bad_sector(&mut self) {
-        let Some((lost, _)) = self.window.lost else { return };
+        let Some((bad_offset, _)) = self.window.bad_sector else { return };
         let Segment { tail, layout, is_suspect, .. } = self.segments.back_mut().expect("it was begun");
         *is_suspect = true;
-        (tail.size, tail.is_shortened) =
-            (lost.saturating_sub(8 * batch_bytes(*layout, 0)) / BLOCK_BYTES * BLOCK_BYTES, true);
+        let reserved_bytes = RESERVED_TRUNCATIONS * batch_bytes(*layout, 0);
+        tail.size = bad_offset.saturating_sub(reserved_bytes) / BLOCK_BYTES * BLOCK_BYTES;
+        tail.is_shortened = true;
     }
 
-    /// Whether the unreadable sector at `lost` is still unused. This requires that the last batch, even a
+    /// Whether the unreadable sector at `bad_offset` is still unused. This requires that the last batch, even a
     /// torn one, ends before the sector, and that only zeros follow the sector.
-    fn has_not_reached(&self, lost: u64) -> bool {
-        let (end, _) = self.extent_of_bad();
+    fn is_sector_unused(&self, bad_offset: u64) -> bool {
+        let (end, _) = self.bad_batch_bounds();
         let Segment { file, layout, bytes, .. } = self.segments.back().expect("it was begun");
-        end as u64 <= lost && is_blank_after(&**file, *layout, lost, *bytes)
+        end as u64 <= bad_offset && is_blank_after(&**file, *layout, bad_offset, *bytes)
     }
 
     /// Whether only zeros follow the segment's last valid batch in the file.
-    pub(super) fn ends_clean(&self) -> bool {
-        let whole = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
-        let end = whole.map(|segment| segment.tail.offset as usize);
-        self.window.lost.is_none() && end.is_some_and(|end| last_written(self.window.rest(end)).is_none())
+    pub(super) fn has_blank_tail(&self) -> bool {
+        let full_length_segment = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
+        let end = full_length_segment.map(|segment| segment.tail.offset as usize);
+        self.window.bad_sector.is_none()
+            && end.is_some_and(|end| last_nonzero_offset(self.window.rest(end)).is_none())
     }
 
     /// The position after the segment's last valid batch.
@@ -462,55 +483,61 @@ impl Scan {
     /// batch. Only tools that show a damaged log need this. Afterwards the fields of this scan no longer
     /// describe the complete log.
     pub(super) fn skip_damage(&mut self) -> Option<u64> {
-        let (_, after) = self.extent_of_bad();
-        let at = self.later_batch(after)?;
-        let (header, _) = BatchHeader::decode(self.window.rest(at))?;
+        let (_, search_from) = self.bad_batch_bounds();
+        let offset = self.find_later_batch(search_from)?;
+        let (header, _) = BatchHeader::decode(self.window.rest(offset))?;
+        // The scan adopts the state that this batch expects. Otherwise `next` would refuse the batch, as it does not
+        // continue the last valid one.
         self.last = match header.kind {
             BatchKind::Entries => header.index.saturating_sub(1),
             BatchKind::Mark | BatchKind::Truncate => header.index,
         };
         let tail = &mut self.segments.back_mut()?.tail;
-        tail.offset = at as u64;
+        tail.offset = offset as u64;
         tail.sequence = header.sequence;
         tail.chain = header.chain;
-        Some(at as u64)
+        Some(offset as u64)
     }
 
     /// The segment's next batch; `None` if the batch is incomplete or damaged, or does not continue the
     /// previous one.
-    fn next_batch(&mut self) -> Result<Option<(BatchHeader, u32)>, LogError> {
+    fn read_next_batch(&mut self) -> Result<Option<(BatchHeader, u32)>, LogError> {
         let segment @ Segment { tail, salt, layout, path, .. } = self.segments.back().expect("it was begun");
-        let failed = |error| LogError::io("read", path)(error);
+        let read_error = |error| LogError::io("read", path)(error);
         let start = tail.offset as usize;
-        let bytes = self.window.get(segment, start..start + BATCH_HEADER_BYTES).map_err(failed)?;
+        let bytes = self.window.get(segment, start..start + BATCH_HEADER_BYTES).map_err(read_error)?;
         let Some((header, checksum)) = bytes.and_then(BatchHeader::decode) else { return Ok(None) };
+        // A correct checksum is not enough, because the header may belong to another segment or another position.
         if header.salt != *salt || header.sequence != tail.sequence || header.chain != tail.chain {
             return Ok(None);
         }
         let end = start + header.batch_bytes(*layout) as usize;
-        let Some(bytes) = self.window.get(segment, start..end).map_err(failed)? else { return Ok(None) };
+        let Some(bytes) = self.window.get(segment, start..end).map_err(read_error)? else { return Ok(None) };
+        // Decoding works in place. It gets a copy, because an invalid batch is examined later as it lies in the file.
         bytes.clone_into(&mut self.batch);
         let is_stamped = layout.decode(&mut self.batch, tail.offset);
         let (payload, padding) = self.batch[BATCH_HEADER_BYTES..].split_at(header.payload_bytes as usize);
-        let is_whole = is_stamped
+        // No checksum covers the stamps and the padding, but a write may have been interrupted there, too.
+        let is_intact = is_stamped
             && checksum_append(0, payload) == header.payload_checksum
             && FULL_PADDING.starts_with(padding);
         self.batch.truncate(BATCH_HEADER_BYTES + header.payload_bytes as usize);
-        Ok(is_whole.then_some((header, checksum)))
+        Ok(is_intact.then_some((header, checksum)))
     }
 
     fn apply(&mut self, batch: BatchHeader, checksum: u32) -> Result<(), LogError> {
-        let place = self.segments.len() - 1;
+        let position = self.segments.len() - 1;
         let segment = self.segments.back_mut().expect("batches are read from a segment");
         let offset = segment.tail.offset;
         let end = offset + batch.batch_bytes(segment.layout);
         // If this batch records all earlier entries as durable, recovery has to write only this batch and
         // later ones again.
-        if self.unproven.is_none() || batch.mark >= self.last {
-            self.unproven = Some(Unproven { segment: place, offset });
+        if self.rewrite_start.is_none() || batch.mark >= self.last {
+            self.rewrite_start = Some(RewriteStart { segment: position, offset });
         }
         match batch.kind {
             BatchKind::Entries => {
+                // The batch has passed its checksums, so it is not torn, and any contradiction in it is damage.
                 if batch.index != self.last + 1 || batch.count == 0 {
                     let what = format!(
                         "a batch of {} entries, which begins with entry {}, follows entry {}",
@@ -519,11 +546,15 @@ impl Scan {
                     return Err(damaged(&segment.path, offset, what));
                 }
                 let last = self.last + u64::from(batch.count);
-                let mut points: Vec<Point> = Vec::new();
+                let mut points: Vec<SeekPoint> = Vec::new();
                 collect_points(&self.batch, BATCH_HEADER_BYTES, batch.index, last, &mut points).map_err(
-                    |at| {
-                        let at = offset + segment.layout.file_offset(at as u64);
-                        damaged(&segment.path, at, "a batch's entries do not match its header".to_owned())
+                    |content_offset| {
+                        let what = "a batch's entries do not match its header".to_owned();
+                        damaged(
+                            &segment.path,
+                            offset + segment.layout.file_offset(content_offset as u64),
+                            what,
+                        )
                     },
                 )?;
                 segment.add(&points, last, offset, end);
@@ -538,6 +569,7 @@ impl Scan {
         segment.tail.offset = end;
         segment.tail.sequence += 1;
         segment.tail.chain = checksum;
+        // A truncation can lower the mark, so the latest one counts. The commit index never falls (R16).
         self.mark = batch.mark;
         self.commit = self.commit.max(batch.commit);
         Ok(())
@@ -545,40 +577,42 @@ impl Scan {
 
     /// Checks the bytes that follow the last valid batch in the newest segment. Returns the torn batch, if
     /// there is one. Returns an error if the bytes are damaged.
-    fn judge_end(&self) -> Result<Option<TornTail>, LogError> {
+    fn find_torn_tail(&self) -> Result<Option<TornTail>, LogError> {
         let Segment { path, tail, .. } = self.segments.back().expect("its end was reached");
         let Self { window, last, mark, .. } = self;
         let start = tail.offset as usize;
+        // No crash loses an entry that was durable.
         if last < mark {
             let what = format!("the log ends here at entry {last}, but entry {mark} was durable");
             return Err(damaged(path, tail.offset, what));
         }
-        let Some(written) = last_written(window.rest(start)) else { return Ok(None) };
-        let (end, later_from) = self.extent_of_bad();
+        let Some(last_byte) = last_nonzero_offset(window.rest(start)) else { return Ok(None) };
+        let written_bytes = last_byte + 1;
+        let (end, search_from) = self.bad_batch_bounds();
+        // The writer puts only the next batch here, so an interrupted write cannot leave a header out of sequence.
         if end == start {
             return Err(damaged(path, tail.offset, "a batch does not continue the one before it".to_owned()));
         }
-        if is_on(Mutant::DamageCutAsTorn) {
-            return Ok(Some(TornTail { file: path.clone(), offset: tail.offset, bytes: written as u64 + 1 }));
-        }
-        if let Some(later) = self.later_batch(later_from) {
-            let what = format!("an invalid batch, followed by a valid one at offset {later}");
+
+        let damage = if let Some(later_offset) = self.find_later_batch(search_from) {
+            // A batch is written only after the previous one is complete, so only the last batch can be torn.
+            Some(format!("an invalid batch, followed by a valid one at offset {later_offset}"))
+        } else if search_from == end && start + written_bytes > end {
+            // If `search_from` equals `end`, the bad batch has a readable header, so it is known where this batch
+            // ends. A crash cannot leave other data after this end.
+            Some("an invalid batch, followed by other data".to_owned())
+        } else if !has_unwritten_part(window.rest(start), end - start) {
+            // A complete batch may have been acknowledged, so removing it could lose committed entries.
+            Some("the last batch is invalid, although it was fully written".to_owned())
+        } else {
+            None
+        };
+        if let Some(what) = damage
+            && !is_on(Mutant::DamageCutAsTorn)
+        {
             return Err(damaged(path, tail.offset, what));
         }
-        // If `later_from` equals `end`, the bad batch has a readable header, so it is known where this batch
-        // ends. A crash cannot leave other data after this end, so such data means damage.
-        if later_from == end && start + written >= end {
-            let what = "an invalid batch, followed by other data".to_owned();
-            return Err(damaged(path, tail.offset, what));
-        }
-        if !has_unwritten(window.rest(start), end - start) {
-            return Err(damaged(
-                path,
-                tail.offset,
-                "the last batch is invalid, although it was fully written".to_owned(),
-            ));
-        }
-        Ok(Some(TornTail { file: path.clone(), offset: tail.offset, bytes: written as u64 + 1 }))
+        Ok(Some(TornTail { file: path.clone(), offset: tail.offset, bytes: written_bytes as u64 }))
     }
 
     /// Finds the end of the invalid batch that follows the last valid one, and the offset from which to
@@ -589,7 +623,7 @@ impl Scan {
     /// - The header is readable, but does not continue the log. Both offsets are the start of the batch.
     /// - The header is unreadable, so the length of the batch is unknown. The end is that of the header, and
     ///   the search begins at the start of the batch.
-    fn extent_of_bad(&self) -> (usize, usize) {
+    fn bad_batch_bounds(&self) -> (usize, usize) {
         let Segment { tail, salt, layout, .. } = self.segments.back().expect("its end was reached");
         let start = tail.offset as usize;
         let header = BatchHeader::decode(self.window.rest(start))
@@ -606,13 +640,14 @@ impl Scan {
 
     /// Finds the first batch at or after the offset `from` that is newer than the invalid batch at which
     /// reading has stopped. Returns its offset. Only the header of this batch is checked.
-    fn later_batch(&self, from: usize) -> Option<usize> {
+    fn find_later_batch(&self, from: usize) -> Option<usize> {
         let Segment { tail, salt, .. } = self.segments.back()?;
-        (from..from + self.window.rest(from).len()).step_by(SECTOR_BYTES as usize).find(|at| {
+        // In both layouts, a batch begins at a sector boundary.
+        (from..from + self.window.rest(from).len()).step_by(SECTOR_BYTES as usize).find(|offset| {
             // The salt, which is the segment's random number, is compared first. This is cheaper than a
             // checksum, and excludes nearly all other data.
-            self.window.rest(*at).get(8..16) == Some(&salt.to_le_bytes())
-                && BatchHeader::decode(self.window.rest(*at))
+            self.window.rest(*offset).get(8..16) == Some(&salt.to_le_bytes())
+                && BatchHeader::decode(self.window.rest(*offset))
                     .is_some_and(|(header, _)| header.sequence > tail.sequence)
         })
     }

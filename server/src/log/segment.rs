@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use quorate_protocol::Index;
 
 use super::LogQuota;
-use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, entry_claim};
+use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, peek_length_and_index};
 use super::layout::{Layout, Stamp};
 use crate::disk::DiskFile;
 
@@ -23,7 +23,7 @@ pub(super) const POINT_SPACING_BYTES: u64 = 64 << 10;
 /// The position of an entry in a segment's [content](super::layout). A reader can begin here and read the
 /// following entries.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Point {
+pub(super) struct SeekPoint {
     /// The index of the entry.
     pub(super) index: Index,
     /// The offset at which the entry begins.
@@ -37,7 +37,7 @@ pub(super) struct Point {
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct Extent {
     /// The positions of the first entry and of some later ones, in ascending order.
-    pub(super) points: Vec<Point>,
+    pub(super) points: Vec<SeekPoint>,
     /// The index of the last entry. Any later entries in the file were truncated.
     pub(super) last: Index,
     /// The offset in the file at which the last batch ends.
@@ -70,7 +70,7 @@ impl Tail {
 
 /// Whether a segment is known to be part of the log. The segments that are not verified are the oldest ones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Standing {
+pub(super) enum Verification {
     /// This process has written or read the segment.
     Verified,
     /// The start has [left it out](super::covered). `next` is the header of the following segment.
@@ -87,7 +87,7 @@ pub(super) struct Segment {
     pub(super) first: Index,
     pub(super) salt: u64,
     pub(super) layout: Layout,
-    pub(super) standing: Standing,
+    pub(super) verification: Verification,
     /// Whether a read has found damage in the file, which must then not be used for another segment.
     pub(super) is_suspect: bool,
     /// The size of the file in bytes.
@@ -98,7 +98,7 @@ pub(super) struct Segment {
     pub(super) tail: Tail,
     /// Whether the next batch belongs to the last item of `extents`. After a truncation, it begins a new
     /// item.
-    continues: bool,
+    is_extent_open: bool,
 }
 
 impl Segment {
@@ -111,12 +111,12 @@ impl Segment {
             first,
             salt,
             layout,
-            standing: Standing::Verified,
+            verification: Verification::Verified,
             is_suspect: false,
             bytes,
             extents: Vec::new(),
             tail: Tail::new(header),
-            continues: false,
+            is_extent_open: false,
         }
     }
 
@@ -128,19 +128,23 @@ impl Segment {
     /// Adds a batch with entries up to `last`, which lies between the offsets `start` and `end` of the file. `points`
     /// contains the positions of its first entry and of some later ones, relative to the batch. Positions that are
     /// too close to the previous one are left out.
-    pub(super) fn add(&mut self, points: &[Point], last: Index, start: u64, end: u64) {
-        if !self.continues {
+    pub(super) fn add(&mut self, points: &[SeekPoint], last: Index, start: u64, end: u64) {
+        // A reader walks forward through an extent, so no extent may span truncated entries.
+        if !self.is_extent_open {
             self.extents.push(Extent { points: Vec::new(), last, end });
-            self.continues = true;
+            self.is_extent_open = true;
         }
         let extent = self.extents.last_mut().expect("only an existing extent continues");
         extent.last = last;
         extent.end = end;
+        // A batch may have extended the file beyond its planned size.
         self.bytes = self.bytes.max(end);
         let start = self.layout.content_offset(start);
-        for &Point { index, offset, payload_end } in points {
-            let point = Point { index, offset: start + offset, payload_end: start + payload_end };
-            if extent.points.last().is_none_or(|p| point.offset - p.offset >= POINT_SPACING_BYTES) {
+        for &SeekPoint { index, offset, payload_end } in points {
+            let point = SeekPoint { index, offset: start + offset, payload_end: start + payload_end };
+            // Every batch brings a point. Keeping all of them would make the table grow with each small write.
+            let previous = extent.points.last();
+            if previous.is_none_or(|previous| point.offset - previous.offset >= POINT_SPACING_BYTES) {
                 extent.points.push(point);
             }
         }
@@ -157,15 +161,16 @@ impl Segment {
             extent.points.retain(|point| point.index <= after);
         }
         self.bytes = self.bytes.max(end);
-        self.continues = false;
+        self.is_extent_open = false;
     }
 
     /// Finds an entry. Returns the [`Extent`] that contains it, and the last known position at or before it.
     /// A reader can begin at that position.
-    pub(super) fn find(&self, index: Index) -> Option<(&Extent, Point)> {
-        let extent = self.extents.iter().rev().find(|e| e.points[0].index <= index && index <= e.last)?;
-        let after = extent.points.partition_point(|point| point.index <= index);
-        Some((extent, extent.points[after - 1]))
+    pub(super) fn find(&self, index: Index) -> Option<(&Extent, SeekPoint)> {
+        let has_entry = |extent: &&Extent| extent.points[0].index <= index && index <= extent.last;
+        let extent = self.extents.iter().rev().find(has_entry)?;
+        let points_through_index = extent.points.partition_point(|point| point.index <= index);
+        Some((extent, extent.points[points_through_index - 1]))
     }
 }
 
@@ -174,9 +179,9 @@ impl Segment {
 #[cfg_attr(test, derive(Clone))]
 pub(super) struct Segments {
     pub(super) list: VecDeque<Segment>,
-    /// The index of the log's first entry. Older segments are still in the list during
-    /// [`Log::restart`](super::Log::restart), or if they are [cut off](Standing::CutOff).
-    pub(super) begins: Index,
+    /// A lower bound for the index of the log's first entry. Older segments are still in the list during
+    /// [`Log::restart`](super::Log::restart), or if they are [cut off](Verification::CutOff).
+    pub(super) first_index_min: Index,
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
     /// Whether new segments must be packed, so that earlier releases can still read the log.
@@ -189,33 +194,40 @@ pub(super) struct Segments {
 impl Segments {
     /// Whether each verified segment's entries end where the next segment begins, and the newest one's with the log.
     pub(super) fn are_contiguous(&self) -> bool {
-        let verified = self.list.iter().skip_while(|segment| segment.standing != Standing::Verified);
-        let end = |segment: &Segment| segment.extents.last().map_or(segment.first, |extent| extent.last + 1);
-        verified.clone().map(end).eq(verified.skip(1).map(|segment| segment.first).chain([self.last + 1]))
+        let verified_segments =
+            self.list.iter().skip_while(|segment| segment.verification != Verification::Verified);
+        let index_after_segment =
+            |segment: &Segment| segment.extents.last().map_or(segment.first, |extent| extent.last + 1);
+        verified_segments
+            .clone()
+            .map(index_after_segment)
+            .eq(verified_segments.skip(1).map(|segment| segment.first).chain([self.last + 1]))
     }
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
+        // Earlier releases cannot read a log with even one stamped segment, so packing would then gain nothing.
         let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
-        Self { list, begins: 0, last, stays_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
+        Self { list, first_index_min: 0, last, stays_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
     }
 
     pub(super) fn first(&self) -> Index {
-        self.list.front().map_or(self.last + 1, |segment| segment.first).max(self.begins)
+        self.list.front().map_or(self.last + 1, |segment| segment.first).max(self.first_index_min)
     }
 
     /// The number of segments that have no entry of the log from `index` on, not counting the newest segment.
-    pub(super) fn below(&self, index: Index) -> usize {
+    pub(super) fn count_below(&self, index: Index) -> usize {
+        // An unread segment has no extents, so the end of each segment is taken from the beginning of the next.
         let pairs = self.list.iter().zip(self.list.iter().skip(1));
         pairs
-            .take_while(|(segment, next)| next.first <= index || segment.standing == Standing::CutOff)
+            .take_while(|(segment, next)| next.first <= index || segment.verification == Verification::CutOff)
             .count()
     }
 }
 
 /// The table of all segments, shared by the writer and the readers.
-pub(super) struct Shared(Mutex<Segments>);
+pub(super) struct SharedSegments(Mutex<Segments>);
 
-impl Shared {
+impl SharedSegments {
     pub(super) fn new(segments: Segments) -> Self {
         Self(Mutex::new(segments))
     }
@@ -233,22 +245,22 @@ pub(super) fn collect_points(
     start: usize,
     first: Index,
     last: Index,
-    points: &mut Vec<Point>,
+    points: &mut Vec<SeekPoint>,
 ) -> Result<(), usize> {
-    let mut at = start;
-    let mut expected = first;
-    let mut next_point = start;
-    while at < bytes.len() {
-        let Some((length, index)) = entry_claim(&bytes[at..]) else { return Err(at) };
-        if index != expected || index > last || length > (bytes.len() - at) as u64 {
-            return Err(at);
+    let mut offset = start;
+    let mut expected_index = first;
+    let mut next_point_offset = start;
+    while offset < bytes.len() {
+        let Some((length, index)) = peek_length_and_index(&bytes[offset..]) else { return Err(offset) };
+        if index != expected_index || index > last || length > (bytes.len() - offset) as u64 {
+            return Err(offset);
         }
-        if at >= next_point {
-            points.push(Point { index, offset: at as u64, payload_end: bytes.len() as u64 });
-            next_point = at + POINT_SPACING_BYTES as usize;
+        if offset >= next_point_offset {
+            points.push(SeekPoint { index, offset: offset as u64, payload_end: bytes.len() as u64 });
+            next_point_offset = offset + POINT_SPACING_BYTES as usize;
         }
-        at += length as usize;
-        expected += 1;
+        offset += length as usize;
+        expected_index += 1;
     }
-    if expected == last + 1 { Ok(()) } else { Err(at) }
+    if expected_index == last + 1 { Ok(()) } else { Err(offset) }
 }

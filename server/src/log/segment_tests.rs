@@ -129,7 +129,7 @@ fn a_mark_that_finds_no_room_for_another_segment_keeps_no_truncation_waiting() {
         append(&mut log, 1, next..=next);
     }
     let mut worker = LogWorker::new(log, 1 << 20);
-    worker.push_mark();
+    worker.request_durable_mark();
     // This frees the space of a whole segment.
     worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });
     let is_done = (0..10)
@@ -151,7 +151,7 @@ fn a_mark_that_finds_no_room_at_all_keeps_no_truncation_waiting() {
         append(&mut log, 1, next..=next);
     }
     let mut worker = LogWorker::new(log, 1 << 20);
-    worker.push_mark();
+    worker.request_durable_mark();
     assert!(matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Blocked(_))), "the disk is full");
     // This frees the second segment.
     worker.push(Instant::now(), LogCommand::Truncate { generation: 1, after: 10 });

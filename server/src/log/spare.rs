@@ -8,85 +8,99 @@
 //!   gets its new name. In between the file is temporary, and a start removes it.
 //! - No reader has the file. A [`LogReader`](super::LogReader) holds the file's `Arc` while it reads, and a
 //!   [copy](super::copy) holds a shared lock. Such a file is removed instead, which its reader does not notice.
-//! - Whatever an operator has done to a spare, the log goes on, with a new file if need be.
-//! - Spares give way to everything else that needs disk space.
+//! - Whatever an operator has done to a spare, the log continues, with a new file if necessary.
+//! - Spares are removed as soon as anything else needs their disk space.
 
 use std::mem;
 use std::sync::Arc;
 
 use super::roll::NewFile;
 use super::scan::read_header;
-use super::segment::{Segment, Standing};
+use super::segment::{Segment, Verification};
 use super::{Log, LogError};
 use crate::directory::log_names::SPARE_EXTENSION;
 use crate::disk::DiskFile;
 use crate::mutant::{Mutant, is_on};
 
 impl Log {
-    /// Keeps some of the `dropped` segments as spares, and returns the files to remove. Until the next checkpoint,
+    /// Keeps some of the dropped segments as spares, and returns the files to remove. Until the next checkpoint,
     /// the log will need about as many segments as it has kept since the last one.
-    pub(super) fn keep_spares(&mut self, dropped: Vec<Segment>) -> Vec<Segment> {
-        let wanted = match &*self.shared.lock() {
+    pub(super) fn keep_spares(&mut self, dropped_segments: Vec<Segment>) -> Vec<Segment> {
+        let spares_max = match &*self.shared.lock() {
             segments if segments.quota.keeps_spares => segments.list.len() + 1,
             _ => 0,
         };
-        let mut needless = self.spares.split_off(wanted.min(self.spares.len()));
-        for mut segment in dropped {
-            let is_kept = self.spares.len() < wanted && self.set_aside(&mut segment);
-            if is_kept { self.spares.push(segment) } else { needless.push(segment) }
+        // The log or its quota may have shrunk since the existing spares were kept.
+        let mut surplus_segments = self.spares.split_off(spares_max.min(self.spares.len()));
+        for mut segment in dropped_segments {
+            let is_kept = self.spares.len() < spares_max && self.try_make_spare(&mut segment);
+            if is_kept { self.spares.push(segment) } else { surplus_segments.push(segment) }
         }
-        self.count_spares();
-        needless
+        self.update_spare_bytes();
+        surplus_segments
     }
 
-    fn count_spares(&self) {
+    fn update_spare_bytes(&self) {
         self.shared.lock().spare_bytes = self.spares.iter().map(|spare| spare.bytes).sum();
     }
 
     /// Gives a dropped segment the name of a spare. Returns whether it can be used again.
-    fn set_aside(&self, segment: &mut Segment) -> bool {
-        let is_fit = self.begins_stamped()
+    fn try_make_spare(&self, segment: &mut Segment) -> bool {
+        // A spare keeps its size, so only a file of the configured size qualifies. `Arc::get_mut` succeeds only if no
+        // reader in this process holds the file.
+        let is_reusable = self.is_next_segment_stamped()
             && segment.next_stamp().is_some()
             && segment.bytes == self.settings.segment_bytes
-            && segment.standing == Standing::Verified
+            && segment.verification == Verification::Verified
             && !segment.is_suspect
             && Arc::get_mut(&mut segment.file).is_some();
         let path = segment.path.with_extension(SPARE_EXTENSION);
-        if !is_fit || self.disk.rename(&segment.path, &path).is_err() {
+        if !is_reusable || self.disk.rename(&segment.path, &path).is_err() {
             return false;
         }
-        (segment.path, segment.extents) = (path, Vec::new());
+        segment.path = path;
+        segment.extents = Vec::new();
+        // The lock fails if a copy is reading the file. It need not be kept, as no new copy opens the file after the
+        // rename.
         self.disk.lock(&segment.path).is_ok()
     }
 
     /// Takes a spare for the next segment, if there is one.
     pub(super) fn take_spare(&mut self) -> Result<Option<NewFile>, LogError> {
         while let Some(spare) = self.spares.pop() {
-            self.count_spares();
+            self.update_spare_bytes();
             let Some(file) = self.open_unchanged(&spare) else {
                 self.remove_later(vec![spare]);
                 continue;
             };
+            // The rename must be durable before the header is overwritten. Otherwise a crash could leave the new
+            // header under the old segment's name, which is damage.
             self.sync_directory()?;
-            let stamp = if is_on(Mutant::GenerationKept) { spare.layout.stamp() } else { spare.next_stamp() };
+            // A higher generation makes all old sectors stale, so the file need not be erased.
+            let mut stamp = spare.next_stamp();
+            if is_on(Mutant::GenerationKept) {
+                stamp = spare.layout.stamp();
+            }
             return Ok(Some(NewFile { file, path: spare.path, bytes: spare.bytes, stamp }));
         }
         Ok(None)
     }
 
-    /// Opens a spare and reserves its space, unless it was removed, cut, replaced, or linked into a snapshot.
+    /// Opens a spare and reserves its space, unless it was removed, truncated, replaced, or linked into a snapshot.
     fn open_unchanged(&self, spare: &Segment) -> Option<Arc<dyn DiskFile>> {
+        // The file is opened by name, because the old handle would not show that it was replaced.
         let file = self.disk.open(&spare.path).ok()?;
-        let is_same =
+        let is_unchanged =
             file.length().ok()? == spare.bytes && read_header(&*file, &spare.path).ok()?.salt == spare.salt;
-        (is_same && file.links().ok()? == 1 && file.allocate(spare.bytes).is_ok()).then_some(file)
+        // Writing to a file with a second hard link would destroy the segment in an operator's snapshot.
+        (is_unchanged && file.links().ok()? == 1 && file.allocate(spare.bytes).is_ok()).then_some(file)
     }
 
     /// Removes the spares, and keeps no others until the node says that there is space again.
-    pub(super) fn give_up_spares(&mut self) {
+    pub(super) fn remove_spares(&mut self) {
         self.shared.lock().quota.keeps_spares = false;
         let spares = mem::take(&mut self.spares);
-        self.count_spares();
+        self.update_spare_bytes();
         self.remove_later(spares);
     }
 }

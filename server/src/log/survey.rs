@@ -10,9 +10,9 @@ use std::sync::Arc;
 use bytes::{Buf, BytesMut};
 use quorate_protocol::Index;
 
-use super::format::{BatchKind, entry_claim};
+use super::format::{BatchKind, peek_length_and_index};
 use super::scan::{Scan, SegmentFile, SegmentFiles, damaged};
-use super::segment::{Segment, Standing};
+use super::segment::{Segment, Verification};
 use super::{LogError, LogSettings, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, newest};
 use crate::disk::Disk;
 
@@ -24,11 +24,11 @@ pub(crate) struct Survey {
     /// The last entry of the checkpoint; 0 without one.
     pub(super) base: Index,
     /// The first entry of the segment that the file `newest` names; `None` if there is no such file.
-    pub(super) noted: Option<Index>,
+    pub(super) recorded_newest: Option<Index>,
     /// Files that were prepared or kept for future segments.
-    pub(super) temporary: Vec<PathBuf>,
+    pub(super) temporary_files: Vec<PathBuf>,
     /// The segments whose entries the checkpoint covers, oldest first.
-    pub(super) covered: Vec<Segment>,
+    pub(super) covered_segments: Vec<Segment>,
     /// All later segments.
     pub(super) scan: Scan,
 }
@@ -45,16 +45,26 @@ impl Survey {
     ) -> Result<Self, E> {
         settings.segment_bytes = settings.segment_bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         create_directory(&*disk, &directory)?;
-        let found = list_segments(&*disk, &directory, base)?;
-        let noted = newest::load(&*disk, &directory)?;
-        newest::check(&directory, noted, found.newest, settings.may_be_absent)?;
-        let first_needed = found.first_needed(base)?;
-        let covered = open_covered(&*disk, &found, first_needed)?;
-        let scan = scan_needed(&*disk, &found.segments[first_needed..], base, on_committed)?;
+        let files = list_segments(&*disk, &directory, base)?;
+        // The segments alone cannot show that the newest of them is missing.
+        let recorded_newest = newest::load(&*disk, &directory)?;
+        newest::check(&directory, recorded_newest, files.newest, settings.may_be_absent)?;
+        let first_needed = files.first_needed(base)?;
+        let covered_segments = open_covered(&*disk, &files, first_needed)?;
+        let scan = scan_needed(&*disk, &files.segments[first_needed..], base, on_committed)?;
         if !settings.may_lag_base {
             check_reaches_base(&directory, &scan, base)?;
         }
-        Ok(Self { disk, directory, settings, base, noted, temporary: found.temporary, covered, scan })
+        Ok(Self {
+            disk,
+            directory,
+            settings,
+            base,
+            recorded_newest,
+            temporary_files: files.temporary_files,
+            covered_segments,
+            scan,
+        })
     }
 
     /// The index of the last entry.
@@ -64,13 +74,17 @@ impl Survey {
 
     /// The index of the first entry, if all segments are intact.
     pub(crate) fn first(&self) -> Index {
-        self.covered.first().or(self.scan.segments.front()).map_or(self.base + 1, |segment| segment.first)
+        self.covered_segments
+            .first()
+            .or(self.scan.segments.front())
+            .map_or(self.base + 1, |segment| segment.first)
     }
 }
 
 /// Creates the log's directory if it is missing, and makes its name durable.
 fn create_directory(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     disk.create_directory(directory).map_err(LogError::io("create", directory))?;
+    // The parent is synced even if the directory existed, because its creator may have been killed before the sync.
     if let Some(parent) = directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_directory(parent).map_err(LogError::io("sync", parent))?;
     }
@@ -79,13 +93,14 @@ fn create_directory(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
 
 /// Lists the segments. A damaged header is accepted only if the checkpoint contains the segment's entries.
 fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<SegmentFiles, LogError> {
+    // Whether a damaged segment is still needed depends on the later ones, so errors wait until all are listed.
     let mut problems = Vec::new();
-    let found = SegmentFiles::list(disk, directory, |error| {
+    let files = SegmentFiles::list(disk, directory, |error| {
         problems.push(error);
         Ok(())
     })?;
     for error in problems {
-        if !found.is_of_obsolete(&error, base) {
+        if !files.is_in_obsolete_segment(&error, base) {
             return Err(error);
         }
         tracing::error!(
@@ -94,63 +109,68 @@ fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<Segme
              contains its entries"
         );
     }
-    if let Some(first) = found.foreign.first() {
+    if let Some(first) = files.foreign_names.first() {
         tracing::info!(
             ?first,
-            count = found.foreign.len(),
+            count = files.foreign_names.len(),
             "the log's directory has files of other programs, which stay as they are"
         );
     }
-    Ok(found)
+    Ok(files)
 }
 
 /// Opens the segments before the one at `first_needed`.
 fn open_covered(
     disk: &dyn Disk,
-    found: &SegmentFiles,
+    files: &SegmentFiles,
     first_needed: usize,
 ) -> Result<Vec<Segment>, LogError> {
     // A segment without a header is among them, as `list_segments` has shown. It will fail its verification.
-    let mut listed: Vec<_> = found.segments.iter().take(first_needed + 1).chain(&found.headless).collect();
-    listed.sort_by_key(|(_, header)| header.first);
-    let opened = listed.windows(2).map(|pair| {
+    let mut segment_files: Vec<_> =
+        files.segments.iter().take(first_needed + 1).chain(&files.headerless_segments).collect();
+    segment_files.sort_by_key(|(_, header)| header.first);
+    // Each segment is verified against the header of the next. The first needed segment is listed only for that.
+    let segments = segment_files.windows(2).map(|pair| {
         let (path, header) = pair[0].clone();
         let (_, next) = *pair[1];
         // On a full disk, a restart of the log truncates the file.
         let file = disk.open(&path).map_err(LogError::io("open", &path))?;
         let bytes = file.length().map_err(LogError::io("read", &path))?;
         let mut segment = Segment::new(path, file, header, bytes);
-        segment.standing = Standing::Unread { header, next };
+        segment.verification = Verification::Unread { header, next };
         Ok(segment)
     });
-    opened.collect()
+    segments.collect()
 }
 
 /// Reads and checks the segments with the entries after `base`.
 fn scan_needed<E: From<LogError>>(
     disk: &dyn Disk,
-    needed: &[SegmentFile],
+    needed_segments: &[SegmentFile],
     base: Index,
     mut on_committed: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<Scan, E> {
-    let mut scan = Scan::new(needed.first().map_or(base, |(_, header)| header.first - 1));
+    let mut scan = Scan::new(needed_segments.first().map_or(base, |(_, header)| header.first - 1));
     // An entry waits here until a batch records it as committed. From then on no batch truncates it (R16).
-    let mut waiting = BytesMut::new();
-    for (place, (path, header)) in needed.iter().enumerate() {
+    let mut pending_entries = BytesMut::new();
+    for (position, (path, header)) in needed_segments.iter().enumerate() {
         let file = disk.open(path).map_err(LogError::io("open", path))?;
         scan.begin(file, path.clone(), *header)?;
         while let Some(batch) = scan.next()? {
             let entries = scan.payload();
             match batch.header.kind {
-                BatchKind::Entries => waiting.extend_from_slice(&entries[bytes_through(entries, base)..]),
-                BatchKind::Truncate => waiting.truncate(bytes_through(&waiting, scan.last)),
+                // The first segment may begin with entries that the checkpoint already contains.
+                BatchKind::Entries => {
+                    pending_entries.extend_from_slice(&entries[bytes_through(entries, base)..])
+                }
+                BatchKind::Truncate => pending_entries.truncate(bytes_through(&pending_entries, scan.last)),
                 BatchKind::Mark => {}
             }
-            let committed_bytes = bytes_through(&waiting, scan.commit);
-            on_committed(&waiting[..committed_bytes])?;
-            waiting.advance(committed_bytes);
+            let committed_bytes = bytes_through(&pending_entries, scan.commit);
+            on_committed(&pending_entries[..committed_bytes])?;
+            pending_entries.advance(committed_bytes);
         }
-        scan.end(needed.get(place + 1).map(|(_, next)| *next))?;
+        scan.end(needed_segments.get(position + 1).map(|(_, next)| *next))?;
     }
     Ok(scan)
 }
@@ -158,7 +178,7 @@ fn scan_needed<E: From<LogError>>(
 /// The size of those of the complete, ascending `entries` whose index is at most `last`.
 fn bytes_through(entries: &[u8], last: Index) -> usize {
     let mut bytes = 0;
-    while let Some((length, index)) = entry_claim(&entries[bytes..])
+    while let Some((length, index)) = peek_length_and_index(&entries[bytes..])
         && index <= last
     {
         bytes += length as usize;

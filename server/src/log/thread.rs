@@ -21,7 +21,7 @@ use super::worker::{LogCounters, LogEvent, LogWorker};
 use super::{Log, LogCommand, LogError};
 
 /// The maximum time for which a drop of [`LogThread`] waits for the thread to end.
-const STOP_PATIENCE: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts to write when there is no space.
 const NO_SPACE_RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -63,12 +63,13 @@ impl LogThread {
         let worker = LogWorker::new(log, settings.batch_bytes_max);
         let counters = Arc::clone(worker.counters());
         let mark_after = settings.mark_after;
-        let log_loop = LogLoop { worker, mark_after, report, queue: Arc::clone(&queue), taken: Vec::new() };
+        let log_loop =
+            LogLoop { worker, mark_after, report, queue: Arc::clone(&queue), command_buffer: Vec::new() };
 
-        let ended = EndNotifier(Arc::clone(&queue));
+        let end_notifier = EndNotifier(Arc::clone(&queue));
         let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
-            let _ended = ended;
-            // When this variable is dropped, it waits for the thread for old segments. `_ended` is
+            let _end_notifier = end_notifier;
+            // When this variable is dropped, it waits for the thread for old segments. `_end_notifier` is
             // dropped later, and reports the end of both threads.
             let mut log_loop = log_loop;
             log_loop.run();
@@ -86,7 +87,7 @@ impl LogThread {
     /// Queues several commands together, so that the log thread does not begin before it has all of them.
     pub(crate) fn submit_all(&self, commands: impl IntoIterator<Item = LogCommand>) {
         let mut state = self.queue.lock();
-        if state.stopping {
+        if state.is_stopping {
             return;
         }
 
@@ -95,10 +96,10 @@ impl LogThread {
 
         // Waking a thread costs a system call. So the log thread is woken only if it sleeps, and not again
         // for further commands before it runs.
-        if std::mem::take(&mut state.asleep) {
+        if std::mem::take(&mut state.is_asleep) {
             // The lock is released first, or the thread would wake up only to wait for it.
             drop(state);
-            self.queue.submitted.notify_one();
+            self.queue.work_available.notify_one();
         }
     }
 
@@ -108,14 +109,15 @@ impl LogThread {
     }
 
     /// Executes all queued commands, makes everything durable, and ends the log thread. Waits at most
-    /// `patience` for the end.
-    pub fn stop(&mut self, patience: Duration) -> Stopped {
+    /// `timeout` for the end.
+    pub fn stop(&mut self, timeout: Duration) -> Stopped {
         let mut state = self.queue.lock();
-        state.stopping = true;
-        self.queue.submitted.notify_one();
+        state.is_stopping = true;
+        self.queue.work_available.notify_one();
+        // Without a handle, the thread has already been joined or abandoned, so there is nothing to wait for.
         if self.thread.is_some() {
-            let ended = self.queue.ended.wait_timeout_while(state, patience, |state| !state.has_ended);
-            state = ended.expect("nothing panics while it holds this lock").0;
+            let result = self.queue.thread_ended.wait_timeout_while(state, timeout, |state| !state.has_ended);
+            state = result.expect("nothing panics while it holds this lock").0;
         }
         let has_ended = state.has_ended;
         let is_finished = state.is_finished;
@@ -156,7 +158,7 @@ pub enum Stopped {
 
 impl Drop for LogThread {
     fn drop(&mut self) {
-        if self.thread.is_some() && self.stop(STOP_PATIENCE) == Stopped::Hung {
+        if self.thread.is_some() && self.stop(STOP_TIMEOUT) == Stopped::Hung {
             tracing::error!(
                 "the disk does not answer, so this node stops before its last writes to the log are done: \
                  check the disk"
@@ -171,7 +173,7 @@ struct EndNotifier(Arc<Queue>);
 impl Drop for EndNotifier {
     fn drop(&mut self) {
         self.0.lock().has_ended = true;
-        self.0.ended.notify_all();
+        self.0.thread_ended.notify_all();
     }
 }
 
@@ -179,17 +181,17 @@ impl Drop for EndNotifier {
 #[derive(Default)]
 struct Queue {
     state: Mutex<QueueState>,
-    submitted: Condvar,
-    ended: Condvar,
+    work_available: Condvar,
+    thread_ended: Condvar,
 }
 
 #[derive(Default)]
 struct QueueState {
     commands: Vec<(Instant, LogCommand)>,
     /// Whether the thread sleeps, and must be woken for the next command.
-    asleep: bool,
+    is_asleep: bool,
     /// Whether new commands are refused.
-    stopping: bool,
+    is_stopping: bool,
     /// Whether everything that was written is on the disk.
     is_finished: bool,
     /// Whether the thread has ended, successfully or not.
@@ -209,19 +211,19 @@ struct LogLoop<R> {
     report: R,
     queue: Arc<Queue>,
     /// The commands that the thread has taken from the queue. The buffer is kept to reuse its memory.
-    taken: Vec<(Instant, LogCommand)>,
+    command_buffer: Vec<(Instant, LogCommand)>,
 }
 
 impl<R: Fn(LogEvent)> LogLoop<R> {
     fn run(&mut self) {
-        let end = self.work();
+        let result = self.work();
         let mut state = self.queue.lock();
-        match end {
+        match result {
             Ok(()) => state.is_finished = true,
             Err(error) => {
                 // After a failed write or sync, the file's content is unknown. A later sync could succeed although
                 // entries are lost, so nothing more is written.
-                state.stopping = true;
+                state.is_stopping = true;
                 state.commands.clear();
                 drop(state);
                 (self.report)(LogEvent::Failed(error));
@@ -245,41 +247,45 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
     /// being closed and no commands are left.
     fn take_commands(&mut self) -> ControlFlow<()> {
         let mut state = self.queue.lock();
-        let idle = |state: &mut QueueState| {
-            state.asleep = state.commands.is_empty() && !state.stopping;
-            state.asleep
+        let should_sleep = |state: &mut QueueState| {
+            // The flag is set under the lock before each wait, so no submitter can miss that the thread sleeps.
+            state.is_asleep = state.commands.is_empty() && !state.is_stopping;
+            state.is_asleep
         };
-        let poisoned = "nothing panics while it holds this lock";
-        let patience = if self.worker.is_blocked() {
+        let poison_message = "nothing panics while it holds this lock";
+        let timeout = if self.worker.is_blocked() {
             Some(NO_SPACE_RETRY_PAUSE)
         } else if self.worker.needs_mark() {
             Some(self.mark_after)
         } else {
             None
         };
-        state = match patience {
-            Some(patience) => {
-                self.queue.submitted.wait_timeout_while(state, patience, idle).expect(poisoned).0
+        let condvar = &self.queue.work_available;
+        state = match timeout {
+            Some(timeout) => {
+                condvar.wait_timeout_while(state, timeout, should_sleep).expect(poison_message).0
             }
-            None => self.queue.submitted.wait_while(state, idle).expect(poisoned),
+            None => condvar.wait_while(state, should_sleep).expect(poison_message),
         };
-        state.asleep = false;
-        let stopping = state.stopping;
+        // After a timeout, the flag is still set.
+        state.is_asleep = false;
+        let is_stopping = state.is_stopping;
 
         // Swapping the buffers keeps the lock only for a moment, so the event loop hardly ever waits for it.
-        std::mem::swap(&mut state.commands, &mut self.taken);
+        std::mem::swap(&mut state.commands, &mut self.command_buffer);
         drop(state);
-        let has_commands = !self.taken.is_empty();
-        for (submitted_at, command) in self.taken.drain(..) {
+        let has_commands = !self.command_buffer.is_empty();
+        for (submitted_at, command) in self.command_buffer.drain(..) {
             self.worker.push(submitted_at, command);
         }
 
-        if stopping && !has_commands {
+        // Commands that were submitted before the stop are still executed.
+        if is_stopping && !has_commands {
             return ControlFlow::Break(());
         }
         // An idle log has no next batch to record that the last one is durable, so it writes a mark.
         if !has_commands && !self.worker.is_blocked() {
-            self.worker.push_mark();
+            self.worker.request_durable_mark();
         }
         ControlFlow::Continue(())
     }

@@ -92,8 +92,17 @@ struct Batch {
     last: Index,
     commit: Index,
     bytes: usize,
-    oldest: Instant,
+    /// When the oldest of the appends was submitted.
+    submitted_at: Instant,
     runs: Vec<Bytes>,
+}
+
+/// The resource for which a write is waiting.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shortage {
+    DiskSpace,
+    /// Another resource, such as file descriptors.
+    Other,
 }
 
 /// A log and its queue of commands.
@@ -108,14 +117,13 @@ pub struct LogWorker {
     /// drop, this keeps the worker from repeating the part that is done. A new command may repeat the index,
     /// because a segment with only earlier entries outlasts a drop if it is the newest, or is written later.
     dropped_before: Index,
-    owes_mark: bool,
+    is_mark_pending: bool,
     /// The batch that is waiting for space. It is written next, unchanged.
-    batch: Option<Batch>,
-    /// `None` if the last write had enough space. `Some(true)` if the disk was full, and `Some(false)` if
-    /// something else had run out, such as file descriptors.
-    blocked: Option<bool>,
+    blocked_batch: Option<Batch>,
+    /// What the last write has lacked, if anything.
+    shortage: Option<Shortage>,
     /// The event that the next step returns.
-    reported_next: Option<LogEvent>,
+    deferred_event: Option<LogEvent>,
     /// The buffer of an earlier batch, kept to reuse its memory.
     runs: Vec<Bytes>,
 }
@@ -127,16 +135,16 @@ impl LogWorker {
         Self {
             // If there was no space, recovery could not record that all entries are durable. The worker then
             // does this.
-            owes_mark: log.needs_mark(),
+            is_mark_pending: log.needs_mark(),
             log,
             batch_bytes_max,
             counters: Arc::default(),
             queue: VecDeque::new(),
             drop_before: None,
             dropped_before: 0,
-            batch: None,
-            blocked: None,
-            reported_next: None,
+            blocked_batch: None,
+            shortage: None,
+            deferred_event: None,
             runs: Vec::new(),
         }
     }
@@ -144,10 +152,14 @@ impl LogWorker {
     /// Adds a command to the queue. `at` is the time at which it was submitted.
     pub fn push(&mut self, at: Instant, command: LogCommand) {
         match command {
+            // A drop bypasses the queue, because the command at the front may be waiting for the space that it frees.
             LogCommand::DropBefore(index) => self.drop_before = self.drop_before.max(Some(index)),
             LogCommand::Restart { .. } => {
+                // All pending writes are for the log that is being replaced, and on a full disk they would block the
+                // restart.
                 self.queue.clear();
-                (self.batch, self.owes_mark) = (None, false);
+                self.blocked_batch = None;
+                self.is_mark_pending = false;
                 self.queue.push_back((at, command));
             }
             command => self.queue.push_back((at, command)),
@@ -157,49 +169,52 @@ impl LogWorker {
     /// Does the next task and returns its event. Returns `None` if there is nothing to do, or if there is
     /// still no space. `clock` returns the current time, to measure how long writes take.
     pub fn step(&mut self, clock: impl Fn() -> Instant) -> Result<Option<LogEvent>, LogError> {
-        if let Some(event) = self.reported_next.take() {
+        if let Some(event) = self.deferred_event.take() {
             return Ok(Some(event));
         }
         self.counters.is_working.store(true, Ordering::Relaxed);
-        let done = match self.due_to_drop() {
+        let result = match self.take_drop_index() {
             Some(index) => {
-                let dropped = self.log.drop_before(index);
-                dropped.map(|()| Some(LogEvent::Dropped { first: self.log.reader().first() }))
+                let result = self.log.drop_before(index);
+                result.map(|()| Some(LogEvent::Dropped { first: self.log.reader().first() }))
             }
             None => match self.write_next(&clock) {
-                Ok(event) if self.blocked.take().is_some() => {
-                    self.reported_next = event;
+                Ok(event) if self.shortage.take().is_some() => {
+                    // A step returns only one event, so the command's own event follows with the next step.
+                    self.deferred_event = event;
                     Ok(Some(LogEvent::Resumed))
                 }
                 Err(error) if error.is_no_room() => {
-                    let blocked = Some(error.is_disk_full());
-                    let is_news = std::mem::replace(&mut self.blocked, blocked) != blocked;
-                    Ok(is_news.then_some(LogEvent::Blocked(error)))
+                    let shortage = if error.is_disk_full() { Shortage::DiskSpace } else { Shortage::Other };
+                    // Retries are not reported, but a new cause is, because removing files helps only on a full disk.
+                    let has_changed = self.shortage.replace(shortage) != Some(shortage);
+                    Ok(has_changed.then_some(LogEvent::Blocked(error)))
                 }
                 other => other,
             },
         };
         self.counters.is_working.store(false, Ordering::Relaxed);
-        done
+        result
     }
 
     /// The index before which old entries can be removed now; `None` if nothing is to be removed. If a
     /// truncation is queued, the index is at most that of the first entry to be truncated, because the log
     /// cannot be truncated at a point before its first segment.
-    fn due_to_drop(&mut self) -> Option<Index> {
-        let wanted = self.drop_before?;
-        let cut = self.queue.iter().filter_map(|(_, command)| match command {
+    fn take_drop_index(&mut self) -> Option<Index> {
+        let requested_index = self.drop_before?;
+        let truncation_starts = self.queue.iter().filter_map(|(_, command)| match command {
             LogCommand::Truncate { after, .. } => Some(after + 1),
             _ => None,
         });
-        let due = cut.min().unwrap_or(wanted).min(wanted);
-        if due == wanted {
+        let allowed_index = truncation_starts.min().unwrap_or(requested_index).min(requested_index);
+        // If a truncation limits the drop, the request stays pending, and the rest follows after the truncation.
+        if allowed_index == requested_index {
             self.drop_before = None;
-        } else if due <= self.dropped_before {
+        } else if allowed_index <= self.dropped_before {
             return None;
         }
-        self.dropped_before = due;
-        Some(due)
+        self.dropped_before = allowed_index;
+        Some(allowed_index)
     }
 
     /// Writes the next appends in the queue as one batch. If a batch is waiting for space, it comes first,
@@ -207,25 +222,29 @@ impl LogWorker {
     fn write_next(&mut self, clock: &impl Fn() -> Instant) -> Result<Option<LogEvent>, LogError> {
         // A truncation at the front of the queue runs before `mark` records which entries are durable. The
         // truncation records that, too, and may free the space that `mark` needs.
-        let is_truncated = matches!(self.queue.front(), Some((_, LogCommand::Truncate { .. })));
-        if self.owes_mark && !is_truncated {
+        let is_truncation_next = matches!(self.queue.front(), Some((_, LogCommand::Truncate { .. })));
+        if self.is_mark_pending && !is_truncation_next {
+            // The worker has no newer commit index, and with 0 the log keeps its own.
             self.log.mark(0)?;
-            self.owes_mark = false;
+            self.is_mark_pending = false;
         }
-        let Some(mut batch) = self.batch.take().or_else(|| self.take_next_batch()) else {
+        let Some(mut batch) = self.blocked_batch.take().or_else(|| self.take_next_batch()) else {
             return self.truncate_next();
         };
-        let Batch { generation, first, last, commit, bytes, oldest, .. } = batch;
+        let Batch { generation, first, last, commit, bytes, submitted_at, .. } = batch;
         let start = clock();
         if let Err(error) = self.log.append(&batch.runs, first, last, commit) {
-            self.batch = Some(batch);
+            // A part of the batch may be in the file. The retry must write the same bytes, so no later append may
+            // join.
+            self.blocked_batch = Some(batch);
             return Err(error);
         }
         batch.runs.clear();
         self.runs = batch.runs;
         let now = clock();
         let sync = now - start;
-        let (entries, bytes) = (last - first + 1, bytes as u64);
+        let entries = last - first + 1;
+        let bytes = bytes as u64;
         let counters = &self.counters;
         counters.syncs.fetch_add(1, Ordering::Relaxed);
         counters.entries.fetch_add(entries, Ordering::Relaxed);
@@ -234,7 +253,7 @@ impl LogWorker {
         Ok(Some(LogEvent::Durable(Durable {
             generation,
             index: last,
-            disk: now - oldest,
+            disk: now - submitted_at,
             sync,
             entries,
             bytes,
@@ -243,56 +262,59 @@ impl LogWorker {
 
     /// Executes the next command in the queue, if it truncates or replaces the log.
     fn truncate_next(&mut self) -> Result<Option<LogEvent>, LogError> {
-        let (generation, after) = match self.queue.front() {
-            Some((_, LogCommand::Truncate { generation, after })) => {
-                let (generation, after) = (*generation, *after);
+        let event = match self.queue.front() {
+            Some(&(_, LogCommand::Truncate { generation, after })) => {
                 self.log.truncate(after)?;
-                (generation, after)
+                LogEvent::Truncated { generation, after }
             }
-            Some((_, LogCommand::Restart { generation, after })) => {
-                let (generation, after) = (*generation, *after);
+            Some(&(_, LogCommand::Restart { generation, after })) => {
                 self.log.restart(after)?;
-                (generation, after)
+                LogEvent::Truncated { generation, after }
             }
             _ => return Ok(None),
         };
+        // The command leaves the queue only after a success, so that the next step retries it after a shortage.
         self.queue.pop_front();
-        Ok(Some(LogEvent::Truncated { generation, after }))
+        Ok(Some(event))
     }
 
     /// Makes all written entries durable before the log is closed. Commands that wait for space are not
     /// executed.
     pub fn finish(&mut self) -> Result<(), LogError> {
+        // A blocked write may have left a part of its batch, which a mark must not overwrite.
         if self.is_blocked() { self.log.sync() } else { self.log.finish() }
     }
 
     /// Whether the next command is waiting for space.
     pub fn is_blocked(&self) -> bool {
-        self.blocked.is_some()
+        self.shortage.is_some()
     }
 
     /// Whether a step would do nothing.
     #[cfg(test)]
     pub(crate) fn is_idle(&self) -> bool {
-        let writes = !self.queue.is_empty() || self.batch.is_some() || self.owes_mark || self.is_blocked();
-        !writes && self.drop_before.is_none() && self.reported_next.is_none()
+        let has_writes = !self.queue.is_empty()
+            || self.blocked_batch.is_some()
+            || self.is_mark_pending
+            || self.is_blocked();
+        !has_writes && self.drop_before.is_none() && self.deferred_event.is_none()
     }
 
     /// Whether segments wait to be dropped, which comes before the next write.
     #[cfg(test)]
-    pub(crate) fn has_to_drop(&self) -> bool {
+    pub(crate) fn has_segments_to_drop(&self) -> bool {
         self.drop_before.is_some()
     }
 
-    /// Whether more entries are durable than the log records. [`push_mark`](Self::push_mark) lets the next
-    /// step record them.
+    /// Whether more entries are durable than the log records.
+    /// [`request_durable_mark`](Self::request_durable_mark) lets the next step record them.
     pub fn needs_mark(&self) -> bool {
         !self.is_blocked() && self.log.needs_mark()
     }
 
     /// Lets the next step record in the log which entries are durable.
-    pub fn push_mark(&mut self) {
-        self.owes_mark = true;
+    pub fn request_durable_mark(&mut self) {
+        self.is_mark_pending = true;
     }
 
     /// Returns a reader that any thread can use.
@@ -307,27 +329,29 @@ impl LogWorker {
 
     /// Takes the appends at the front of the queue that can be written as one batch.
     fn take_next_batch(&mut self) -> Option<Batch> {
-        let mut gathered: Option<Batch> = None;
+        let mut next_batch: Option<Batch> = None;
         while let Some((_, LogCommand::Append { generation, first, entries, .. })) = self.queue.front() {
-            if gathered.as_ref().is_some_and(|batch| {
+            // One event reports the whole batch, so its appends must have the same generation (R12). The first append
+            // is always taken, or one above the size limit would never be written.
+            if next_batch.as_ref().is_some_and(|batch| {
                 batch.generation != *generation
                     || batch.last + 1 != *first
                     || batch.bytes + entries.len() > self.batch_bytes_max
             }) {
                 break;
             }
-            let Some((at, LogCommand::Append { generation, first, last, commit, entries })) =
+            let Some((submitted_at, LogCommand::Append { generation, first, last, commit, entries })) =
                 self.queue.pop_front()
             else {
                 break;
             };
-            let batch = gathered.get_or_insert_with(|| Batch {
+            let batch = next_batch.get_or_insert_with(|| Batch {
                 generation,
                 first,
                 last,
                 commit,
                 bytes: 0,
-                oldest: at,
+                submitted_at,
                 runs: std::mem::take(&mut self.runs),
             });
             batch.last = last;
@@ -335,6 +359,6 @@ impl LogWorker {
             batch.bytes += entries.len();
             batch.runs.push(entries);
         }
-        gathered
+        next_batch
     }
 }

@@ -22,7 +22,7 @@ use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Sk
 use crate::directory::log_names::segment_first;
 use crate::directory::{CHECKPOINT, IDENTITY, Identity, LOG, failed, is_backup, is_own_file};
 use crate::disk::{Disk, DiskFile};
-use crate::log::copy::{Copied, OpenLog, may_have_changed};
+use crate::log::copy::{CopySummary, OpenLog, may_have_changed};
 use crate::log::inspect::has_committed_from_first;
 use crate::node::must_have_log;
 use target::{Directory, Stream, Target};
@@ -239,7 +239,7 @@ impl<'a> Original<'a> {
         Ok(OpenLog::after(after, self.disk, &log_of(self.path), self.may_lack_log)?)
     }
 
-    fn build_manifest(&self, checkpoint: Option<CheckpointInfo>, log: &Copied) -> Manifest {
+    fn build_manifest(&self, checkpoint: Option<CheckpointInfo>, log: &CopySummary) -> Manifest {
         let (index, term) = checkpoint.map_or((0, 0), |info| (info.index, info.term));
         // The newest checkpoint may contain later entries than the log.
         let (last, last_term) = if log.last > index { (log.last, log.last_term) } else { (index, term) };

@@ -17,11 +17,12 @@
 //! # Limits
 //!
 //! In that last case, a candidate that knows of neither commit and needs this vote waits for a node that is down.
-//! This takes a change that began before the admission was committed. The candidate's last term cannot settle the
-//! doubt, as a node that has joined knows no term for its members.
+//! This takes a change that began before the admission was committed. The candidate's last term cannot decide the
+//! question, as a node that has joined knows no term for its members.
 //!
 //! A leader that won without the newcomer's vote gets no proof. If all have restarted since the admission, it may need
-//! the copies of its voters to commit. If one of their disks is full or hangs, writes wait until it works or its node stops.
+//! the copies of its voters to commit. If one of their disks is full or hangs, writes wait until it works or its node
+//! stops.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +40,7 @@ pub(super) struct Ballot {
     pub(super) member: Member,
     /// The sender knew that an admission of it at or before this index is committed. Older releases do not say,
     /// so it is 0 for them.
-    pub(super) committed: Index,
+    pub(super) admitted_by: Index,
 }
 
 /// The senders of all answers to one question.
@@ -48,7 +49,7 @@ pub(super) struct Ballots(pub(super) BTreeMap<Member, Index>);
 
 impl Ballots {
     pub(super) fn insert(&mut self, ballot: Ballot) {
-        self.0.insert(ballot.member, ballot.committed);
+        self.0.insert(ballot.member, ballot.admitted_by);
     }
 
     /// The nodes that have answered, whether they count or not.
@@ -62,13 +63,13 @@ impl Replica {
     pub(super) fn own_ballot(&self) -> Ballot {
         Ballot {
             member: self.member(),
-            committed: self.members.admitted_by(self.log.commit(), self.member()),
+            admitted_by: self.members.admitted_by(self.log.commit(), self.member()),
         }
     }
 
     /// Sends a vote, or where this node's log ends.
     pub(super) fn send_ballot(&mut self, to: NodeId, message: PeerMessage<'static>) {
-        let index = self.own_ballot().committed;
+        let index = self.own_ballot().admitted_by;
         // After a crash, the log may lack an admission that is known to be committed, or have another entry there.
         let committed =
             (index, self.log.terms().term(index).filter(|_| index <= self.log.commit()).unwrap_or(0));
@@ -77,21 +78,27 @@ impl Replica {
 
     /// The index of the committed entry that an answer names; 0 if this node's log does not lead to that entry.
     /// An admission in this log may then be one that was never committed.
-    pub(super) fn unless_contradicted(&self, (index, term): (Index, Term)) -> Index {
-        let fits =
-            self.log.terms().term(index).map_or(self.log.terms().last_term() <= term, |own| own == term);
-        if fits || term == 0 { index } else { 0 }
+    pub(super) fn uncontradicted_index(&self, (index, term): (Index, Term)) -> Index {
+        // Terms never fall, so a shorter log can lead to the entry only if its last term is no higher.
+        let is_consistent = self
+            .log
+            .terms()
+            .term(index)
+            .map_or(self.log.terms().last_term() <= term, |own_term| own_term == term);
+        // Term 0 means that the sender does not know the term.
+        if is_consistent || term == 0 { index } else { 0 }
     }
 
     /// Whether an answer counts in any group of voting members.
-    pub(super) fn counts_anywhere(&self, ballot: Ballot) -> bool {
-        self.voters().any(|voters| self.counts_in(&voters, ballot))
+    pub(super) fn ballot_counts_in_any_group(&self, ballot: Ballot) -> bool {
+        self.voters().any(|voters| self.ballot_counts_in(&voters, ballot))
     }
 
-    fn counts_in(&self, voters: &Voters, Ballot { member, committed }: Ballot) -> bool {
-        let committed = if is_on(Mutant::FormerDiskVotes) { Index::MAX } else { committed };
+    fn ballot_counts_in(&self, voters: &Voters, Ballot { member, admitted_by }: Ballot) -> bool {
+        // A directory whose admission is committed also answers for the one that it has replaced (R27).
         self.members.has_at(voters.last, member)
-            || self.members.admits(voters.last, committed, member)
+            || self.members.admits(voters.last, admitted_by, member)
+            || is_on(Mutant::FormerDiskVotes) && self.members.admits(voters.last, Index::MAX, member)
             || is_on(Mutant::WipedNodeVotes)
     }
 
@@ -99,45 +106,49 @@ impl Replica {
     /// an earlier directory, so it could otherwise win with a replica that it cannot commit with. As it leads, its
     /// log has every committed entry (R8), which is not true of a candidate.
     pub(super) fn learn_admissions(&mut self, ballots: &Ballots) {
-        let known = self.members.last_committed(self.log.commit());
-        let proofs = ballots.0.iter().filter(|(member, index)| self.members.admits(known, **index, **member));
-        let committed = proofs.map(|(_, index)| *index).max().unwrap_or(0);
-        if self.members.commit(committed.min(self.log.durable())) {
-            self.note_members();
+        let known_commit = self.members.last_committed(self.log.commit());
+        let proofs =
+            ballots.0.iter().filter(|(member, index)| self.members.admits(known_commit, **index, **member));
+        let proven_commit = proofs.map(|(_, index)| *index).max().unwrap_or(0);
+        if self.members.commit(proven_commit.min(self.log.durable())) {
+            self.apply_membership();
         }
     }
 
     /// How many members of a group have answered.
-    pub(super) fn count(&self, voters: &Voters, ballots: &Ballots) -> usize {
-        let ballots = ballots.0.iter().map(|(&member, &committed)| Ballot { member, committed });
-        voters.among(
+    pub(super) fn count_ballots(&self, voters: &Voters, ballots: &Ballots) -> usize {
+        let ballots = ballots.0.iter().map(|(&member, &admitted_by)| Ballot { member, admitted_by });
+        // The set counts a node once, even if two of its directories have answered.
+        voters.count_among(
             ballots
-                .filter(|ballot| self.counts_in(voters, *ballot))
+                .filter(|ballot| self.ballot_counts_in(voters, *ballot))
                 .map(|ballot| ballot.member.node)
                 .collect(),
         )
     }
 
-    /// Whether a quorum has answered in every group of voting members that counts now. `needed` returns the
+    /// Whether a quorum has answered in every group of voting members that counts now. `quorum_size` returns the
     /// size of such a quorum.
-    pub(super) fn have_quorum(&self, ballots: &Ballots, needed: fn(Quorums) -> u8) -> bool {
-        self.have_quorum_in(|_| true, ballots, needed)
+    pub(super) fn have_quorum(&self, ballots: &Ballots, quorum_size: fn(Quorums) -> u8) -> bool {
+        self.have_quorum_in(|_| true, ballots, quorum_size)
     }
 
-    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `is_asked` selects.
+    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `needs_quorum` selects.
     pub(super) fn have_quorum_in(
         &self,
-        is_asked: impl Fn(&Voters) -> bool,
+        needs_quorum: impl Fn(&Voters) -> bool,
         ballots: &Ballots,
-        needed: fn(Quorums) -> u8,
+        quorum_size: fn(Quorums) -> u8,
     ) -> bool {
         let is_changing = !self.voting.pending.is_empty();
-        self.voters().enumerate().filter(|(_, voters)| is_asked(voters)).all(|(at, voters)| {
-            let (have, is_newest) = (self.count(&voters, ballots), at == 0);
-            have >= usize::from(needed(voters.quorums))
+        self.voters().enumerate().filter(|(_, voters)| needs_quorum(voters)).all(|(position, voters)| {
+            let ballot_count = self.count_ballots(&voters, ballots);
+            let is_newest = position == 0;
+            ballot_count >= usize::from(quorum_size(voters.quorums))
                 || is_on(Mutant::OldMembersNotAsked) && !is_newest
                 || is_on(Mutant::NewMembersNotAsked) && is_newest && is_changing
-                || is_on(Mutant::NewElectionQuorumTooEarly) && have >= usize::from(needed(self.quorums()))
+                || is_on(Mutant::NewElectionQuorumTooEarly)
+                    && ballot_count >= usize::from(quorum_size(self.quorums()))
         })
     }
 }

@@ -32,18 +32,18 @@ impl Replica {
         if !self.is_elected() {
             return Err(ConfigureError::Fixed);
         }
-        let own = self.settings.node;
+        let own_node = self.settings.node;
         // A leader cannot remove itself. But a node that an earlier leader has removed may still lead, as it
         // may be the only node that can. Such a leader may propose a configuration without itself.
-        let is_voter = self.members.incarnation(own).is_some();
-        if is_voter && configuration.voters().all(|(node, _)| node != own) {
-            return Err(ConfigureError::Leads(own));
+        let is_voter = self.members.incarnation(own_node).is_some();
+        if is_voter && configuration.voters().all(|(node, _)| node != own_node) {
+            return Err(ConfigureError::Leads(own_node));
         }
         // If too few members are reachable to commit any entry, this change may make commits possible again,
         // so it is accepted at once. Otherwise it is refused until the first entry of the leader's term is
         // committed (R15), and until the log records that the last change is committed.
         let may_commit = self.reachable(now) >= self.quorums().quorum();
-        let waits = may_commit && self.log.commit() < leader.first_of_term;
+        let awaits_noop = may_commit && self.log.commit() < leader.first_of_term;
         let is_changing = match self.pending_changes() {
             0 => {
                 self.members.lacks_settle_entry() || may_commit && !self.members.is_settled(self.log.commit())
@@ -56,34 +56,38 @@ impl Replica {
         // A change to a quorum of 1 must wait until this node has recorded on disk that it leads. Otherwise
         // the election after a restart would need all nodes. The node writes that record once all entries of
         // earlier terms are durable.
-        let is_unnoted =
+        let awaits_leadership_record =
             configuration.quorums().quorum() == 1 && self.log.durable() + 1 < leader.first_of_term;
-        if waits || is_changing || is_unnoted || leader.leadership_transfer.is_some() {
+        if awaits_noop || is_changing || awaits_leadership_record || leader.leadership_transfer.is_some() {
             return Err(ConfigureError::Busy);
         }
         let timeout = self.settings.election_timeout;
         // A replica whose disk was replaced does not count as reachable here: its copies of entries count
         // only once the new disk is admitted as a voting member.
         let is_reachable = |member: &Member| {
-            let is_linked = |progress: &&Progress| progress.incarnation == Some(member.incarnation);
-            let progress = leader.followers.get(&member.node).filter(is_linked);
-            member.node == own || progress.is_some_and(|progress| progress.is_reachable(now, timeout))
+            let is_same_incarnation = |progress: &&Progress| progress.incarnation == Some(member.incarnation);
+            let progress = leader.followers.get(&member.node).filter(is_same_incarnation);
+            member.node == own_node || progress.is_some_and(|progress| progress.is_reachable(now, timeout))
         };
         let member = |(node, incarnation)| Member { node, incarnation };
-        let (old, new) =
-            (self.members.at(Index::MAX), configuration.voters().map(member).collect::<Vec<_>>());
+        let old_voters = self.members.at(Index::MAX);
+        let new_voters = configuration.voters().map(member).collect::<Vec<_>>();
         let is_member = |member: &Member| {
             self.members.has(*member) || self.members.has_committed(self.log.commit(), *member)
         };
-        if let Some(newcomer) = new.iter().find(|member| !is_member(member) && !is_reachable(member)) {
+        // A new voter that has not caught up could hold up every commit (R28).
+        if let Some(newcomer) = new_voters.iter().find(|member| !is_member(member) && !is_reachable(member)) {
             return Err(ConfigureError::NotCaughtUp(newcomer.node));
         }
         // A change is refused if too few replicas are reachable to commit it, or to go on writing after it.
-        let reachable =
+        let count_reachable =
             |members: &[Member]| members.iter().filter(|member| is_reachable(member)).count() as u8;
         let quorums = configuration.quorums();
-        let needed = [(reachable(&old), self.quorums().read_quorum()), (reachable(&new), quorums.quorum())];
-        if let Some((have, need)) = needed.into_iter().find(|(have, need)| have < need) {
+        let quorum_checks = [
+            (count_reachable(&old_voters), self.quorums().read_quorum()),
+            (count_reachable(&new_voters), quorums.quorum()),
+        ];
+        if let Some((have, need)) = quorum_checks.into_iter().find(|(have, need)| have < need) {
             return Err(ConfigureError::NoQuorum { have, need });
         }
         let index = self.append(&Payload::Configure(configuration.clone()));
@@ -113,10 +117,11 @@ impl Replica {
     /// Records in the log that the last configuration is committed. From this entry on, quorums are counted
     /// only among the members of that configuration.
     pub(super) fn settle_configuration(&mut self) {
-        let is_due = || {
+        let is_settle_entry_due = || {
             self.members.lacks_settle_entry() && self.members.is_configuration_committed(self.log.commit())
         };
-        if self.is_leader() && is_due() && !self.is_handing_over() {
+        // During a transfer the log must not grow, so the entry is left to the node that leads afterwards.
+        if self.is_leader() && is_settle_entry_due() && !self.is_handing_over() {
             self.append(&Payload::Settle);
         }
     }

@@ -20,26 +20,25 @@ impl Replica {
     /// The highest index that n replicas (the quorum) hold durably; 0 if its entry is from an earlier term
     /// (R13, R14).
     pub(super) fn committed_by_counting(&self, leader: &Leader) -> Index {
+        let durable = self.log.durable();
         // A leader that needs no election after a restart goes on with its own log, so its own disk must have every
         // committed entry (R13). That is a fixed leader (`!is_elected()`), or one whose vote every election needs.
         let needs_own_disk = !self.is_elected() || self.may_need_every_vote();
-        let bound = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
-            true => self.log.durable(),
+        let commit_max = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
+            true => durable,
             false => Index::MAX,
         };
 
         // Unless the members are changing, there is only one group of voters, which has the number 0.
-        let held = match self.voting.pending.is_empty() {
-            true => {
-                reached(leader, 0, self.quorums().quorum(), self.log.durable(), |progress| progress.durable)
-                    .min(bound)
-            }
-            false => self.held_during_change(leader, bound),
+        let quorum_index = match self.voting.pending.is_empty() {
+            true => quorum_value(leader, 0, self.quorums().quorum(), durable, |progress| progress.durable)
+                .min(commit_max),
+            false => self.quorum_index_during_change(leader, commit_max),
         };
 
         // Another leader could still replace an entry of an earlier term, even if n replicas hold it (Raft,
         // figure 8). So such an entry is committed only through a later one of this term (R14).
-        if held >= leader.first_of_term || is_on(Mutant::OldTermCommitted) { held } else { 0 }
+        if quorum_index >= leader.first_of_term || is_on(Mutant::OldTermCommitted) { quorum_index } else { 0 }
     }
 
     /// The highest index that enough replicas hold durably, while a change of the members may be uncommitted.
@@ -48,76 +47,85 @@ impl Replica {
     /// the change, and a read quorum of the members before it. A read quorum is so large that every election
     /// needs one of its votes. So no candidate that lacks the change can be elected. If several changes may
     /// be uncommitted, each needs a read quorum in every earlier group of members. The entries before a
-    /// change may also be committed without it, by n of the members before it. No entry after `bound` is
+    /// change may also be committed without it, by n of the members before it. No entry after `commit_max` is
     /// committed.
-    fn held_during_change(&self, leader: &Leader, bound: Index) -> Index {
+    fn quorum_index_during_change(&self, leader: &Leader, commit_max: Index) -> Index {
         let pending = &self.voting.pending;
         // Group i has the voters before change i, and group i + 1 has those after it.
         let groups: SmallVec<[Voters; 4]> =
             pending.iter().map(|(_, before)| *before).chain([self.voting.newest]).collect();
-        let held = |group: usize, needed: fn(Quorums) -> u8| {
-            reached(leader, group, needed(groups[group].quorums), self.log.durable(), |progress| {
+        let quorum_index = |group: usize, quorum_size: fn(Quorums) -> u8| {
+            quorum_value(leader, group, quorum_size(groups[group].quorums), self.log.durable(), |progress| {
                 progress.durable
             })
         };
 
         // The newest change is tried first, because its commit includes all earlier ones.
-        let mut last = bound;
+        let mut last = commit_max;
         for (old_group, (change, _)) in pending.iter().enumerate().rev() {
             // Replicas may hold a change of an earlier term, and a candidate could still replace it (Raft,
             // figure 8). So they must also hold the first entry of this leader's term.
-            let needed = (*change).max(leader.first_of_term);
-            let held_by_new = held(old_group + 1, Quorums::quorum).min(last);
-            let is_held_by_old = (0..=old_group).all(|earlier| held(earlier, Quorums::read_quorum) >= needed)
+            let required_index = (*change).max(leader.first_of_term);
+            let held_by_new = quorum_index(old_group + 1, Quorums::quorum).min(last);
+            let is_held_by_old = (0..=old_group)
+                .all(|earlier| quorum_index(earlier, Quorums::read_quorum) >= required_index)
                 || is_on(Mutant::ChangeCommittedByNewMembersOnly);
-            if held_by_new >= needed && is_held_by_old {
+            if held_by_new >= required_index && is_held_by_old {
                 return held_by_new;
             }
             // This change is not committed, so no entry after it can be.
             last = last.min(change - 1);
         }
-        held(0, Quorums::quorum).min(last)
+        quorum_index(0, Quorums::quorum).min(last)
     }
 
     /// The highest value that a quorum has reached, for instance the last heartbeat round that a quorum has
     /// answered. While the members change, a quorum of the old members and a quorum of the new ones must have
-    /// reached it. `own` is the value of this node.
-    fn reached_by_quorum(
+    /// reached it. `own_value` is the value of this node.
+    fn joint_quorum_value(
         &self,
         leader: &Leader,
-        own: u64,
-        needed: fn(Quorums) -> u8,
+        own_value: u64,
+        quorum_size: fn(Quorums) -> u8,
         value: impl Fn(&Progress) -> u64,
     ) -> u64 {
-        let newest = self.voting.pending.len();
-        let of_newest = reached(leader, newest, needed(self.quorums()), own, &value);
+        let newest_group = self.voting.pending.len();
+        let newest_value = quorum_value(leader, newest_group, quorum_size(self.quorums()), own_value, &value);
+        let earlier_groups = self.voting.pending.iter().enumerate();
+        let earlier_values = earlier_groups.map(|(group, (_, voters))| {
+            quorum_value(leader, group, quorum_size(voters.quorums), own_value, &value)
+        });
+        let joint_value = earlier_values.fold(newest_value, u64::min);
         if is_on(Mutant::ReadConfirmedByNewMembersOnly) {
-            return of_newest;
+            return newest_value;
         }
-        let before = self.voting.pending.iter().enumerate();
-        let of_others =
-            before.map(|(group, (_, voters))| reached(leader, group, needed(voters.quorums), own, &value));
-        of_others.fold(of_newest, u64::min)
+        joint_value
     }
 
     /// The last heartbeat round that a read quorum has answered, this node included. A read quorum is so
     /// large that every election needs one of its votes.
     pub(super) fn confirmed_round(&self, leader: &Leader) -> u64 {
-        let needed = match is_on(Mutant::ReadConfirmedByTooFew) {
-            true => |quorums: Quorums| (quorums.read_quorum() - 1).max(1),
-            false => Quorums::read_quorum,
-        };
-        self.reached_by_quorum(leader, leader.round, needed, |progress| progress.answered)
+        let mut quorum_size: fn(Quorums) -> u8 = Quorums::read_quorum;
+        if is_on(Mutant::ReadConfirmedByTooFew) {
+            quorum_size = |quorums: Quorums| (quorums.read_quorum() - 1).max(1);
+        }
+        self.joint_quorum_value(leader, leader.round, quorum_size, |progress| progress.round_answered)
     }
 }
 
 /// The highest `value`, for instance a durable index, that `quorum` members of a group have reached. A group
-/// is the voting members before or after a change of the members. `own` is the value of the leader.
-fn reached(leader: &Leader, group: usize, quorum: u8, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
+/// is the voting members before or after a change of the members. `own_value` is the value of the leader.
+fn quorum_value(
+    leader: &Leader,
+    group: usize,
+    quorum: u8,
+    own_value: u64,
+    value: impl Fn(&Progress) -> u64,
+) -> u64 {
     let others = leader.followers.values().filter(|progress| progress.groups.contains(group));
     // A leader that is being removed does not count among the new members (R27).
-    let own = leader.groups.contains(group).then_some(own);
-    nth_highest(others.map(value).chain(own), quorum)
+    let own_value = leader.groups.contains(group).then_some(own_value);
+    nth_highest(others.map(value).chain(own_value), quorum)
 }
 
 /// The highest index that at least `quorum` of the given durable indexes have reached; 0 if fewer than
@@ -141,8 +149,10 @@ pub fn nth_highest(durable: impl IntoIterator<Item = Index>, quorum: u8) -> Inde
     let mut count = 0;
     for mut index in durable {
         // Insertion sort, highest first. It is fast enough, because there are only a few replicas.
-        for held in &mut sorted[..count] {
-            (*held, index) = (index.max(*held), index.min(*held));
+        for slot in &mut sorted[..count] {
+            let higher = index.max(*slot);
+            index = index.min(*slot);
+            *slot = higher;
         }
         sorted[count] = index;
         count += 1;

@@ -44,7 +44,7 @@ pub(super) struct Candidate {
     pub(super) votes: Ballots,
     /// The nodes that answered a request for a pre-vote, this node included. A refusal counts, too: it shows
     /// that the node was not in a later term. With enough answers, this node may lead again in a term that it
-    /// has led before ([`Silenced`]).
+    /// has led before ([`SuspendedLeadership`]).
     pub(super) answers: Ballots,
 }
 
@@ -55,19 +55,19 @@ pub(super) struct RequestedPreVote {
     /// The nodes that would vote for this node, itself included.
     votes: Ballots,
     /// The number of pre-votes needed from the voting members of the newest configuration.
-    needed: u8,
+    required_votes: u8,
     /// Pre-votes that arrive after this time do not count.
     deadline: Time,
     /// Whether this node campaigns once it has enough pre-votes, because the leader transfers its leadership
     /// to it. Otherwise this node only tells the leader that it could be elected.
-    campaigns: bool,
+    should_campaign: bool,
 }
 
 /// A term in which this node led until it heard too few replicas. The node may lead again in this term once n
 /// replicas (the quorum), itself included, say that they are not in a later term. Every election needs at
 /// least one of these n replicas, so no other node was elected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Silenced {
+pub(super) struct SuspendedLeadership {
     pub(super) term: Term,
     /// The last heartbeat round before this node stepped down. If the node leads again in this term, its
     /// rounds continue from this number. So no late answer to an old round is mistaken for an answer to a new
@@ -77,12 +77,12 @@ pub(super) struct Silenced {
 }
 
 /// After each failed election, the election timeout doubles, but at most this many times.
-const PATIENCE_MAX: u32 = 3;
+const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 
 /// A node whose disk was slow extends its election timeout, because the disks of others may be as slow. This
 /// is the longest such extension. A write that seems to take longer probably means that the machine was
 /// suspended.
-const SLOW_DISKS_MAX: Duration = Duration::from_secs(10);
+const SLOW_DISK_EXTENSION_MAX: Duration = Duration::from_secs(10);
 
 /// The reason for a campaign.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -94,12 +94,14 @@ enum CampaignReason {
 /// A small random number generator (xorshift), for instance for election timeouts. Its seed comes from the
 /// settings.
 #[derive(Clone, Debug)]
-pub(super) struct Timeouts {
+pub(super) struct Xorshift {
     state: u64,
 }
 
-impl Timeouts {
+impl Xorshift {
     pub(super) fn new(seed: u64, node: NodeId) -> Self {
+        // Nodes with the same seed must get different timeouts. The state must not be 0, which xorshift never
+        // leaves.
         let mixed = (seed ^ u64::from(node.get()) << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         Self { state: mixed | 1 }
     }
@@ -111,41 +113,43 @@ impl Timeouts {
         self.state
     }
 
-    /// A random duration from `least` to twice `least`.
-    fn next(&mut self, least: Duration) -> Duration {
-        let micros = least.as_micros().max(1) as u64;
-        least + Duration::from_micros((self.number() >> 11) % micros)
+    /// A random duration from `minimum` to twice `minimum`.
+    fn next(&mut self, minimum: Duration) -> Duration {
+        let micros = minimum.as_micros().max(1) as u64;
+        minimum + Duration::from_micros((self.number() >> 11) % micros)
     }
 }
 
 /// The number of votes that make a candidate the leader: the election quorum (R2).
 fn votes_needed(quorums: Quorums) -> u8 {
-    match is_on(Mutant::ElectionWithoutMajority) {
-        true => quorums.replicas() - quorums.quorum() + 1,
-        false => quorums.election_quorum(),
+    let mut required_votes = quorums.election_quorum();
+    if is_on(Mutant::ElectionWithoutMajority) {
+        required_votes = quorums.replicas() - quorums.quorum() + 1;
     }
+    required_votes
 }
 
 impl Replica {
     /// Whether this node may lead after a restart without an election, because no other node can have been
     /// elected. That holds if this node is the only replica. It also holds if every election needs this
     /// node's vote, and this node led in its last term (docs/internals/replication.md#at-n--1).
-    pub(super) fn goes_on_alone(&self, led: &RangeInclusive<Term>) -> bool {
-        let has_led = self.has_led_its_term(led);
-        let is_fit = self.is_elected() && self.may_campaign() && self.held.is_none();
-        let is_only_one = self.voters().all(|voters| voters.quorums.replicas() == 1);
-        is_fit
-            && (is_only_one || has_led && (self.needs_every_vote() || self.is_needed_until_own_change(led)))
+    pub(super) fn leads_without_election(&self, terms_led: &RangeInclusive<Term>) -> bool {
+        let has_led = self.has_led_its_term(terms_led);
+        let is_eligible = self.is_elected() && self.may_campaign() && self.repair_target.is_none();
+        let is_sole_voter = self.voters().all(|voters| voters.quorums.replicas() == 1);
+        is_eligible
+            && (is_sole_voter
+                || has_led && (self.needs_every_vote() || self.is_needed_until_own_change(terms_led)))
     }
 
     /// Whether this node has led in its current term, and its log has lost no entries through damage.
     ///
-    /// `led` are the last consecutive terms that this node has led, according to its disk. Nothing else on
+    /// `terms_led` are the last consecutive terms that this node has led, according to its disk. Nothing else on
     /// the disk proves that the node led. A vote for itself is no proof, as the node may have lost the
     /// election. Nor are log entries of that term: they may come from another node, which led without an
     /// election.
-    pub(super) fn has_led_its_term(&self, led: &RangeInclusive<Term>) -> bool {
-        *led.end() > 0 && *led.end() == self.hard_state.term && self.held.is_none()
+    pub(super) fn has_led_its_term(&self, terms_led: &RangeInclusive<Term>) -> bool {
+        *terms_led.end() > 0 && *terms_led.end() == self.hard_state.term && self.repair_target.is_none()
     }
 
     /// Whether these votes make this node the leader.
@@ -156,8 +160,9 @@ impl Replica {
     /// restart during a change to a quorum of 1 would need all nodes, although a restart before or after the
     /// change does not.
     fn is_elected_by(&self, votes: &Ballots) -> bool {
-        let is_asked = |voters: &Voters| !(self.led_last && voters.need_vote_of(self.settings.node));
-        self.have_quorum_in(is_asked, votes, votes_needed)
+        let needs_quorum =
+            |voters: &Voters| !(self.was_last_leader && voters.need_vote_of(self.settings.node));
+        self.have_quorum_in(needs_quorum, votes, votes_needed)
     }
 
     /// Whether the cluster may have no other node that could replace this leader. This is possible if a write
@@ -177,22 +182,25 @@ impl Replica {
         if !self.is_elected() {
             return;
         }
+        // A replica is created without a time, so its first tick starts the timer.
         let Some(due) = self.election_due else { return self.restart_election_timer(now) };
         if now < due {
             return;
         }
-        if self.bears_with_leader(now) || self.awaits_slow_votes(now) {
+        // A new election would cure neither an overload nor a voter's slow disk.
+        if self.tolerates_leader_silence(now) || self.awaits_slow_votes(now) {
             return self.restart_election_timer(now);
         }
-        let may_ask = match self.held {
+        // A node with a damaged log cannot lead, so it asks where the other logs end instead (R8, R19).
+        let may_ask = match self.repair_target {
             Some(_) => self.may_change_hard_state() && self.is_voting(),
-            None => self.may_campaign() && !self.lets_others_go_first(now),
+            None => self.may_campaign() && !self.defers_to_higher_rank(now),
         };
         if !may_ask {
             self.leader = None; // No leader was heard for the election timeout.
             return;
         }
-        if self.held.is_some() {
+        if self.repair_target.is_some() {
             if let Role::Inquirer(Inquiry { pre_vote: false, .. }) = &self.role {
                 // This node has asked the others where their logs end, and too few have answered. They may
                 // need more time to store the new term, so the next timeout is longer.
@@ -203,7 +211,8 @@ impl Replica {
         }
         self.elections.pre_votes += 1;
         match &self.role {
-            Role::Follower(_) => self.note_silence(now),
+            Role::Follower(_) => self.note_pre_vote(now),
+            // A failed pre-vote needs no backoff, as it waits for no disk and raises no term.
             Role::Candidate(Candidate { pre_vote: false, .. }) => self.failed_campaigns += 1,
             _ => {}
         }
@@ -232,7 +241,7 @@ impl Replica {
     }
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
-        let timeout = self.timeouts.next(self.shortest_timeout());
+        let timeout = self.random.next(self.shortest_timeout());
         self.election_due = Some(now + timeout * self.election_backoff_factor());
     }
 
@@ -248,9 +257,9 @@ impl Replica {
     pub fn was_held_up(&mut self, time: Time) {
         let waits_for_others = matches!(self.role, Role::Candidate(_) | Role::Inquirer(_))
             && !is_on(Mutant::ElectionsWithoutPatience);
-        let for_others = if waits_for_others { time.min(SLOW_DISKS_MAX) } else { Time::ZERO };
+        let time_for_others = if waits_for_others { time.min(SLOW_DISK_EXTENSION_MAX) } else { Time::ZERO };
         if let Some(due) = &mut self.election_due {
-            *due += time + for_others;
+            *due += time + time_for_others;
         }
     }
 
@@ -260,7 +269,11 @@ impl Replica {
     /// question raises their term, so frequent questions would disturb elections.
     fn election_backoff_factor(&self) -> u32 {
         let failures = self.failed_inquiries.max(self.failed_campaigns);
-        if is_on(Mutant::ElectionsWithoutPatience) { 1 } else { 1 << failures.min(PATIENCE_MAX) }
+        let factor = 1 << failures.min(BACKOFF_DOUBLINGS_MAX);
+        if is_on(Mutant::ElectionsWithoutPatience) {
+            return 1;
+        }
+        factor
     }
 
     fn ask_for_votes(&mut self, now: Time, pre_vote: bool, reason: CampaignReason) {
@@ -269,11 +282,13 @@ impl Replica {
             Role::Candidate(Candidate { pre_vote, votes: Ballots::default(), answers: Ballots::default() });
         self.restart_election_timer(now);
         self.request_votes(pre_vote, reason);
+        // This node's own vote is counted like any other, as it may be a quorum by itself.
         self.count_vote(now, self.own_ballot(), true);
     }
 
     fn request_votes(&mut self, pre_vote: bool, reason: CampaignReason) {
         let request = RequestVote {
+            // A pre-vote asks about the next term without entering it (R9).
             term: if pre_vote { self.hard_state.term + 1 } else { self.hard_state.term },
             pre_vote,
             hand_over: reason == CampaignReason::LeadershipTransfer,
@@ -286,6 +301,7 @@ impl Replica {
     fn campaign(&mut self, now: Time, reason: CampaignReason) {
         self.elections.stood += 1;
         let term = self.hard_state.term + 1;
+        // The new term and this node's own vote are durable before any request leaves (R5).
         self.store_hard_state(HardState { term, voted_for: Some(self.settings.node) });
         self.note(match reason {
             CampaignReason::NoLeader => format!("starting an election for term {term}"),
@@ -302,18 +318,21 @@ impl Replica {
         if granted {
             candidate.votes.insert(from);
         }
+        // Even a refusal shows that the voter is in no later term (R10a).
         if pre_vote {
             candidate.answers.insert(from);
         }
         let Candidate { votes, answers, .. } = candidate.clone();
         if !self.is_elected_by(&votes) {
+            // Replicas that are too few to elect a leader may still let the last one continue (R10a).
             if self.have_quorum(&answers, Quorums::quorum) {
-                self.lead_on(&answers);
+                self.resume_leadership(&answers);
             }
             return;
         }
         match pre_vote {
-            true if !self.may_change_hard_state() => {} // The disk has stalled meanwhile, and cannot store a new term.
+            // The disk has stalled meanwhile, and cannot store a new term.
+            true if !self.may_change_hard_state() => {}
             true => self.campaign(now, CampaignReason::NoLeader),
             false => {
                 self.elections.won += 1;
@@ -330,20 +349,20 @@ impl Replica {
     /// If this node did not lead again, the cluster might have no leader, because an election may need more
     /// than n replicas. The n replicas need not vote for this node. For instance, a replica that repairs its
     /// log cannot vote, but needs a leader.
-    fn lead_on(&mut self, answers: &Ballots) {
-        let is_current = |silenced: &Silenced| silenced.term == self.hard_state.term;
-        let Some(Silenced { round, lease_has_ended, .. }) =
-            self.silenced.take_if(|silenced| is_current(silenced))
+    fn resume_leadership(&mut self, answers: &Ballots) {
+        let term = self.hard_state.term;
+        let Some(SuspendedLeadership { round, lease_has_ended, .. }) =
+            self.suspended_leadership.take_if(|leadership| leadership.term == term)
         else {
             return;
         };
         self.note(format!(
-            "enough nodes answer again, and no other leader was elected: this node leads term {} again",
-            self.hard_state.term
+            "enough nodes answer again, and no other leader was elected: this node leads term {term} again"
         ));
         self.lead();
         self.learn_admissions(answers);
         if let Role::Leader(leader) = &mut self.role {
+            // The term is the same, so late answers to its earlier rounds must not confirm new ones (R10a).
             leader.round = round + 1;
             leader.confirmations.lease_has_ended = lease_has_ended;
         }
@@ -356,10 +375,11 @@ impl Replica {
         let granted = self.is_elected()
             && self.may_change_hard_state()
             && match request.pre_vote {
+                // A pre-vote promises nothing, so nothing is stored, and several candidates may get one.
                 true => {
                     request.term > self.hard_state.term
                         && self.would_vote(now, request)
-                        && !self.goes_before(now, from, request)
+                        && !self.is_better_candidate(now, from, request)
                 }
                 false => self.vote(now, from, request),
             };
@@ -376,13 +396,14 @@ impl Replica {
             }
         }
         self.move_stagger(now, from, request, granted);
+        // A refusal is sent, too, as it tells a candidate of an old term about the current one (R7).
         let vote = Vote { term: self.hard_state.term, pre_vote: request.pre_vote, granted };
         self.send_ballot(from, PeerMessage::Vote(vote));
     }
 
     /// The reason why a vote was refused.
     fn refusal_reason(&self, now: Time, from: NodeId, request: &RequestVote) -> String {
-        let (last_term, last) = self.position();
+        let (last_term, last) = self.voting_position();
         if !self.is_elected() {
             "the leader is fixed by --leader, not elected".into()
         } else if !self.may_change_hard_state() {
@@ -394,16 +415,16 @@ impl Replica {
                 Some(leader) => format!("node {leader} is still the leader"),
                 None => "this node started or heard a leader only a short time ago".into(),
             }
-        } else if !self.has_all_that_counts(request) {
+        } else if !self.is_candidate_up_to_date(request) {
             let RequestVote { last_index, last_term: candidate_term, .. } = request;
-            let own = match self.held {
+            let own_log_text = match self.repair_target {
                 Some(_) => "but this node's log may have had later entries before it was damaged".into(),
                 None => {
                     format!("but this node's log is newer, and ends with entry {last} of term {last_term}")
                 }
             };
-            format!("its log ends with entry {last_index} of term {candidate_term}, {own}")
-        } else if self.goes_before(now, from, request) {
+            format!("its log ends with entry {last_index} of term {candidate_term}, {own_log_text}")
+        } else if self.is_better_candidate(now, from, request) {
             "it is this node's turn to campaign first".into()
         } else {
             match self.hard_state.voted_for {
@@ -414,15 +435,16 @@ impl Replica {
     }
 
     /// Logs that this node asks for pre-votes, and why.
-    fn note_silence(&mut self, now: Time) {
-        let needed = votes_needed(self.quorums());
-        let asks = format!("asking for pre-votes, {needed} of {} needed", self.quorums().replicas());
-        self.note(match (self.leader, self.heard_leader) {
+    fn note_pre_vote(&mut self, now: Time) {
+        let required_votes = votes_needed(self.quorums());
+        let action =
+            format!("asking for pre-votes, {required_votes} of {} needed", self.quorums().replicas());
+        self.note(match (self.leader, self.leader_heard_at) {
             (Some(leader), Some(heard)) => {
-                let silent = now.saturating_sub(heard).as_millis();
-                format!("no message from the leader, node {leader}, for {silent} ms: {asks}")
+                let silence_ms = now.saturating_sub(heard).as_millis();
+                format!("no message from the leader, node {leader}, for {silence_ms} ms: {action}")
             }
-            _ => format!("no leader is known: {asks}"),
+            _ => format!("no leader is known: {action}"),
         });
     }
 
@@ -430,7 +452,7 @@ impl Replica {
     /// have helped to commit. This node must also hear no leader, unless the leader itself asked the
     /// candidate to campaign.
     fn would_vote(&self, now: Time, request: &RequestVote) -> bool {
-        self.has_all_that_counts(request) && (request.hand_over || !self.hears_leader(now))
+        self.is_candidate_up_to_date(request) && (request.hand_over || !self.hears_leader(now))
     }
 
     fn vote(&mut self, now: Time, from: NodeId, request: &RequestVote) -> bool {
@@ -444,6 +466,7 @@ impl Replica {
         }
         let grants = self.would_vote(now, request);
         if request.term > self.hard_state.term {
+            // Term and vote are stored in one write, as the candidate waits for each sync.
             self.enter_term(now, request.term, grants.then_some(from));
             return grants;
         }
@@ -452,6 +475,7 @@ impl Replica {
         let grants = grants && self.hard_state.voted_for.is_none();
         if grants {
             self.store_hard_state(HardState { term: self.hard_state.term, voted_for: Some(from) });
+            // The candidate needs time to win before this node competes with it.
             self.restart_election_timer(now);
         }
         grants
@@ -462,9 +486,10 @@ impl Replica {
     /// answered a leader, which may still serve reads under its lease (R22).
     pub(super) fn hears_leader(&self, now: Time) -> bool {
         let timeout = self.vote_refusal_time();
-        let within = |since: Option<Time>| since.is_some_and(|since| now.saturating_sub(since) < timeout);
-        let may_have_granted = self.settings.lease.is_some() && within(Some(self.started.unwrap_or(now)));
-        self.is_leader() || within(self.heard_leader) || may_have_granted
+        let is_recent = |since: Option<Time>| since.is_some_and(|since| now.saturating_sub(since) < timeout);
+        let may_have_granted_lease =
+            self.settings.lease.is_some() && is_recent(Some(self.started_at.unwrap_or(now)));
+        self.is_leader() || is_recent(self.leader_heard_at) || may_have_granted_lease
     }
 
     pub(super) fn receive_vote(&mut self, now: Time, from: Ballot, vote: &Vote) {
@@ -474,6 +499,7 @@ impl Replica {
         if vote.term > self.hard_state.term {
             return self.enter_term(now, vote.term, None);
         }
+        // A follower sends its leader a pre-vote to say that the follower could be elected.
         if vote.pre_vote && vote.granted && vote.term == self.hard_state.term {
             self.note_offer(from.member.node);
         }
@@ -483,8 +509,8 @@ impl Replica {
         let Role::Candidate(candidate) = &self.role else { return };
         // A vote counts only if the voter is in this node's term. A pre-vote also counts if the voter is in a
         // lower term.
-        let is_for_this = vote.pre_vote || vote.term == self.hard_state.term;
-        if vote.pre_vote == candidate.pre_vote && is_for_this {
+        let is_for_this_term = vote.pre_vote || vote.term == self.hard_state.term;
+        if vote.pre_vote == candidate.pre_vote && is_for_this_term {
             self.count_vote(now, from, vote.granted);
         }
     }
@@ -498,13 +524,13 @@ impl Replica {
             return false;
         };
         requested_pre_vote.votes.insert(from);
-        let RequestedPreVote { votes, needed, deadline, .. } = requested_pre_vote.clone();
+        let RequestedPreVote { votes, required_votes, deadline, .. } = requested_pre_vote.clone();
         let is_electable = self.have_quorum(&votes, votes_needed);
-        // Only the votes of the newest members are compared with `needed`, because the leader wants a
+        // Only the votes of the newest members are compared with `required_votes`, because the leader wants a
         // successor that can also commit writes. A node that is being removed still votes, but its copies of
         // new writes do not count.
-        let counted = self.count(&self.voting.newest, &votes);
-        may_campaign && now < deadline && counted >= usize::from(needed) && is_electable
+        let vote_count = self.count_ballots(&self.voting.newest, &votes);
+        may_campaign && now < deadline && vote_count >= usize::from(required_votes) && is_electable
     }
 
     /// Ends the collection of pre-votes for which the leader had asked, because this follower has enough of
@@ -513,8 +539,9 @@ impl Replica {
     /// meanwhile hear enough replicas again, and may have accepted writes that this node lacks.
     fn use_requested_pre_vote(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
-        let campaigns = follower.requested_pre_vote.take().is_some_and(|requested| requested.campaigns);
-        if campaigns || is_on(Mutant::StandsUnasked) {
+        let should_campaign =
+            follower.requested_pre_vote.take().is_some_and(|requested| requested.should_campaign);
+        if should_campaign || is_on(Mutant::StandsUnasked) {
             return self.campaign(now, CampaignReason::LeadershipTransfer);
         }
         if let Some(leader) = self.leader {
@@ -530,22 +557,28 @@ impl Replica {
     /// other node can be elected.
     pub(super) fn receive_timeout_now(&mut self, now: Time, from: NodeId, message: &TimeoutNow) {
         let is_from_leader = message.term == self.hard_state.term && self.leader == Some(from);
-        let may_campaign = self.may_campaign() && self.held.is_none();
-        let campaigns = message.needs == 0;
-        let needed = if campaigns { votes_needed(self.quorums()) } else { message.needs };
+        let may_campaign = self.may_campaign() && self.repair_target.is_none();
+        // A leader that names a number of votes only wants to know whether this node would get them.
+        let should_campaign = message.needs == 0;
+        let required_votes = if should_campaign { votes_needed(self.quorums()) } else { message.needs };
         let Role::Follower(follower) = &mut self.role else { return };
         if !is_from_leader || !may_campaign || self.settings.leadership != Leadership::Elected {
             return;
         }
-        if campaigns && is_on(Mutant::HandOverWithoutVoters) {
-            return self.campaign(now, CampaignReason::LeadershipTransfer);
-        }
+        // This node stays a follower until it has its pre-votes, so a failed attempt does not depose the leader.
         let deadline = now + self.settings.election_timeout;
         let votes = Ballots::default();
-        follower.requested_pre_vote = Some(RequestedPreVote { votes, needed, deadline, campaigns });
+        follower.requested_pre_vote =
+            Some(RequestedPreVote { votes, required_votes, deadline, should_campaign });
+        if is_on(Mutant::HandOverWithoutVoters) && should_campaign {
+            return self.campaign(now, CampaignReason::LeadershipTransfer);
+        }
         self.elections.pre_votes += 1;
-        let wants = if campaigns { "transfers its leadership to this node" } else { "looks for a successor" };
-        self.note(format!("the leader, node {from}, {wants}: asking for pre-votes, {needed} needed"));
+        let intention =
+            if should_campaign { "transfers its leadership to this node" } else { "looks for a successor" };
+        self.note(format!(
+            "the leader, node {from}, {intention}: asking for pre-votes, {required_votes} needed"
+        ));
         self.request_votes(true, CampaignReason::LeadershipTransfer);
         // This node's own pre-vote may be enough: if the leader was removed, this node may be the only
         // member.
@@ -567,28 +600,33 @@ impl Replica {
 
     /// Becomes a follower in its current term. `leader` is `None` if the leader is not known yet.
     pub(super) fn follow(&mut self, leader: Option<NodeId>) {
-        if is_on(Mutant::VoteClearedOnLeaderChange) && self.leader != leader {
+        // The vote stays, because only a higher term clears it (R6).
+        self.role = Role::Follower(Follower::default());
+        let previous_leader = std::mem::replace(&mut self.leader, leader);
+        if is_on(Mutant::VoteClearedOnLeaderChange) && previous_leader != leader {
             self.hard_state.voted_for = None;
             self.outputs.push(super::Output::HardState(self.hard_state));
         }
-        self.role = Role::Follower(Follower::default());
-        self.leader = leader;
+        // A new term without a leader may be another failed election, so the backoff continues then.
         if leader.is_some() {
-            (self.failed_inquiries, self.failed_campaigns) = (0, 0);
-            self.led_last = false;
+            self.failed_inquiries = 0;
+            self.failed_campaigns = 0;
+            self.was_last_leader = false;
         }
     }
 
     /// Steps down because this leader hears too few replicas (R10), or its disk hangs. Remembers the term,
     /// because this node may lead in it again if no other node is elected.
-    pub(super) fn fall_silent(&mut self, now: Time, reason: &str) {
+    pub(super) fn step_down(&mut self, now: Time, reason: &str) {
+        // If n ≥ e, replicas that could let this node continue can also hold a normal election (R10a).
         if let Role::Leader(leader) = &self.role
             && self.may_be_irreplaceable()
             && !is_on(Mutant::SilenceIsForGood)
         {
-            let (term, round) = (self.hard_state.term, leader.round);
+            let term = self.hard_state.term;
+            let round = leader.round;
             let lease_has_ended = leader.confirmations.lease_has_ended;
-            self.silenced = Some(Silenced { term, round, lease_has_ended });
+            self.suspended_leadership = Some(SuspendedLeadership { term, round, lease_has_ended });
         }
         debug_assert!(self.is_leader() && self.is_elected());
         self.elections.stepped_down += 1;

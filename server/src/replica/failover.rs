@@ -36,9 +36,10 @@ impl Replica {
     }
 
     /// Notes that a node answers at its address again. If that is the leader, it may never have been gone.
-    pub(super) fn find_again(&mut self, now: Time, node: NodeId) {
+    pub(super) fn cancel_failover(&mut self, now: Time, node: NodeId) {
         if self.gone_leader == Some(node) && !is_on(Mutant::ReconnectionIgnored) {
-            if self.is_early(now) {
+            // The stagger may have brought the election forward, and the leader needs time to be heard again.
+            if self.is_in_early_failover(now) {
                 self.restart_election_timer(now);
             }
             self.gone_leader = None;
@@ -53,19 +54,24 @@ impl Replica {
     /// How long this node votes for no other node after it has heard its leader (R9, R22).
     pub(super) fn vote_refusal_time(&self) -> Time {
         let lease = self.settings.lease.unwrap_or_default();
-        match self.gone_leader {
-            Some(_) if is_on(Mutant::LeaseEndsWithConnections) => Time::ZERO,
+        let refusal_time = match self.gone_leader {
+            // A leader that only seems gone may still serve reads under its lease.
             Some(_) => lease,
             None => lease.max(self.settings.election_timeout),
+        };
+        if is_on(Mutant::LeaseEndsWithConnections) && self.gone_leader.is_some() {
+            return Time::ZERO;
         }
+        refusal_time
     }
 
     /// Whether this node refuses an early pre-vote because it is the better candidate: its log goes further,
     /// or as far and it comes first in the stagger.
-    pub(super) fn goes_before(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
-        let is_better =
-            (self.position(), candidate) > ((request.last_term, request.last_index), self.settings.node);
-        is_better && self.is_early_pre_vote(now, request) && self.is_staggered(now)
+    pub(super) fn is_better_candidate(&self, now: Time, candidate: NodeId, request: &RequestVote) -> bool {
+        // The node numbers are on opposite sides, because the lower number wins a tie.
+        let is_better = (self.voting_position(), candidate)
+            > ((request.last_term, request.last_index), self.settings.node);
+        is_better && self.is_early_pre_vote(now, request) && self.takes_part_in_stagger(now)
     }
 
     /// Moves this node's step of the stagger after it has answered a request: it makes way for a candidate that it has
@@ -77,7 +83,7 @@ impl Replica {
         request: &RequestVote,
         granted: bool,
     ) {
-        if self.goes_before(now, candidate, request) {
+        if self.is_better_candidate(now, candidate, request) {
             self.stagger_pre_vote(now);
         } else if granted && self.is_early_pre_vote(now, request) {
             self.restart_election_timer(now);
@@ -87,31 +93,40 @@ impl Replica {
     /// Brings this node's next pre-vote forward to its step of the stagger. Even the first node waits one step, in
     /// which the other followers also notice that the leader is gone.
     fn stagger_pre_vote(&mut self, now: Time) {
-        if !self.is_staggered(now) {
+        if !self.takes_part_in_stagger(now) {
             return;
         }
         let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
         let steps = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
-        let free = self.heard_leader.map_or(now, |heard| now.max(heard + self.vote_refusal_time()));
-        let staggered = free + self.settings.election_timeout / STAGGER_STEPS_PER_TIMEOUT * steps;
-        self.election_due = Some(self.election_due.map_or(staggered, |due| due.min(staggered)));
+        // Voters refuse until the lease has ended, so the steps count from then on (R22).
+        let stagger_start =
+            self.leader_heard_at.map_or(now, |heard| now.max(heard + self.vote_refusal_time()));
+        let pre_vote_due = stagger_start + self.settings.election_timeout / STAGGER_STEPS_PER_TIMEOUT * steps;
+        self.election_due = Some(self.election_due.map_or(pre_vote_due, |due| due.min(pre_vote_due)));
     }
 
-    fn is_staggered(&self, now: Time) -> bool {
-        self.may_campaign() && self.held.is_none() && !self.is_leader() && !self.lets_others_go_first(now)
+    fn takes_part_in_stagger(&self, now: Time) -> bool {
+        self.may_campaign()
+            && self.repair_target.is_none()
+            && !self.is_leader()
+            && !self.defers_to_higher_rank(now)
     }
 
     fn is_early_pre_vote(&self, now: Time, request: &RequestVote) -> bool {
-        request.pre_vote && !request.hand_over && request.term > self.hard_state.term && self.is_early(now)
+        request.pre_vote
+            && !request.hand_over
+            && request.term > self.hard_state.term
+            && self.is_in_early_failover(now)
     }
 
     /// Whether this node would still keep its vote for its leader, if that were not gone. The stagger counts only
     /// during this time, so it never holds up an election that the timeout begins.
-    fn is_early(&self, now: Time) -> bool {
+    fn is_in_early_failover(&self, now: Time) -> bool {
         self.has_lost_leader_within(now, self.settings.election_timeout)
     }
 
     fn has_lost_leader_within(&self, now: Time, time: Time) -> bool {
-        self.gone_leader.is_some() && self.heard_leader.is_some_and(|heard| now.saturating_sub(heard) < time)
+        self.gone_leader.is_some()
+            && self.leader_heard_at.is_some_and(|heard| now.saturating_sub(heard) < time)
     }
 }

@@ -35,16 +35,16 @@ pub(super) struct Follower {
     /// It is 0 if one is due for another reason, such as a sync.
     ack_round: Option<u64>,
     /// The reason why this node took no entries, if the next acknowledgement must report one.
-    blocked: Option<Obstacle>,
+    obstacle_to_report: Option<Obstacle>,
     /// Whether the log has synced since the last acknowledgement.
     has_synced: bool,
     pub(super) requested_pre_vote: Option<RequestedPreVote>,
     /// This node's request for the leader's last index, and the leader's answer. Only a node with a damaged
     /// log sends this request.
-    pub(super) asked: Option<LogEndQuestion>,
+    pub(super) log_end_question: Option<LogEndQuestion>,
     /// How long entries took to become durable, and how long the last sync took. Acknowledgements report both.
-    disk: Duration,
-    sync: Duration,
+    disk_time: Duration,
+    sync_time: Duration,
 }
 
 impl Follower {
@@ -87,7 +87,7 @@ impl Replica {
         // because reads may wait for it (R21).
         if append.round > 0 {
             follower.ack_round = follower.ack_round.max(Some(append.round));
-            follower.blocked = follower.blocked.or(self.obstacle);
+            follower.obstacle_to_report = follower.obstacle_to_report.or(self.obstacle);
         }
     }
 
@@ -155,12 +155,13 @@ impl Replica {
         if term > self.hard_state.term {
             self.enter_term(now, term, None);
         }
+        // `follow` forgets how far the logs match, so it runs only if the leader or the role changes.
         if self.leader != Some(from) || !matches!(self.role, Role::Follower(_)) {
             self.follow(Some(from));
             self.elections.followed += 1;
             self.note(format!("following node {from}, the leader of term {term}"));
         }
-        self.heard_leader = Some(now);
+        self.leader_heard_at = Some(now);
         self.gone_leader = None;
         if self.is_elected() {
             self.restart_election_timer(now);
@@ -170,11 +171,11 @@ impl Replica {
     /// Handles a part of a long message that is still arriving. If the sender is the leader, its heartbeats
     /// wait behind this message on the same connection. So the part counts as a heartbeat, and this node
     /// acknowledges it, but at most once per heartbeat interval.
-    pub(super) fn hear_part(&mut self, now: Time, from: NodeId, began: Time) {
+    pub(super) fn hear_partial_message(&mut self, now: Time, from: NodeId, began: Time) {
         let is_heard = |heard| now.saturating_sub(heard) < self.settings.heartbeat;
         let is_too_slow = now.saturating_sub(began) >= PARTS_AS_HEARTBEATS_MAX
             || self.has_deserted(from, self.hard_state.term);
-        if self.leader != Some(from) || self.heard_leader.is_some_and(is_heard) || is_too_slow {
+        if self.leader != Some(from) || self.leader_heard_at.is_some_and(is_heard) || is_too_slow {
             return;
         }
         if let Role::Follower(follower) = &mut self.role
@@ -234,8 +235,9 @@ impl Replica {
             // there could remove later entries that this node has acknowledged.
             let own_term = self.log.terms().term(entry.index);
             if own_term != Some(entry.term) {
+                // The entries before this one still match, so they may be acknowledged and committed.
                 if self.obstacle.is_some() {
-                    self.say_blocked();
+                    self.owe_obstacle_report();
                     break;
                 }
                 if let Some(conflicting_term) = own_term
@@ -247,15 +249,16 @@ impl Replica {
                 self.log.append_encoded(&entry);
                 self.note_change(entry.index, entry.membership_change());
             }
-            (index, term) = (entry.index, entry.term);
+            index = entry.index;
+            term = entry.term;
         }
         Some(index)
     }
 
     /// Tells the leader at the end of this iteration why this node takes no entries.
-    fn say_blocked(&mut self) {
+    fn owe_obstacle_report(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
-            follower.blocked = self.obstacle;
+            follower.obstacle_to_report = self.obstacle;
             follower.owe_ack();
         }
     }
@@ -264,10 +267,10 @@ impl Replica {
     /// same index. Returns false if this log's conflicting entry is committed. The log then stays as it is,
     /// and the node stops.
     fn remove_conflict(&mut self, entry: &Entry<'_>, term: Term) -> bool {
-        let Entry { index, term: other, .. } = entry;
+        let Entry { index, term: leader_term, .. } = entry;
         if *index <= self.log.commit() {
             self.outputs.push(Output::Stop(format!(
-                "entry {index} is committed with term {term}, but the leader has sent it with term {other}, \
+                "entry {index} is committed with term {term}, but the leader has sent it with term {leader_term}, \
                  so this node or the leader has lost acknowledged writes. This node stops, and has changed \
                  nothing. Keep the data directories of both nodes, compare them with 'quorate-server dump', \
                  and continue with the one that has the acknowledged writes, or restore a backup"
@@ -285,8 +288,9 @@ impl Replica {
         self.outputs.extend(self.log.flush_batch());
 
         let truncation = self.log.truncate(after);
+        // A change of the members took effect when it was appended, so it ends with its entry (R27).
         if self.members.truncate(after) {
-            self.note_members();
+            self.apply_membership();
         }
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.min(after);
@@ -305,8 +309,8 @@ impl Replica {
             follower.owe_ack();
             // One acknowledgement may cover several syncs. It reports the entry that took longest to become
             // durable.
-            follower.disk = if follower.has_synced { follower.disk.max(disk) } else { disk };
-            follower.sync = sync;
+            follower.disk_time = if follower.has_synced { follower.disk_time.max(disk) } else { disk };
+            follower.sync_time = sync;
             follower.has_synced = true;
         }
     }
@@ -317,7 +321,6 @@ impl Replica {
     /// a sign to send more entries.
     pub(super) fn acknowledge(&mut self, now: Time) {
         let term = self.hard_state.term;
-        let durable = self.log.durable();
         let applied = self.log.applied();
         let applied_ago = now.saturating_sub(self.applied_at);
         let Some(leader) = self.leader else { return };
@@ -325,20 +328,24 @@ impl Replica {
         let Some(round) = follower.ack_round.take() else { return };
 
         follower.has_synced = false;
-        let blocked = follower.blocked.take();
+        let obstacle_to_report = follower.obstacle_to_report.take();
         let matched = follower.matched;
+        // Entries after `matched` may differ from the leader's (R12).
+        let mut durable = self.log.durable().min(matched);
+        if is_on(Mutant::OldTailAcknowledged) {
+            durable = self.log.durable();
+        }
         let ack = Ack {
             term,
-            // Entries after `matched` may differ from the leader's (R12).
-            durable: if is_on(Mutant::OldTailAcknowledged) { durable } else { durable.min(matched) },
+            durable,
             applied,
             applied_ago_us: micros(applied_ago),
-            round: if blocked.is_some() { 0 } else { round },
-            disk_us: micros(follower.disk),
-            sync_us: micros(follower.sync),
+            round: if obstacle_to_report.is_some() { 0 } else { round },
+            disk_us: micros(follower.disk_time),
+            sync_us: micros(follower.sync_time),
         };
         self.send_small(leader, PeerMessage::Ack(ack));
-        if let Some(obstacle) = blocked {
+        if let Some(obstacle) = obstacle_to_report {
             self.reject(leader, matched, round, RejectReason::Blocked(obstacle));
         }
     }

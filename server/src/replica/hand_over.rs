@@ -4,7 +4,7 @@
 //! campaign at once. If no other node takes over before the deadline, the leader continues. The leader starts
 //! no transfer if the reachable replicas are too few to elect another leader. The cluster would then have no
 //! leader until more replicas return.
-//! [`succession`](super::succession) decides when a leader gives way unasked.
+//! [`succession`](super::succession) decides when a leader begins a transfer by itself.
 
 use quorate_protocol::NodeId;
 use quorate_protocol::peer::{PeerMessage, TimeoutNow};
@@ -51,10 +51,10 @@ pub enum HandOverError {
 #[derive(Clone, Debug)]
 pub(super) struct LeadershipTransfer {
     to: Option<NodeId>,
-    began: Time,
+    began_at: Time,
     deadline: Time,
     /// The time at which the leader last asked a follower to campaign.
-    asked: Option<Time>,
+    asked_at: Option<Time>,
 }
 
 impl Replica {
@@ -92,15 +92,16 @@ impl Replica {
     pub(super) fn begin_leadership_transfer(&mut self, now: Time, to: Option<NodeId>) {
         let deadline = now + TRANSFER_ELECTION_TIMEOUTS * self.settings.election_timeout;
         if let Role::Leader(leader) = &mut self.role {
-            leader.leadership_transfer = Some(LeadershipTransfer { to, began: now, deadline, asked: None });
+            leader.leadership_transfer =
+                Some(LeadershipTransfer { to, began_at: now, deadline, asked_at: None });
         }
     }
 
     /// Checks that this node or its successor reaches enough replicas that could vote. The successor's report may
     /// lack one that has just returned.
     fn check_electable(&self, now: Time, successor: NodeId) -> Result<(), HandOverError> {
-        let lack = |node| self.voting.lack_of_votes(self.vitals_of(now, node).not_voting);
-        match lack(successor).and(lack(self.settings.node)) {
+        let vote_shortfall = |node| self.voting.vote_shortfall(self.vitals_of(now, node).not_voting);
+        match vote_shortfall(successor).and(vote_shortfall(self.settings.node)) {
             Some((have, need)) => Err(HandOverError::TooFewVoters { have, need }),
             None => Ok(()),
         }
@@ -118,10 +119,11 @@ impl Replica {
         let is_draining = self.log.commit() < self.log.last() && self.leads_quorum(now);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.leadership_transfer else { return };
-        let LeadershipTransfer { to, began, asked, .. } = *transfer;
-        if is_draining && asked.is_none() {
+        let LeadershipTransfer { to, began_at, asked_at, .. } = *transfer;
+        // While the log is still being committed, new writes would wait anyway, so that time does not count.
+        if is_draining && asked_at.is_none() {
             transfer.deadline =
-                (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began + TRANSFER_TIMEOUTS_MAX * timeout);
+                (now + TRANSFER_ELECTION_TIMEOUTS * timeout).min(began_at + TRANSFER_TIMEOUTS_MAX * timeout);
         }
         if now >= transfer.deadline {
             leader.leadership_transfer = None;
@@ -129,15 +131,17 @@ impl Replica {
         }
         // For one election timeout, no other follower is asked to campaign: two candidates would take votes
         // from each other.
-        if asked.is_some_and(|asked| now < asked + timeout) {
+        if asked_at.is_some_and(|asked_at| now < asked_at + timeout) {
             return;
         }
         // If the best successor has not caught up within an election timeout, any will do.
-        let takes_any = to.is_none() && now >= began + timeout;
-        let others = self.successors(now).into_iter().map(|(_, node)| node).filter(|_| takes_any);
-        let holds_all =
+        let accepts_any_successor = to.is_none() && now >= began_at + timeout;
+        let others = self.successors(now).into_iter().map(|(_, node)| node).filter(|_| accepts_any_successor);
+        // Voters would refuse a successor whose log is shorter than theirs (R8).
+        let has_whole_log =
             |node: &NodeId| self.follower(*node).is_some_and(|progress| progress.durable == self.log.last());
-        let Some(to) = self.successor(now, to).into_iter().chain(others).find(holds_all) else { return };
+        let Some(to) = self.successor(now, to).into_iter().chain(others).find(has_whole_log) else { return };
+        // A voter may have failed since the transfer began.
         if self.check_electable(now, to).is_ok() {
             self.ask_to_campaign(now, to, 0);
         }
@@ -151,7 +155,7 @@ impl Replica {
             // (R22).
             leader.confirmations.lease_has_ended = true;
             if let Some(transfer) = &mut leader.leadership_transfer {
-                transfer.asked = Some(now);
+                transfer.asked_at = Some(now);
             }
         }
         let term = self.hard_state.term;

@@ -15,8 +15,8 @@ use super::hand_over::LeadershipTransfer;
 use super::log::longest_prefix;
 use super::membership::CHANGES_MAX;
 use super::reads::Confirmations;
-use super::repair::list;
-use super::sending::Sender;
+use super::repair::node_list_text;
+use super::sending::CheckpointSender;
 use super::voting::GroupSet;
 use super::{
     AdmitError, Flow, LogRead, Message, Output, Progress, ReadFor, Replica, Role, Standing, Tail, Terms, Time,
@@ -24,7 +24,7 @@ use super::{
 
 /// The leader retries a failed read of its log files after this number of heartbeat intervals. With the
 /// default interval, this is a second.
-const READ_AGAIN_HEARTBEATS: u32 = 20;
+const READ_RETRY_HEARTBEATS: u32 = 20;
 
 #[derive(Clone, Debug)]
 pub(super) struct Leader {
@@ -33,9 +33,9 @@ pub(super) struct Leader {
     /// Whether this leader must still store on its disk that it leads. After a restart, this record may let
     /// the node lead without an election. So it is written only once the disk has all entries of earlier
     /// terms, which may be committed.
-    is_unnoted: bool,
-    /// Whether [`Replica::may_go_on_alone`] was true at any time in this term.
-    may_go_on_alone: bool,
+    must_record_leadership: bool,
+    /// Whether [`Replica::may_skip_election`] was true at any time in this term.
+    may_skip_election: bool,
     pub(super) followers: BTreeMap<NodeId, Progress>,
     /// Whether this leader counts as a voting member. A leader that a new configuration removes goes on
     /// leading until another node can be elected, but its own copies of new writes do not count.
@@ -48,9 +48,9 @@ pub(super) struct Leader {
     /// The last round that the heartbeat interval has begun. Reads and probes begin further rounds.
     periodic_round: u64,
     /// When that round began.
-    pub(super) round_began: Option<Time>,
+    pub(super) round_began_at: Option<Time>,
     /// The time of the first tick after this node became leader.
-    since: Option<Time>,
+    leading_since: Option<Time>,
     pub(super) confirmations: Confirmations,
     pub(super) leadership_transfer: Option<LeadershipTransfer>,
 }
@@ -58,10 +58,10 @@ pub(super) struct Leader {
 impl Leader {
     /// Begins a round of heartbeats if one is due.
     pub(super) fn begin_round_if_due(&mut self, now: Time, heartbeat: Duration) {
-        if self.round_began.is_none_or(|began| now.saturating_sub(began) >= heartbeat) {
+        if self.round_began_at.is_none_or(|began| now.saturating_sub(began) >= heartbeat) {
             self.begin_round(now);
             self.periodic_round = self.round;
-            self.round_began = Some(now);
+            self.round_began_at = Some(now);
         }
     }
 
@@ -73,7 +73,7 @@ impl Leader {
 }
 
 /// The values that are the same in all appends that the leader sends in one iteration of the event loop.
-struct Head {
+struct AppendSender {
     term: Term,
     leadership: u64,
     /// The last entry that may be sent.
@@ -81,7 +81,7 @@ struct Head {
     commit: Index,
     /// Entries up to this index are applied and durable on this node. So the log files contain them, unless a
     /// checkpoint has replaced them.
-    in_files: Index,
+    last_in_files: Index,
     window_bytes_max: usize,
 }
 
@@ -90,17 +90,18 @@ impl Replica {
     /// because it may have sent entries in the old term that it never stored (R11).
     pub(super) fn lead(&mut self) {
         self.failed_campaigns = 0;
-        self.silenced = None;
-        self.led_last = false;
+        self.suspended_leadership = None;
+        self.was_last_leader = false;
         let voters: Vec<NodeId> = match &self.role {
             Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.nodes().iter().collect(),
             _ => Vec::new(),
         };
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
+        // This comes before the no-op, so that the first probe names an entry that the followers may have.
         let followers = others.map(|node| (node, self.new_progress(node))).collect();
-        let goes_on_alone = self.may_go_on_alone();
-        let is_intact = self.log.durable() == self.log.last();
-        if goes_on_alone && is_intact {
+        let may_skip_election = self.may_skip_election();
+        let is_log_durable = self.log.durable() == self.log.last();
+        if may_skip_election && is_log_durable {
             // Every election needs this node's vote. So after a restart it may lead without an election, if
             // its disk says that it led in its last term (docs/internals/replication.md#at-n--1). One write
             // must store the term, the vote and the fact that it leads. After a crash between separate writes,
@@ -108,28 +109,30 @@ impl Replica {
             self.outputs.pop_if(|output| *output == Output::HardState(self.hard_state));
             self.outputs.push(Output::Lead(self.hard_state));
         }
-        self.leaderships += 1;
+        self.leadership_count += 1;
         // A new leader first appends an empty entry. With it, the leader commits all earlier entries (R15).
         let first_of_term = self.append(&Payload::Noop);
         self.leader = Some(self.settings.node);
         self.role = Role::Leader(Leader {
             first_of_term,
-            is_unnoted: goes_on_alone && !is_intact,
-            may_go_on_alone: goes_on_alone,
+            must_record_leadership: may_skip_election && !is_log_durable,
+            may_skip_election,
             followers,
             standing: self.standing(),
-            groups: GroupSet::default(), // `count_members` sets it below.
+            groups: GroupSet::default(), // `update_followers` sets it below.
             round: 1,
             periodic_round: 0,
-            round_began: None,
-            since: None,
+            round_began_at: None,
+            leading_since: None,
             confirmations: Confirmations::default(),
             leadership_transfer: None,
         });
-        self.count_members();
+        self.update_followers();
         let term = self.hard_state.term;
-        let how = match voters.is_empty() {
-            false => format!("elected leader of term {term} with the votes of nodes {}", list(&voters)),
+        let election_text = match voters.is_empty() {
+            false => {
+                format!("elected leader of term {term} with the votes of nodes {}", node_list_text(&voters))
+            }
             true if self.is_elected() => {
                 format!(
                     "leading term {term} without an election, because no other node can have been elected"
@@ -137,11 +140,11 @@ impl Replica {
             }
             true => format!("leading term {term}, because --leader names this node"),
         };
-        self.note(format!("{how}; the log continues with entry {first_of_term}"));
+        self.note(format!("{election_text}; the log continues with entry {first_of_term}"));
     }
 
     /// Whether this node may lead again after a restart without an election, if its disk says that it led.
-    fn may_go_on_alone(&self) -> bool {
+    fn may_skip_election(&self) -> bool {
         let has_others = self.voters().any(|voters| voters.quorums.replicas() > 1);
         self.is_elected() && self.may_need_every_vote() && has_others
     }
@@ -149,28 +152,28 @@ impl Replica {
     /// What a leader knows of a follower before the follower has answered in this term.
     fn new_progress(&self, node: NodeId) -> Progress {
         let mut progress = Progress::new(self.log.last() + 1);
-        let linked = self.connected.get(&node).copied();
-        progress.incarnation = linked.or_else(|| self.members.incarnation(node));
-        progress.connected = linked.is_some();
+        let connected_incarnation = self.connected_peers.get(&node).copied();
+        progress.incarnation = connected_incarnation.or_else(|| self.members.incarnation(node));
+        progress.connected = connected_incarnation.is_some();
         progress
     }
 
     /// Stores on disk that this node leads, once the disk has all entries of earlier terms.
-    pub(super) fn note_leadership(&mut self) {
+    pub(super) fn record_leadership_if_due(&mut self) {
         if let Role::Leader(leader) = &mut self.role
-            && leader.is_unnoted
+            && leader.must_record_leadership
             && self.log.durable() + 1 >= leader.first_of_term
         {
-            leader.is_unnoted = false;
+            leader.must_record_leadership = false;
             self.outputs.push(Output::Lead(self.hard_state));
         }
     }
 
     /// Handles a new connection to a replica. If the replica's disk was replaced since the last connection,
     /// the leader forgets what it knew about the replica's log.
-    pub(super) fn connected(&mut self, member: Member) {
+    pub(super) fn note_connection(&mut self, member: Member) {
         let Member { node, incarnation } = member;
-        self.connected.insert(node, incarnation);
+        self.connected_peers.insert(node, incarnation);
         // An answer of this iteration was meant for the earlier connection, which may have led to another directory.
         self.outputs.retain(
             |output| !matches!(output, Output::Send { to, message: Message::Ballot { .. } } if *to == node),
@@ -183,41 +186,46 @@ impl Replica {
             progress.incarnation = Some(incarnation);
             progress.connect();
         });
-        self.count_members();
+        self.update_followers();
     }
 
     /// Updates the leader's list of followers, and which of them count towards quorums.
-    pub(super) fn count_members(&mut self) {
+    pub(super) fn update_followers(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let others = self.nodes().iter().filter(|node| *node != self.settings.node);
-        let new = others.filter(|node| !leader.followers.contains_key(node));
-        let new: Vec<_> = new.map(|node| (node, self.new_progress(node))).collect();
+        let new_nodes = others.filter(|node| !leader.followers.contains_key(node));
+        let new_followers: Vec<_> = new_nodes.map(|node| (node, self.new_progress(node))).collect();
         let nodes = self.nodes();
         let standing = self.standing();
         let groups = self.groups_of(self.member());
-        let may_go_on_alone = self.may_go_on_alone();
+        let may_skip_election = self.may_skip_election();
         let Role::Leader(leader) = &mut self.role else { return };
         leader.followers.retain(|node, _| nodes.contains(*node));
-        leader.followers.extend(new);
-        (leader.standing, leader.groups) = (standing, groups);
+        leader.followers.extend(new_followers);
+        leader.standing = standing;
+        leader.groups = groups;
         // After a change of the members or the quorum, an election may need every member's vote. A leader
         // that restarts in such a cluster needs no election, but only if its disk records that it led. The
         // record holds for the whole term, so it is written once.
-        leader.is_unnoted |=
-            may_go_on_alone && !std::mem::replace(&mut leader.may_go_on_alone, may_go_on_alone);
-        let linked = leader.followers.iter().map(|(node, progress)| (*node, progress.incarnation));
-        let linked: Vec<_> = linked.collect();
-        for (node, incarnation) in linked {
-            let incarnation = match is_on(Mutant::LearnerCounted) {
-                true => self.members.incarnation(node),
-                false => incarnation,
-            };
+        if may_skip_election && !leader.may_skip_election {
+            leader.may_skip_election = true;
+            leader.must_record_leadership = true;
+        }
+
+        // A follower counts by the data directory that it really has, which need not be the member's (R26).
+        let incarnations: Vec<_> =
+            leader.followers.iter().map(|(node, progress)| (*node, progress.incarnation)).collect();
+        for (node, mut incarnation) in incarnations {
+            if is_on(Mutant::LearnerCounted) {
+                incarnation = self.members.incarnation(node);
+            }
             let member = incarnation.map(|incarnation| Member { node, incarnation });
             let standing =
                 member.map_or(Standing::NonMember, |member| self.members.standing(self.log.commit(), member));
             let groups = member.map(|member| self.groups_of(member)).unwrap_or_default();
             self.with_progress(node, |progress| {
-                (progress.standing, progress.groups) = (standing, groups);
+                progress.standing = standing;
+                progress.groups = groups;
                 progress.voting = standing.counts();
             });
         }
@@ -238,8 +246,8 @@ impl Replica {
         }
         let timeout = self.settings.election_timeout;
         let progress = leader.followers.get(&node);
-        let caught_up = progress.filter(|progress| progress.is_reachable(now, timeout));
-        let Some(incarnation) = caught_up.and_then(|progress| progress.incarnation) else {
+        let reachable_progress = progress.filter(|progress| progress.is_reachable(now, timeout));
+        let Some(incarnation) = reachable_progress.and_then(|progress| progress.incarnation) else {
             return Err(AdmitError::NotCaughtUp(node));
         };
         let member = Member { node, incarnation };
@@ -253,25 +261,29 @@ impl Replica {
         // Then the admission must come first.
         let quorums = self.quorums();
         let have = self.reachable(now);
-        let waits = self.log.commit() < leader.first_of_term && have >= quorums.quorum();
+        let awaits_noop = self.log.commit() < leader.first_of_term && have >= quorums.quorum();
         // While one admission is uncommitted, no other may begin. The exception is a node whose disk was
         // replaced again: the pending admission is for a disk that is gone, and might never be committed.
-        let pending = self.members.admission_after(self.log.commit());
+        let pending_admission = self.members.admission_after(self.log.commit());
         // Like every change, an admission waits until the log records that the last configuration is committed.
         let is_configuring = self.members.lacks_settle_entry() || self.pending_changes() >= CHANGES_MAX;
-        let is_leaving = leader.leadership_transfer.is_some() && !is_on(Mutant::AdmitsWhileHandingOver);
-        if is_leaving
+        // The log must not grow while a successor catches up with it.
+        let is_handing_over = leader.leadership_transfer.is_some() && !is_on(Mutant::AdmitsWhileHandingOver);
+        if is_handing_over
             || is_configuring
-            || waits
-            || pending.is_some_and(|(_, pending)| pending.node != node || pending == member)
+            || awaits_noop
+            || pending_admission.is_some_and(|(_, pending)| pending.node != node || pending == member)
         {
             return Err(AdmitError::Busy);
         }
         // The replica will vote in the place of its node's earlier disk, so it must refuse candidates whose logs
         // are older than this leader's term or its last change (R27).
-        let held = progress.map_or(0, |progress| progress.durable);
-        let is_checked = self.members.is_configured() || !is_on(Mutant::FormerDiskVotes);
-        if is_checked && held < self.members.last_change().max(leader.first_of_term) {
+        let durable = progress.map_or(0, |progress| progress.durable);
+        let mut is_behind = durable < self.members.last_change().max(leader.first_of_term);
+        if is_on(Mutant::FormerDiskVotes) {
+            is_behind &= self.members.is_configured();
+        }
+        if is_behind {
             return Err(AdmitError::NotCaughtUp(node));
         }
         // With fewer than `need` reachable replicas, the admission might never be committed. It would then
@@ -293,23 +305,27 @@ impl Replica {
     /// timeout (Raft's CheckQuorum, R10). Another leader may have been elected, and clients should look for
     /// it.
     pub(super) fn step_down_if_alone(&mut self, now: Time) {
-        let (timeout, is_elected) = (self.silence_max(), self.is_elected());
+        let timeout = self.silence_max();
+        let is_elected = self.is_elected();
         let Role::Leader(leader) = &mut self.role else { return };
-        let since = *leader.since.get_or_insert(now);
-        if !is_elected || now.saturating_sub(since) < timeout {
+        let leading_since = *leader.leading_since.get_or_insert(now);
+        // No node can replace a fixed leader. A new leader first gives its followers a whole timeout to answer.
+        if !is_elected || now.saturating_sub(leading_since) < timeout {
             return;
         }
         // Learners do not count (R28).
         let is_heard = |progress: &Progress| progress.may_confirm() && progress.was_heard(now, timeout);
         let others = leader.followers.iter().filter(|(_, progress)| is_heard(progress));
-        let heard: NodeSet = others.map(|(node, _)| *node).chain([self.settings.node]).collect();
-        let reached = self.voters().map(|voters| (voters.among(heard), voters.quorums.read_quorum()));
-        let too_few = reached.into_iter().find(|(heard, needed)| *heard < usize::from(*needed));
-        if let Some((heard, needed)) = too_few {
+        let heard_nodes: NodeSet = others.map(|(node, _)| *node).chain([self.settings.node]).collect();
+        // While the members change, each group of voters needs its own read quorum (R27).
+        let counts =
+            self.voters().map(|voters| (voters.count_among(heard_nodes), voters.quorums.read_quorum()));
+        let shortfall = counts.into_iter().find(|(heard_count, needed)| *heard_count < usize::from(*needed));
+        if let Some((heard_count, needed)) = shortfall {
             let reason = format!(
-                "this node reaches {heard} of the {needed} nodes that a leader needs, itself included"
+                "this node reaches {heard_count} of the {needed} nodes that a leader needs, itself included"
             );
-            self.fall_silent(now, &reason);
+            self.step_down(now, &reason);
         }
     }
 
@@ -318,8 +334,9 @@ impl Replica {
     pub(super) fn has_just_become_leader(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.settings.election_timeout;
-        let is_new = leader.since.is_none_or(|since| now.saturating_sub(since) < timeout);
-        self.is_elected() && is_new && self.log.commit() < leader.first_of_term
+        let is_new_leader =
+            leader.leading_since.is_none_or(|leading_since| now.saturating_sub(leading_since) < timeout);
+        self.is_elected() && is_new_leader && self.log.commit() < leader.first_of_term
     }
 
     pub(super) fn with_progress(&mut self, node: NodeId, change: impl FnOnce(&mut Progress)) {
@@ -343,6 +360,7 @@ impl Replica {
         let last = self.log.last();
         let first_in_memory = self.log.first_in_memory();
         let Some(progress) = self.current_follower(now, from, ack.term) else { return };
+        // Counting this copy could commit an entry that does not exist.
         if ack.durable > last {
             return self.report(format!(
                 "ignoring an acknowledgement: node {} says that it has entry {}, but this leader's log ends \
@@ -350,41 +368,43 @@ impl Replica {
                 from.node, ack.durable
             ));
         }
-        let answered = progress.answered(now, ack.round);
+        let answered_round = progress.note_answer(now, ack.round);
         progress.applied = progress.applied.max(ack.applied);
-        let is_first = progress.durable == 0;
-        progress.acknowledged(ack.durable);
+        let is_first_ack = progress.durable == 0;
+        progress.note_ack(ack.durable);
+        // Only an answer to the probe's round, or a later one, shows that the logs match before `next`.
         if let Flow::Probing { round } = progress.flow
             && round != 0
-            && answered >= round
+            && answered_round >= round
         {
             let is_in_memory = progress.next >= first_in_memory;
             progress.obstacle = None;
             progress.flow = if is_in_memory { Flow::Streaming } else { Flow::Reading { pending: false } };
-            let (durable, matched) = (progress.durable, progress.next - 1);
-            self.count_as_sent(from.node, durable, matched, is_first);
+            let durable = progress.durable;
+            let matched = progress.next - 1;
+            self.count_as_sent(from.node, durable, matched, is_first_ack);
         }
     }
 
     /// Counts the entries that a follower has received, but not stored yet, as in flight. The leader forgets
     /// which entries are in flight each time it asks up to where the follower's log equals its own. Without
     /// this count, it would then send another full window of entries to a follower with a slow disk.
-    /// `is_first` says that the follower had acknowledged no entry in this term before.
-    fn count_as_sent(&mut self, to: NodeId, durable: Index, matched: Index, is_first: bool) {
+    /// `is_first_ack` says that the follower had acknowledged no entry in this term before.
+    fn count_as_sent(&mut self, to: NodeId, durable: Index, matched: Index, is_first_ack: bool) {
         if matched <= durable {
             return;
         }
-        let window = self.settings.window_bytes_max;
+        let window_bytes_max = self.settings.window_bytes_max;
         let bytes = match self.log.tail().first().is_some_and(|first| first <= durable + 1) {
             true => self.log.tail().bytes_above(durable) - self.log.tail().bytes_above(matched),
             // Some of these entries are no longer in memory, so their size is unknown. They count as a full
             // window, so that the follower gets no more entries until it has stored them. The follower's
             // first answer to a new leader is an exception. A new leader has few entries in memory, so this
             // case is common, and a full window would keep the follower from acknowledging new writes.
-            false if is_first => return,
-            false => window,
+            false if is_first_ack => return,
+            false => window_bytes_max,
         };
-        self.with_progress(to, |progress| progress.sent(matched, bytes.min(window)));
+        self.with_progress(to, |progress| progress.note_sent(matched, bytes.min(window_bytes_max)));
     }
 
     pub(super) fn receive_reject(&mut self, now: Time, from: Member, reject: &Reject) {
@@ -392,23 +412,27 @@ impl Replica {
         let Some(progress) = self.current_follower(now, from, reject.term) else { return };
         // A follower that refuses this node as its leader confirms no heartbeat round. Its answer may name a
         // round of an earlier term, because every term counts its rounds from 1.
-        let answered = match reject.reason {
+        let answered_round = match reject.reason {
             RejectReason::StaleTerm | RejectReason::NotLeader => 0,
-            _ => progress.answered(now, reject.round),
+            _ => progress.note_answer(now, reject.round),
         };
         match reject.reason {
-            RejectReason::Mismatch { hint } if progress.awaits(reject.previous_index) => {
-                let is_answer = matches!(progress.flow, Flow::Probing { round } if answered >= round);
+            RejectReason::Mismatch { hint } if progress.is_mismatch_current(reject.previous_index) => {
+                let answers_probe =
+                    matches!(progress.flow, Flow::Probing { round } if answered_round >= round);
+                // Whatever the hint says, the next probe goes back by at least one entry, so the search ends.
                 progress.next = hint.min(reject.previous_index.saturating_sub(1)) + 1;
                 progress.probe();
-                let held = progress.durable;
-                if is_answer {
-                    progress.durable = held.min(hint); // The follower has lost entries that it held.
+                let durable_before = progress.durable;
+                // Only a current answer proves that acknowledged entries are lost. Any other may be older than the
+                // acknowledgement.
+                if answers_probe {
+                    progress.durable = durable_before.min(hint);
                 }
-                if hint < held {
+                if hint < durable_before {
                     self.report(format!(
-                        "node {node} acknowledged entries up to {held}, but now has them only up to {hint}: \
-                         sending it the lost ones again. Check the disk of node {node}",
+                        "node {node} acknowledged entries up to {durable_before}, but now has them only up to \
+                         {hint}: sending it the lost ones again. Check the disk of node {node}",
                         node = from.node
                     ));
                 }
@@ -446,9 +470,9 @@ impl Replica {
                 self.enter_term(now, term, None);
                 return None;
             }
-            let own = self.hard_state.term;
+            let own_term = self.hard_state.term;
             self.report(format!(
-                "node {} has seen term {term}, but this node, which --leader names, is only in term {own}. \
+                "node {} has seen term {term}, but this node, which --leader names, is only in term {own_term}. \
                  This node's data directory may be an old copy: start the node with the current one",
                 from.node
             ));
@@ -466,14 +490,14 @@ impl Replica {
     }
 
     pub(super) fn log_read(&mut self, to: NodeId, read: LogRead) {
-        let head = self.head();
+        let sender = self.append_sender();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.followers.get_mut(&to) else { return };
         if progress.flow != (Flow::Reading { pending: true }) {
             return; // The connection was lost meanwhile, so the leader must first send a probe again.
         }
         let entries = match read {
-            LogRead::Entries(entries) if has_all(self.log.terms(), &entries) => Some(entries),
+            LogRead::Entries(entries) if log_contains_all(self.log.terms(), &entries) => Some(entries),
             LogRead::Dropped => return self.send_checkpoint(to),
             LogRead::Entries(_) | LogRead::Unreadable => None,
         };
@@ -487,59 +511,62 @@ impl Replica {
         }
         progress.flow = Flow::Reading { pending: false };
         let (last, length) = longest_prefix(entries, progress.next, limits::APPEND_BYTES_MAX);
-        let message = head.append(self.log.terms(), progress, 0, entries.slice(..length));
-        progress.sent(last, length);
+        let message = sender.append(self.log.terms(), progress, 0, entries.slice(..length));
+        progress.note_sent(last, length);
         self.outputs.push(Output::Send { to, message });
     }
 
     /// Sends every follower the entries that it has not been sent yet, as far as its window allows.
     pub(super) fn feed_followers(&mut self, now: Time) {
-        let head = self.head();
+        let append_sender = self.append_sender();
         let bytes_per_second = self.settings.transfer_bytes_per_second;
-        let read_again = READ_AGAIN_HEARTBEATS * self.settings.heartbeat;
+        let read_retry_delay = READ_RETRY_HEARTBEATS * self.settings.heartbeat;
         let Role::Leader(leader) = &mut self.role else { return };
         // A probe is an append that finds out up to where a follower's log equals the leader's. It begins a
         // new heartbeat round, so that no earlier answer is mistaken for the answer to the probe.
         if leader.followers.values().any(Progress::wants_probe) {
             leader.begin_round(now);
         }
-        let term = head.term;
-        let leadership = head.leadership;
+        let term = append_sender.term;
+        let leadership = append_sender.leadership;
         let periodic_round = leader.periodic_round;
         for (to, progress) in leader.followers.iter_mut().filter(|(_, progress)| progress.connected) {
+            // A follower that is far behind with its answers gets only the periodic rounds (R21).
             let skips_round = progress.round_sent >= periodic_round && progress.skips_read_rounds();
             let round = if skips_round { progress.round_sent } else { leader.round };
-            progress.read_again_if_due(now, read_again);
+            progress.retry_read_if_due(now, read_retry_delay);
             if progress.flow == Flow::Checkpoint {
-                let sender = Sender { now, term, leadership, round, periodic_round, bytes_per_second };
-                sender.feed(*to, progress, &mut self.outputs);
+                let checkpoint_sender =
+                    CheckpointSender { now, term, leadership, round, periodic_round, bytes_per_second };
+                checkpoint_sender.feed(*to, progress, &mut self.outputs);
             }
             if progress.wants_probe() {
                 progress.flow = Flow::Probing { round };
             }
+            // Entries would be sent in vain while it is unknown where the logs match.
             if !matches!(progress.flow, Flow::Probing { .. } | Flow::Checkpoint) {
-                head.feed(*to, progress, self.log.terms(), self.log.tail(), &mut self.outputs);
+                append_sender.feed(*to, progress, self.log.terms(), self.log.tail(), &mut self.outputs);
             }
             if progress.flow == Flow::Streaming {
                 progress.transfer = None; // The follower no longer needs the checkpoint.
             }
-            head.send_heartbeat(*to, progress, round, self.log.terms(), &mut self.outputs);
+            append_sender.send_heartbeat(*to, progress, round, self.log.terms(), &mut self.outputs);
         }
     }
 
-    fn head(&self) -> Head {
-        Head {
+    fn append_sender(&self) -> AppendSender {
+        AppendSender {
             term: self.hard_state.term,
-            leadership: self.leaderships,
+            leadership: self.leadership_count,
             last: self.last_to_send(),
             commit: self.log.commit(),
-            in_files: self.log.applied_and_durable(),
+            last_in_files: self.log.applied_and_durable(),
             window_bytes_max: self.settings.window_bytes_max,
         }
     }
 }
 
-impl Head {
+impl AppendSender {
     /// Sends a follower the entries that it lacks, as far as its window allows.
     fn feed(
         &self,
@@ -549,8 +576,9 @@ impl Head {
         tail: &Tail,
         outputs: &mut Vec<Output>,
     ) {
+        // A late rejection has moved `next` back to an entry that the follower has acknowledged.
         if progress.flow != (Flow::Reading { pending: true }) && progress.next <= progress.durable {
-            return progress.probe_after_held();
+            return progress.probe_after_durable();
         }
         if matches!(progress.flow, Flow::Unreadable { .. }) {
             return;
@@ -558,21 +586,26 @@ impl Head {
         // While entries for this follower are being read from the log files, the leader sends no later ones:
         // the follower accepts entries only in order.
         while progress.next <= self.last
-            && progress.room(self.window_bytes_max) > 0
+            && progress.window_bytes_left(self.window_bytes_max) > 0
             && progress.flow != (Flow::Reading { pending: true })
         {
             let Some((last, entries)) = tail.run(progress.next, limits::APPEND_BYTES_MAX) else {
                 progress.flow = Flow::Reading { pending: true };
                 let to = ReadFor { node: to, leadership: self.leadership };
-                let through = if is_on(Mutant::UncommittedLogSent) { Index::MAX } else { self.in_files };
-                let (from, bytes_max) = (progress.next, limits::APPEND_BYTES_MAX);
+                // Later entries may be truncated before the read ends, or may not be in the files yet.
+                let mut through = self.last_in_files;
+                if is_on(Mutant::UncommittedLogSent) {
+                    through = Index::MAX;
+                }
+                let from = progress.next;
+                let bytes_max = limits::APPEND_BYTES_MAX;
                 debug_assert!(from <= through, "entries not committed or not durable are in memory");
                 return outputs.push(Output::ReadLog { to, from, through, bytes_max });
             };
             progress.flow = Flow::Streaming;
             let bytes = entries.len();
             let message = self.append(terms, progress, 0, entries);
-            progress.sent(last, bytes);
+            progress.note_sent(last, bytes);
             outputs.push(Output::Send { to, message });
         }
         if progress.next > self.last && progress.flow == (Flow::Reading { pending: false }) {
@@ -591,13 +624,14 @@ impl Head {
         terms: &Terms,
         outputs: &mut Vec<Output>,
     ) {
-        let new_round = progress.round_sent < round;
-        let new_commit =
+        let is_new_round = progress.round_sent < round;
+        let has_new_commit =
             progress.commit_sent < self.commit && progress.is_idle() && progress.flow == Flow::Streaming;
-        if new_round || new_commit {
+        if is_new_round || has_new_commit {
             progress.round_sent = round;
-            let asked = if new_round { round } else { 0 };
-            let message = self.append(terms, progress, asked, Bytes::new());
+            // Round 0 asks for no answer, as a new commit index needs none.
+            let round_to_answer = if is_new_round { round } else { 0 };
+            let message = self.append(terms, progress, round_to_answer, Bytes::new());
             outputs.push(Output::Send { to, message });
         }
     }
@@ -623,7 +657,7 @@ impl Head {
 /// Whether this node's log contains `entries`, which were read from the log files. The files may still hold
 /// an older log: after a checkpoint is installed, a new log begins, but a slow disk may not have replaced the
 /// files yet.
-fn has_all(terms: &Terms, entries: &[u8]) -> bool {
-    let has = |entry: Entry<'_>| terms.term(entry.index) == Some(entry.term);
-    entry::iterate(entries).all(|entry| entry.is_ok_and(has)) || is_on(Mutant::UncommittedLogSent)
+fn log_contains_all(terms: &Terms, entries: &[u8]) -> bool {
+    let is_in_log = |entry: Entry<'_>| terms.term(entry.index) == Some(entry.term);
+    entry::iterate(entries).all(|entry| entry.is_ok_and(is_in_log)) || is_on(Mutant::UncommittedLogSent)
 }

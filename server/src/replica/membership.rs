@@ -123,7 +123,7 @@ impl Membership {
         admissions: Vec<(Index, Member)>,
         committed: Index,
     ) -> Self {
-        let changes = admissions.into_iter().map(|(at, member)| (at, Change::Admit(member))).collect();
+        let changes = admissions.into_iter().map(|(index, member)| (index, Change::Admit(member))).collect();
         Self { base: Roster::Formed(base), changes, committed, ..Self::default() }
     }
 
@@ -132,8 +132,8 @@ impl Membership {
     #[expect(clippy::type_complexity, reason = "the arguments of one function")]
     pub(crate) fn admissions(&self) -> Option<(&BTreeMap<NodeId, Incarnation>, Vec<(Index, Member)>, Index)> {
         let Roster::Formed(base) = &self.base else { return None };
-        let admission = |(at, change): &(Index, Change)| match change {
-            Change::Admit(member) => Some((*at, *member)),
+        let admission = |(index, change): &(Index, Change)| match change {
+            Change::Admit(member) => Some((*index, *member)),
             Change::Configure(_) => None,
         };
         let admissions = self.changes.iter().map(admission).collect::<Option<Vec<_>>>()?;
@@ -169,18 +169,24 @@ impl Membership {
             Some(MembershipChange::Configure(configuration)) => Some(Change::Configure(configuration)),
             Some(MembershipChange::Settle) | None => None,
         };
-        let place = self.changes.partition_point(|(at, _)| *at < index);
-        let before = self.changes.get(place).filter(|(at, _)| *at == index).map(|(_, change)| change);
-        if before == change.as_ref() {
+        // After a restart or damage, changes may be known before their entries arrive. So this one may be known
+        // already, and need not be the last.
+        let position = self.changes.partition_point(|(change_index, _)| *change_index < index);
+        let previous_change = self
+            .changes
+            .get(position)
+            .filter(|(change_index, _)| *change_index == index)
+            .map(|(_, change)| change);
+        if previous_change == change.as_ref() {
             return false;
         }
-        if before.is_some() {
-            self.changes.remove(place);
+        if previous_change.is_some() {
+            self.changes.remove(position);
         }
         if let Some(change) = change {
-            self.changes.insert(place, (index, change));
+            self.changes.insert(position, (index, change));
         }
-        self.forget_the_oldest();
+        self.compact_changes();
         true
     }
 
@@ -188,8 +194,8 @@ impl Membership {
     /// allowed to replace the change at `index`, although that index is committed. This is needed after a
     /// crash: the log can have an outdated entry at `index` until the leader sends the right one.
     fn is_replaced_later(&self, index: Index) -> bool {
-        let replaces = |(at, change): &(Index, Change)| {
-            (index + 1..=self.committed).contains(at) && matches!(change, Change::Configure(_))
+        let replaces = |(change_index, change): &(Index, Change)| {
+            (index + 1..=self.committed).contains(change_index) && matches!(change, Change::Configure(_))
         };
         self.changes.iter().any(replaces)
     }
@@ -203,15 +209,22 @@ impl Membership {
         if self.lacks_settle_entry() {
             self.settle = index;
         }
-        let is_before =
-            |(at, change): &&(Index, Change)| *at < index && matches!(change, Change::Configure(_));
-        let configured = self.changes.iter().rev().find(is_before).map_or(0, |(at, _)| *at);
-        self.commit(configured)
+        let is_earlier_configuration = |(change_index, change): &&(Index, Change)| {
+            *change_index < index && matches!(change, Change::Configure(_))
+        };
+        let configuration_index = self
+            .changes
+            .iter()
+            .rev()
+            .find(is_earlier_configuration)
+            .map_or(0, |(change_index, _)| *change_index);
+        self.commit(configuration_index)
     }
 
-    fn forget_the_oldest(&mut self) {
+    fn compact_changes(&mut self) {
+        // An uncommitted change must stay separate, because a truncation may undo it.
         while self.changes.len() > CHANGES_MAX && self.changes[0].0 <= self.committed {
-            self.forget_oldest();
+            self.merge_oldest_change();
         }
     }
 
@@ -220,14 +233,14 @@ impl Membership {
     /// committed. Until then, the node needs the index in case it must start from a checkpoint that is older
     /// than the change.
     pub(crate) fn without_oldest_change(&self) -> Option<Self> {
-        let mut later = self.changes.iter().skip(1).take_while(|(at, _)| *at <= self.committed);
-        later.find(|(_, change)| matches!(change, Change::Configure(_)))?;
-        let mut shorter = self.clone();
-        shorter.forget_oldest();
-        Some(shorter)
+        let mut later_changes = self.changes.iter().skip(1).take_while(|(index, _)| *index <= self.committed);
+        later_changes.find(|(_, change)| matches!(change, Change::Configure(_)))?;
+        let mut membership = self.clone();
+        membership.merge_oldest_change();
+        Some(membership)
     }
 
-    fn forget_oldest(&mut self) {
+    fn merge_oldest_change(&mut self) {
         let (index, oldest) = self.changes.remove(0);
         apply(&mut self.base, &oldest);
         // Until a log entry sets a configuration, the members are stored as in older releases, without this
@@ -238,58 +251,67 @@ impl Membership {
     /// Undoes the changes after the index `after`, except those that are known to be committed. Returns
     /// whether any change was undone.
     pub fn truncate(&mut self, after: Index) -> bool {
-        let before = self.changes.len();
+        let count_before = self.changes.len();
         let last = after.max(self.committed);
         self.changes.retain(|(index, _)| *index <= last);
         if self.settle > after {
             self.settle = 0; // The next leader records again that the configuration is committed.
         }
-        self.changes.len() < before
+        self.changes.len() < count_before
     }
 
     /// Records that all entries up to `index` are committed. Returns whether a change is among the newly
     /// committed entries.
     pub fn commit(&mut self, index: Index) -> bool {
-        let newest = self.changes.iter().rev().find(|(at, _)| *at <= index);
-        let Some((at, _)) = newest.filter(|(at, _)| *at > self.committed) else { return false };
-        self.committed = *at;
+        let newest = self.changes.iter().rev().find(|(change_index, _)| *change_index <= index);
+        let Some((change_index, _)) = newest.filter(|(change_index, _)| *change_index > self.committed)
+        else {
+            return false;
+        };
+        self.committed = *change_index;
         true
     }
 
     /// The members with which a node continues after a checkpoint that ends at `index`, before it takes the
-    /// later changes from its log. `base` holds the members in the checkpoint. `noted` holds those that this
+    /// later changes from its log. `base` holds the members in the checkpoint. `previous` holds those that this
     /// node knew before, which may include later committed changes.
-    pub fn of_checkpoint(base: Self, index: Index, noted: Option<&Self>) -> Self {
-        let Some(noted) = noted else { return base };
-        let committed = noted.committed;
-        let since = noted.changes.iter().filter(|(at, _)| *at > index && *at <= committed);
-        let mut members = Self { changes: since.cloned().collect(), committed, ..base };
-        // `noted` may contain the result of a later change without its index. That happens if the node has
-        // started from a later checkpoint, which is damaged now. Then the members in `noted` replace those of
+    pub fn of_checkpoint(base: Self, index: Index, previous: Option<&Self>) -> Self {
+        let Some(previous) = previous else { return base };
+        let committed = previous.committed;
+        // Uncommitted changes are left out, as they count only if the log still has their entries.
+        let later_changes = previous
+            .changes
+            .iter()
+            .filter(|(change_index, _)| *change_index > index && *change_index <= committed);
+        let mut members = Self { changes: later_changes.cloned().collect(), committed, ..base };
+        // `previous` may contain the result of a later change without its index. That happens if the node has
+        // started from a later checkpoint, which is damaged now. Then the members in `previous` replace those of
         // this checkpoint.
-        if committed > index && members.roster(committed) != noted.roster(committed) {
-            members.base = noted.roster(index);
+        if committed > index && members.roster(committed) != previous.roster(committed) {
+            members.base = previous.roster(index);
         }
         members
     }
 
     /// Restores the changes after the index `after`, whose entries were lost when the log was damaged. They
-    /// are taken from `noted`, the membership that this node knew before the damage. The changes may be
+    /// are taken from `previous`, the membership that this node knew before the damage. The changes may be
     /// committed, so the node must use them even before it has received their entries again.
-    pub fn add_lost(&mut self, noted: &Self, after: Index) {
-        let lost = noted.changes.iter().filter(|(at, _)| *at > after && *at > self.committed);
-        self.changes.extend(lost.cloned());
+    pub fn add_lost(&mut self, previous: &Self, after: Index) {
+        let lost_changes =
+            previous.changes.iter().filter(|(index, _)| *index > after && *index > self.committed);
+        self.changes.extend(lost_changes.cloned());
     }
 
     /// Whether `member` is a voting member at `index` of the log.
     pub fn has_at(&self, index: Index, member: Member) -> bool {
-        let mut changes = self.changes.iter().rev().filter(|(at, _)| *at <= index);
+        let mut changes = self.changes.iter().rev().filter(|(change_index, _)| *change_index <= index);
         let latest = changes.find_map(|(_, change)| change.has(member));
         latest.unwrap_or_else(|| self.base.voter(member.node) == Some(member.incarnation))
     }
 
     /// The standing of `member` if all entries up to `commit` are committed.
     pub fn standing(&self, commit: Index, member: Member) -> Standing {
+        // If the node has a vote without this member, another of its data directories has that vote.
         let is_replacement = |index| self.incarnation_at(index, member.node).is_some();
         match (self.has_committed(commit, member), self.has(member)) {
             (true, _) if self.is_being_replaced(commit, member) => Standing::Outgoing,
@@ -306,7 +328,7 @@ impl Membership {
     pub(super) fn admits(&self, after: Index, through: Index, member: Member) -> bool {
         self.changes
             .iter()
-            .any(|(at, change)| after < *at && *at <= through && *change == Change::Admit(member))
+            .any(|(index, change)| after < *index && *index <= through && *change == Change::Admit(member))
     }
 
     /// The index of the last admission of `member` that is known to be committed; 0 if there is none. If a
@@ -314,12 +336,15 @@ impl Membership {
     pub(super) fn admitted_by(&self, commit: Index, member: Member) -> Index {
         let committed = self.last_committed(commit);
         // Before a committed configuration, a crash may have brought back an admission that was truncated.
-        let is_certain = |at: Index| at <= commit || at <= committed && !self.is_replaced_later(at);
-        let is_own = |(at, change): &&(Index, Change)| *change == Change::Admit(member) && is_certain(*at);
+        let is_certain =
+            |index: Index| index <= commit || index <= committed && !self.is_replaced_later(index);
+        let is_own =
+            |(index, change): &&(Index, Change)| *change == Change::Admit(member) && is_certain(*index);
         match self.changes.iter().rev().find(is_own) {
-            Some((at, _)) => *at,
+            Some((index, _)) => *index,
             None if !self.has_at(0, member) => 0,
-            None => self.changes.first().map_or(commit, |(at, _)| commit.min(at - 1)),
+            // The member is among the initial ones, so any admission of it came before the first known change.
+            None => self.changes.first().map_or(commit, |(index, _)| commit.min(index - 1)),
         }
     }
 
@@ -331,7 +356,7 @@ impl Membership {
             Change::Admit(admitted) => admitted.node == member.node && *admitted != member,
             Change::Configure(_) => false,
         };
-        self.changes.iter().any(|(at, change)| *at > committed && replaces(change))
+        self.changes.iter().any(|(index, change)| *index > committed && replaces(change))
     }
 
     /// Whether `member` is a voting member if the commit index is `index` and uncommitted changes are
@@ -348,7 +373,9 @@ impl Membership {
     /// Whether a replica with the number `node` is a voting member, either with or without the uncommitted
     /// changes.
     pub(super) fn may_have_voter(&self, commit: Index, node: NodeId) -> bool {
-        [self.last_committed(commit), Index::MAX].iter().any(|at| self.incarnation_at(*at, node).is_some())
+        [self.last_committed(commit), Index::MAX]
+            .iter()
+            .any(|index| self.incarnation_at(*index, node).is_some())
     }
 
     /// The incarnation of `node` that is a voting member at the end of the log, uncommitted entries included.
@@ -357,10 +384,11 @@ impl Membership {
     }
 
     fn incarnation_at(&self, index: Index, node: NodeId) -> Option<Incarnation> {
-        for (_, change) in self.changes.iter().rev().filter(|(at, _)| *at <= index) {
+        for (_, change) in self.changes.iter().rev().filter(|(change_index, _)| *change_index <= index) {
             match change {
                 Change::Admit(member) if member.node == node => return Some(member.incarnation),
                 Change::Admit(_) => {}
+                // A configuration names all members, so earlier changes do not matter.
                 Change::Configure(configuration) => {
                     return configuration
                         .voters()
@@ -377,7 +405,7 @@ impl Membership {
         let mut roster = self.base.clone();
         self.changes
             .iter()
-            .take_while(|(at, _)| *at <= index)
+            .take_while(|(change_index, _)| *change_index <= index)
             .for_each(|(_, change)| apply(&mut roster, change));
         roster
     }
@@ -398,18 +426,20 @@ impl Membership {
 
     /// The index of the last change, if this change may be uncommitted. `commit` is the commit index.
     pub fn change_after(&self, commit: Index) -> Option<Index> {
-        self.changes.last().map(|(at, _)| *at).filter(|at| *at > commit.max(self.committed))
+        self.changes.last().map(|(index, _)| *index).filter(|index| *index > commit.max(self.committed))
     }
 
     /// The indexes of the changes after `committed`, in ascending order.
     pub(crate) fn changes_after(&self, committed: Index) -> impl Iterator<Item = Index> {
-        let is_skipped = |at: usize| {
+        let changes = self.changes.iter().map(|(index, _)| *index).enumerate();
+        // Each change counts, even an admission that the next one supersedes (R27).
+        let later_changes = changes.filter(move |(_, index)| *index > committed);
+        let is_skipped = |position: usize| {
             is_on(Mutant::PassingDiskCounted)
-                && matches!(&self.changes[at..], [(_, Change::Admit(admitted)), (_, Change::Admit(next)), ..]
+                && matches!(&self.changes[position..], [(_, Change::Admit(admitted)), (_, Change::Admit(next)), ..]
                     if admitted.node == next.node)
         };
-        let changes = self.changes.iter().map(|(index, _)| *index).enumerate();
-        changes.filter(move |(at, index)| *index > committed && !is_skipped(*at)).map(|(_, index)| index)
+        later_changes.filter(move |(position, _)| !is_skipped(*position)).map(|(_, index)| index)
     }
 
     /// Returns the log indexes at which to look up the former members to which this node still connects. Each
@@ -418,9 +448,9 @@ impl Membership {
     /// If a change may be uncommitted, the members before it still count in quorums. Members that the last
     /// configuration has removed may not know it yet. So this node stays connected to them until all nodes
     /// that can be elected know that this configuration is committed.
-    pub(crate) fn former_at(&self, commit: Index) -> impl Iterator<Item = Index> {
-        let unsettled = (!self.is_settled(commit)).then(|| self.configured_at());
-        let changes = self.changes_after(self.last_committed(commit)).chain(unsettled);
+    pub(crate) fn former_roster_indexes(&self, commit: Index) -> impl Iterator<Item = Index> {
+        let unsettled_change = (!self.is_settled(commit)).then(|| self.configured_at());
+        let changes = self.changes_after(self.last_committed(commit)).chain(unsettled_change);
         changes.map(|change| change.saturating_sub(1))
     }
 
@@ -433,7 +463,9 @@ impl Membership {
     /// change is at or before `index`, or is known to be committed.
     pub fn admission_after(&self, index: Index) -> Option<(Index, Member)> {
         match self.changes.last() {
-            Some((at, Change::Admit(member))) if *at > index.max(self.committed) => Some((*at, *member)),
+            Some((change_index, Change::Admit(member))) if *change_index > index.max(self.committed) => {
+                Some((*change_index, *member))
+            }
             _ => None,
         }
     }
@@ -441,7 +473,7 @@ impl Membership {
     /// The index of the last change; 0 if there was none, or if this node knows its result only from a
     /// checkpoint.
     pub(super) fn last_change(&self) -> Index {
-        self.changes.last().map_or(self.base_at, |(at, _)| *at)
+        self.changes.last().map_or(self.base_at, |(index, _)| *index)
     }
 
     /// Whether this node knows no entry `Settle` after the last configuration. A checkpoint does not say
@@ -469,7 +501,7 @@ impl Membership {
     /// which it formed, or if the entry is so old that it was forgotten.
     pub fn configured_at(&self) -> Index {
         let is_configuration = |(_, change): &&(Index, Change)| matches!(change, Change::Configure(_));
-        self.changes.iter().rev().find(is_configuration).map_or(0, |(at, _)| *at)
+        self.changes.iter().rev().find(is_configuration).map_or(0, |(index, _)| *index)
     }
 }
 

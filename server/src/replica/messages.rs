@@ -63,12 +63,12 @@ pub enum Input<'a> {
     /// The leader's log no longer has all entries after the checkpoint that is being sent to this follower.
     /// So the leader must send a newer checkpoint.
     CheckpointSuperseded(NodeId),
-    /// This node has no room for the checkpoint that it receives. This answers [`PieceCommand::OpenPart`] and
+    /// This node has no space for the checkpoint that it receives. This answers [`PieceCommand::OpenPart`] and
     /// [`PieceCommand::StorePart`].
     PartBlocked {
         /// The checkpoint's index.
         index: Index,
-        /// The reason why there is no room. This node reports it to the leader.
+        /// The reason why there is no space. This node reports it to the leader.
         obstacle: Obstacle,
     },
     /// The checkpoint that this node has received is durable and loaded. This answers
@@ -151,7 +151,7 @@ pub enum Output {
         /// one.
         verify: bool,
     },
-    /// Read or write a piece of a checkpoint. The answer is [`Input::Piece`]. A write that finds no room gets
+    /// Read or write a piece of a checkpoint. The answer is [`Input::Piece`]. A write that finds no space gets
     /// [`Input::PartBlocked`].
     Piece(PieceCommand),
     /// Check a checkpoint that has arrived completely, make it durable, and load it into memory, without

@@ -93,11 +93,11 @@ pub use settings::{HardState, Recovered, Settings, led_since};
 pub(crate) use succession::{Survey, settling_time, time_limit};
 
 use ballots::Ballot;
-use election::{Candidate, Silenced, Timeouts};
+use election::{Candidate, SuspendedLeadership, Xorshift};
 use follower::Follower;
 use leader::Leader;
 use log::ReplicaLog;
-use receiving::Receiver;
+use receiving::CheckpointReceiver;
 use repair::Inquiry;
 use succession::Succession;
 use voting::{KnownMembers, Voting};
@@ -119,23 +119,23 @@ pub struct Replica {
     /// The leader of this node's term, if known.
     leader: Option<NodeId>,
     /// When this node last heard a leader.
-    heard_leader: Option<Time>,
+    leader_heard_at: Option<Time>,
     /// The leader that this node has last heard, if its process has ended since.
     gone_leader: Option<NodeId>,
     /// The time at which this node campaigns, unless it hears a leader before.
     election_due: Option<Time>,
-    timeouts: Timeouts,
+    random: Xorshift,
     /// The time of the first tick after this node started.
-    started: Option<Time>,
+    started_at: Option<Time>,
     /// The replicas to which this node has an outgoing connection.
-    connected: BTreeMap<NodeId, Incarnation>,
+    connected_peers: BTreeMap<NodeId, Incarnation>,
     elections: ElectionStatus,
     members: Membership,
     /// The members among which quorums are counted now.
     voting: Voting,
     known_members: KnownMembers,
     /// How far this node's log may have reached before it was damaged; `None` if the log needs no repair (R8).
-    held: Option<(Term, Index)>,
+    repair_target: Option<(Term, Index)>,
     /// How many times this node has asked the others in vain where their logs end, to repair its own damaged
     /// log. The number is 0 again once the node follows a leader.
     failed_inquiries: u32,
@@ -143,10 +143,10 @@ pub struct Replica {
     failed_campaigns: u32,
     /// The last term in which this node stopped leading because it heard too few replicas. The node may lead
     /// in that term again.
-    silenced: Option<Silenced>,
+    suspended_leadership: Option<SuspendedLeadership>,
     /// Whether this node led before it restarted, and has not voted for another node or followed one since.
     /// If so, and an election needs the vote of every member, no other node can have been elected.
-    led_last: bool,
+    was_last_leader: bool,
     /// See [`withdraw`](Self::withdraw).
     has_withdrawn: bool,
     succession: Succession,
@@ -155,10 +155,10 @@ pub struct Replica {
     applied_at: Time,
     /// The number of times that this replica has become leader. Each read of the log or of a checkpoint for a
     /// follower carries this number. If it has changed when the result arrives, the result is dropped.
-    leaderships: u64,
+    leadership_count: u64,
     /// The checkpoint that this node receives as a follower. The leader sends one if its log no longer has
     /// the entries that this node lacks.
-    receiver: Receiver,
+    receiver: CheckpointReceiver,
     /// The reason why this node takes no entries; `None` if it takes them.
     obstacle: Option<Obstacle>,
     outputs: Vec<Output>,
@@ -180,32 +180,32 @@ impl Replica {
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
         let known_members = KnownMembers::of(&recovered.members, recovered.hard_state.term);
-        let led = recovered.terms_led();
+        let terms_led = recovered.terms_led();
         let mut replica = Self {
             hard_state: recovered.hard_state,
             role: Role::Follower(Follower::default()),
             leader: None,
-            heard_leader: None,
+            leader_heard_at: None,
             gone_leader: None,
             election_due: None,
-            timeouts: Timeouts::new(settings.election_seed, settings.node),
-            started: None,
-            connected: BTreeMap::new(),
+            random: Xorshift::new(settings.election_seed, settings.node),
+            started_at: None,
+            connected_peers: BTreeMap::new(),
             members: recovered.members,
             voting,
             known_members,
-            held: recovered.held,
+            repair_target: recovered.held,
             failed_inquiries: 0,
             failed_campaigns: 0,
-            silenced: None,
-            led_last: false,
+            suspended_leadership: None,
+            was_last_leader: false,
             has_withdrawn: recovered.has_withdrawn,
             succession: Succession::default(),
             elections: ElectionStatus::default(),
             log: ReplicaLog::new(recovered.terms, recovered.tail, recovered.applied),
             applied_at: Time::ZERO,
-            leaderships: 0,
-            receiver: Receiver::default(),
+            leadership_count: 0,
+            receiver: CheckpointReceiver::default(),
             obstacle: None,
             outputs: Vec::new(),
             settings,
@@ -217,14 +217,15 @@ impl Replica {
                 replica.leader = Some(node);
                 node == replica.settings.node
             }
-            Leadership::Elected => replica.goes_on_alone(&led),
+            Leadership::Elected => replica.leads_without_election(&terms_led),
         };
         if leads {
+            // This node may have sent entries of its old term that it never stored, so that term is over (R11).
             let term = replica.hard_state.term + 1;
             replica.store_hard_state(HardState { term, voted_for: Some(replica.settings.node) });
             replica.lead();
         } else {
-            replica.led_last = replica.has_led_its_term(&led) && replica.may_need_every_vote();
+            replica.was_last_leader = replica.has_led_its_term(&terms_led) && replica.may_need_every_vote();
         }
         replica
     }
@@ -236,22 +237,23 @@ impl Replica {
             Input::LogRead { to, .. }
             | Input::CheckpointOpened { to, .. }
             | Input::Piece(PieceEvent::Read { to, .. })
-                if to.leadership != self.leaderships && !is_on(Mutant::UncommittedLogSent) => {}
+                if to.leadership != self.leadership_count && !is_on(Mutant::UncommittedLogSent) => {}
             Input::Tick | Input::Message { .. } | Input::Ballot { .. } if self.has_withdrawn => {}
             Input::Tick => self.tick(now),
             Input::Connected(member) => {
-                self.find_again(now, member.node);
-                self.connected(member);
+                self.cancel_failover(now, member.node);
+                self.note_connection(member);
             }
             Input::Disconnected(node) => {
-                self.connected.remove(&node);
+                // The follower's progress is kept, as its acknowledged copies still count.
+                self.connected_peers.remove(&node);
                 self.with_progress(node, |progress| progress.disconnect());
             }
             Input::Message { from, message } => self.receive(now, from, message, 0),
             Input::Ballot { from, message, committed } => {
-                self.receive(now, from, message, self.unless_contradicted(committed));
+                self.receive(now, from, message, self.uncontradicted_index(committed));
             }
-            Input::Receiving { from, began } => self.hear_part(now, from, began),
+            Input::Receiving { from, began } => self.hear_partial_message(now, from, began),
             Input::Durable(durable) => self.synced(durable),
             Input::LogRead { to, read } => self.log_read(to.node, read),
             Input::CheckpointOpened { to, checkpoint } => self.checkpoint_opened(to.node, checkpoint),
@@ -261,7 +263,7 @@ impl Replica {
             Input::Piece(PieceEvent::Stored { index, bytes }) => self.part_stored(index, bytes),
             Input::CheckpointSuperseded(to) => self.checkpoint_superseded(to),
             Input::PartBlocked { index, obstacle } => self.part_blocked(index, obstacle),
-            Input::PartInstalled { terms, members } => self.installed(terms, members),
+            Input::PartInstalled { terms, members } => self.part_installed(terms, members),
             Input::PartDamaged(index) => self.part_damaged(index),
         }
         self.check_invariants();
@@ -357,20 +359,23 @@ impl Replica {
     pub(crate) fn take_outputs(&mut self, now: Time, can_apply: bool, outputs: &mut Vec<Output>) {
         debug_assert!(outputs.is_empty());
         if !self.receiver.is_idle() {
-            self.take_up_loaded(now, can_apply);
+            // A checkpoint may replace the log, so it takes effect before the batch is written or applied.
+            self.activate_loaded_checkpoint(now, can_apply);
         }
+        // This may append an entry, which must still get into the batch.
         self.settle_configuration();
         let log_writes = self.log.flush_batch();
-        self.note_leadership();
+        self.record_leadership_if_due();
 
         // The commit index rises first, so that the messages below can carry the new one.
-        let committed = self.advance(now, can_apply);
+        let committed_entries = self.advance(now, can_apply);
         match self.role {
             Role::Leader(_) => {
                 if self.is_handing_over() {
                     self.advance_leadership_transfer(now);
                 }
                 if self.wants_confirmation() {
+                    // A round that begins here goes out with the messages below.
                     self.advance_reads(now);
                 }
                 self.feed_followers(now);
@@ -384,15 +389,16 @@ impl Replica {
         self.outputs.extend(log_writes);
         // Applying entries takes time, so it comes after the messages to other nodes and the writes to the
         // log.
-        self.outputs.extend(committed.into_iter().map(Output::Apply));
+        self.outputs.extend(committed_entries.into_iter().map(Output::Apply));
 
-        if self.held.is_some() {
-            self.notice_repair();
-            self.ask_leader_where_its_log_ends(now);
+        if self.repair_target.is_some() {
+            self.finish_repair_if_complete();
+            self.ask_leader_for_log_end(now);
         }
         if !self.receiver.is_idle() {
-            self.go_on_receiving();
+            self.advance_incoming_checkpoint();
         }
+        // Both vectors keep their capacity, so the next iteration allocates no new one.
         std::mem::swap(&mut self.outputs, outputs);
     }
 
@@ -418,7 +424,7 @@ impl Replica {
     }
 
     fn tick(&mut self, now: Time) {
-        self.started.get_or_insert(now);
+        self.started_at.get_or_insert(now);
         match &mut self.role {
             Role::Leader(leader) => {
                 leader.begin_round_if_due(now, self.settings.heartbeat);
@@ -431,16 +437,16 @@ impl Replica {
         }
     }
 
-    fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, committed: Index) {
-        if self.obstacle == Some(Obstacle::DiskStalled) && term_of(message) > self.hard_state.term {
+    fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, admitted_by: Index) {
+        if self.obstacle == Some(Obstacle::DiskStalled) && required_term(message) > self.hard_state.term {
             // The disk could not store the new term (R5). Stepping down needs no disk, and sends the clients on.
             if self.is_leader() && self.is_elected() {
-                self.fall_silent(now, "another node has a later term");
+                self.step_down(now, "another node has a later term");
             }
             return;
         }
 
-        let ballot = Ballot { member: from, committed };
+        let ballot = Ballot { member: from, admitted_by };
         match message {
             PeerMessage::Append(append) => self.receive_append(now, from.node, append),
             PeerMessage::Ack(ack) => self.receive_ack(now, from, ack),
@@ -449,16 +455,19 @@ impl Replica {
             // That replica would take the answer for its own, so none is sent.
             PeerMessage::RequestVote(_) | PeerMessage::Inquire(_) if self.is_linked_to_another(from) => {}
             PeerMessage::RequestVote(request) => self.receive_request_vote(now, from.node, request),
-            PeerMessage::Vote(vote) if self.counts_anywhere(ballot) => self.receive_vote(now, ballot, vote),
+            PeerMessage::Vote(vote) if self.ballot_counts_in_any_group(ballot) => {
+                self.receive_vote(now, ballot, vote);
+            }
             PeerMessage::TimeoutNow(message) => self.receive_timeout_now(now, from.node, message),
             PeerMessage::Inquire(inquire) => self.receive_inquire(now, from.node, inquire),
             // The leader's answer counts even if a configuration has removed the leader, because it leads
             // until another node is elected.
             PeerMessage::Position(position)
-                if self.counts_anywhere(ballot) || self.leader == Some(from.node) =>
+                if self.ballot_counts_in_any_group(ballot) || self.leader == Some(from.node) =>
             {
                 self.receive_position(now, ballot, position);
             }
+            // The sender's data directory counts in no quorum (R26, R28).
             PeerMessage::Vote(_) | PeerMessage::Position(_) => {}
             PeerMessage::CheckpointChunk(chunk) => self.receive_chunk(now, from.node, chunk),
             PeerMessage::CheckpointAck(ack) => self.receive_checkpoint_ack(now, from, ack),
@@ -491,23 +500,26 @@ impl Replica {
     /// makes none.
     fn note_change(&mut self, index: Index, change: Option<MembershipChange>) {
         if self.members.set(index, change) {
-            self.note_members();
+            self.apply_membership();
         }
     }
 
     /// Raises the commit index. Returns committed entries that the caller must apply in this iteration.
     fn advance(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
-        let committed = match &self.role {
+        let mut commit = match &self.role {
             Role::Leader(leader) => {
                 self.committed_by_counting(leader).max(self.applied_by_a_follower(leader))
             }
-            Role::Follower(_) if is_on(Mutant::FollowerAppliesAboveCommit) => self.log.last(),
             Role::Follower(follower) => follower.commit.min(self.log.last()),
             Role::Candidate(_) | Role::Inquirer(_) => 0,
         };
-        self.log.commit_to(committed);
+        if is_on(Mutant::FollowerAppliesAboveCommit) && matches!(self.role, Role::Follower(_)) {
+            commit = self.log.last();
+        }
+        self.log.commit_to(commit);
+        // Once a change is committed, the members before it need no quorum any more (R27).
         if self.members.commit(self.log.commit()) {
-            self.note_members();
+            self.apply_membership();
         }
         self.notice_settled();
 
@@ -523,14 +535,15 @@ impl Replica {
     fn store_hard_state(&mut self, hard_state: HardState) {
         assert!(hard_state.may_follow(&self.hard_state) || is_on(Mutant::VoteClearedOnLeaderChange));
         self.hard_state = hard_state;
-        self.led_last &= hard_state.voted_for.is_none_or(|node| node == self.settings.node);
+        // A vote for another node may elect that node, even if an election needs every vote.
+        self.was_last_leader &= hard_state.voted_for.is_none_or(|node| node == self.settings.node);
         self.outputs.push(Output::HardState(hard_state));
     }
 
     /// Labels a read of the log or of a checkpoint that this leader begins for a follower. If this node stops
     /// leading before the read ends, the result is dropped.
     fn read_for(&self, node: NodeId) -> ReadFor {
-        ReadFor { node, leadership: self.leaderships }
+        ReadFor { node, leadership: self.leadership_count }
     }
 
     fn send_to_others(&mut self, message: &PeerMessage<'static>) {
@@ -559,11 +572,12 @@ impl Replica {
 }
 
 /// The term that a node must enter before it may act on a message; 0 if the message does not require this.
-fn term_of(message: &PeerMessage<'_>) -> Term {
+fn required_term(message: &PeerMessage<'_>) -> Term {
     match message {
         PeerMessage::Append(append) => append.term,
         PeerMessage::Ack(ack) => ack.term,
         PeerMessage::Reject(reject) => reject.term,
+        // A pre-vote names a term that has not begun (R9).
         PeerMessage::RequestVote(request) if request.pre_vote => 0,
         PeerMessage::RequestVote(request) => request.term,
         PeerMessage::Vote(vote) => vote.term,

@@ -33,13 +33,13 @@ pub struct Progress {
     pub durable: Index,
     /// The entry up to which the follower must repair its damaged log before it votes (R8); 0 if its log is
     /// not damaged.
-    pub(super) intact_from: Index,
+    pub(super) repair_target: Index,
     /// The last entry that the follower has applied.
     pub applied: Index,
     /// The time of the follower's last answer in this term.
     pub heard: Option<Time>,
     /// The last heartbeat round that the follower has answered in this term.
-    pub(super) answered: u64,
+    pub(super) round_answered: u64,
     /// The reason why the follower takes no entries, as it last reported. It is cleared once the follower
     /// answers without such a reason.
     pub obstacle: Option<Obstacle>,
@@ -97,10 +97,10 @@ impl Progress {
             connected: false,
             flow: Flow::Probing { round: 0 },
             durable: 0,
-            intact_from: 0,
+            repair_target: 0,
             applied: 0,
             heard: None,
-            answered: 0,
+            round_answered: 0,
             obstacle: None,
             transfer: None,
             next,
@@ -125,7 +125,7 @@ impl Progress {
     /// Whether the follower could vote for another leader: its disk can store the vote, and its log is not
     /// damaged.
     pub(super) fn may_vote(&self) -> bool {
-        self.obstacle != Some(Obstacle::DiskStalled) && self.durable >= self.intact_from
+        self.obstacle != Some(Obstacle::DiskStalled) && self.durable >= self.repair_target
     }
 
     /// Whether the follower's answers can confirm that the leader still leads. While the members change, this
@@ -142,17 +142,18 @@ impl Progress {
     /// Records that the follower has answered in this term. `round` is the heartbeat round that it answers,
     /// or 0 for none. Returns `round`, or 0 if the leader has not sent this round in this term. A follower of
     /// an older release may answer a round of an earlier term, which must not count.
-    pub(super) fn answered(&mut self, now: Time, round: u64) -> u64 {
+    pub(super) fn note_answer(&mut self, now: Time, round: u64) -> u64 {
         self.heard = Some(now);
         let round = if round <= self.round_sent || is_on(Mutant::RoundOfAnotherTerm) { round } else { 0 };
-        self.answered = self.answered.max(round);
+        self.round_answered = self.round_answered.max(round);
         round
     }
 
     /// Whether the follower answers much later than the read quorum. It then skips the rounds for reads, which would
     /// only fill its link. A probe needs an answer to the newest round.
     pub(super) fn skips_read_rounds(&self) -> bool {
-        self.round_sent > self.answered + u64::from(2 * ROUNDS_PER_TRIP)
+        // About `ROUNDS_PER_TRIP` rounds begin in one round trip of the read quorum, so this is two such trips.
+        self.round_sent > self.round_answered + u64::from(2 * ROUNDS_PER_TRIP)
             && !matches!(self.flow, Flow::Probing { .. })
     }
 
@@ -171,6 +172,7 @@ impl Progress {
     /// acknowledged may be lost.
     pub(super) fn probe(&mut self) {
         self.flow = Flow::Probing { round: 0 };
+        // The last commit index may have been lost with the appends.
         self.commit_sent = 0;
         self.in_flight.clear();
         self.in_flight_bytes = 0;
@@ -183,12 +185,13 @@ impl Progress {
         self.probe();
         self.flow = Flow::Probing { round: next_round };
         self.obstacle = Some(obstacle);
+        // The refused entries must be sent again, but not those that the follower has acknowledged.
         self.next = self.next.min(matched.saturating_add(1)).max(self.durable + 1);
     }
 
     /// Makes the leader retry a failed read of its log files after the time `pause`. Heartbeat rounds cannot
     /// measure this time, because linearizable reads begin additional rounds.
-    pub(super) fn read_again_if_due(&mut self, now: Time, pause: Time) {
+    pub(super) fn retry_read_if_due(&mut self, now: Time, pause: Time) {
         let is_unreadable = matches!(self.flow, Flow::Unreadable { .. });
         self.unreadable_since = is_unreadable.then(|| self.unreadable_since.unwrap_or(now));
         if self.unreadable_since.is_some_and(|since| now.saturating_sub(since) >= pause) {
@@ -204,7 +207,7 @@ impl Progress {
 
     /// Whether the follower's report that the logs differ at `previous` still counts. It does not if it
     /// answers an append that is older than the leader's last probe ([`Flow::Probing`]).
-    pub(super) fn awaits(&self, previous: Index) -> bool {
+    pub(super) fn is_mismatch_current(&self, previous: Index) -> bool {
         match self.flow {
             Flow::Probing { round: 0 } => false,
             Flow::Probing { .. } => previous == self.next - 1,
@@ -213,13 +216,14 @@ impl Progress {
         }
     }
 
-    pub(super) fn sent(&mut self, last: Index, bytes: usize) {
+    pub(super) fn note_sent(&mut self, last: Index, bytes: usize) {
         self.next = last + 1;
         self.in_flight.push_back((last, bytes));
         self.in_flight_bytes += bytes;
     }
 
-    pub(super) fn acknowledged(&mut self, durable: Index) {
+    pub(super) fn note_ack(&mut self, durable: Index) {
+        // A late acknowledgement must not take back a newer one.
         self.durable = self.durable.max(durable);
         while let Some((last, bytes)) = self.in_flight.front()
             && *last <= self.durable
@@ -233,13 +237,13 @@ impl Progress {
     /// if a delayed report of a log mismatch has moved `next`, the next entry to send, back to an
     /// acknowledged entry. The leader does not send such entries again, because its log may no longer hold
     /// them.
-    pub(super) fn probe_after_held(&mut self) {
+    pub(super) fn probe_after_durable(&mut self) {
         self.next = self.durable + 1;
         self.probe();
     }
 
     /// How many bytes of entries may be sent to the follower before it acknowledges more.
-    pub(super) fn room(&self, window_bytes_max: usize) -> usize {
+    pub(super) fn window_bytes_left(&self, window_bytes_max: usize) -> usize {
         window_bytes_max.saturating_sub(self.in_flight_bytes)
     }
 

@@ -76,13 +76,13 @@ pub enum ReadError {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Confirmations {
     /// Whether a read waits for the next heartbeat round.
-    pub(super) wanted: bool,
+    pub(super) is_round_wanted: bool,
     /// The last heartbeat round that began because reads waited for it.
     pub(super) round: u64,
     /// The heartbeat rounds that are not confirmed yet, each with its start time, oldest first.
-    began: VecDeque<(u64, Time)>,
+    round_starts: VecDeque<(u64, Time)>,
     /// The start time of the last confirmed heartbeat round. A lease runs from this time on.
-    leased_from: Option<Time>,
+    lease_start: Option<Time>,
     /// Whether this leader has no lease for the rest of its term, because it has asked a follower to campaign
     /// or to collect pre-votes (R22).
     pub(super) lease_has_ended: bool,
@@ -91,31 +91,33 @@ pub(super) struct Confirmations {
 impl Confirmations {
     /// Records the start of a heartbeat round, which serves all reads that wait.
     pub(super) fn note_round_start(&mut self, round: u64, now: Time) {
-        self.wanted = false;
-        if self.began.len() == ROUNDS_MAX {
-            self.began.pop_front();
+        self.is_round_wanted = false;
+        if self.round_starts.len() == ROUNDS_MAX {
+            self.round_starts.pop_front();
         }
-        self.began.push_back((round, now));
+        self.round_starts.push_back((round, now));
     }
 
     /// Ends the lease until another heartbeat round is confirmed. Rounds that have begun already do not
     /// count.
     pub(super) fn end_lease(&mut self) {
-        self.began.clear();
-        self.leased_from = None;
+        self.round_starts.clear();
+        self.lease_start = None;
     }
 
     /// Whether another round may begin beside the unconfirmed ones.
     fn may_overlap(&self, now: Time) -> bool {
-        let age = |(_, began): &(u64, Time)| now.saturating_sub(*began);
-        let round_trip = self.began.front().map_or(Duration::ZERO, age);
+        let age = |(_, start): &(u64, Time)| now.saturating_sub(*start);
+        // The age of the oldest unconfirmed round estimates the round trip.
+        let round_trip = self.round_starts.front().map_or(Duration::ZERO, age);
         let interval = ROUND_INTERVAL_MIN.max(round_trip / ROUNDS_PER_TRIP);
-        self.began.back().is_none_or(|newest| age(newest) >= interval)
+        self.round_starts.back().is_none_or(|newest| age(newest) >= interval)
     }
 
     fn note_round_confirmed(&mut self, round: u64) {
-        while let Some((_, at)) = self.began.pop_front_if(|(began, _)| *began <= round) {
-            self.leased_from = Some(at);
+        // A lease runs from the start of the round, as a follower may have answered right then (R22).
+        while let Some((_, start)) = self.round_starts.pop_front_if(|(number, _)| *number <= round) {
+            self.lease_start = Some(start);
         }
     }
 }
@@ -125,12 +127,18 @@ impl Replica {
     /// [`ReadState::Ready`].
     pub fn request_read(&mut self, now: Time) -> Result<ReadTicket, ReadError> {
         let Role::Leader(leader) = &self.role else { return Err(ReadError::NotLeader) };
-        let (commit, first_of_term) = (self.log.commit(), leader.first_of_term);
+        let commit = self.log.commit();
+        let first_of_term = leader.first_of_term;
+        // A read waits for the no-op. If that cannot be committed, a refusal is better than a timeout.
         let may_commit = || self.reachable(now) >= self.quorums().quorum();
         if commit < first_of_term && !may_commit() && !is_on(Mutant::ReadBeforeNoop) {
             return Err(ReadError::NotReady);
         }
-        let index = if is_on(Mutant::ReadBeforeNoop) { commit } else { commit.max(first_of_term) };
+        // Until its no-op is committed, a leader's commit index may lack writes of earlier leaders (R15).
+        let mut index = commit.max(first_of_term);
+        if is_on(Mutant::ReadBeforeNoop) {
+            index = commit;
+        }
         Ok(ReadTicket { index, ..self.confirm_leadership(now) })
     }
 
@@ -138,17 +146,22 @@ impl Replica {
     /// Unlike with [`request_read`](Self::request_read), the answer need not wait until entries are applied,
     /// because the log has every committed entry.
     pub(crate) fn confirm_leadership(&mut self, now: Time) -> ReadTicket {
-        let own = self.settings.node;
-        let needs_others =
-            self.voters().any(|voters| voters.quorums.read_quorum() > u8::from(voters.nodes.contains(own)));
+        let own_node = self.settings.node;
+        // If this node is a read quorum by itself, no other can be elected without its vote (R2).
+        let needs_others = self
+            .voters()
+            .any(|voters| voters.quorums.read_quorum() > u8::from(voters.nodes.contains(own_node)));
         let needs_round = self.is_elected() && needs_others && !self.has_lease(now);
-        let round = match &self.role {
-            _ if !needs_round => 0,
-            Role::Leader(leader) if is_on(Mutant::ReadJoinsRunningRound) => self.confirmed_round(leader) + 1,
-            _ => self.next_round(),
-        };
+        // A running round may have been answered before the read arrived, so only the next one counts (R21).
+        let mut round = if needs_round { self.next_round() } else { 0 };
+        if is_on(Mutant::ReadJoinsRunningRound)
+            && needs_round
+            && let Role::Leader(leader) = &self.role
+        {
+            round = self.confirmed_round(leader) + 1;
+        }
         if let Role::Leader(leader) = &mut self.role {
-            leader.confirmations.wanted |= needs_round;
+            leader.confirmations.is_round_wanted |= needs_round;
         }
         ReadTicket { term: self.hard_state.term, round, index: 0 }
     }
@@ -169,17 +182,21 @@ impl Replica {
 
     /// Whether reads wait until other replicas confirm this leader, or it has a lease to renew.
     pub(super) fn wants_confirmation(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.confirmations.wanted || self.settings.lease.is_some())
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.confirmations.is_round_wanted || self.settings.lease.is_some()
     }
 
     /// Renews the lease. If reads wait for a heartbeat round, also begins one when it is due.
     pub(super) fn advance_reads(&mut self, now: Time) {
         let Role::Leader(leader) = &self.role else { return };
-        let confirmed = self.confirmed_round(leader);
+        let confirmed_round = self.confirmed_round(leader);
         let Role::Leader(leader) = &mut self.role else { return };
         let confirmations = &mut leader.confirmations;
-        confirmations.note_round_confirmed(confirmed);
-        if confirmations.wanted && (confirmed >= confirmations.round || confirmations.may_overlap(now)) {
+        confirmations.note_round_confirmed(confirmed_round);
+        // Waiting for the last round lets more reads share the next, but would delay them on a long link.
+        if confirmations.is_round_wanted
+            && (confirmed_round >= confirmations.round || confirmations.may_overlap(now))
+        {
             leader.begin_round(now);
             leader.confirmations.round = leader.round;
             self.elections.confirmations += 1;
@@ -190,11 +207,13 @@ impl Replica {
     /// leader that is being removed has no lease: if only one other member remains, that member may restart
     /// and lead at once, although it has just confirmed this leader.
     fn has_lease(&self, now: Time) -> bool {
-        let (Role::Leader(leader), Some(lease)) = (&self.role, self.settings.lease) else { return false };
+        let Role::Leader(leader) = &self.role else { return false };
+        let Some(lease) = self.settings.lease else { return false };
         let confirmations = &leader.confirmations;
-        let usable: Duration = lease - lease / DRIFT_DIVISOR;
-        let is_running = confirmations.leased_from.is_some_and(|from| now.saturating_sub(from) < usable);
-        let may_have_one = self.counts_itself() && !confirmations.lease_has_ended;
-        is_running && may_have_one && self.log.applied() >= leader.first_of_term.max(self.log.commit())
+        let usable_lease: Duration = lease - lease / DRIFT_DIVISOR;
+        let is_running =
+            confirmations.lease_start.is_some_and(|from| now.saturating_sub(from) < usable_lease);
+        let may_hold_lease = self.counts_itself() && !confirmations.lease_has_ended;
+        is_running && may_hold_lease && self.log.applied() >= leader.first_of_term.max(self.log.commit())
     }
 }

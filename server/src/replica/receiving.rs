@@ -23,77 +23,80 @@ use super::{Membership, Output, PieceCommand, Replica, Role, Terms, Time};
 
 /// The state of the checkpoint that this follower receives.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Receiver {
-    incoming: Option<Incoming>,
+pub(super) struct CheckpointReceiver {
+    incoming: Option<IncomingCheckpoint>,
     /// Whether a disk operation for a checkpoint is running.
     is_busy: bool,
     /// The terms and members of a checkpoint that is durable and loaded. They take effect at the end of the
     /// iteration, together with the data of the checkpoint. So no read sees the new data with the old log, or the
     /// reverse.
-    loaded: Option<(Terms, Membership)>,
+    loaded_checkpoint: Option<(Terms, Membership)>,
 }
 
 /// A checkpoint that is being received.
 #[derive(Clone, Debug)]
-struct Incoming {
+struct IncomingCheckpoint {
     from: NodeId,
     index: Index,
     total_bytes: u64,
     /// The length of the checkpoint's unfinished file on this node; `None` until it is known.
-    written: Option<u64>,
+    written_bytes: Option<u64>,
     /// Bytes that have arrived, but are not written yet. They belong at the end of the checkpoint's file.
-    waiting: Vec<u8>,
+    buffer: Vec<u8>,
     /// The number of bytes that the disk is writing now. More bytes may arrive meanwhile.
-    storing: u64,
+    in_flight_bytes: u64,
     /// Whether the checkpoint's file is complete, and is being checked and loaded.
     is_installing: bool,
     /// The term and heartbeat round in which the leader asked how much of the checkpoint this node has.
     /// `None` if there is no unanswered question.
-    asked: Option<(Term, u64)>,
+    unanswered_question: Option<(Term, u64)>,
     /// Whether bytes were written since the leader was last told how many there are.
-    has_written: bool,
+    has_unreported_bytes: bool,
 }
 
-impl Incoming {
+impl IncomingCheckpoint {
     fn matches_chunk(&self, chunk: &CheckpointChunk<'_>) -> bool {
         (self.index, self.total_bytes) == (chunk.index, chunk.total_bytes)
     }
 
     /// Accepts a piece of the checkpoint if it directly follows the bytes received so far.
-    fn take(&mut self, chunk: &CheckpointChunk<'_>) {
-        let Some(written) = self.written else { return };
-        let end = written + self.storing + self.waiting.len() as u64;
-        let fits = self.waiting.len() as u64 + chunk.bytes.len() as u64 <= CHECKPOINT_WINDOW_BYTES;
-        let is_within = chunk.offset.saturating_add(chunk.bytes.len() as u64) <= self.total_bytes;
-        if chunk.offset == end && fits && is_within && !self.is_installing {
-            self.waiting.extend_from_slice(chunk.bytes);
+    fn accept_chunk(&mut self, chunk: &CheckpointChunk<'_>) {
+        let Some(written_bytes) = self.written_bytes else { return };
+        let end = written_bytes + self.in_flight_bytes + self.buffer.len() as u64;
+        let fits_window = self.buffer.len() as u64 + chunk.bytes.len() as u64 <= CHECKPOINT_WINDOW_BYTES;
+        let is_within_file = chunk.offset.saturating_add(chunk.bytes.len() as u64) <= self.total_bytes;
+        if chunk.offset == end && fits_window && is_within_file && !self.is_installing {
+            self.buffer.extend_from_slice(chunk.bytes);
         }
     }
 
-    fn ask(&mut self, term: Term, round: u64) {
-        let is_later = |asked: (Term, u64)| match is_on(Mutant::RoundOfAnotherTerm) {
-            true => round > asked.1,
-            false => (term, round) > asked,
-        };
-        if self.asked.is_none_or(is_later) {
-            self.asked = Some((term, round));
+    fn note_question(&mut self, term: Term, round: u64) {
+        // Every term counts its rounds from 1, so the term is compared first.
+        let mut is_newest = self.unanswered_question.is_none_or(|question| (term, round) > question);
+        if is_on(Mutant::RoundOfAnotherTerm) {
+            is_newest = self.unanswered_question.is_none_or(|(_, earlier_round)| round > earlier_round);
+        }
+        if is_newest {
+            self.unanswered_question = Some((term, round));
         }
     }
 
     /// The heartbeat round that the next answer to the leader must name; 0 if the leader of this term has not
     /// asked. The question of an earlier leader does not count. As every term counts its rounds from 1, an
     /// answer to it could confirm a round that the current leader has not begun yet.
-    fn take_round(&mut self, promised: Term) -> u64 {
-        let asked =
-            self.asked.take().filter(|(term, _)| *term == promised || is_on(Mutant::RoundOfAnotherTerm));
-        asked.map_or(0, |(_, round)| round)
+    fn take_round(&mut self, current_term: Term) -> u64 {
+        let question = self
+            .unanswered_question
+            .take()
+            .filter(|(term, _)| *term == current_term || is_on(Mutant::RoundOfAnotherTerm));
+        question.map_or(0, |(_, round)| round)
     }
 }
 
-impl Receiver {
+impl CheckpointReceiver {
     /// Whether this node is receiving no checkpoint, and has none that must still take effect.
     pub(super) fn is_idle(&self) -> bool {
-        self.incoming.is_none() && self.loaded.is_none()
+        self.incoming.is_none() && self.loaded_checkpoint.is_none()
     }
 
     /// Whether a complete checkpoint is being checked and loaded.
@@ -103,7 +106,7 @@ impl Receiver {
 
     /// Records that a disk operation for the checkpoint at `index` has ended. Returns this checkpoint if it
     /// is still being received.
-    fn finish_disk_operation(&mut self, index: Index) -> Option<&mut Incoming> {
+    fn finish_disk_operation(&mut self, index: Index) -> Option<&mut IncomingCheckpoint> {
         self.is_busy = false;
         self.incoming.as_mut().filter(|incoming| incoming.index == index)
     }
@@ -114,12 +117,14 @@ impl Replica {
     /// leader asks how much of the checkpoint this node has.
     pub(super) fn take_chunk(&mut self, from: NodeId, chunk: &CheckpointChunk<'_>) {
         let is_question = chunk.bytes.is_empty();
+        // This node already has all that the checkpoint contains, so the leader can go on with entries.
         if chunk.index <= self.log.commit() {
             if is_question {
                 self.acknowledge_checkpoint(from, chunk.index, chunk.round, CheckpointState::Installed);
             }
             return;
         }
+        // A checkpoint that is being installed is completely written, so an obstacle does not stop it.
         if let Some(obstacle) = self.obstacle.filter(|_| !self.receiver.is_installing()) {
             if is_question {
                 let state = CheckpointState::Blocked(obstacle);
@@ -129,15 +134,18 @@ impl Replica {
         }
         match &mut self.receiver.incoming {
             Some(incoming) if incoming.matches_chunk(chunk) => {
+                // Checkpoints of one index are equal on all replicas, so a new leader can continue the transfer.
                 incoming.from = from;
                 match is_question {
-                    true => incoming.ask(chunk.term, chunk.round),
-                    false => incoming.take(chunk),
+                    true => incoming.note_question(chunk.term, chunk.round),
+                    false => incoming.accept_chunk(chunk),
                 }
             }
             // The disk is still busy with another checkpoint, so this message is ignored. The leader will ask
             // again how much of its checkpoint this node has.
             _ if self.receiver.is_busy => {}
+            // Only a question begins a transfer, because the file may exist in part, and the leader must first
+            // learn its length.
             _ if is_question => self.begin_receiving(from, chunk),
             _ => {}
         }
@@ -146,16 +154,16 @@ impl Replica {
     fn begin_receiving(&mut self, from: NodeId, chunk: &CheckpointChunk<'_>) {
         let CheckpointChunk { term, index, total_bytes, round, .. } = *chunk;
         self.receiver.is_busy = true;
-        self.receiver.incoming = Some(Incoming {
+        self.receiver.incoming = Some(IncomingCheckpoint {
             from,
             index,
             total_bytes,
-            written: None,
-            waiting: Vec::new(),
-            storing: 0,
+            written_bytes: None,
+            buffer: Vec::new(),
+            in_flight_bytes: 0,
             is_installing: false,
-            asked: Some((term, round)),
-            has_written: false,
+            unanswered_question: Some((term, round)),
+            has_unreported_bytes: false,
         });
         self.outputs.push(Output::Piece(PieceCommand::OpenPart { index, total_bytes }));
     }
@@ -163,22 +171,24 @@ impl Replica {
     /// Records that the file of the checkpoint at `index` now has this many bytes.
     pub(super) fn part_stored(&mut self, index: Index, bytes: u64) {
         if let Some(incoming) = self.receiver.finish_disk_operation(index) {
-            let expected = incoming.written.unwrap_or(0) + std::mem::take(&mut incoming.storing);
-            if bytes != expected {
-                incoming.waiting.clear(); // The waiting bytes do not continue the file.
+            let expected_bytes =
+                incoming.written_bytes.unwrap_or(0) + std::mem::take(&mut incoming.in_flight_bytes);
+            if bytes != expected_bytes {
+                incoming.buffer.clear(); // The waiting bytes do not continue the file.
             }
             // If the file is longer than the checkpoint, it has wrong content. The final check of the
             // checksums will find that.
-            incoming.written = Some(bytes.min(incoming.total_bytes));
-            incoming.has_written = true;
+            incoming.written_bytes = Some(bytes.min(incoming.total_bytes));
+            incoming.has_unreported_bytes = true;
         }
     }
 
-    /// Gives up receiving a checkpoint, because this node has no room for it, and tells the leader.
+    /// Gives up receiving a checkpoint, because this node has no space for it, and tells the leader.
     pub(super) fn part_blocked(&mut self, index: Index, obstacle: Obstacle) {
-        let promised = self.hard_state.term;
+        let current_term = self.hard_state.term;
         if let Some(incoming) = self.receiver.finish_disk_operation(index) {
-            let (from, round) = (incoming.from, incoming.take_round(promised));
+            let from = incoming.from;
+            let round = incoming.take_round(current_term);
             self.receiver.incoming = None;
             self.acknowledge_checkpoint(from, index, round, CheckpointState::Blocked(obstacle));
         }
@@ -186,7 +196,7 @@ impl Replica {
 
     /// Gives up a checkpoint whose checksums were wrong, and tells the leader. The file was removed.
     pub(super) fn part_damaged(&mut self, index: Index) {
-        if let Some(Incoming { from, .. }) = self.receiver.finish_disk_operation(index) {
+        if let Some(IncomingCheckpoint { from, .. }) = self.receiver.finish_disk_operation(index) {
             let from = *from;
             self.receiver.incoming = None;
             self.acknowledge_checkpoint(from, index, 0, CheckpointState::Damaged);
@@ -194,15 +204,15 @@ impl Replica {
     }
 
     /// Keeps a checkpoint that is durable and loaded. It takes effect at the end of this iteration.
-    pub(super) fn installed(&mut self, terms: Terms, members: Membership) {
-        self.receiver.loaded = Some((terms, members));
+    pub(super) fn part_installed(&mut self, terms: Terms, members: Membership) {
+        self.receiver.loaded_checkpoint = Some((terms, members));
     }
 
     /// Puts the loaded checkpoint into effect, and tells the leader. A node drops the checkpoint instead if
     /// it leads by now, or has committed the same entries already. But unless it `can_apply` them, it needs the
     /// checkpoint in their place.
-    pub(super) fn take_up_loaded(&mut self, now: Time, can_apply: bool) {
-        let Some((terms, members)) = self.receiver.loaded.take() else { return };
+    pub(super) fn activate_loaded_checkpoint(&mut self, now: Time, can_apply: bool) {
+        let Some((terms, members)) = self.receiver.loaded_checkpoint.take() else { return };
         let index = terms.last();
         let from = self.receiver.finish_disk_operation(index).map(|incoming| incoming.from);
         self.receiver.incoming = None;
@@ -210,6 +220,7 @@ impl Replica {
         if index > self.log.commit() && !self.is_leader() || is_unapplied && !can_apply {
             self.continue_after_checkpoint(now, terms, members);
         }
+        // Even if the checkpoint was dropped, its sender must stop the transfer.
         if let Some(from) = from {
             self.acknowledge_checkpoint(from, index, 0, CheckpointState::Installed);
         }
@@ -224,12 +235,13 @@ impl Replica {
             !self.log.contains(index, terms.last_term()) || is_on(Mutant::MatchingLogRestarted);
         if replaces_log {
             let members = Membership::of_checkpoint(members, index, Some(&self.members));
-            let noted = std::mem::replace(&mut self.members, members);
-            if self.held.is_some() {
-                self.members.add_lost(&noted, index);
+            let previous_members = std::mem::replace(&mut self.members, members);
+            // Later changes that a damaged log has lost may be committed, so they still count.
+            if self.repair_target.is_some() {
+                self.members.add_lost(&previous_members, index);
             }
             self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
-            self.note_members();
+            self.apply_membership();
             self.log.restore(terms);
         } else {
             self.log.fast_forward(index);
@@ -244,28 +256,32 @@ impl Replica {
 
     /// Starts the next disk operation for the checkpoint, if none is running. Also tells the leader how much
     /// is written.
-    pub(super) fn go_on_receiving(&mut self) {
-        let (is_busy, promised) = (self.receiver.is_busy, self.hard_state.term);
-        let is_needless =
-            |incoming: &Incoming| incoming.index <= self.log.commit() && !incoming.is_installing;
-        if self.is_leader() || self.receiver.incoming.as_ref().is_some_and(is_needless) {
+    pub(super) fn advance_incoming_checkpoint(&mut self) {
+        let is_busy = self.receiver.is_busy;
+        let current_term = self.hard_state.term;
+        // Appends may have overtaken the transfer, and a leader has all committed entries (R8).
+        let is_obsolete =
+            |incoming: &IncomingCheckpoint| incoming.index <= self.log.commit() && !incoming.is_installing;
+        if self.is_leader() || self.receiver.incoming.as_ref().is_some_and(is_obsolete) {
             self.receiver.incoming = None;
         }
         let Some(incoming) = &mut self.receiver.incoming else { return };
-        let Incoming { from, index, total_bytes, .. } = *incoming;
-        let Some(written) = incoming.written else { return };
-        let is_written = !is_busy && incoming.waiting.is_empty();
-        let is_asked = incoming.asked.is_some() && (is_written || incoming.is_installing);
-        if std::mem::take(&mut incoming.has_written) || is_asked {
-            let round = if is_asked { incoming.take_round(promised) } else { 0 };
-            self.acknowledge_checkpoint(from, index, round, CheckpointState::Received(written));
+        let IncomingCheckpoint { from, index, total_bytes, .. } = *incoming;
+        let Some(written_bytes) = incoming.written_bytes else { return };
+        // The leader continues at the offset in the answer. So the answer waits until all received bytes are
+        // written, or they would be sent twice.
+        let is_flushed = !is_busy && incoming.buffer.is_empty();
+        let is_answer_due = incoming.unanswered_question.is_some() && (is_flushed || incoming.is_installing);
+        if std::mem::take(&mut incoming.has_unreported_bytes) || is_answer_due {
+            let round = if is_answer_due { incoming.take_round(current_term) } else { 0 };
+            self.acknowledge_checkpoint(from, index, round, CheckpointState::Received(written_bytes));
         }
         let Some(incoming) = self.receiver.incoming.as_mut().filter(|_| !is_busy) else { return };
-        let output = if !incoming.waiting.is_empty() {
-            let bytes = Bytes::from(std::mem::take(&mut incoming.waiting));
-            incoming.storing = bytes.len() as u64;
-            Output::Piece(PieceCommand::StorePart { index, offset: written, bytes })
-        } else if written == total_bytes {
+        let output = if !incoming.buffer.is_empty() {
+            let bytes = Bytes::from(std::mem::take(&mut incoming.buffer));
+            incoming.in_flight_bytes = bytes.len() as u64;
+            Output::Piece(PieceCommand::StorePart { index, offset: written_bytes, bytes })
+        } else if written_bytes == total_bytes {
             incoming.is_installing = true;
             Output::InstallPart { index }
         } else {

@@ -46,19 +46,19 @@ impl Roster {
         }
     }
 
-    /// The number of voting members, and how many of them must hold a write. `formed` are the quorums with
+    /// The number of voting members, and how many of them must hold a write. `initial_quorums` are the quorums with
     /// which the cluster formed.
-    pub(super) fn quorums(&self, formed: Quorums) -> Quorums {
+    pub(super) fn quorums(&self, initial_quorums: Quorums) -> Quorums {
         match self {
-            Self::Formed(_) => formed,
+            Self::Formed(_) => initial_quorums,
             Self::Configured(configuration) => configuration.quorums(),
         }
     }
 
-    /// All members, learners included. `formed` are the nodes that formed the cluster.
-    pub(super) fn nodes(&self, formed: NodeSet) -> NodeSet {
+    /// All members, learners included. `initial_nodes` are the nodes that formed the cluster.
+    pub(super) fn nodes(&self, initial_nodes: NodeSet) -> NodeSet {
         match self {
-            Self::Formed(_) => formed,
+            Self::Formed(_) => initial_nodes,
             Self::Configured(configuration) => configuration.nodes(),
         }
     }
@@ -77,10 +77,10 @@ impl Roster {
                 };
                 // An admission only replaces the disk of a voting member. So the configuration stays valid,
                 // and this does not fail.
-                if let Ok(changed) =
+                if let Ok(new_configuration) =
                     configuration.clone_with(configuration.members().iter().map(admit).collect())
                 {
-                    *configuration = changed;
+                    *configuration = new_configuration;
                 }
             }
         }

@@ -38,16 +38,16 @@ pub struct Transfer {
     /// The number of bytes that the follower has reported as written.
     pub acknowledged: u64,
     /// The offset of the next piece to send.
-    next: u64,
+    next_offset: u64,
     /// Whether a read of the checkpoint is under way.
     is_reading: bool,
     /// Whether the leader is asking the follower how many bytes it has. `None`: no. `Some(0)`: yes, but the
     /// question was not sent yet. Any other number: the heartbeat round in which the question was first sent.
-    asking: Option<u64>,
+    question_round: Option<u64>,
     /// Whether the follower has answered since the last periodic heartbeat.
     is_heard: bool,
     /// The earliest time of the next read. It keeps the transfer within its rate.
-    due: Time,
+    next_read_at: Time,
 }
 
 /// A checkpoint that can be sent.
@@ -64,61 +64,70 @@ impl Transfer {
         Self {
             checkpoint: None,
             acknowledged: 0,
-            next: 0,
+            next_offset: 0,
             is_reading: false,
-            asking: Some(0),
+            question_round: Some(0),
             is_heard: false,
-            due: Time::ZERO,
+            next_read_at: Time::ZERO,
         }
     }
 
     /// Restarts the transfer with a checkpoint that has just been opened.
     fn open(&mut self, checkpoint: Checkpoint) {
+        // A read of the previous checkpoint may still be running, and only one may run at a time.
         *self = Self { checkpoint: Some(checkpoint), is_reading: self.is_reading, ..Self::opening() };
     }
 
     /// Makes the leader ask how many bytes the follower has, because pieces on their way may be lost.
     fn ask(&mut self) {
-        self.asking = Some(0);
+        self.question_round = Some(0);
     }
 
     /// Records that the follower has written `bytes` in total. `round` is the heartbeat round in which the
     /// leader asked for this, or 0 if the follower reports it without a question.
     fn note_received_bytes(&mut self, bytes: u64, round: u64) {
         self.is_heard = true;
-        match self.asking {
-            Some(first) if first > 0 && round >= first => {
+        match self.question_round {
+            // Pieces beyond the answer were lost, so the transfer continues from there.
+            Some(first_round) if first_round > 0 && round >= first_round => {
                 self.acknowledged = bytes;
-                self.next = bytes;
-                self.asking = None;
+                self.next_offset = bytes;
+                self.question_round = None;
             }
+            // This report does not answer the question, so more pieces may have arrived since.
             Some(_) => {}
-            None => self.acknowledged = self.acknowledged.max(bytes.min(self.next)),
+            None => self.acknowledged = self.acknowledged.max(bytes.min(self.next_offset)),
         }
     }
 
     /// The next read, if one is due: the checkpoint's index, the offset, and the maximum length.
     fn next_read(&mut self, now: Time, bytes_per_second: u64) -> Option<(Index, u64, usize)> {
         let Checkpoint { index, bytes } = self.checkpoint?;
-        let left = bytes - self.next;
-        let room = CHECKPOINT_WINDOW_BYTES.saturating_sub(self.next - self.acknowledged).min(READ_BYTES);
+        let bytes_left = bytes - self.next_offset;
+        let window_bytes_left =
+            CHECKPOINT_WINDOW_BYTES.saturating_sub(self.next_offset - self.acknowledged).min(READ_BYTES);
         // Small reads are avoided, because each read goes to another thread and back.
-        let is_full = room < left.min(limits::CHECKPOINT_CHUNK_BYTES_MAX as u64);
-        if self.is_reading || self.asking.is_some() || left == 0 || is_full || now < self.due {
+        let is_window_full = window_bytes_left < bytes_left.min(limits::CHECKPOINT_CHUNK_BYTES_MAX as u64);
+        if self.is_reading
+            || self.question_round.is_some()
+            || bytes_left == 0
+            || is_window_full
+            || now < self.next_read_at
+        {
             return None;
         }
-        let length = left.min(room);
+        let length = bytes_left.min(window_bytes_left);
         if bytes_per_second > 0 {
-            let takes = Time::from_secs_f64(length as f64 / bytes_per_second as f64);
-            self.due = self.due.max(now.saturating_sub(CATCH_UP_BURST_MAX)) + takes;
+            let send_time = Time::from_secs_f64(length as f64 / bytes_per_second as f64);
+            self.next_read_at = self.next_read_at.max(now.saturating_sub(CATCH_UP_BURST_MAX)) + send_time;
         }
         self.is_reading = true;
-        Some((index, self.next, length as usize))
+        Some((index, self.next_offset, length as usize))
     }
 }
 
 /// The values that are the same for all transfers in one iteration of the event loop.
-pub(super) struct Sender {
+pub(super) struct CheckpointSender {
     pub(super) now: Time,
     pub(super) term: Term,
     pub(super) leadership: u64,
@@ -127,7 +136,7 @@ pub(super) struct Sender {
     pub(super) bytes_per_second: u64,
 }
 
-impl Sender {
+impl CheckpointSender {
     /// Asks the follower how many bytes of the checkpoint it has, or reads the next bytes to send.
     pub(super) fn feed(&self, to: NodeId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         // The rounds for reads follow each other too quickly to show that a follower is silent.
@@ -138,17 +147,19 @@ impl Sender {
         // The leader asks the follower for its progress only if no read of the checkpoint is under way. Bytes
         // that are read while a question is unanswered are dropped, so a slow read could be wasted every
         // time.
-        if is_silent && !transfer.is_reading && transfer.asking.is_none() {
+        if is_silent && !transfer.is_reading && transfer.question_round.is_none() {
             transfer.ask();
         }
-        if let Some(first) = &mut transfer.asking {
-            if *first == 0 || is_new_round {
-                *first = if *first == 0 { self.round } else { *first };
+        if let Some(first_round) = &mut transfer.question_round {
+            // The question may be lost, so it is repeated. The first round is kept, so that a slow answer still
+            // counts.
+            if *first_round == 0 || is_new_round {
+                *first_round = if *first_round == 0 { self.round } else { *first_round };
                 let question = CheckpointChunk {
                     term: self.term,
                     index,
                     total_bytes: bytes,
-                    offset: transfer.next,
+                    offset: transfer.next_offset,
                     round: self.round,
                     bytes: &[],
                 };
@@ -187,6 +198,7 @@ impl Replica {
         let Some(progress) = leader.followers.get_mut(&to) else { return };
         match (&mut progress.transfer, checkpoint) {
             (Some(transfer), Some(checkpoint)) => transfer.open(checkpoint),
+            // No checkpoint can be sent now. The leader retries as after a failed read of its log.
             (transfer, None) => {
                 *transfer = None;
                 if progress.flow == Flow::Checkpoint {
@@ -209,10 +221,10 @@ impl Replica {
         let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else {
             return self.open_checkpoint(to, true); // The caller has logged why the read failed.
         };
-        if flow != Flow::Checkpoint || transfer.asking.is_some() || transfer.next != offset {
+        if flow != Flow::Checkpoint || transfer.question_round.is_some() || transfer.next_offset != offset {
             return; // The connection was lost meanwhile, so the leader asks the follower how much it has.
         }
-        transfer.next += bytes.len() as u64;
+        transfer.next_offset += bytes.len() as u64;
         let total_bytes = checkpoint.bytes;
         for start in (0..bytes.len()).step_by(limits::CHECKPOINT_CHUNK_BYTES_MAX) {
             let bytes = bytes.slice(start..bytes.len().min(start + limits::CHECKPOINT_CHUNK_BYTES_MAX));
@@ -226,6 +238,7 @@ impl Replica {
     /// the current one.
     pub(super) fn checkpoint_superseded(&mut self, to: NodeId) {
         let Some(progress) = self.progress(to) else { return };
+        // A transfer that has not opened its checkpoint yet has nothing to replace.
         if progress.transfer.is_none_or(|transfer| transfer.checkpoint.is_none()) {
             return;
         }
@@ -239,7 +252,7 @@ impl Replica {
     pub(super) fn receive_checkpoint_ack(&mut self, now: Time, from: Member, ack: &CheckpointAck) {
         let Some(progress) = self.current_follower(now, from, ack.term) else { return };
         let from = from.node;
-        let round = progress.answered(now, ack.round);
+        let round = progress.note_answer(now, ack.round);
         let flow = progress.flow;
         let Some(transfer) = &mut progress.transfer else { return };
         let Some(checkpoint) = transfer.checkpoint.filter(|checkpoint| checkpoint.index == ack.index) else {
@@ -251,6 +264,7 @@ impl Replica {
         match ack.state {
             CheckpointState::Received(bytes) => {
                 progress.obstacle = None;
+                // The number comes from a peer, and must not move the offset beyond the file.
                 transfer.note_received_bytes(bytes.min(checkpoint.bytes), round);
             }
             CheckpointState::Installed => {
@@ -263,9 +277,11 @@ impl Replica {
                     "checkpoint {} arrived at node {from} damaged: sending it again",
                     ack.index
                 ));
+                // The damage may be in this node's own file, so that file is verified first.
                 self.open_checkpoint(from, true);
             }
             CheckpointState::Blocked(obstacle) => {
+                // The leader pauses as after a failed read, because the follower would refuse again at once.
                 let round = self.next_round();
                 self.with_progress(from, |progress| {
                     progress.obstacle = Some(obstacle);
@@ -275,9 +291,9 @@ impl Replica {
         }
     }
 
-    fn progress(&mut self, of: NodeId) -> Option<&mut Progress> {
+    fn progress(&mut self, node: NodeId) -> Option<&mut Progress> {
         match &mut self.role {
-            Role::Leader(leader) => leader.followers.get_mut(&of),
+            Role::Leader(leader) => leader.followers.get_mut(&node),
             _ => None,
         }
     }
@@ -291,30 +307,30 @@ mod tests {
     fn transfer(bytes: u64) -> Transfer {
         let mut transfer = Transfer::opening();
         transfer.open(Checkpoint { index: 9, bytes });
-        transfer.asking = Some(1);
+        transfer.question_round = Some(1);
         transfer.note_received_bytes(0, 1);
         transfer
     }
 
     /// Reads and sends as much as is allowed, and returns the number of bytes.
     fn send(transfer: &mut Transfer, now: Time, bytes_per_second: u64) -> u64 {
-        let before = transfer.next;
+        let before = transfer.next_offset;
         while let Some((_, offset, bytes)) = transfer.next_read(now, bytes_per_second) {
-            assert_eq!(offset, transfer.next);
+            assert_eq!(offset, transfer.next_offset);
             transfer.is_reading = false;
-            transfer.next += bytes as u64;
+            transfer.next_offset += bytes as u64;
         }
-        transfer.next - before
+        transfer.next_offset - before
     }
 
     #[test]
     fn no_more_than_the_window_is_under_way_and_all_of_it_in_the_end() {
         let total = 3 * CHECKPOINT_WINDOW_BYTES + 5;
         let mut transfer = transfer(total);
-        while transfer.next < total {
+        while transfer.next_offset < total {
             assert!(send(&mut transfer, Time::ZERO, 0) > 0);
-            assert!(transfer.next - transfer.acknowledged <= CHECKPOINT_WINDOW_BYTES);
-            let received = (transfer.acknowledged + 1_000_000).min(transfer.next);
+            assert!(transfer.next_offset - transfer.acknowledged <= CHECKPOINT_WINDOW_BYTES);
+            let received = (transfer.acknowledged + 1_000_000).min(transfer.next_offset);
             transfer.note_received_bytes(received, 0);
         }
         assert_eq!(send(&mut transfer, Time::ZERO, 0), 0);
@@ -335,7 +351,7 @@ mod tests {
             let mut sent = 0;
             for tick in 0..200 {
                 sent += send(&mut transfer, Time::from_secs(started) + Time::from_millis(5) * tick, 8 * mib);
-                transfer.note_received_bytes(transfer.next, 0);
+                transfer.note_received_bytes(transfer.next_offset, 0);
             }
             assert!((7 * mib..=9 * mib).contains(&sent), "{sent} bytes in a second");
         }
@@ -347,10 +363,10 @@ mod tests {
         send(&mut transfer, Time::ZERO, 0);
         transfer.ask();
         assert_eq!(transfer.next_read(Time::ZERO, 0), None);
-        transfer.asking = Some(7);
+        transfer.question_round = Some(7);
         transfer.note_received_bytes(1000, 6);
-        assert_eq!(transfer.asking, Some(7), "the answer to an earlier question");
+        assert_eq!(transfer.question_round, Some(7), "the answer to an earlier question");
         transfer.note_received_bytes(300, 8);
-        assert_eq!((transfer.acknowledged, transfer.next, transfer.asking), (300, 300, None));
+        assert_eq!((transfer.acknowledged, transfer.next_offset, transfer.question_round), (300, 300, None));
     }
 }

@@ -46,12 +46,12 @@ impl Replica {
     /// Whether this node's outgoing connection leads to a replica that has the member's node number, but
     /// another data directory.
     pub(crate) fn is_linked_to_another(&self, member: Member) -> bool {
-        self.connected.get(&member.node).is_some_and(|linked| *linked != member.incarnation)
+        self.connected_peers.get(&member.node).is_some_and(|incarnation| *incarnation != member.incarnation)
     }
 
     /// The term and index at which this node's log ended before it was damaged; `None` if the log is intact.
     pub fn held(&self) -> Option<(Term, Index)> {
-        self.held
+        self.repair_target
     }
 
     /// The entry with which this node's leadership began; 0 if this node does not lead.
@@ -114,9 +114,9 @@ impl Replica {
 
     /// The replicas known to hold an entry durably. This node is one of them if it holds the entry.
     pub fn holders(&self, index: Index) -> NodeSet {
-        let own = (self.log.durable() >= index && self.counts_itself()).then_some(self.settings.node);
+        let own_node = (self.log.durable() >= index && self.counts_itself()).then_some(self.settings.node);
         let others = self.followers().filter(|(_, progress)| progress.voting && progress.durable >= index);
-        others.map(|(node, _)| node).chain(own).collect()
+        others.map(|(node, _)| node).chain(own_node).collect()
     }
 
     /// What the leader knows of each follower; empty if this node does not lead.

@@ -43,7 +43,7 @@ pub(super) struct Voting {
 pub(super) struct Voters {
     pub(super) nodes: NodeSet,
     /// Those of them that have another data directory in the newest configuration.
-    replaced: NodeSet,
+    replaced_nodes: NodeSet,
     pub(super) quorums: Quorums,
     /// The last index of the log at which these are the members.
     pub(super) last: Index,
@@ -79,7 +79,7 @@ impl GroupSet {
 
 impl Voters {
     /// How many of `nodes` are voting members.
-    pub(super) fn among(&self, nodes: NodeSet) -> usize {
+    pub(super) fn count_among(&self, nodes: NodeSet) -> usize {
         self.nodes.common(nodes).len()
     }
 
@@ -102,8 +102,9 @@ impl Voting {
             let is_replaced = |member: &&Member| {
                 members.incarnation(member.node).is_some_and(|newest| newest != member.incarnation)
             };
-            let replaced = roster.voters().iter().filter(is_replaced).map(|member| member.node).collect();
-            Voters { nodes, replaced, quorums: roster.quorums(settings.quorums), last: index }
+            let replaced_nodes =
+                roster.voters().iter().filter(is_replaced).map(|member| member.node).collect();
+            Voters { nodes, replaced_nodes, quorums: roster.quorums(settings.quorums), last: index }
         };
         let changes = members.changes_after(members.last_committed(commit));
         let mut pending: SmallVec<_> = changes.map(|change| (change, voters(change - 1))).collect();
@@ -112,7 +113,8 @@ impl Voting {
         }
         let is_unsettled = !members.is_settled(commit);
         let mut nodes = members.roster(Index::MAX).nodes(settings.nodes);
-        for former in members.former_at(commit) {
+        // Removed nodes stay connected until the change has settled, so that they learn of it (R27).
+        for former in members.former_roster_indexes(commit) {
             members.roster(former).nodes(settings.nodes).iter().for_each(|node| nodes.insert(node));
         }
         Self { newest: voters(Index::MAX), pending, nodes, is_unsettled }
@@ -126,19 +128,20 @@ impl Voting {
 
     /// Whether a new entry could be committed without these nodes, if the others have their newest directories.
     pub(super) fn commits_without(&self, nodes: NodeSet) -> bool {
-        let has = |voters: Voters, needed: u8| {
-            voters.nodes.without(nodes.union(voters.replaced)).len() >= needed.into()
+        let has_enough = |voters: Voters, needed: u8| {
+            voters.nodes.without(nodes.union(voters.replaced_nodes)).len() >= needed.into()
         };
-        has(self.newest, self.newest.quorums.quorum())
-            && self.all().all(|voters| has(voters, voters.quorums.read_quorum()))
+        // A commit needs n of the newest members, and r of each group (R27).
+        has_enough(self.newest, self.newest.quorums.quorum())
+            && self.all().all(|voters| has_enough(voters, voters.quorums.read_quorum()))
     }
 
     /// How many votes are left without these nodes, and how many an election needs; `None` if they are enough.
-    pub(super) fn lack_of_votes(&self, nodes: NodeSet) -> Option<(u8, u8)> {
-        let counted = self
+    pub(super) fn vote_shortfall(&self, nodes: NodeSet) -> Option<(u8, u8)> {
+        let vote_counts = self
             .all()
             .map(|voters| (voters.nodes.without(nodes).len() as u8, voters.quorums.election_quorum()));
-        counted.into_iter().find(|(have, need)| have < need && !is_on(Mutant::HandOverWithoutVoters))
+        vote_counts.into_iter().find(|(have, need)| have < need && !is_on(Mutant::HandOverWithoutVoters))
     }
 }
 
@@ -154,8 +157,8 @@ impl Replica {
     /// least a quorum is assumed, as every committed entry has that many. While the quorum changes, the lower
     /// one counts.
     pub fn survivable_losses(&self, holders: u8) -> u8 {
-        let (newest, earlier) =
-            (self.quorums(), || self.voting.pending.iter().map(|(_, voters)| voters.quorums));
+        let newest = self.quorums();
+        let earlier = || self.voting.pending.iter().map(|(_, voters)| voters.quorums);
         let copies = earlier().map(Quorums::quorum).fold(newest.quorum(), u8::min).max(holders);
         earlier()
             .map(|quorums| quorums.survivable_losses(copies))
@@ -179,28 +182,31 @@ impl Replica {
     }
 
     /// Puts a change of the members into effect, and tells the caller to store the members (R26).
-    pub(super) fn note_members(&mut self) {
+    pub(super) fn apply_membership(&mut self) {
         self.voting = Voting::of(&self.members, self.log.commit(), &self.settings);
+        // The term moves only with a newly committed change, because the lowest bound lets this node vote for the
+        // most candidates (R8).
         if self.members.last_committed(0) != self.known_members.index {
             self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
         }
-        self.count_members();
+        self.update_followers();
         self.outputs.push(Output::Members(self.members.clone()));
     }
 
     /// Stops talking to removed nodes once all members that can be elected know the new configuration.
     pub(super) fn notice_settled(&mut self) {
         if self.voting.is_unsettled && self.members.is_settled(self.log.commit()) {
-            self.note_members();
+            self.apply_membership();
         }
     }
 
     /// The groups of voting members to which a replica belongs.
     pub(super) fn groups_of(&self, member: Member) -> GroupSet {
         let changes = self.voting.pending.iter().map(|(change, _)| *change);
+        // Each group lasts until just before the next change, and the newest has no end.
         let ends = changes.map(|change| change - 1).chain([Index::MAX]).enumerate();
-        let is_in = |(_, end): &(usize, Index)| self.members.has_at(*end, member);
-        GroupSet(ends.filter(is_in).fold(0, |groups, (at, _)| groups | 1 << at.min(63)))
+        let is_member = |(_, end): &(usize, Index)| self.members.has_at(*end, member);
+        GroupSet(ends.filter(is_member).fold(0, |groups, (group, _)| groups | 1 << group.min(63)))
     }
 
     /// Whether every election needs the vote of every voting member, and so the vote of this node.
@@ -209,26 +215,26 @@ impl Replica {
     }
 
     /// Whether no other node can be elected before this node knows that a change of the members is committed.
-    /// `led` are the last consecutive terms that this node has led.
+    /// `terms_led` are the last consecutive terms that this node has led.
     ///
     /// Two conditions must hold. First, this node has proposed all uncommitted changes itself, so it is the
     /// first to know when one is committed. Second, the members before these changes can elect a leader only
     /// unanimously, and this node is one of them.
-    pub(super) fn is_needed_until_own_change(&self, led: &RangeInclusive<Term>) -> bool {
-        let own = self.settings.node;
+    pub(super) fn is_needed_until_own_change(&self, terms_led: &RangeInclusive<Term>) -> bool {
+        let own_node = self.settings.node;
         let is_own = |(change, _): &(Index, Voters)| {
-            self.log.terms().term(*change).is_some_and(|term| led.contains(&term))
+            self.log.terms().term(*change).is_some_and(|term| terms_led.contains(&term))
         };
-        self.voting.pending.first().is_some_and(|(_, before)| before.need_vote_of(own))
+        self.voting.pending.first().is_some_and(|(_, before)| before.need_vote_of(own_node))
             && self.voting.pending.iter().all(is_own)
     }
 
     /// Whether these nodes could commit the last change, if it is not committed yet.
     pub(super) fn could_commit_change(&self, reachable: NodeSet) -> bool {
-        self.voting.newest.among(reachable) >= usize::from(self.quorums().quorum())
+        self.voting.newest.count_among(reachable) >= usize::from(self.quorums().quorum())
             && self
                 .voters()
-                .all(|voters| voters.among(reachable) >= usize::from(voters.quorums.read_quorum()))
+                .all(|voters| voters.count_among(reachable) >= usize::from(voters.quorums.read_quorum()))
     }
 
     /// The number of changes of the members that are not known to be committed.
@@ -269,29 +275,29 @@ impl Replica {
     /// still need this node's vote, if the candidate does not know that the removal is committed, or if the
     /// candidate's log makes this node a voting member. Such a candidate need not have all entries of this
     /// node, but only the changes of the members that this node knows to be committed.
-    pub(super) fn has_all_that_counts(&self, candidate: &RequestVote) -> bool {
+    pub(super) fn is_candidate_up_to_date(&self, candidate: &RequestVote) -> bool {
         let RequestVote { last_term, last_index, .. } = *candidate;
         // All entries of one term come from one leader. So the two logs are equal up to this index.
-        let equal = self.log.terms().last_of(last_term).min(last_index);
+        let common_index = self.log.terms().last_of(last_term).min(last_index);
         // This node's log may have no entry of the candidate's last term. The candidate still has the changes
         // of the members if that term began after they were committed.
-        let has_members = equal >= self.members.last_committed(self.log.commit())
+        let has_members = common_index >= self.members.last_committed(self.log.commit())
             || last_term > self.members_committed_by();
-        (last_term, last_index) >= self.position() || self.counts_nowhere() && has_members
+        (last_term, last_index) >= self.voting_position() || self.counts_in_no_quorum() && has_members
     }
 
     /// An upper bound for the term in which the last committed change of the members was committed. It is the
     /// lower of two terms: the term in which this node learned of the commit, and the term of the log entry
     /// that records the commit, if there is one.
     fn members_committed_by(&self) -> Term {
-        let settled_in = self.members.settle_entry().and_then(|index| self.log.terms().term(index));
-        settled_in.unwrap_or(Term::MAX).min(self.known_members.term)
+        let settle_term = self.members.settle_entry().and_then(|index| self.log.terms().term(index));
+        settle_term.unwrap_or(Term::MAX).min(self.known_members.term)
     }
 
     /// Whether this node counts in no quorum: it is not a voting member, either before or after the
     /// uncommitted changes. Always false while its log is damaged.
-    pub(super) fn counts_nowhere(&self) -> bool {
-        self.held.is_none() && self.voters().all(|voters| !voters.nodes.contains(self.settings.node))
+    pub(super) fn counts_in_no_quorum(&self) -> bool {
+        self.repair_target.is_none() && self.voters().all(|voters| !voters.nodes.contains(self.settings.node))
     }
 
     /// Whether this node leads although a committed configuration has removed it.

@@ -27,7 +27,7 @@ pub(super) fn adopt_stored_members(settings: &mut ServerSettings, state: &State)
     // While a change of the members is in progress, this replica also talks to the nodes that the change
     // removes.
     let is_settled = members.is_settled(state.recovered.applied);
-    let former = members.former_at(state.recovered.applied);
+    let former = members.former_roster_indexes(state.recovered.applied);
     let former: Vec<_> = former.filter_map(|index| members.configuration_at(index)).collect();
     let configured: Vec<&ConfiguredMember> =
         former.iter().chain(&newest).flat_map(|configuration| configuration.members()).collect();

@@ -204,7 +204,7 @@ impl SimNode {
     /// Does what the log thread does while it is idle.
     pub(super) fn rest(&mut self) {
         if self.process.log.needs_mark() {
-            self.process.log.push_mark();
+            self.process.log.request_durable_mark();
             self.work_log();
         }
     }

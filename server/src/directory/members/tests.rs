@@ -197,7 +197,10 @@ fn as_many_uncommitted_configurations_as_there_may_be_are_stored() {
     }
     store_members(&RealDisk, path, &members).unwrap();
     let found = load_members(&RealDisk, path).unwrap().unwrap();
-    assert!(found.former_at(0).eq(members.former_at(0)), "every uncommitted change is there");
+    assert!(
+        found.former_roster_indexes(0).eq(members.former_roster_indexes(0)),
+        "every uncommitted change is there"
+    );
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use std::io;
 use std::ops::Range;
 
-use super::zeros::last_written;
+use super::zeros::last_nonzero_offset;
 use crate::disk::{is_unreadable, read_readable_at};
-use crate::log::bad_sector::Unreadable;
+use crate::log::bad_sector::BadSector;
 use crate::log::segment::Segment;
 
 /// The size of one read. Tests have small segments, whose batches should lie across reads, too.
@@ -18,19 +18,19 @@ pub(super) struct Window {
     start: usize,
     bytes: Vec<u8>,
     /// The file is read up to this offset. Between the end of `bytes` and this offset, it has only zeros.
-    read_to: usize,
+    read_end: usize,
     /// The length of the file.
     length: usize,
     /// The buffer for one read.
-    piece: Vec<u8>,
+    chunk: Vec<u8>,
     /// The first sector that the disk cannot read, if the window has reached one.
-    pub(super) lost: Option<Unreadable>,
+    pub(super) bad_sector: Option<BadSector>,
 }
 
 impl Window {
     /// An empty window at the offset `start` of a file with `length` bytes.
     pub(super) fn new(start: u64, length: u64) -> Self {
-        Self { start: start as usize, read_to: start as usize, length: length as usize, ..Self::default() }
+        Self { start: start as usize, read_end: start as usize, length: length as usize, ..Self::default() }
     }
 
     /// Returns a range of the file; `None` if the file is shorter. Earlier bytes cannot be asked for afterwards.
@@ -38,13 +38,15 @@ impl Window {
         if range.end > self.length {
             return Ok(None);
         }
-        if range.end > self.read_to {
-            let passed = self.bytes.len().min(range.start - self.start);
-            self.bytes.drain(..passed);
-            self.start += passed;
-            while self.read_to < range.end && self.read_more(segment)? {}
+        if range.end > self.read_end {
+            // Dropping bytes moves the rest of the buffer, so it happens only before a read, and not for each batch.
+            let consumed_bytes = self.bytes.len().min(range.start - self.start);
+            self.bytes.drain(..consumed_bytes);
+            self.start += consumed_bytes;
+            while self.read_end < range.end && self.read_more(segment)? {}
         }
         let range = range.start - self.start..range.end - self.start;
+        // The range may reach into zeros that `read_more` has not stored.
         self.bytes.resize(self.bytes.len().max(range.end), 0);
         Ok(Some(&self.bytes[range]))
     }
@@ -54,26 +56,27 @@ impl Window {
         self.bytes.get(offset - self.start..).unwrap_or_default()
     }
 
-    /// Reads the next piece of the file, and returns whether there was one. The unused end of a file takes no memory.
+    /// Reads the next chunk of the file, and returns whether there was one. The unused end of a file takes no memory.
     pub(super) fn read_more(&mut self, Segment { file, layout, .. }: &Segment) -> io::Result<bool> {
-        if self.read_to >= self.length || self.lost.is_some() {
+        if self.read_end >= self.length || self.bad_sector.is_some() {
             return Ok(false);
         }
-        let offset = self.read_to as u64;
-        self.piece.resize(READ_BYTES.min(self.length - self.read_to), 0);
-        let (readable, error) = match file.read_exact_at(&mut self.piece, offset) {
+        let offset = self.read_end as u64;
+        self.chunk.resize(READ_BYTES.min(self.length - self.read_end), 0);
+        let (readable_bytes, error) = match file.read_exact_at(&mut self.chunk, offset) {
             // The error may have been temporary.
-            Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.piece, offset)?,
-            read => read.map(|()| (self.piece.len(), None))?,
+            Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.chunk, offset)?,
+            result => result.map(|()| (self.chunk.len(), None))?,
         };
-        let piece = &mut self.piece[..readable];
-        layout.clear_stale(piece, offset);
-        if last_written(piece).is_some() {
-            self.bytes.resize(self.read_to - self.start, 0);
-            self.bytes.extend_from_slice(piece);
+        let chunk = &mut self.chunk[..readable_bytes];
+        layout.clear_stale(chunk, offset);
+        if last_nonzero_offset(chunk).is_some() {
+            // Earlier chunks of zeros were not stored. They are filled in now, so that this data keeps its offset.
+            self.bytes.resize(self.read_end - self.start, 0);
+            self.bytes.extend_from_slice(chunk);
         }
-        self.read_to += readable;
-        self.lost = error.map(|error| (self.read_to as u64, error));
+        self.read_end += readable_bytes;
+        self.bad_sector = error.map(|error| (self.read_end as u64, error));
         Ok(true)
     }
 }

@@ -25,7 +25,7 @@ fn what_is_left_to_the_operating_system_is_synced_segment_by_segment_and_a_failu
         while newest() == full {
             append(log, 1, log.last() + 1..=log.last() + 10);
         }
-        log.background.settle();
+        log.background.wait_for_jobs();
         format!("sync {}", crate::directory::trace_disk::name(&full))
     };
     let mut log = open();
@@ -132,7 +132,7 @@ fn a_log_that_is_finished_is_synced_in_all_its_segments_and_marked() {
     assert_eq!(disk.take_operations(), Vec::<String>::new(), "nothing is left to do");
     let second = write(&mut log, 401);
     log.finish().unwrap();
-    let durable = log.shared.lock().below(401);
+    let durable = log.shared.lock().count_below(401);
     assert!(durable >= first - 1);
     assert_eq!(disk.take_operations(), finished(second - durable), "what is durable is not synced again");
     drop(log);

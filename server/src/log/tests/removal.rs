@@ -77,7 +77,7 @@ fn a_damaged_segment_that_cannot_be_removed_keeps_no_other_and_does_not_stop_the
     let (mut log, _) = Log::open(Arc::new(disk.clone()), path.to_owned(), SETTINGS, 900).unwrap();
     let first = Arc::downgrade(&log.shared.lock().list[0].file);
     disk.fail(&format!("remove {}", name(&segments[1])), io::ErrorKind::PermissionDenied);
-    log.give_up_spares();
+    log.remove_spares();
     log.drop_before(951).unwrap();
     assert!(!segments[0].exists() && segments[1].exists() && !segments[2].exists());
     append(&mut log, 1, 1001..=1001);
@@ -144,8 +144,8 @@ fn a_log_that_ends_waits_for_one_old_segment_at_most() {
     let directory = tempfile::tempdir().unwrap();
     let log = with_rolls(directory.path());
     let mut segments: Vec<_> = log.shared.lock().list.drain(..).collect();
-    let (count, is_ending) = (segments.len(), Arc::new(AtomicBool::new(false)));
-    segments[0].file = Arc::new(Last(is_ending.clone()));
-    remove(&RealDisk, directory.path(), segments, &is_ending, &log.failure);
+    let (count, is_closing) = (segments.len(), Arc::new(AtomicBool::new(false)));
+    segments[0].file = Arc::new(Last(is_closing.clone()));
+    remove(&RealDisk, directory.path(), segments, &is_closing, &log.background_error);
     assert_eq!(segment_files(directory.path()).len(), count - 1);
 }

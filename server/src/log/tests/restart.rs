@@ -179,7 +179,7 @@ fn a_log_that_begins_anew_owes_no_mark_for_which_there_was_no_room() {
     append(&mut log, 1, 6..=9);
     let mut worker = LogWorker::new(log, 1 << 20);
     disk.fail(&format!("write {}", segment_name(1)), io::ErrorKind::StorageFull);
-    worker.push_mark();
+    worker.request_durable_mark();
     assert!(matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Blocked(_))));
     worker.push(Instant::now(), LogCommand::Restart { generation: 1, after: 10 });
     assert!(matches!(worker.step(Instant::now).unwrap(), Some(LogEvent::Resumed)));

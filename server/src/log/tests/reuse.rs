@@ -341,7 +341,7 @@ fn a_packed_log_stays_packed_until_stamps_are_allowed_and_its_files_are_not_used
     let (mut log, _) = open_simulated(&disk, 10).unwrap();
     assert_eq!(contents(&log.reader()), indexes(1, 11..=last_packed + 4));
     log.drop_before(log.last()).unwrap();
-    assert!(log.begins_stamped() && log.spares.is_empty() && log.reader().first() == last_packed);
+    assert!(log.is_next_segment_stamped() && log.spares.is_empty() && log.reader().first() == last_packed);
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn a_log_that_crashed_without_a_segment_waits_until_stamps_are_allowed() {
     let disk = SimDisk::default();
     disk.create_directory(Path::new(LOG)).unwrap();
     newest::store(&disk, Path::new(LOG), 0).unwrap();
-    assert!(!open_simulated(&disk, 5).unwrap().0.begins_stamped());
+    assert!(!open_simulated(&disk, 5).unwrap().0.is_next_segment_stamped());
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn a_lost_header_is_not_reconstructed_from_a_batch_of_the_earlier_segment() {
     bytes[..SEGMENT_HEADER_BYTES].fill(0);
     disk.replace(&log.active.path, bytes);
     let found = scan::SegmentFiles::list(&disk, Path::new(LOG), |_| Ok(())).unwrap();
-    assert!(found.headless.iter().any(|(path, _)| *path == log.active.path));
+    assert!(found.headerless_segments.iter().any(|(path, _)| *path == log.active.path));
 }
 
 #[test]

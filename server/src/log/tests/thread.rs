@@ -167,7 +167,7 @@ fn a_log_that_lacks_another_resource_first_reports_a_full_disk_as_well() {
     let (mut log, _) = Log::open(Arc::new(disk.clone()), directory.path().to_owned(), SETTINGS, 0).unwrap();
     append(&mut log, 1, 6..=9);
     let mut worker = LogWorker::new(log, 1 << 20);
-    worker.push_mark();
+    worker.request_durable_mark();
     for (kind, is_disk_full) in [(io::ErrorKind::WouldBlock, false), (io::ErrorKind::StorageFull, true)] {
         disk.fail(&format!("write {}", segment_name(1)), kind);
         let event = worker.step(Instant::now).unwrap();

@@ -101,7 +101,7 @@ impl Members {
     /// are not in the log come from the settings.
     pub(super) fn take_from_log(&mut self, replica: &Replica, settings: &NodeSettings) {
         let (nodes, members) = (nodes_and_leader(replica), replica.members());
-        let indexes = members.former_at(replica.commit()).chain([Index::MAX]);
+        let indexes = members.former_roster_indexes(replica.commit()).chain([Index::MAX]);
         let configurations: Vec<_> = indexes.filter_map(|index| members.configuration_at(index)).collect();
         let configured = configurations.iter().flat_map(|configuration| configuration.members());
         let named = configured.filter(|member| !member.address.is_empty());

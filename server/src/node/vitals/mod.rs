@@ -98,7 +98,7 @@ impl Monitor {
                     link.probe.go_on(*now, [*sent, *arrived], link.round_trip_min.unwrap_or_default(), load);
                 send_padding(context, from, next, effects);
             }
-            (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen(*now),
+            (Postscript::Chosen(term), _) if *term == replica.term() => replica.note_chosen_as_leader(*now),
             _ => {}
         }
     }

@@ -9,7 +9,7 @@ use super::{BAD_BACKUP, Check, CheckpointSummary, LogSummary, Severity, WholeChe
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, NO_CLUSTER, Owner};
 use crate::directory::{BACKUP, Identity, load_held};
 use crate::disk::Disk;
-use crate::log::inspect::{Inspected, LogBatch, LogBatchKind, LogItem, inspect};
+use crate::log::inspect::{InspectionSummary, LogBatch, LogBatchKind, LogItem, inspect};
 use crate::log::{LogError, newest, segment_first};
 use crate::node::{Evidence, must_reach_checkpoint};
 use crate::offline::manifest::Manifest;
@@ -170,7 +170,7 @@ impl Check<'_> {
                 self.find(Severity::Note, &directory, None, what, act);
             }
         }
-        let Inspected { first, last, last_term, mark, commit, segments, bytes, .. } = inspected;
+        let InspectionSummary { first, last, last_term, mark, commit, segments, bytes, .. } = inspected;
         self.checked.log =
             Some(LogSummary { first, last, last_term, mark, committed: commit.max(newest), segments, bytes });
         Some(LogEnd { last, last_term })
@@ -232,11 +232,11 @@ impl Check<'_> {
         }
     }
 
-    fn log_leftovers(&mut self, inspected: &Inspected) {
-        for path in &inspected.temporary {
+    fn log_leftovers(&mut self, inspected: &InspectionSummary) {
+        for path in &inspected.temporary_files {
             self.report_leftover(path, "an unused segment");
         }
-        for path in &inspected.cut_off {
+        for path in &inspected.cut_off_segments {
             let what = "an intact segment before a damaged one; the checkpoints contain its entries";
             self.find(
                 Severity::Note,
@@ -246,7 +246,7 @@ impl Check<'_> {
                 "the node removes it by its next checkpoint, as followers cannot catch up from it",
             );
         }
-        for path in &inspected.obsolete {
+        for path in &inspected.obsolete_segments {
             let what = "a removed segment that reappeared; the checkpoints contain its entries";
             self.find(Severity::Note, path, None, what, "the node removes it by its next checkpoint");
         }

@@ -9,7 +9,7 @@ use quorate_protocol::extension::Timestamp;
 use quorate_protocol::{Index, Term};
 
 use crate::disk::Disk;
-use crate::log::inspect::{Inspected, LogBatch, LogBatchKind, LogItem, inspect};
+use crate::log::inspect::{InspectionSummary, LogBatch, LogBatchKind, LogItem, inspect};
 use crate::log::newest;
 use crate::log::{Log, LogError, LogSettings};
 
@@ -129,7 +129,7 @@ pub(super) fn read(
     let inspected = match inspected {
         Err(LogError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
             damage = Some(newest::absent(log));
-            Inspected::default()
+            InspectionSummary::default()
         }
         inspected => inspected?,
     };

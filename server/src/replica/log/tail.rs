@@ -18,13 +18,14 @@ struct Batch {
     first: Index,
     last: Index,
     /// The total size of all earlier entries, including those that are no longer in memory.
-    start: u64,
+    start_offset: u64,
     entries: Bytes,
 }
 
 impl Batch {
     /// The entries after `after`, up to and including `through`.
     fn slice(&self, after: Index, through: Index) -> Bytes {
+        // Finding an offset parses the entries before it, which a whole batch does not need.
         let start = if after < self.first { 0 } else { self.end_offset_of(after) };
         let end = if through >= self.last { self.entries.len() } else { self.end_offset_of(through) };
         self.entries.slice(start..end)
@@ -45,18 +46,18 @@ impl Tail {
     /// Adds the entries `first..=last`, which must follow the last entry.
     pub fn push(&mut self, first: Index, last: Index, entries: Bytes) {
         debug_assert!(self.last().is_none_or(|end| end + 1 == first) && first <= last);
-        let start = self.end();
-        self.batches.push_back(Batch { first, last, start, entries });
+        let start_offset = self.end_offset();
+        self.batches.push_back(Batch { first, last, start_offset, entries });
     }
 
     /// The total size of all entries up to the last one, including those that are no longer in memory.
-    fn end(&self) -> u64 {
-        self.batches.back().map_or(0, |batch| batch.start + batch.entries.len() as u64)
+    fn end_offset(&self) -> u64 {
+        self.batches.back().map_or(0, |batch| batch.start_offset + batch.entries.len() as u64)
     }
 
     /// The size in bytes of all entries in memory.
     fn bytes(&self) -> usize {
-        self.batches.front().map_or(0, |first| (self.end() - first.start) as usize)
+        self.batches.front().map_or(0, |first| (self.end_offset() - first.start_offset) as usize)
     }
 
     /// The first entry in memory.
@@ -72,9 +73,9 @@ impl Tail {
     /// The entries after `after`, up to and including `through`, batch by batch. Each item has the index of
     /// its last entry.
     pub fn range(&self, after: Index, through: Index) -> impl Iterator<Item = (Index, Bytes)> {
-        let from = self.batches.partition_point(|batch| batch.last <= after);
+        let first_position = self.batches.partition_point(|batch| batch.last <= after);
         self.batches
-            .range(from..)
+            .range(first_position..)
             .take_while(move |batch| batch.first <= through)
             .map(move |batch| (batch.last.min(through), batch.slice(after, through)))
     }
@@ -97,10 +98,10 @@ impl Tail {
 
     /// The size in bytes of the entries after `index`.
     pub fn bytes_above(&self, index: Index) -> usize {
-        let above = self.batches.partition_point(|batch| batch.last <= index);
-        let Some(batch) = self.batches.get(above) else { return 0 };
+        let position = self.batches.partition_point(|batch| batch.last <= index);
+        let Some(batch) = self.batches.get(position) else { return 0 };
         let start = if batch.first > index { 0 } else { batch.end_offset_of(index) };
-        (self.end() - batch.start) as usize - start
+        (self.end_offset() - batch.start_offset) as usize - start
     }
 
     /// Removes the entries after `after`.
@@ -131,9 +132,11 @@ impl Tail {
 /// Finds how many of `entries` fit into `bytes_max` bytes, but takes at least one. Returns the index of the
 /// last one taken, and the length of all of them in bytes.
 pub(in crate::replica) fn longest_prefix(entries: &[u8], from: Index, bytes_max: usize) -> (Index, usize) {
-    let (mut last, mut length) = (from, 0);
+    let mut last = from;
+    let mut length = 0;
     for entry in entry::iterate(entries) {
         let entry = entry.expect("only checked entries are sent");
+        // An entry cannot be split, so one that exceeds the limit could otherwise never be sent.
         if length > 0 && length + entry.bytes.len() > bytes_max {
             break;
         }

@@ -25,6 +25,8 @@ impl Terms {
     /// Records the term of the next entry of the log.
     pub fn push(&mut self, index: Index, term: Term) {
         debug_assert_eq!(index, self.last + 1);
+        // A peer must not be able to stop a release build here. Its checkpoint could hold a term above the one in
+        // which this node leads next.
         debug_assert!(term >= self.last_term());
         if term > self.last_term() {
             self.starts.push((index, term));
@@ -37,8 +39,8 @@ impl Terms {
         if index > self.last {
             return None;
         }
-        let after = self.starts.partition_point(|(first, _)| *first <= index);
-        Some(after.checked_sub(1).map_or(0, |at| self.starts[at].1))
+        let next_position = self.starts.partition_point(|(first, _)| *first <= index);
+        Some(next_position.checked_sub(1).map_or(0, |position| self.starts[position].1))
     }
 
     /// The last index.
@@ -53,8 +55,8 @@ impl Terms {
 
     /// The first index of the term to which the entry at `index` belongs; 0 for index 0.
     pub fn first_of_same_term(&self, index: Index) -> Index {
-        let after = self.starts.partition_point(|(first, _)| *first <= index);
-        after.checked_sub(1).map_or(0, |at| self.starts[at].0)
+        let next_position = self.starts.partition_point(|(first, _)| *first <= index);
+        next_position.checked_sub(1).map_or(0, |position| self.starts[position].0)
     }
 
     /// Whether an entry of `term` can never be at `index`, because an earlier entry has a later term. Only
@@ -65,14 +67,14 @@ impl Terms {
 
     /// The last index of the term to which the entry at `index` belongs.
     pub fn last_of_same_term(&self, index: Index) -> Index {
-        let after = self.starts.partition_point(|(first, _)| *first <= index);
-        self.starts.get(after).map_or(self.last, |(first, _)| first - 1)
+        let next_position = self.starts.partition_point(|(first, _)| *first <= index);
+        self.starts.get(next_position).map_or(self.last, |(first, _)| first - 1)
     }
 
     /// The last index of `term`; 0 if there is no entry of this term.
     pub fn last_of(&self, term: Term) -> Index {
         let found = self.starts.binary_search_by_key(&term, |(_, start_term)| *start_term);
-        found.map_or(0, |at| self.last_of_same_term(self.starts[at].0))
+        found.map_or(0, |position| self.last_of_same_term(self.starts[position].0))
     }
 
     /// Removes the entries after an index.

@@ -16,40 +16,49 @@ const LOAD_COLLAPSE_FACTOR: u64 = 4;
 const LOAD_GAIN_FACTOR: u64 = 2;
 
 /// A higher load counts in full once it has lasted about this long.
-const LOAD_LASTS: Time = Time::from_secs(16);
+const LOAD_SMOOTHING_TIME: Time = Time::from_secs(16);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RankHysteresis {
     pub(super) rank: Rank,
-    /// The highest sustained load. `first_load` is the load of the previous leader.
+    /// The highest sustained load, in bytes per second.
     pub(super) load: u64,
-    first_load: u64,
+    predecessor_load: u64,
     /// When the hysteresis ends, unless it is needed before.
-    lapses: Time,
+    expires_at: Time,
     /// For how long the leader has needed the hysteresis to stay.
-    used: Time,
+    time_in_use: Time,
     /// When the hysteresis ends in any case. A rank that an operator has accepted has no end.
-    ends: Option<Time>,
+    deadline: Option<Time>,
 }
 
 impl Replica {
     /// Notes that an operator has named this node as the next leader.
-    pub(crate) fn note_chosen(&mut self, now: Time) {
-        self.succession.suspect_until = Time::ZERO;
+    pub(crate) fn note_chosen_as_leader(&mut self, now: Time) {
+        self.succession.handicapped_until = Time::ZERO;
         let is_overloaded = self.leader.is_some_and(|leader| self.vitals_of(now, leader).is_overloaded);
         let has_own_handicap = self.vitals_of(now, self.settings.node).ceiling == Rank::Handicapped;
+        // The operator has accepted this node's present rank, so that rank gets no deadline (R45).
         match self.rank(now, self.settings.node) {
             Rank::Late => self.begin_hysteresis(now, Rank::Late, None),
             Rank::Handicapped if has_own_handicap => self.begin_hysteresis(now, Rank::Handicapped, None),
+            // This node may only seem better because it is idle, and become late under the same load.
             _ if is_overloaded => self.begin_hysteresis(now, Rank::Late, Some(now + LEADER_CHANGE_MEMORY)),
             _ => {}
         }
     }
 
-    fn begin_hysteresis(&mut self, now: Time, rank: Rank, ends: Option<Time>) {
-        let (load, lapses) = (self.succession.survey.load.unwrap_or(0), self.end_of_trial(now));
-        self.succession.hysteresis =
-            Some(RankHysteresis { rank, load, first_load: load, lapses, used: Time::ZERO, ends });
+    fn begin_hysteresis(&mut self, now: Time, rank: Rank, deadline: Option<Time>) {
+        let load = self.succession.survey.load.unwrap_or(0);
+        let expires_at = self.end_of_trial(now);
+        self.succession.hysteresis = Some(RankHysteresis {
+            rank,
+            load,
+            predecessor_load: load,
+            expires_at,
+            time_in_use: Time::ZERO,
+            deadline,
+        });
     }
 
     /// The time by which a leader that begins now has shown whether it needs its hysteresis.
@@ -57,22 +66,29 @@ impl Replica {
         now + 3 * settling_time(self.settings.election_timeout)
     }
 
-    pub(super) fn review_hysteresis(&mut self, now: Time, passed: Time) {
-        let (leads, end_of_trial) = (self.is_leader(), self.end_of_trial(now));
+    pub(super) fn review_hysteresis(&mut self, now: Time, elapsed: Time) {
+        let is_leader = self.is_leader();
+        let end_of_trial = self.end_of_trial(now);
         let Succession { hysteresis, survey, .. } = &mut self.succession;
-        hysteresis
-            .take_if(|hysteresis| now >= hysteresis.lapses || hysteresis.ends.is_some_and(|end| now >= end));
+        hysteresis.take_if(|hysteresis| {
+            now >= hysteresis.expires_at || hysteresis.deadline.is_some_and(|end| now >= end)
+        });
         if let Some(hysteresis) = hysteresis {
-            let (load, share) = (survey.load.unwrap_or(0), passed.div_duration_f64(LOAD_LASTS).min(0.5));
-            hysteresis.load += (load.saturating_sub(hysteresis.load) as f64 * share) as u64;
-            if !leads {
-                hysteresis.lapses = hysteresis.lapses.min(end_of_trial);
-            } else if survey.own.is_overloaded || load < hysteresis.first_load / 2 {
-                hysteresis.lapses = hysteresis.lapses.max(end_of_trial); // A pause between two bursts proves nothing.
+            // This moving average only rises, so that a later collapse of the load stands out against it.
+            let load = survey.load.unwrap_or(0);
+            let weight = elapsed.div_duration_f64(LOAD_SMOOTHING_TIME).min(0.5);
+            hysteresis.load += (load.saturating_sub(hysteresis.load) as f64 * weight) as u64;
+            if !is_leader {
+                hysteresis.expires_at = hysteresis.expires_at.min(end_of_trial);
+            } else if survey.own.is_overloaded || load < hysteresis.predecessor_load / 2 {
+                // The trial ends only if the leader carries the load in time. A pause between two bursts proves
+                // nothing.
+                hysteresis.expires_at = hysteresis.expires_at.max(end_of_trial);
             }
         }
-        let is_chosen = hysteresis.is_some_and(|hysteresis| hysteresis.ends.is_none());
-        if !leads
+        // A possible successor of a late leader notes that leader's load now, to compare its own with it later.
+        let is_chosen = hysteresis.is_some_and(|hysteresis| hysteresis.deadline.is_none());
+        if !is_leader
             && !is_chosen
             && self.late_leader(now).is_some()
             && self.rank(now, self.settings.node) > Rank::Late
@@ -81,24 +97,31 @@ impl Replica {
         }
     }
 
-    /// Removes the `better` nodes that lie within this leader's hysteresis. A hysteresis that is needed
-    /// for long outlasts calm times.
-    pub(super) fn apply_hysteresis(&mut self, now: Time, passed: Time, better: &mut Vec<(Rank, NodeId)>) {
-        let (node, settling) = (self.settings.node, settling_time(self.settings.election_timeout));
-        let counts = |hysteresis: &RankHysteresis| {
-            !better.is_empty() && self.hysteresis_holds(now, node, hysteresis.rank, hysteresis.first_load)
+    /// Removes the `better_nodes` that lie within this leader's hysteresis. A hysteresis that is needed
+    /// for long outlasts periods of low load.
+    pub(super) fn apply_hysteresis(
+        &mut self,
+        now: Time,
+        elapsed: Time,
+        better_nodes: &mut Vec<(Rank, NodeId)>,
+    ) {
+        let node = self.settings.node;
+        let settling_period = settling_time(self.settings.election_timeout);
+        let applies = |hysteresis: &RankHysteresis| {
+            !better_nodes.is_empty()
+                && self.hysteresis_holds(now, node, hysteresis.rank, hysteresis.predecessor_load)
         };
-        let Some(mut hysteresis) = self.succession.hysteresis.filter(counts) else { return };
+        let Some(mut hysteresis) = self.succession.hysteresis.filter(applies) else { return };
         // At first, a traffic shaper lets through what the idle node has saved up.
-        let has_gained = hysteresis.used >= 3 * settling
-            && hysteresis.ends.is_some()
-            && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > hysteresis.first_load;
+        let has_load_grown = hysteresis.time_in_use >= 3 * settling_period
+            && hysteresis.deadline.is_some()
+            && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > hysteresis.predecessor_load;
         // The load also rises and falls with the size of values. So that is no reason to try an earlier leader again.
-        let has_changed = has_gained || !self.is_within_hysteresis(now, node);
-        better.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
-        hysteresis.used += passed;
-        if hysteresis.used >= settling {
-            hysteresis.lapses = now + LEADER_CHANGE_MEMORY;
+        let has_changed = has_load_grown || !self.is_within_hysteresis(now, node);
+        better_nodes.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
+        hysteresis.time_in_use += elapsed;
+        if hysteresis.time_in_use >= settling_period {
+            hysteresis.expires_at = now + LEADER_CHANGE_MEMORY;
         }
         self.succession.hysteresis = Some(hysteresis);
     }
@@ -110,10 +133,11 @@ impl Replica {
     }
 
     fn hysteresis_holds(&self, now: Time, leader: NodeId, rank: Rank, earlier_load: u64) -> bool {
-        let has_collapsed =
+        // A much lower throughput shows a new problem, which another leader may not have.
+        let has_load_collapsed =
             self.succession.survey.load.is_some_and(|load| load < earlier_load / LOAD_COLLAPSE_FACTOR);
         rank == self.rank(now, leader)
-            && !(rank == Rank::Late && has_collapsed)
+            && !(rank == Rank::Late && has_load_collapsed)
             && !is_on(Mutant::NoHysteresis)
     }
 }

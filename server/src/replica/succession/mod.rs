@@ -28,7 +28,7 @@ const HEAD_START_TIMEOUTS: u32 = 4;
 
 /// The election timeouts from one transfer to the next, and how often they double. Writes wait during each transfer,
 /// which matters less if the leader is late or unable anyway.
-const PAUSE_TIMEOUTS: u32 = 5;
+const TRANSFER_PAUSE_TIMEOUTS: u32 = 5;
 const DOUBLINGS_MAX: u32 = 5;
 const URGENT_DOUBLINGS_MAX: u32 = 2;
 
@@ -69,21 +69,22 @@ pub(crate) struct Survey {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Succession {
     survey: Survey,
-    ticked: Time,
+    last_tick_at: Time,
     /// When this node last led.
-    led: Option<Time>,
+    last_led_at: Option<Time>,
     /// The time for which a follower has ranked above this leader, less that for which none did.
-    outranked: Time,
+    outranked_for: Time,
     /// Until when this node ranks as handicapped, because it lost its leadership for being slow. While idle, the node
     /// would otherwise seem fit.
-    suspect_until: Time,
-    /// The number of recent leadership transfers, and when the last began. Successful transfers count, too, as the
-    /// leadership may come back.
-    attempts: (u32, Time),
+    handicapped_until: Time,
+    /// The number of recent leadership transfers. Successful ones count, too, as the leadership may come back.
+    recent_transfers: u32,
+    /// When the last of these transfers began.
+    last_transfer_at: Time,
     /// The number of leadership transfers that this leader has begun since it last ranked as fit.
-    tried: usize,
+    successors_tried: usize,
     /// The leader whose appends this node drops.
-    deserted: Option<(NodeId, Term)>,
+    deserted_leader: Option<(NodeId, Term)>,
     hysteresis: Option<RankHysteresis>,
     poll: Poll,
 }
@@ -96,15 +97,15 @@ impl Replica {
     /// Checks at each tick whether a node of a higher rank should replace the leader.
     pub(super) fn compare_ranks(&mut self, now: Time) {
         // A pause of this process says nothing about ranks.
-        let ticked = std::mem::replace(&mut self.succession.ticked, now);
-        let passed = now.saturating_sub(ticked).min(self.settings.election_timeout);
-        self.review_hysteresis(now, passed);
+        let last_tick_at = std::mem::replace(&mut self.succession.last_tick_at, now);
+        let elapsed = now.saturating_sub(last_tick_at).min(self.settings.election_timeout);
+        self.review_hysteresis(now, elapsed);
         if self.is_leader() {
-            self.succession.led = Some(now);
-            self.give_way_if_outranked(now, passed);
+            self.succession.last_led_at = Some(now);
+            self.transfer_if_outranked(now, elapsed);
         } else {
-            self.succession.outranked = Time::ZERO;
-            self.succession.tried = 0;
+            self.succession.outranked_for = Time::ZERO;
+            self.succession.successors_tried = 0;
             self.succession.poll = Poll::default();
             self.desert_if_congested(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
@@ -115,53 +116,66 @@ impl Replica {
         }
     }
 
-    fn give_way_if_outranked(&mut self, now: Time, passed: Time) {
-        let (node, timeout) = (self.settings.node, self.settings.election_timeout);
+    fn transfer_if_outranked(&mut self, now: Time, elapsed: Time) {
+        let node = self.settings.node;
+        let timeout = self.settings.election_timeout;
         let rank = self.rank(now, node);
-        self.poll_older(now, rank);
-        if rank == Rank::Fit && self.succession.outranked.is_zero() {
-            self.succession.tried = 0;
+        self.poll_older_releases(now, rank);
+        if rank == Rank::Fit && self.succession.outranked_for.is_zero() {
+            self.succession.successors_tried = 0;
         }
-        let stays = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
-        let mut better = if stays { Vec::new() } else { self.successors(now) };
-        better.retain(|(successor_rank, _)| *successor_rank > rank);
+        let keeps_leadership = rank == Rank::Fit || rank == Rank::Late && is_on(Mutant::LateLeaderStays);
+        let mut better_nodes = if keeps_leadership { Vec::new() } else { self.successors(now) };
+        better_nodes.retain(|(successor_rank, _)| *successor_rank > rank);
         // No follower can catch up from a disk that hangs.
         let is_stuck = self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
         if is_stuck && self.best_other_rank(now) > Rank::Unable {
-            return self.fall_silent(now, "this node's disk does not answer");
+            return self.step_down(now, "this node's disk does not answer");
         }
-        self.apply_hysteresis(now, passed, &mut better);
-        let Succession { outranked, suspect_until, .. } = &mut self.succession;
+        self.apply_hysteresis(now, elapsed, &mut better_nodes);
+        let Succession { outranked_for, handicapped_until, .. } = &mut self.succession;
+        // Once it is idle, a late leader would seem fit, and get the leadership back (R44).
         match rank {
-            Rank::Late if !better.is_empty() => *suspect_until = now + LEADER_CHANGE_MEMORY,
-            Rank::Handicapped | Rank::Fit if outranked.is_zero() => *suspect_until = Time::ZERO,
+            Rank::Late if !better_nodes.is_empty() => *handicapped_until = now + LEADER_CHANGE_MEMORY,
+            Rank::Handicapped | Rank::Fit if outranked_for.is_zero() => *handicapped_until = Time::ZERO,
             _ => {}
         }
-        if better.is_empty() {
-            return *outranked = outranked.saturating_sub(passed);
+        // The timer runs backwards and is not reset, so that a leader that is mostly outranked is still replaced.
+        if better_nodes.is_empty() {
+            *outranked_for = outranked_for.saturating_sub(elapsed);
+            return;
         }
-        *outranked = settling_time(timeout).min(*outranked + passed);
-        let (has_lasted, own) = (*outranked == settling_time(timeout), self.vitals_of(now, node));
+        *outranked_for = settling_time(timeout).min(*outranked_for + elapsed);
+        let is_outranked_long_enough = *outranked_for == settling_time(timeout);
+        let own_vitals = self.vitals_of(now, node);
         // In an overload, each disk stalls for a moment in its turn.
-        let may_pass = self.obstacle == Some(Obstacle::DiskStalled) && self.succession.survey.is_strained;
-        let is_out_of_order = own.ceiling == Rank::Unable || own.not_storing.contains(node) && !may_pass;
-        if has_lasted || is_out_of_order && better[0].0 > Rank::Late {
-            self.attempt_transfer(now, rank, &better);
+        let may_be_transient =
+            self.obstacle == Some(Obstacle::DiskStalled) && self.succession.survey.is_strained;
+        let is_out_of_order =
+            own_vitals.ceiling == Rank::Unable || own_vitals.not_storing.contains(node) && !may_be_transient;
+        // A difference in rank may come from outdated reports, so it must last. A fault of this node is certain.
+        if is_outranked_long_enough || is_out_of_order && better_nodes[0].0 > Rank::Late {
+            self.attempt_transfer(now, rank, &better_nodes);
         }
     }
 
-    /// Begins a transfer to the next of the `better` nodes, unless the last one was too recent.
-    fn attempt_transfer(&mut self, now: Time, rank: Rank, better: &[(Rank, NodeId)]) {
-        let (attempts, last) = self.succession.attempts;
-        let has_paused =
-            |doublings: u32| now >= last + (PAUSE_TIMEOUTS << doublings) * self.settings.election_timeout;
-        let attempts = if has_paused(DOUBLINGS_MAX + 1) { 0 } else { attempts };
+    /// Begins a transfer to the next of the `better_nodes`, unless the last one was too recent.
+    fn attempt_transfer(&mut self, now: Time, rank: Rank, better_nodes: &[(Rank, NodeId)]) {
+        let Succession { recent_transfers, last_transfer_at, .. } = self.succession;
+        let has_paused = |doublings: u32| {
+            now >= last_transfer_at + (TRANSFER_PAUSE_TIMEOUTS << doublings) * self.settings.election_timeout
+        };
+        // After twice the longest pause, the backoff begins again.
+        let attempts = if has_paused(DOUBLINGS_MAX + 1) { 0 } else { recent_transfers };
         let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
-        let is_first = attempts == 0 || rank == Rank::Unable && self.succession.tried == 0;
-        if !self.is_handing_over() && (is_first || has_paused(doublings_max.min(attempts - 1))) {
-            let (successor_rank, to) = better[self.succession.tried % better.len()];
-            (self.succession.attempts, self.succession.tried) =
-                ((attempts + 1, now), self.succession.tried + 1);
+        // A leader that cannot commit loses nothing by a transfer, so its first attempt does not wait.
+        let is_first_attempt = attempts == 0 || rank == Rank::Unable && self.succession.successors_tried == 0;
+        if !self.is_handing_over() && (is_first_attempt || has_paused(doublings_max.min(attempts - 1))) {
+            // The best node may be the reason why the last attempt failed, so the attempts rotate.
+            let (successor_rank, to) = better_nodes[self.succession.successors_tried % better_nodes.len()];
+            self.succession.recent_transfers = attempts + 1;
+            self.succession.last_transfer_at = now;
+            self.succession.successors_tried += 1;
             self.begin_leadership_transfer(now, Some(to));
             self.note(format!(
                 "transferring leadership to node {to}: its rank is {successor_rank}, and this node's is {rank}"
@@ -171,89 +185,101 @@ impl Replica {
 
     /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
-        let able = self.followers().filter(|(_, progress)| {
+        let eligible_followers = self.followers().filter(|(_, progress)| {
             progress.voting && progress.is_reachable(now, self.silence_max()) && progress.obstacle.is_none()
         });
-        let mut ranked: Vec<_> = able.map(|(node, _)| (self.rank(now, node), node)).collect();
-        ranked.sort_by_key(|(rank, node)| {
+        let mut successors: Vec<_> =
+            eligible_followers.map(|(node, _)| (self.rank(now, node), node)).collect();
+        successors.sort_by_key(|(rank, node)| {
             Reverse((*rank, self.follower(*node).map(|progress| progress.durable)))
         });
-        ranked
+        successors
     }
 
-    /// Whether another replica could be elected and commit, if this leader gave way. False after a failed attempt.
+    /// Whether another replica could be elected and commit, if this leader stepped down. False after a failed attempt.
     pub fn can_be_done_without(&self, now: Time) -> bool {
-        let is_in_vain = self.succession.tried > 0 && !self.is_handing_over();
-        self.is_elected() && !is_in_vain && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
+        let has_transfer_failed = self.succession.successors_tried > 0 && !self.is_handing_over();
+        self.is_elected()
+            && !has_transfer_failed
+            && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
     }
 
     fn desert_if_congested(&mut self, now: Time) {
-        let deserted = self.recent_leader().filter(|leader| {
+        // A transfer would wait behind the entries on the congested links, so the followers must act (R45).
+        let deserted_leader = self.recent_leader().filter(|leader| {
             self.is_congested(*leader)
                 && !self.is_within_hysteresis(now, *leader)
                 && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
                 && !is_on(Mutant::CongestedLeaderObeyed)
         });
-        if let Some(leader) = deserted.filter(|leader| !self.has_deserted(*leader, self.hard_state.term)) {
+        if let Some(leader) =
+            deserted_leader.filter(|leader| !self.has_deserted(*leader, self.hard_state.term))
+        {
             self.note(format!(
                 "leaving node {leader}: its messages take too long, and another node ranks higher"
             ));
         }
-        self.succession.deserted = deserted.map(|leader| (leader, self.hard_state.term));
+        self.succession.deserted_leader = deserted_leader.map(|leader| (leader, self.hard_state.term));
     }
 
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
     fn is_congested(&self, leader: NodeId) -> bool {
         let Survey { congested, reports, silent, .. } = &self.succession.survey;
         let others = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
-        let waiting = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
+        let congested_nodes = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
+        // Any n replicas include one of an election quorum, so this leader cannot commit in time (R1).
         congested.contains(leader)
-            && self.voting.lack_of_votes(self.nodes().without(waiting.without(*silent))).is_none()
+            && self.voting.vote_shortfall(self.nodes().without(congested_nodes.without(*silent))).is_none()
     }
 
     pub(super) fn has_deserted(&self, leader: NodeId, term: Term) -> bool {
-        self.succession.deserted == Some((leader, term))
+        self.succession.deserted_leader == Some((leader, term))
     }
 
     /// The leader of this node's term, even if this node has deserted it.
     pub(crate) fn recent_leader(&self) -> Option<NodeId> {
-        let deserted = self.succession.deserted.filter(|(_, term)| *term == self.hard_state.term);
-        self.leader.or(deserted.map(|(leader, _)| leader))
+        let deserted_leader =
+            self.succession.deserted_leader.filter(|(_, term)| *term == self.hard_state.term);
+        self.leader.or(deserted_leader.map(|(leader, _)| leader))
     }
 
     fn best_other_rank(&self, now: Time) -> Rank {
-        self.heard(now).map(|member| self.rank(now, member.node)).max().unwrap_or(Rank::Unable)
+        self.responsive_members(now).map(|member| self.rank(now, member.node)).max().unwrap_or(Rank::Unable)
     }
 
-    /// How long a leader and its followers bear each other's silence. Full links drop packets, and TCP then pauses for
-    /// longer than an election timeout. No election cures that.
+    /// How long a leader and its followers tolerate each other's silence. Full links drop packets, and TCP then pauses
+    /// for longer than an election timeout. No election cures that.
     pub(super) fn silence_max(&self) -> Time {
         self.settings.election_timeout
             * if self.succession.survey.is_strained { HEAD_START_TIMEOUTS } else { 1 }
     }
 
-    pub(super) fn bears_with_leader(&self, now: Time) -> bool {
+    pub(super) fn tolerates_leader_silence(&self, now: Time) -> bool {
         self.leader.is_some_and(|leader| !self.has_deserted(leader, self.hard_state.term))
-            && self.heard_leader.is_some_and(|heard| now < heard + self.silence_max())
+            && self.leader_heard_at.is_some_and(|heard| now < heard + self.silence_max())
     }
 
     /// Whether this node leaves the election to one of a higher rank.
-    pub(super) fn lets_others_go_first(&self, now: Time) -> bool {
-        let since = self.heard_leader.max(self.succession.led).or(self.started).unwrap_or(now);
-        now < since + self.silence_max() + (HEAD_START_TIMEOUTS - 1) * self.shortest_timeout()
+    pub(super) fn defers_to_higher_rank(&self, now: Time) -> bool {
+        // The head start is limited, because this node may be the only one whose log can win.
+        let leaderless_since =
+            self.leader_heard_at.max(self.succession.last_led_at).or(self.started_at).unwrap_or(now);
+        now < leaderless_since + self.silence_max() + (HEAD_START_TIMEOUTS - 1) * self.shortest_timeout()
             && self.best_other_rank(now) > self.rank(now, self.settings.node)
     }
 
     /// Whether this node has voted in an election that needs a busy node. Another term would only keep that node busy.
     pub(super) fn awaits_slow_votes(&self, now: Time) -> bool {
-        let is_open = match &self.role {
+        let is_election_open = match &self.role {
             Role::Candidate(candidate) => !candidate.pre_vote,
             // A damaged log may have lost the entries that show the end of the election. Its repair must not wait.
-            _ => self.hard_state.voted_for.is_some() && self.position().0 < self.hard_state.term,
+            _ => self.hard_state.voted_for.is_some() && self.voting_position().0 < self.hard_state.term,
         };
-        let (absent, busy) =
-            (self.vitals_of(now, self.settings.node).not_voting, self.succession.survey.busy);
-        let suffice = |without| self.voting.lack_of_votes(without).is_none();
-        is_open && suffice(absent.without(busy)) && !suffice(absent.union(busy))
+        let non_voting_nodes = self.vitals_of(now, self.settings.node).not_voting;
+        let busy = self.succession.survey.busy;
+        let can_elect_without = |without| self.voting.vote_shortfall(without).is_none();
+        is_election_open
+            && can_elect_without(non_voting_nodes.without(busy))
+            && !can_elect_without(non_voting_nodes.union(busy))
     }
 }

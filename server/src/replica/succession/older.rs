@@ -17,10 +17,13 @@ pub(super) struct Poll {
 
 impl Replica {
     pub(super) fn presumed_vitals(&self, now: Time, node: NodeId) -> Vitals {
-        let (own, mut vitals) = (self.own_vitals(now), Vitals::default());
+        let own_vitals = self.own_vitals(now);
+        let mut vitals = Vitals::default();
+        // A node that has found enough pre-votes has shown that it reaches the replicas that it needs.
         if !self.succession.poll.offers.contains(node) {
-            [vitals.not_voting, vitals.not_storing, vitals.slow] =
-                [own.not_voting, own.not_storing, own.slow].map(|nodes| nodes.without(node.into()));
+            vitals.not_voting = own_vitals.not_voting.without(node.into());
+            vitals.not_storing = own_vitals.not_storing.without(node.into());
+            vitals.slow = own_vitals.slow.without(node.into());
         }
         if !self.voting.newest.nodes.contains(node) {
             vitals.ceiling = Rank::Unable;
@@ -28,11 +31,13 @@ impl Replica {
         vitals
     }
 
-    pub(super) fn poll_older(&mut self, now: Time, rank: Rank) {
+    pub(super) fn poll_older_releases(&mut self, now: Time, rank: Rank) {
         if rank > Rank::Unable {
-            return self.succession.poll = Poll::default();
+            self.succession.poll = Poll::default();
+            return;
         }
         let timeout = self.settings.election_timeout;
+        // A poll ends leases for the term (R22), so a short outage does not begin one.
         if now < *self.succession.poll.due.get_or_insert(now + 2 * timeout) || self.is_handing_over() {
             return;
         }
@@ -40,13 +45,14 @@ impl Replica {
         // A full replica gives a pre-vote, but takes no entries. So the successor must find one more for each.
         let is_full =
             |progress: &Progress| progress.voting && progress.obstacle.is_some() && progress.may_vote();
-        let full = self.followers().filter(|(_, progress)| is_full(progress)).count() as u8
+        let full_replicas = self.followers().filter(|(_, progress)| is_full(progress)).count() as u8
             + u8::from(self.counts_itself() && self.obstacle == Some(Obstacle::DiskFull));
-        let needs = (self.quorums().quorum() + full).max(self.quorums().election_quorum());
+        let votes_needed = (self.quorums().quorum() + full_replicas).max(self.quorums().election_quorum());
+        // If this leader reaches all voters, no follower can reach more.
         let hears_all = self.own_vitals(now).not_voting.common(self.voting.newest.nodes).is_empty();
         for (_, node) in self.successors(now) {
             if !hears_all && !self.succession.survey.reports.contains_key(&node) {
-                self.ask_to_campaign(now, node, needs);
+                self.ask_to_campaign(now, node, votes_needed);
             }
         }
     }

@@ -11,10 +11,11 @@ use crate::replica::{Replica, Time};
 
 /// The rank of a node with these vitals. One that `leads` needs no votes.
 fn rank(node: NodeId, vitals: &Vitals, leads: bool, voting: &Voting) -> Rank {
+    // Faster followers can make up for a leader's slow disk, unless every commit needs the leader's copy (R13).
     let needs_own_disk = voting.all().any(|voters| voters.need_vote_of(node));
-    let measured = if vitals.not_storing.contains(node)
+    let measured_rank = if vitals.not_storing.contains(node)
         || !voting.commits_without(vitals.not_storing)
-        || !leads && voting.lack_of_votes(vitals.not_voting).is_some()
+        || !leads && voting.vote_shortfall(vitals.not_voting).is_some()
     {
         Rank::Unable
     } else if !voting.commits_without(vitals.not_storing.union(vitals.slow))
@@ -24,7 +25,7 @@ fn rank(node: NodeId, vitals: &Vitals, leads: bool, voting: &Voting) -> Rank {
     } else {
         Rank::Fit
     };
-    measured.min(vitals.ceiling)
+    measured_rank.min(vitals.ceiling)
 }
 
 impl Replica {
@@ -32,20 +33,22 @@ impl Replica {
     pub(crate) fn rank(&self, now: Time, node: NodeId) -> Rank {
         let leads = self.recent_leader() == Some(node);
         let mut vitals = self.vitals_of(now, node);
+        // The leader's own report is delayed on the same links, so it may be outdated.
         if leads && self.is_congested(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Late);
         } else if !leads
             && let Some(leader) = self.late_leader(now)
             && !is_on(Mutant::IdleLinksTrusted)
         {
-            let is_needed =
+            let needs_leader_copy =
                 !self.voting.commits_without(vitals.not_storing.union(vitals.slow).union(leader.into()));
+            // An idle link seems faster than a loaded one, so it counts as slow until it has passed a probe (R44).
             vitals.slow = vitals.slow.union(self.nodes().without(vitals.tested).without(node.into()));
             // Only a change of leader can show what the link to this one carries once it is idle.
             if node == self.settings.node || self.succession.survey.reports.contains_key(&node) {
                 vitals.not_voting.remove(leader);
                 vitals.not_storing.remove(leader);
-                if is_needed && !self.vitals_of(now, leader).slow.contains(leader) {
+                if needs_leader_copy && !self.vitals_of(now, leader).slow.contains(leader) {
                     vitals.slow.remove(leader);
                     vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
                 }
@@ -61,54 +64,61 @@ impl Replica {
 
     /// What a member has reported, and what each node has last said about its own disk and log.
     pub(crate) fn vitals_of(&self, now: Time, node: NodeId) -> Vitals {
-        let (own, survey) = (self.settings.node, &self.succession.survey);
+        let own_node = self.settings.node;
+        let survey = &self.succession.survey;
         let mut vitals = match survey.reports.get(&node) {
-            Some(reported) => *reported,
-            None if node == own => self.own_vitals(now),
+            Some(report) => *report,
+            None if node == own_node => self.own_vitals(now),
             None => self.presumed_vitals(now, node),
         };
         if survey.wrong_clocks.contains(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
         }
-        let mut note = |node: NodeId, [lacks_vote, lacks_room, is_slow]: [bool; 3]| {
-            let add = |set: &mut NodeSet, holds: bool| _ = holds.then(|| set.insert(node));
-            add(&mut vitals.not_voting, lacks_vote);
-            add(&mut vitals.not_storing, lacks_room);
+        let mut add_faults = |node: NodeId, [cannot_vote, cannot_store, is_slow]: [bool; 3]| {
+            let add = |set: &mut NodeSet, applies: bool| _ = applies.then(|| set.insert(node));
+            add(&mut vitals.not_voting, cannot_vote);
+            add(&mut vitals.not_storing, cannot_store);
             add(&mut vitals.slow, is_slow);
         };
         // A leader whose memory is full still takes entries.
         let is_blocked =
             self.obstacle.is_some_and(|obstacle| obstacle != Obstacle::MemoryFull || !self.is_leader());
-        note(
-            own,
-            [!self.may_change_hard_state() || self.held.is_some(), is_blocked, survey.own.slow.contains(own)],
-        );
+        let cannot_vote = !self.may_change_hard_state() || self.repair_target.is_some();
+        add_faults(own_node, [cannot_vote, is_blocked, survey.own.slow.contains(own_node)]);
+        // A node that names itself reports on its own disk or log, which would affect every leader.
         for (node, vitals) in &survey.reports {
-            note(*node, [vitals.not_voting, vitals.not_storing, vitals.slow].map(|set| set.contains(*node)));
+            add_faults(
+                *node,
+                [vitals.not_voting, vitals.not_storing, vitals.slow].map(|set| set.contains(*node)),
+            );
         }
         for (node, progress) in self.followers().filter(|(_, progress)| progress.connected) {
-            note(node, [!progress.may_vote(), progress.obstacle.is_some(), false]);
+            add_faults(node, [!progress.may_vote(), progress.obstacle.is_some(), false]);
         }
         vitals
     }
 
     pub(super) fn own_vitals(&self, now: Time) -> Vitals {
-        let (survey, hysteresis) = (&self.succession.survey, self.succession.hysteresis);
+        let survey = &self.succession.survey;
+        let hysteresis = self.succession.hysteresis;
         let mut vitals = survey.own;
         vitals.clogged_leader = self.recent_leader().filter(|leader| survey.congested.contains(*leader));
         vitals.excuse = hysteresis.map(|hysteresis| (hysteresis.rank, hysteresis.load));
+        // A removed leader goes on until its removal has settled (R27).
         let may_lead = match self.is_leader() {
             true => !(self.is_removed_leader() && self.members.is_settled(self.log.commit())),
-            false => self.may_campaign() && self.held.is_none() && self.standing().counts(),
+            false => self.may_campaign() && self.repair_target.is_none() && self.standing().counts(),
         };
         if !may_lead {
             vitals.ceiling = Rank::Unable;
-        } else if !self.is_leader() && now < self.succession.suspect_until {
+        } else if !self.is_leader() && now < self.succession.handicapped_until {
             vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
         }
+        // A node counts only if it answers, and with the member's data directory (R26).
         let others = self.nodes().without(self.settings.node.into());
-        (vitals.not_voting, vitals.not_storing) = (others, others);
-        for member in self.heard(now) {
+        vitals.not_voting = others;
+        vitals.not_storing = others;
+        for member in self.responsive_members(now) {
             if self.members.standing(self.log.commit(), member).confirms() {
                 vitals.not_voting.remove(member.node);
             }
@@ -120,9 +130,10 @@ impl Replica {
     }
 
     /// The replicas that answer this node.
-    pub(super) fn heard(&self, now: Time) -> impl Iterator<Item = Member> {
-        let connected = self.connected.iter().map(|(&node, &incarnation)| Member { node, incarnation });
-        connected.filter(move |member| match self.follower(member.node) {
+    pub(super) fn responsive_members(&self, now: Time) -> impl Iterator<Item = Member> {
+        let connected_peers =
+            self.connected_peers.iter().map(|(&node, &incarnation)| Member { node, incarnation });
+        connected_peers.filter(move |member| match self.follower(member.node) {
             Some(progress) => progress.is_heard(now, self.silence_max()),
             None => !self.succession.survey.silent.contains(member.node),
         })

@@ -359,7 +359,7 @@ fn a_refusal_of_this_leader_is_reported() {
 #[test]
 fn a_refusal_of_what_was_sent_in_an_older_term_answers_no_round() {
     let mut cluster = Cluster::settled(3, 2);
-    let answered = |cluster: &Cluster| cluster.replica(1).follower(node(2)).unwrap().answered;
+    let answered = |cluster: &Cluster| cluster.replica(1).follower(node(2)).unwrap().round_answered;
     let before = answered(&cluster);
     // Node 2 refuses a late append that this leader sent in an earlier term. The refusal names a heartbeat
     // round that the leader has not reached in its current term.

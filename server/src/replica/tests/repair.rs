@@ -134,7 +134,7 @@ fn a_damaged_log_that_contradicts_a_newcomer_is_repaired_by_electing_it() {
     recovered.tail.push(1, 2, log.into());
     let settings = Settings { leadership: Leadership::Elected, ..settings(2, 3, 2) };
     let mut replica = Replica::new(settings, recovered);
-    assert_eq!(replica.unless_contradicted((2, 2)), 0);
+    assert_eq!(replica.uncontradicted_index((2, 2)), 0);
 
     let request = RequestVote { term: 3, pre_vote: false, hand_over: false, last_index: 2, last_term: 2 };
     iterate(

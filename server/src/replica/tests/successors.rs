@@ -641,7 +641,7 @@ fn a_chosen_leader_stays_in_an_overload_although_writes_need_its_predecessor() {
     overload(&mut cluster, 1_000, 5);
     cluster.iterate(2, |replica, now| {
         replica.survey().own.tested.remove(node(1));
-        replica.note_chosen(now);
+        replica.note_chosen_as_leader(now);
     });
     cluster.iterate(1, |replica, now| replica.hand_over(now, Some(node(2)))).unwrap();
     assert_eq!(overload(&mut cluster, 1_000, 200), Some(2));

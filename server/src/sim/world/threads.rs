@@ -77,7 +77,7 @@ impl<S: Scenario> World<S> {
         S::notice(self, host, Notice::LogTakes { held });
         let life = self.life(host);
         if life.threads.log_commands.is_empty() && life.process.log.needs_mark() {
-            life.process.log.push_mark();
+            life.process.log.request_durable_mark();
         }
         let mut bytes = 0;
         for (at, command) in life.threads.log_commands.drain(..) {
@@ -95,7 +95,8 @@ impl<S: Scenario> World<S> {
             return None;
         }
         // The time for the bytes belongs to the step that writes them, as the node judges its disk by that step.
-        let bytes = if self.life(host).process.log.has_to_drop() { 0 } else { std::mem::take(unwritten) };
+        let bytes =
+            if self.life(host).process.log.has_segments_to_drop() { 0 } else { std::mem::take(unwritten) };
         self.life(host).threads.log_step_began = Some(now());
         let drive = &mut self.machines[host].drive;
         let mut time = drive.write_time(bytes);

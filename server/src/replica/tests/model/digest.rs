@@ -117,7 +117,7 @@ impl Marks {
 
 fn hash_replica(replica: &Replica, digest: &mut Digest) {
     let indexes = (replica.last(), replica.durable(), replica.commit(), replica.applied());
-    (replica.hard_state.term, indexes, replica.obstacle.is_some(), replica.held).hash(digest);
+    (replica.hard_state.term, indexes, replica.obstacle.is_some(), replica.held()).hash(digest);
     replica.terms().starts(replica.last()).hash(digest);
     // The hash includes the boundaries of the batches, because they determine which entries are sent
     // together.
@@ -127,17 +127,17 @@ fn hash_replica(replica: &Replica, digest: &mut Digest) {
     (first, batches).hash(digest);
     match &replica.role {
         Role::Leader(leader) => {
-            let confirmations = (leader.confirmations.wanted, leader.confirmations.round);
+            let confirmations = (leader.confirmations.is_round_wanted, leader.confirmations.round);
             (0, leader.first_of_term, leader.round, confirmations).hash(digest);
         }
         Role::Follower(follower) => {
-            let asked = follower.asked.as_ref().map(|asked| asked.end);
+            let asked = follower.log_end_question.as_ref().map(|question| question.end);
             (1, follower.matched, follower.commit, asked).hash(digest);
         }
         Role::Candidate(candidate) => (2, candidate.pre_vote).hash(digest),
-        Role::Inquirer(inquiry) => (3, inquiry.pre_vote, inquiry.highest).hash(digest),
+        Role::Inquirer(inquiry) => (3, inquiry.pre_vote, inquiry.highest_position).hash(digest),
     }
-    replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term).hash(digest);
+    replica.suspended_leadership.filter(|leadership| leadership.term == replica.hard_state.term).hash(digest);
 }
 
 fn hash_disk(disk: &Disk, generation: u64, digest: &mut Digest) {
@@ -157,8 +157,8 @@ fn hash_disk(disk: &Disk, generation: u64, digest: &mut Digest) {
 pub(super) fn configurations(replica: &Replica) -> u64 {
     let mut digest = Digest::default();
     replica.members.is_configured().then_some(&replica.members).hash(&mut digest);
-    (replica.nodes(), replica.led_last).hash(&mut digest);
-    replica.counts_nowhere().then_some(replica.known_members.term).hash(&mut digest);
+    (replica.nodes(), replica.was_last_leader).hash(&mut digest);
+    replica.counts_in_no_quorum().then_some(replica.known_members.term).hash(&mut digest);
     replica.voters().for_each(|voters| (voters.nodes, voters.quorums).hash(&mut digest));
     digest.finish()
 }
@@ -202,7 +202,7 @@ fn noted_admissions(disk: &Disk, node: NodeId) -> Option<u64> {
 
 /// A hash of what this replica knows about the directories of `node`.
 pub(super) fn members(replica: &Replica, node: NodeId) -> u64 {
-    let linked = replica.connected.get(&node).copied().map(directory_of);
+    let linked = replica.connected_peers.get(&node).copied().map(directory_of);
     let is_told_apart = |progress: &&Progress| !progress.voting || linked > Some(0);
     let counts = replica.follower(node).filter(is_told_apart).map(|progress| progress.voting);
     hash_of((admissions(&replica.members, node), linked, counts))
@@ -210,7 +210,7 @@ pub(super) fn members(replica: &Replica, node: NodeId) -> u64 {
 
 fn progress(progress: &Progress) -> u64 {
     let in_flight: Vec<u64> = progress.in_flight.iter().map(|(last, _)| *last).collect();
-    let rounds = (progress.answered, progress.round_sent);
+    let rounds = (progress.round_answered, progress.round_sent);
     let indexes = (progress.durable, progress.next, progress.commit_sent, in_flight);
     hash_of((progress.flow, progress.connected, progress.heard.is_some(), indexes, rounds))
 }

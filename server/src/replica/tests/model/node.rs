@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_protocol::NodeSet;
 use quorate_protocol::peer::{Ack, PeerMessage, Vote};
 
-use super::super::super::election::Timeouts;
+use super::super::super::election::Xorshift;
 use super::super::super::{
     Input, LogCommand, LogRead, Membership, Message, Output, ReadState, ReadTicket, Recovered, Replica, Role,
     Settings, Time,
@@ -190,7 +190,7 @@ fn founders_of(settings: &Settings) -> Membership {
 /// Whether a leader steps down if it hears no other node.
 pub(super) fn gives_up_alone(replica: &Replica) -> bool {
     let own = NodeSet::from_iter([replica.settings.node]);
-    replica.voters().any(|voters| voters.among(own) < usize::from(voters.quorums.read_quorum()))
+    replica.voters().any(|voters| voters.count_among(own) < usize::from(voters.quorums.read_quorum()))
 }
 
 /// Whether a leader's next turn records that a configuration is committed.
@@ -312,7 +312,7 @@ impl Node {
     fn mark(&mut self) {
         // Each question about the end of a log contains a random number. The generator starts again here, so
         // that equal questions are equal messages.
-        self.replica.timeouts = Timeouts::new(0, self.replica.settings.node);
+        self.replica.random = Xorshift::new(0, self.replica.settings.node);
         self.marks = Marks::of(self);
         self.abstraction = AbstractNode::of(self);
         self.identity = hash_of((self.id(), &self.marks));
@@ -391,7 +391,7 @@ impl Node {
         }
         let vote = Vote { term: self.replica.term(), pre_vote: true, granted: true };
         let message = PeerMessage::Vote(vote);
-        for (node, incarnation) in self.replica.connected.clone() {
+        for (node, incarnation) in self.replica.connected_peers.clone() {
             if !matches!(&self.replica.role, Role::Candidate(candidate) if candidate.pre_vote) {
                 return;
             }
@@ -429,7 +429,7 @@ impl Node {
 
     fn restart(&mut self, carried: &mut Carried) {
         self.reads.clear();
-        let others = std::mem::take(&mut self.replica.connected);
+        let others = std::mem::take(&mut self.replica.connected_peers);
         self.replica = Replica::new(
             self.replica.settings.clone(),
             self.disk.recover(founders_of(&self.replica.settings), carried.simplifications.is_prompt),

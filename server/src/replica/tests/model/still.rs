@@ -98,7 +98,7 @@ impl Followed {
             commit_sent,
             is_reachable: is_heard && flow == Flow::Streaming,
             fed: hash_of((kind, durable, is_heard, next, commit_sent, in_flight)),
-            rounds: hash_of((flow, progress.answered, progress.round_sent)),
+            rounds: hash_of((flow, progress.round_answered, progress.round_sent)),
         }
     }
 }
@@ -109,14 +109,15 @@ impl AbstractNode {
         let followed = |node| replica.follower(node).map(Followed::of).unwrap_or_default();
         let indexes = (replica.last(), replica.durable(), replica.commit());
         // A leader that has stepped down may resume its leadership in the same term.
-        let silenced = replica.silenced.filter(|silenced| silenced.term == replica.hard_state.term);
-        let known = (configurations(replica), silenced.is_some());
+        let suspension =
+            replica.suspended_leadership.filter(|leadership| leadership.term == replica.hard_state.term);
+        let known = (configurations(replica), suspension.is_some());
         let mut abstraction = Self {
             kind: node.kind,
-            log: hash_of((indexes, &disk.entries, replica.held, known)),
+            log: hash_of((indexes, &disk.entries, replica.held(), known)),
             noted: noted_configurations(disk),
             led: disk.led,
-            reads: hash_of(silenced),
+            reads: hash_of(suspension),
             term: replica.hard_state.term,
             voted_for: replica.hard_state.voted_for,
             is_leader: replica.is_leader(),
@@ -136,7 +137,7 @@ impl AbstractNode {
         disk.submitted.iter().for_each(|operation| abstraction.add(operation, replica.log.generation()));
         match &replica.role {
             Role::Leader(leader) => {
-                let confirmations = (leader.confirmations.wanted, leader.confirmations.round);
+                let confirmations = (leader.confirmations.is_round_wanted, leader.confirmations.round);
                 abstraction.reads = hash_of((hash_of(reads), leader.round, confirmations));
             }
             Role::Follower(follower) => abstraction.matched = follower.matched,

@@ -24,7 +24,7 @@ impl Target {
     /// Creates the whole configuration, as a leader does for an operator: members keep their incarnations.
     pub(super) fn configuration(self, leader: &Replica) -> Configuration {
         let own = leader.settings.incarnation;
-        let linked = |node: NodeId| leader.connected.get(&node).copied().unwrap_or(own);
+        let linked = |node: NodeId| leader.connected_peers.get(&node).copied().unwrap_or(own);
         let voter = |node: NodeId| {
             MemberRole::Voter(leader.members.incarnation(node).unwrap_or_else(|| linked(node)))
         };
