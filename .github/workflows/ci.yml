@@ -121,11 +121,11 @@ jobs:
         env:
           BASE: ${{ github.event.pull_request.base.sha }}
         run: |
-          cargo build --release --locked
+          cargo build --release --locked -p bench-harness
           cp target/release/bench-harness "$RUNNER_TEMP/pull-request"
           git checkout --quiet --detach "$BASE"
           trap 'git checkout --quiet --detach "$GITHUB_SHA"' EXIT
-          cargo build --release --locked
+          cargo build --release --locked -p bench-harness
           cp target/release/bench-harness "$RUNNER_TEMP/base"
 
       # The summary shows every verdict "worse", but only one beyond the tolerance fails the job. The builds take
