@@ -104,7 +104,6 @@ impl Sender {
 
 /// Offers calls for 20 s. `at` gives the path and the offered bytes of each millisecond.
 fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
-    let ms = Duration::from_millis;
     let count = match kind {
         Leader => 1,
         Clients(count) | Unequal(count) => count,
@@ -279,7 +278,6 @@ fn a_window_opens_again_after_the_latency_has_risen() {
 
 #[test]
 fn disks_that_finish_their_batches_in_turn_show_neither_a_higher_latency_nor_a_higher_rate() {
-    let ms = Duration::from_millis;
     let mut log = LogWindow::default();
     log.tick(ms(0), ms(300));
     log.enter(ms(0), 1, 1000, false, false);
@@ -377,4 +375,65 @@ fn a_log_that_drains_for_a_probe_refuses_no_light_write_that_fits_into_the_empty
     };
     let cases = [(0.0, 900, false), (0.0, 90, false), (0.0, 900, true), (9.0, 900, false)];
     assert_eq!(cases.map(refuses), [false, true, true, true]);
+}
+
+const fn ms(milliseconds: u64) -> Duration {
+    Duration::from_millis(milliseconds)
+}
+
+#[test]
+fn a_long_timeout_allows_no_queue_in_which_other_calls_would_miss_the_default_timeout() {
+    assert!(2.0 * loaded_window(false).target(30 * TIMEOUT) < TIMEOUT.as_secs_f64());
+}
+
+#[test]
+fn only_the_floor_enters_behind_late_work() {
+    let window = Window { rate: 1e6, ..loaded_window(true) };
+    assert_eq!([990, 1010].map(|age| window.limit(ms(age), TIMEOUT, TIMEOUT)), [666_666, 512]);
+}
+
+#[test]
+fn a_path_that_was_full_forgets_its_earlier_peak() {
+    let mut window = Window { peak_limit: 1e6, ..loaded_window(false) };
+    window.remove(1);
+    assert_eq!(window.limit(ms(0), TIMEOUT, TIMEOUT), 1_000_000);
+    window.note_full(ms(0));
+    assert_eq!(window.limit(MEMORY_PERIOD, TIMEOUT, TIMEOUT), 4000);
+}
+
+#[test]
+fn jitter_does_not_fill_the_path_even_with_a_very_short_timeout() {
+    let is_full = |delay| {
+        let mut window = Window::new(InitialWindow::default(), Duration::ZERO);
+        window.enter(ms(0), 1, Work { size: 1000, timeout: ms(30), is_single: true });
+        window.finish(ms(delay), 1);
+        window.is_full(ms(delay))
+    };
+    assert_eq!([20, 50].map(is_full), [false, true]);
+}
+
+#[test]
+fn work_with_less_time_than_a_round_trip_is_refused() {
+    let refuses =
+        |left| Window::new(InitialWindow::default(), ms(100)).refuses(ms(0), ms(left), TIMEOUT, false);
+    assert_eq!([90, 110].map(refuses), [true, false]);
+}
+
+#[test]
+fn the_refusal_of_work_with_a_short_timeout_neither_begins_nor_ends_the_early_refusal_of_a_flood() {
+    let refuses_early = |refused_timeouts: &[Duration]| {
+        let mut window = loaded_window(false);
+        for timeout in refused_timeouts {
+            assert!(window.refuses(ms(0), Duration::ZERO, *timeout, true));
+        }
+        window.refuses(ms(0), TIMEOUT / 2, TIMEOUT, true)
+    };
+    assert_eq!([&[ms(100)][..], &[TIMEOUT], &[TIMEOUT, ms(100)]].map(refuses_early), [false, true, true]);
+}
+
+#[test]
+fn work_that_has_passed_the_path_raises_the_limit() {
+    let mut window = loaded_window(true);
+    window.pass(ms(100), 1);
+    assert_eq!(window.limit(ms(100), TIMEOUT, TIMEOUT), 6666);
 }
