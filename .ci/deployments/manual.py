@@ -15,6 +15,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 VERSION = re.findall(r'(?m)^version = "(.*)"', (REPOSITORY / "Cargo.toml").read_text())[0]
 RELEASED = "0.1.3"
 STEPS = "sudo ssh mv quorate quorate-server kubectl docker"
+STEPS_MAX = 200
 # Each script runs in a new shell, which lacks the variable that the manual's backup has set.
 NEWEST_BACKUP = "backup=$(ls -t backup-*.tar | head -n 1)\n"
 
@@ -54,6 +55,7 @@ def fail_each_step(machine: Machine, script: str, check: Callable[[], None], don
         said = f"{script}\n{done.stdout}{done.stderr}"
         if not machine.works("rmdir ~/failing/has-failed"):
             break
+        require(step < STEPS_MAX, f"a command differs in each run: extend the pattern in guest/step:\n{said}")
         require(done.returncode != 0, f"this succeeds although step {step + 1} has failed:\n{said}")
         check()
     is_complete = done.returncode == 0 or (done_before is not None and done_before in done.stderr)
