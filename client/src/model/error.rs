@@ -14,6 +14,8 @@ use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, NodeId, limits};
 use thiserror::Error;
 
+const MIB: u64 = 1 << 20;
+
 /// How [`Error::Unreachable`] begins, unless its text says more.
 const NO_SERVER: &str = "no server could be reached within the timeout: ";
 
@@ -262,6 +264,16 @@ impl Error {
         )))
     }
 
+    /// Returns the error for a new region that would need `bytes` of memory. [`Self::of_region`] adds its name.
+    pub(crate) fn region_full(bytes: u64, bytes_max: u64) -> Self {
+        Self::Refused(Refusal::BadRequest(format!(
+            "it has no memory for the shared keys and their timestamps: it needs about {} MiB, and its limit is {} \
+             MiB. Restart its nodes with a larger --memory-mib",
+            bytes.div_ceil(MIB),
+            bytes_max / MIB
+        )))
+    }
+
     /// Whether a shard has refused the call because it does not own its slots.
     #[doc(hidden)]
     pub fn is_moved(&self) -> bool {
@@ -355,6 +367,27 @@ impl Error {
             | Self::Closed => ErrorKind::Refused,
         }
     }
+}
+
+/// What the target of a move needs for its new keys.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Space {
+    Memory,
+    Disk,
+}
+
+/// Says that a shard would get `gain` bytes, and has only `free`. A refusal that begins with this text for
+/// [`Space::Memory`] has the reason [`Reason::MemoryFull`].
+pub(crate) fn lack_of_space(shard: ShardId, space: Space, gain: u64, free: u64) -> String {
+    let (what, remedy) = match space {
+        Space::Memory => ("memory", "Restart its nodes with a larger --memory-mib"),
+        Space::Disk => ("disk space", "Enlarge its disks"),
+    };
+    let [gain, free] = [gain, free].map(|bytes| bytes as f64 / MIB as f64);
+    format!(
+        "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has capacity for \
+         {free:.1} MiB. {remedy}, or add a shard"
+    )
 }
 
 /// The rest of a text that begins with the name of a shard or region.
@@ -462,6 +495,8 @@ mod tests {
             (Error::Unreachable(LinkError::at("a:1", NOT_ENCRYPTED).text()), Reason::Tls),
             (Error::out_of_reach(node, node, &LinkError::at("a:1", "it broke")), Reason::LeaderOutOfReach),
             (Error::target_full(2), Reason::MemoryFull),
+            (Error::region_full(2 * MIB, MIB), Reason::MemoryFull),
+            (Refusal::BadRequest(lack_of_space(2, Space::Memory, MIB, 0)).into(), Reason::MemoryFull),
             (Error::Closed, Reason::Closed),
             (Error::Typed("it is no number".into()), Reason::WrongType),
             (Error::HelloRefused { server: "a:1".into(), refusal: replaced }, Reason::ClusterReplaced),

@@ -2,13 +2,10 @@
 
 use quorate_protocol::reason::Reason;
 use quorate_protocol::region::{Answer, Report, Request, Size, Stage};
-use quorate_protocol::response::Refusal;
 
 use super::replicator::PATIENCE;
 use super::{ClusterIndex, Network, Plan, state};
 use crate::model::error::Error;
-
-const MIB: u64 = 1 << 20;
 
 /// Fails if a new region lacks the memory for the shared keys. `reports` are those of the plan's clusters. A cluster of
 /// release 0.1.2 cannot be checked, and passes.
@@ -57,13 +54,7 @@ async fn measure(network: &dyn Network, at: ClusterIndex, prefix: &[u8]) -> Resu
 async fn check_room(network: &dyn Network, at: ClusterIndex, size: Size) -> Result<(), Error> {
     match network.ask(at, Request::Room(size), PATIENCE).await? {
         Answer::Room { bytes, bytes_max } if bytes <= bytes_max => Ok(()),
-        Answer::Room { bytes, bytes_max } => Err(Refusal::BadRequest(format!(
-            "it has no memory for the shared keys and their timestamps: it needs about {} MiB, and its limit is {} \
-             MiB. Restart its nodes with a larger --memory-mib",
-            bytes.div_ceil(MIB),
-            bytes_max / MIB
-        ))
-        .into()),
+        Answer::Room { bytes, bytes_max } => Err(Error::region_full(bytes, bytes_max)),
         _ => Err(Error::BadAnswer),
     }
 }

@@ -193,7 +193,8 @@ impl Mover<'_> {
         let stage = MoveStage::Copying;
         let mut progress = MoveProgress { from, to, slots: slots.clone(), stage, keys: 0, bytes: 0 };
         let copied = if is_wanted { self.copy(*id, &mut progress).await } else { Ok(None) };
-        // An open move would keep the target full, and every later command would fail in the same way.
+        // A full target refuses the copy. An open move would keep it full, and every later command would fail in the
+        // same way.
         let is_full = copied.as_ref().is_err_and(|error| error.reason() == Reason::MemoryFull);
         let released = if is_full { None } else { copied? };
         let source = match released {

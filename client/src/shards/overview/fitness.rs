@@ -9,7 +9,7 @@ use quorate_protocol::shard::{ShardId, Slots, Standing};
 use quorate_protocol::vitals::Usage;
 
 use super::{Seen, Survey};
-use crate::model::error::Error;
+use crate::model::error::{Error, Space, lack_of_space};
 use crate::model::reply::NodeStatus;
 use crate::shards::plan::PlannedMove;
 
@@ -135,22 +135,14 @@ impl Side<'_> {
     }
 
     fn space_objection(&self, gain: &Usage) -> Option<String> {
-        let lack = |what, gain: u64, free: u64, remedy| {
-            let [gain, free] = [gain, free].map(|bytes| bytes as f64 / f64::from(1 << 20));
-            let shard = self.seen.shard();
-            (gain > free).then(|| {
-                format!(
-                    "shard {shard} has no {what} for more keys: it would get about {gain:.1} MiB, and has capacity for \
-                     {free:.1} MiB. {remedy}, or add a shard"
-                )
-            })
-        };
+        let shard = self.seen.shard();
+        let lack = |space, gain: u64, free: u64| (gain > free).then(|| lack_of_space(shard, space, gain, free));
         self.nodes.iter().flatten().find_map(|Inspected { status, usage, .. }| {
             let limit = status.view().memory_bytes_max;
             let memory = (limit - limit / SPARE_MEMORY_PARTS).saturating_sub(usage.memory_bytes);
             let disk = usage.disk_bytes_max.unwrap_or(u64::MAX).saturating_sub(usage.disk_bytes);
-            lack("memory", gain.memory_bytes, memory, "Restart its nodes with a larger --memory-mib")
-                .or_else(|| lack("disk space", gain.disk_bytes, disk, "Enlarge its disks"))
+            lack(Space::Memory, gain.memory_bytes, memory)
+                .or_else(|| lack(Space::Disk, gain.disk_bytes, disk))
         })
     }
 
