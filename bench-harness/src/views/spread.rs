@@ -43,6 +43,9 @@ impl Detail {
 }
 
 /// Turns `900 µs` into `0.90` for the unit ` ms`. None if that takes too many digits, or leaves too few.
+///
+/// It starts from the text, as only a figure's formatter knows its unit and rounding: 1,234 µs is shown as `1.23 ms`,
+/// and so becomes `1230`. Some values are shown as words, such as `never`.
 fn in_unit(figure: &str, unit: &str) -> Option<String> {
     let converted = [(" µs", " ms", 1e-3), (" ms", " µs", 1e3), (" ms", " s", 1e-3), (" s", " ms", 1e3)]
         .into_iter()
