@@ -81,7 +81,7 @@ impl Client {
 
     /// Like [`beside`](Self::beside), with any change of the settings.
     pub(crate) fn changed(&self, change: impl FnOnce(Settings) -> Settings) -> Self {
-        Self { handle: Core::new(self.handle.shared.start_beside(change)), ..*self }
+        Self { handle: Core::new(self.handle.shared.start_for_cluster(change)), ..*self }
     }
 
     /// Returns how long each call of this client may take, unless the call sets its own timeout.
@@ -179,7 +179,7 @@ impl Client {
         // Find the leader first. The leader answers "not ready" if the transfer has failed, and that answer
         // ends the call. A node without data also answers "not ready", so the request must not go to such a
         // node.
-        if self.handle.shared.settings.discovers
+        if self.handle.shared.settings.is_discovery_enabled
             && let Some(follower) = self.go_between(open_call.deadline).await?
         {
             match follower.transfer(open_call.deadline, extension::Operation::HandOver { to }).await {
@@ -204,7 +204,7 @@ impl Client {
             self.changed(|settings| Settings {
                 servers: vec![address],
                 cluster_id,
-                discovers: false,
+                is_discovery_enabled: false,
                 ..settings
             })
         }))
@@ -376,7 +376,8 @@ impl Client {
     /// Sends a request that any single node can answer, such as `ping`. The request goes to the leader,
     /// unless the client may use only the servers that the caller named.
     async fn ask(&self, deadline: Deadline, operation: impl Outgoing) -> Result<Reply, Error> {
-        let target = if self.handle.shared.settings.discovers { Target::Leader } else { Target::Any };
+        let target =
+            if self.handle.shared.settings.is_discovery_enabled { Target::Leader } else { Target::Any };
         self.call(deadline, Policy::Harmless(target), operation).await
     }
 
@@ -385,7 +386,7 @@ impl Client {
     pub(super) async fn ask_leader(&self, operation: impl Outgoing + Clone) -> Result<Reply, Error> {
         let open_call = self.handle.shared.calls.enter(self.deadline)?;
         let ask = |deadline| self.ask(deadline, operation.clone());
-        let reply = match self.handle.shared.settings.discovers {
+        let reply = match self.handle.shared.settings.is_discovery_enabled {
             true => self.until_leader(open_call.deadline, false, ask).await.1,
             false => ask(open_call.deadline).await,
         };
@@ -423,7 +424,7 @@ impl Client {
                     (Err(error), more) => return other.unwrap_or((Err(error), more)),
                 };
             asked += 1;
-            let is_last = !shared.settings.discovers || asked > shared.server_count();
+            let is_last = !shared.settings.is_discovery_enabled || asked > shared.server_count();
             if is_last || status.view().role == Role::Leader {
                 return (Ok(status), more);
             }
@@ -437,7 +438,7 @@ impl Client {
     async fn finds_leader_besides(&self, link: &Arc<Link>, deadline: Deadline) -> bool {
         let shared = &self.handle.shared;
         let read = Operation::Get { consistency: request::Consistency::Linearizable, key: PROBE_KEY };
-        shared.settings.discovers
+        shared.settings.is_discovery_enabled
             && self.ask(deadline.refreshed(), read).await.is_ok()
             && !Arc::ptr_eq(link, &shared.leader_link())
     }

@@ -131,7 +131,7 @@ pub async fn is_one_cluster(client: &Client) -> bool {
     let meet = async |address: &String| {
         let node = client.changed(|settings| Settings {
             servers: vec![address.clone()],
-            discovers: false,
+            is_discovery_enabled: false,
             ..settings
         });
         _ = node.ping().await;

@@ -41,7 +41,7 @@ pub(crate) fn pause_after_overload(call_time: Duration) -> Duration {
         .mul_f64(1.0 + runtime::random_fraction() / 2.0)
 }
 
-pub(crate) struct Pauses {
+pub(crate) struct RetryPauses {
     backoff: Backoff,
     /// How many times the call may still go to another server without a pause.
     immediate_retries_left: usize,
@@ -49,7 +49,7 @@ pub(crate) struct Pauses {
     named_leaders: NodeSet,
 }
 
-impl Pauses {
+impl RetryPauses {
     /// Creates the pauses for a call of a client that knows this number of servers.
     pub(crate) fn new(pause_max: Duration, server_count: usize) -> Self {
         Self {
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_leader_that_is_named_for_the_first_time_ends_the_pauses() {
         let [old, new] = [1, 2].map(|node| NodeId::try_from(node).unwrap());
-        let mut pauses = Pauses::new(PAUSE_MAX, 3);
+        let mut pauses = RetryPauses::new(PAUSE_MAX, 3);
         assert!(pauses.note_named_leader(old));
         assert!((0..20).map(|_| pauses.next(true)).max().unwrap() >= PAUSE_MAX / 2);
         assert!(pauses.note_named_leader(new));

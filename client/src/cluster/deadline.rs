@@ -111,18 +111,18 @@ impl Deadline {
     /// time that is left, so that the server's answer comes in time. Only a write that waits for copies has a
     /// `commit_time`: what a commit has taken before. Its larger margin must not cut the commit short.
     pub(crate) fn server_deadline_ms(&self, round_trip: Duration, commit_time: Option<Duration>) -> u32 {
-        let us = |time: Duration| time.as_micros() as u64;
+        let to_us = |time: Duration| time.as_micros() as u64;
         // The deadline of bulk work is only a distant upper bound, so the server gets one timeout.
-        let left_us = us(if self.is_bulk { self.time_left.min(self.timeout) } else { self.time_left });
+        let left_us = to_us(if self.is_bulk { self.time_left.min(self.timeout) } else { self.time_left });
         // The round trip is capped, because a stalled handshake may have inflated it.
-        let usual_us = left_us - (left_us / 16).min(us(MARGIN_MAX)) - us(round_trip).min(left_us / 4);
+        let default_us = left_us - (left_us / 16).min(to_us(MARGIN_MAX)) - to_us(round_trip).min(left_us / 4);
         let server_us = match commit_time {
             // The larger margin applies only as far as it leaves the time of two commits.
             Some(commit) => {
-                (left_us - (left_us / 4).min(us(COPIES_MARGIN_MAX))).max(2 * us(commit)).min(usual_us)
+                (left_us - (left_us / 4).min(to_us(COPIES_MARGIN_MAX))).max(2 * to_us(commit)).min(default_us)
             }
-            None if self.has_fallback_replica => (left_us / 2).min(us(REPLICA_WAIT_MAX)),
-            None => usual_us,
+            None if self.has_fallback_replica => (left_us / 2).min(to_us(REPLICA_WAIT_MAX)),
+            None => default_us,
         };
         // On the wire, 0 means that the request has no deadline of its own.
         u32::try_from(server_us / 1000).unwrap_or(u32::MAX).max(1)

@@ -31,7 +31,7 @@ pub struct Driver {
 impl Driver {
     /// Creates a driver that runs `tasks` until the future `shutdown` has ended.
     pub(crate) fn new(tasks: Arc<Tasks>, shutdown: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { shutdown: Task::new(shutdown, tasks.driver.clone()), running_tasks: Vec::new(), tasks }
+        Self { shutdown: Task::new(shutdown, tasks.driver_waker.clone()), running_tasks: Vec::new(), tasks }
     }
 }
 
@@ -41,8 +41,8 @@ impl Future for Driver {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let driver = &mut *self;
         // Set the waker first, so that everything woken or spawned from here on wakes the driver.
-        driver.tasks.driver.set(cx.waker());
-        driver.running_tasks.append(&mut lock(&driver.tasks.new));
+        driver.tasks.driver_waker.set(cx.waker());
+        driver.running_tasks.append(&mut lock(&driver.tasks.new_tasks));
         driver.running_tasks.retain_mut(|task| !task.poll_if_woken());
         if driver.shutdown.poll_if_woken() { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -51,15 +51,15 @@ impl Future for Driver {
 /// Passes new tasks to a client's driver.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    new: Mutex<Vec<Task>>,
-    driver: Arc<DriverWaker>,
+    new_tasks: Mutex<Vec<Task>>,
+    driver_waker: Arc<DriverWaker>,
 }
 
 impl Tasks {
     pub(crate) fn spawn(&self, future: impl Future<Output = ()> + Send + 'static) {
-        let task = Task::new(future, self.driver.clone());
-        lock(&self.new).push(task);
-        self.driver.wake();
+        let task = Task::new(future, self.driver_waker.clone());
+        lock(&self.new_tasks).push(task);
+        self.driver_waker.wake();
     }
 }
 
@@ -95,22 +95,22 @@ struct Task {
 
 struct TaskWaker {
     was_woken: AtomicBool,
-    driver: Arc<DriverWaker>,
+    driver_waker: Arc<DriverWaker>,
 }
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         // If the task was already woken, the driver was woken, too, and has not polled the task since.
         if !self.was_woken.swap(true, Ordering::AcqRel) {
-            self.driver.wake();
+            self.driver_waker.wake();
         }
     }
 }
 
 impl Task {
-    fn new(future: impl Future<Output = ()> + Send + 'static, driver: Arc<DriverWaker>) -> Self {
+    fn new(future: impl Future<Output = ()> + Send + 'static, driver_waker: Arc<DriverWaker>) -> Self {
         // A new task counts as woken, because nothing can wake it before its first poll.
-        let task_waker = Arc::new(TaskWaker { was_woken: AtomicBool::new(true), driver });
+        let task_waker = Arc::new(TaskWaker { was_woken: AtomicBool::new(true), driver_waker });
         Self { future: Box::pin(future), waker: Waker::from(task_waker.clone()), task_waker }
     }
 
@@ -157,7 +157,8 @@ mod tests {
 
     #[test]
     fn only_a_task_that_was_woken_is_polled_and_one_that_wakes_itself_is_again() {
-        let (busy, idle) = (Arc::new(Probe::default()), Arc::new(Probe::default()));
+        let busy = Arc::new(Probe::default());
+        let idle = Arc::new(Probe::default());
         let mut tasks = [busy.task(), idle.task()];
         let mut round = || tasks.iter_mut().for_each(|task| assert!(!task.poll_if_woken()));
         round();

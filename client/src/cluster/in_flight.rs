@@ -137,18 +137,21 @@ impl InFlight {
         !was_closed
     }
 
-    /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `calls`.
+    /// Waits until the client is [closed](Self::close) and the number of open calls has fallen to `target_count`.
     /// Also returns when [`give_up`](Self::give_up) was called.
-    pub(crate) async fn wait_for_open_calls(&self, calls: u64) {
-        self.wait_until(|state| state.has_given_up || state.is_closed && state.open_calls == calls).await;
+    pub(crate) async fn wait_for_open_calls(&self, target_count: u64) {
+        self.wait_until(|state| state.has_given_up || state.is_closed && state.open_calls == target_count)
+            .await;
     }
 
     /// Like [`wait_for_open_calls`](Self::wait_for_open_calls), but ends `grace` after all deadlines: the application
     /// may have stopped polling the calls.
-    pub(crate) async fn drain(&self, calls: u64, grace: Duration) {
+    pub(crate) async fn drain(&self, target_count: u64, grace: Duration) {
         let mut latest_deadline = runtime::now();
         // Operations move their deadlines while they go on.
-        while within(Timer::at(latest_deadline + grace), self.wait_for_open_calls(calls)).await.is_none()
+        while within(Timer::at(latest_deadline + grace), self.wait_for_open_calls(target_count))
+            .await
+            .is_none()
             && latest_deadline < self.latest_deadline()
         {
             latest_deadline = self.latest_deadline();
@@ -190,20 +193,23 @@ mod tests {
     fn the_latest_deadline_is_forgotten_when_nothing_is_open() {
         let calls = InFlight::new();
         let begin = |seconds| calls.enter(SECOND * seconds).unwrap();
-        let (long, short) = (begin(3600), begin(2));
+        let long = begin(3600);
+        let short = begin(2);
         let latest = long.deadline.at;
         drop(long);
         assert_eq!(calls.latest_deadline(), latest, "that may be the one that is open");
         drop(short);
         let first = begin(2);
         assert_eq!(calls.latest_deadline(), first.deadline.at);
-        let (long, _short) = (begin(5), begin(1));
+        let long = begin(5);
+        let _short = begin(1);
         assert_eq!(calls.latest_deadline(), long.deadline.at);
     }
 
     #[test]
     fn a_closed_client_takes_only_the_calls_of_its_own_operations_until_it_gives_up() {
-        let (calls, other) = (InFlight::new(), InFlight::new());
+        let calls = InFlight::new();
+        let other = InFlight::new();
         let enters = async || calls.enter(SECOND).is_ok();
         calls.close();
         assert!(block_on(calls.finish(SECOND, enters())));
@@ -216,7 +222,8 @@ mod tests {
     fn what_is_open_is_waited_for_and_nothing_new_is_taken() {
         let calls = InFlight::new();
         let is_down_to = |open_calls| block_on(poll_once(calls.wait_for_open_calls(open_calls))).is_some();
-        let [first, second] = [(); 2].map(|()| calls.enter(SECOND).unwrap());
+        let first = calls.enter(SECOND).unwrap();
+        let second = calls.enter(SECOND).unwrap();
         drop(first);
         assert!(!is_down_to(1), "it is not closed");
         assert!(calls.close() && !calls.close());

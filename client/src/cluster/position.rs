@@ -31,8 +31,8 @@ struct PositionState {
     /// The term and index of the last entry that the leader had committed; index 0 if the leader did not
     /// answer.
     committed: Token,
-    asked_at: Option<Instant>,
-    is_asking: bool,
+    queried_at: Option<Instant>,
+    is_querying: bool,
 }
 
 impl LeaderPosition {
@@ -46,11 +46,11 @@ impl LeaderPosition {
     fn begin_query_if_due(&self, pause: Duration) -> bool {
         let now = runtime::now();
         let mut state = lock(&self.state);
-        let is_due = !state.is_asking
-            && state.asked_at.is_none_or(|asked_at| now.saturating_duration_since(asked_at) >= pause);
+        let is_due = !state.is_querying
+            && state.queried_at.is_none_or(|queried_at| now.saturating_duration_since(queried_at) >= pause);
         if is_due {
-            state.asked_at = Some(now);
-            state.is_asking = true;
+            state.queried_at = Some(now);
+            state.is_querying = true;
         }
         is_due
     }
@@ -60,24 +60,24 @@ impl LeaderPosition {
 /// asked long ago, also starts a background task that asks again.
 pub(crate) fn committed(shared: &Arc<Shared>) -> Index {
     refresh_commit_index_if_due(shared, shared.settings.nodes_pause);
-    shared.leader_position.committed().index
+    shared.leader_log_position.committed().index
 }
 
 /// Waits until the next request for the commit index has ended, and returns whether a leader has answered it.
 pub(crate) async fn has_leader(shared: &Arc<Shared>) -> bool {
     // Listen before asking, so that a quick answer is not missed.
-    let mut query_ended = shared.leader_position.query_ended.listen();
+    let mut query_ended = shared.leader_log_position.query_ended.listen();
     loop {
         // No request may be due yet, so this is repeated until one has ended.
         refresh_commit_index_if_due(shared, LEADER_QUERY_PAUSE);
         if within(Timer::after(LEADER_QUERY_PAUSE), &mut query_ended).await.is_some() {
-            return shared.leader_position.committed().index > 0;
+            return shared.leader_log_position.committed().index > 0;
         }
     }
 }
 
 fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
-    if shared.leader_position.begin_query_if_due(pause) {
+    if shared.leader_log_position.begin_query_if_due(pause) {
         let task_shared = shared.clone();
         // The call may first have to look up the leader's address and connect. Each of these steps may take
         // `connect_timeout`, and the first server may be a follower: hence the factor 4. The
@@ -95,11 +95,11 @@ fn refresh_commit_index_if_due(shared: &Arc<Shared>, pause: Duration) {
                 // counts as stuck.
                 _ => Token::default(),
             };
-            let mut state = lock(&task_shared.leader_position.state);
+            let mut state = lock(&task_shared.leader_log_position.state);
             state.committed = committed;
-            state.is_asking = false;
+            state.is_querying = false;
             drop(state);
-            task_shared.leader_position.query_ended.notify_all();
+            task_shared.leader_log_position.query_ended.notify_all();
         });
     }
 }

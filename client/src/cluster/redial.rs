@@ -22,7 +22,7 @@ use crate::runtime::{self, Timer};
 
 /// The pause between two dials while the node names no leader. The whole cluster may then have none, and all its
 /// clients dial at once. While the node names a leader, this is the longest pause.
-const USUAL_PAUSE: Duration = Duration::from_millis(500);
+const DEFAULT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The longest pause at an address that keeps leading to one node without a leader.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -47,14 +47,14 @@ struct State {
 
 #[derive(Clone, Copy)]
 struct Cause {
-    need: Need,
+    requirement: Requirement,
     first_refused_at: Instant,
     last_refused_at: Instant,
 }
 
 /// What another node must offer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Need {
+enum Requirement {
     /// The present node does not lead, and has named this leader.
     Leader(Option<NodeId>),
     /// The present node lags behind.
@@ -63,7 +63,7 @@ enum Need {
     AnyNode,
 }
 
-impl Need {
+impl Requirement {
     fn is_met_by(self, welcome: &Welcome, current_node: Option<NodeId>) -> bool {
         let leader = welcome.leader.as_ref().map(|leader| leader.node);
         match self {
@@ -96,30 +96,30 @@ impl Redial {
         state.cause
     }
 
-    fn need(&self) -> Option<Need> {
-        lock(&self.state).cause.map(|cause| cause.need)
+    fn requirement(&self) -> Option<Requirement> {
+        lock(&self.state).cause.map(|cause| cause.requirement)
     }
 }
 
 /// Begins or prolongs the search for a node that does not give this refusal.
 pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, refusal: &Refusal) {
-    let need = match refusal {
-        Refusal::NotLeader { leader } => Need::Leader(leader.as_ref().map(|leader| leader.node)),
-        Refusal::Behind { .. } => Need::OtherNode,
-        _ => Need::AnyNode,
+    let requirement = match refusal {
+        Refusal::NotLeader { leader } => Requirement::Leader(leader.as_ref().map(|leader| leader.node)),
+        Refusal::Behind { .. } => Requirement::OtherNode,
+        _ => Requirement::AnyNode,
     };
     let now = runtime::now();
     let mut state = lock(&link.redial.state);
-    // The leader serves reads, too. If the needs took turns, the search would never slow down.
-    if !matches!(need, Need::Leader(_))
-        && matches!(state.cause, Some(Cause { need: Need::Leader(Some(_)), .. }))
+    // The leader serves reads, too. If the requirements took turns, the search would never slow down.
+    if !matches!(requirement, Requirement::Leader(_))
+        && matches!(state.cause, Some(Cause { requirement: Requirement::Leader(Some(_)), .. }))
     {
         return;
     }
-    // The pauses grow with the age of a search, so only a different need restarts that age.
-    let same_cause = state.cause.filter(|cause| cause.need == need);
+    // The pauses grow with the age of a search, so only a different requirement restarts that age.
+    let same_cause = state.cause.filter(|cause| cause.requirement == requirement);
     let first_refused_at = same_cause.map_or(now, |cause| cause.first_refused_at);
-    state.cause = Some(Cause { need, first_refused_at, last_refused_at: now });
+    state.cause = Some(Cause { requirement, first_refused_at, last_refused_at: now });
     let has_task = std::mem::replace(&mut state.has_task, true);
     drop(state);
     if !has_task {
@@ -132,13 +132,14 @@ pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, refusal: &Refusal)
 /// Waits for the next dial, if the client is searching for a named leader at this link's address.
 pub(crate) async fn next_dial(link: &Link, deadline: Deadline) {
     let state_changed = link.redial.state_changed.listen();
-    if let Some(Need::Leader(Some(_))) = link.redial.need() {
+    if let Some(Requirement::Leader(Some(_))) = link.redial.requirement() {
         within(Timer::at(deadline.refreshed().connect_deadline(link.attempt_delay())), state_changed).await;
     }
 }
 
 async fn search(shared: Arc<Shared>, link: Arc<Link>) {
-    let mut connector = Connector::new(link.address.clone(), &link.settings, &|| {}).in_random_rotation();
+    let mut connector =
+        Connector::new(link.address.clone(), &link.settings, &|| {}).with_random_first_address();
     // An address that keeps leading to one node is probably no balancer, so each repetition doubles the pause.
     let mut backoff = Backoff::new(PAUSE_MAX);
     let mut last_node = None;
@@ -146,14 +147,16 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
     let mut dialled_at = link.connected_at();
     loop {
         let state_changed = link.redial.state_changed.listen();
-        // The task outlasts the usual pause, so that the next task cannot dial sooner than this one would.
-        let Some(cause) = link.redial.cause_for_task(USUAL_PAUSE + link.round_trip()) else { return };
+        // The task outlasts the default pause, so that the next task cannot dial sooner than this one would.
+        let Some(cause) = link.redial.cause_for_task(DEFAULT_PAUSE + link.round_trip()) else { return };
         let search_time = dialled_at.saturating_duration_since(cause.first_refused_at);
-        let pause = match cause.need {
+        let pause = match cause.requirement {
             // A leader exists, and calls wait for it, so the first dial is not delayed.
-            Need::Leader(Some(_)) if dialled_at < cause.first_refused_at => Duration::ZERO,
-            Need::Leader(Some(_)) => (search_time / SEARCH_TIME_PER_PAUSE).max(pause_min).min(USUAL_PAUSE),
-            _ => USUAL_PAUSE.max(pause_min),
+            Requirement::Leader(Some(_)) if dialled_at < cause.first_refused_at => Duration::ZERO,
+            Requirement::Leader(Some(_)) => {
+                (search_time / SEARCH_TIME_PER_PAUSE).max(pause_min).min(DEFAULT_PAUSE)
+            }
+            _ => DEFAULT_PAUSE.max(pause_min),
         };
         // The balancer may have chosen a silent or a distant node, so earlier handshakes go on beside the later ones.
         let result = if runtime::now() < dialled_at + pause {
@@ -173,11 +176,14 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
         if let Some(connected) = connected {
             let welcome = &connected.welcome;
             let current_node = shared.update_server(&link, |route, index| route.last_node(index)).flatten();
-            // The need is read again, because it may have changed or ended during the handshake.
-            if link.redial.need().is_some_and(|need| need.is_met_by(welcome, current_node))
+            // The requirement is read again, because it may have changed or ended during the handshake.
+            if link
+                .redial
+                .requirement()
+                .is_some_and(|requirement| requirement.is_met_by(welcome, current_node))
                 && shared.note_welcome(&link, welcome).is_ok()
             {
-                shared.replace(&link, Some(connected));
+                shared.replace_link(&link, Some(connected));
                 // Closing at once would make the outcomes of open writes unknown.
                 link.drain();
                 return link.redial.cancel();

@@ -49,12 +49,12 @@ pub(crate) struct Sequences {
     /// The lowest number whose write has not ended.
     lowest_open: SequenceNumber,
     /// For each number from `lowest_open` on: whether its write is open.
-    open: VecDeque<bool>,
+    is_open_by_offset: VecDeque<bool>,
 }
 
 impl Default for Sequences {
     fn default() -> Self {
-        Self { session: None, lowest_open: 1, open: VecDeque::new() }
+        Self { session: None, lowest_open: 1, is_open_by_offset: VecDeque::new() }
     }
 }
 
@@ -80,11 +80,11 @@ impl Sequences {
     pub(crate) fn begin(&mut self) -> Result<WriteId, SequenceError> {
         let session = self.session.ok_or(SequenceError::NoSession)?;
         // The cluster keeps the results of only this many numbers from the lowest open one on.
-        if self.open.len() as u64 >= limits::SESSION_WINDOW {
+        if self.is_open_by_offset.len() as u64 >= limits::SESSION_WINDOW {
             return Err(SequenceError::WindowFull);
         }
-        let sequence = self.lowest_open + self.open.len() as u64;
-        self.open.push_back(true);
+        let sequence = self.lowest_open + self.is_open_by_offset.len() as u64;
+        self.is_open_by_offset.push_back(true);
         Ok(WriteId { session, sequence })
     }
 
@@ -105,19 +105,19 @@ impl Sequences {
         if self.session != Some(write_id.session) {
             return false;
         }
-        let was_full = self.open.len() as u64 >= limits::SESSION_WINDOW;
+        let was_full = self.is_open_by_offset.len() as u64 >= limits::SESSION_WINDOW;
         // The number is missing only if a server has given the id of an earlier session out again.
         let offset = write_id.sequence.checked_sub(self.lowest_open);
-        let Some(is_open) = offset.and_then(|offset| self.open.get_mut(offset as usize)) else {
+        let Some(is_open) = offset.and_then(|offset| self.is_open_by_offset.get_mut(offset as usize)) else {
             return false;
         };
         *is_open = false;
         // Writes end in any order, but the window slides only up to the oldest one that may still be sent again.
-        while self.open.front() == Some(&false) {
-            self.open.pop_front();
+        while self.is_open_by_offset.front() == Some(&false) {
+            self.is_open_by_offset.pop_front();
             self.lowest_open += 1;
         }
-        was_full && (self.open.len() as u64) < limits::SESSION_WINDOW
+        was_full && (self.is_open_by_offset.len() as u64) < limits::SESSION_WINDOW
     }
 }
 
@@ -199,7 +199,7 @@ pub(crate) enum RetryDecision {
 pub(crate) struct Attempts {
     policy: RetryPolicy,
     /// Why the call may have been carried out although no result came; none if it certainly was not.
-    why_unknown: Option<Why>,
+    unknown_reason: Option<Why>,
     /// The write's last known position in a leader's log. None if no leader has reported it, or if a leader
     /// has reported the write as committed, so that only its result is unknown.
     appended: Option<Appended>,
@@ -220,7 +220,7 @@ impl Attempts {
     pub(crate) fn new(policy: RetryPolicy) -> Self {
         Self {
             policy,
-            why_unknown: None,
+            unknown_reason: None,
             appended: None,
             is_committed: false,
             lacks_quorum: false,
@@ -231,7 +231,7 @@ impl Attempts {
     /// Gives the write a number in a session. If the write already had a number, the caller must be certain
     /// that it did not happen under that number.
     pub(crate) fn set_write_id(&mut self, write_id: WriteId) {
-        debug_assert!(self.why_unknown.is_none(), "the write may have happened under its earlier number");
+        debug_assert!(self.unknown_reason.is_none(), "the write may have happened under its earlier number");
         self.policy = RetryPolicy::InSession(write_id);
     }
 
@@ -243,8 +243,8 @@ impl Attempts {
     }
 
     /// Whether the call may have been carried out although no result came.
-    pub(crate) fn is_unknown(&self) -> bool {
-        self.why_unknown.is_some()
+    pub(crate) fn is_outcome_unknown(&self) -> bool {
+        self.unknown_reason.is_some()
     }
 
     /// Whether a leader has already refused the call for lack of a quorum.
@@ -269,14 +269,14 @@ impl Attempts {
     }
 
     /// Returns the error for a call that has run out of time.
-    pub(crate) fn out_of_time(&self) -> Error {
-        self.or_unknown(self.best_failure.as_deref().map_or(Error::Deadline, TryFailure::to_error))
+    pub(crate) fn timeout_error(&self) -> Error {
+        self.error_or_unknown(self.best_failure.as_deref().map_or(Error::Deadline, TryFailure::to_error))
     }
 
     /// Returns the error for a call that cannot continue. This is `error` if the call was certainly not
     /// carried out. Otherwise the error says that the outcome is unknown.
-    pub(crate) fn or_unknown(&self, error: Error) -> Error {
-        match &self.why_unknown {
+    pub(crate) fn error_or_unknown(&self, error: Error) -> Error {
+        match &self.unknown_reason {
             Some(why) => Error::OutcomeUnknown(Unknown { why: why.clone(), appended: self.appended }),
             None => error,
         }
@@ -296,15 +296,16 @@ impl Attempts {
             return RetryDecision::Fail(Error::Refused(refusal));
         }
         // This leader refuses the change, but an earlier leader may have made it.
-        if self.policy == RetryPolicy::Idempotent && self.why_unknown.is_some() && !is_temporary(&refusal) {
-            self.why_unknown = Some(Why::Refused(refusal.to_string().into()));
-            return RetryDecision::Fail(self.or_unknown(Error::Refused(refusal)));
+        if self.policy == RetryPolicy::Idempotent && self.unknown_reason.is_some() && !is_temporary(&refusal)
+        {
+            self.unknown_reason = Some(Why::Refused(refusal.to_string().into()));
+            return RetryDecision::Fail(self.error_or_unknown(Error::Refused(refusal)));
         }
         // If an earlier try may have been carried out, go on in spite of the refusal: a further try can still
         // return the result.
         let is_first_without_quorum =
             matches!(refusal, Refusal::NoQuorum { .. }) && !std::mem::replace(&mut self.lacks_quorum, true);
-        if is_temporary(&refusal) || is_first_without_quorum || self.why_unknown.is_some() {
+        if is_temporary(&refusal) || is_first_without_quorum || self.unknown_reason.is_some() {
             return self.retry(TryFailure::Refused(refusal));
         }
         RetryDecision::Fail(Error::Refused(refusal))
@@ -312,7 +313,7 @@ impl Attempts {
 
     fn decide_after_session_error(&mut self, error: SessionError) -> RetryDecision {
         let is_in_session = matches!(self.policy, RetryPolicy::InSession(_));
-        match (error, &self.why_unknown) {
+        match (error, &self.unknown_reason) {
             // A new session cannot detect a duplicate, so only a write that has certainly not happened may move there.
             (SessionError::Expired, None) if is_in_session => RetryDecision::RetryInNewSession,
             (_, None) => RetryDecision::Fail(Error::Refused(error.into())),
@@ -329,7 +330,7 @@ impl Attempts {
             // A harmless call has no outcome that could be unknown.
             RetryPolicy::Harmless => self.retry(failure),
             RetryPolicy::InSession(_) | RetryPolicy::Idempotent => {
-                self.why_unknown = Some(why);
+                self.unknown_reason = Some(why);
                 RetryDecision::Retry
             }
             RetryPolicy::Never => {
@@ -340,10 +341,10 @@ impl Attempts {
 
     fn retry(&mut self, failure: TryFailure) -> RetryDecision {
         // Why the leader is unreachable says more than a later redirect to that leader.
-        let replaces = |best: &TryFailure| {
+        let supersedes = |best: &TryFailure| {
             best.usefulness() <= failure.usefulness() && !failure.redirects_to_unreachable(best)
         };
-        if self.best_failure.as_deref().is_none_or(replaces) {
+        if self.best_failure.as_deref().is_none_or(supersedes) {
             self.best_failure = Some(Box::new(failure));
         }
         RetryDecision::Retry
@@ -379,9 +380,9 @@ mod tests {
         let expired = LinkError::at("a:7401", "its certificate has expired");
         attempts.note_failure(TryFailure::Unsent(expired.clone()));
         attempts.note_failure(TryFailure::Refused(not_leader("a:7401")));
-        assert_eq!(attempts.out_of_time(), Error::Unreachable(expired.text()));
+        assert_eq!(attempts.timeout_error(), Error::Unreachable(expired.text()));
         attempts.note_failure(TryFailure::Refused(not_leader("a:740")));
-        assert_eq!(attempts.out_of_time(), Error::Refused(not_leader("a:740")), "another node leads now");
+        assert_eq!(attempts.timeout_error(), Error::Refused(not_leader("a:740")), "another node leads now");
     }
 
     #[test]
@@ -441,7 +442,7 @@ mod tests {
         assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
         let refused = TryFailure::Refused(Refusal::NoQuorum { have: 1, need: 2 });
         assert_eq!(attempts.note_failure(refused), RetryDecision::Retry, "an earlier try may have been done");
-        assert!(is_unknown(&attempts.out_of_time()));
+        assert!(is_unknown(&attempts.timeout_error()));
     }
 
     #[test]
@@ -458,7 +459,7 @@ mod tests {
         assert_eq!(attempts.note_failure(refused()), RetryDecision::Fail(Error::Refused(no_quorum.clone())));
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         attempts.note_failure(not_ready());
-        assert!(matches!(attempts.out_of_time(), Error::Refused(Refusal::NotReady(_))));
+        assert!(matches!(attempts.timeout_error(), Error::Refused(Refusal::NotReady(_))));
     }
 
     #[test]
@@ -482,12 +483,12 @@ mod tests {
             RetryDecision::RetryInNewSession
         );
         attempts.set_write_id(WriteId { session: 9, sequence: 1 });
-        assert_eq!(attempts.out_of_time(), Error::Deadline);
+        assert_eq!(attempts.timeout_error(), Error::Deadline);
         assert_eq!(
             attempts.note_failure(TryFailure::Unsent(LinkError::in_client("it is not there"))),
             RetryDecision::Retry
         );
-        assert_eq!(attempts.out_of_time(), Error::Unreachable("it is not there".into()));
+        assert_eq!(attempts.timeout_error(), Error::Unreachable("it is not there".into()));
     }
 
     #[test]
@@ -499,7 +500,7 @@ mod tests {
         let repetition = Appended { index: 9, copies: 1 };
         attempts.note_appended(Some(repetition));
         assert_eq!(attempts.note_failure(TryFailure::Uncommitted(repetition)), RetryDecision::Retry);
-        let Error::OutcomeUnknown(Unknown { appended, .. }) = attempts.out_of_time() else {
+        let Error::OutcomeUnknown(Unknown { appended, .. }) = attempts.timeout_error() else {
             panic!("its result is missing")
         };
         assert_eq!(appended, None);
@@ -526,7 +527,7 @@ mod tests {
         let mut attempts = Attempts::new(RetryPolicy::Idempotent);
         assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
         assert_eq!(attempts.note_failure(not_ready()), RetryDecision::Retry);
-        assert!(is_unknown(&attempts.out_of_time()));
+        assert!(is_unknown(&attempts.timeout_error()));
         let RetryDecision::Fail(error) = attempts.note_failure(refused()) else {
             panic!("it is refused for good")
         };
@@ -538,7 +539,7 @@ mod tests {
         let mut attempts = Attempts::new(RetryPolicy::Harmless);
         assert_eq!(attempts.note_failure(lost()), RetryDecision::Retry);
         assert_eq!(attempts.note_failure(TryFailure::Late), RetryDecision::Retry);
-        assert_eq!(attempts.out_of_time(), Error::Deadline);
+        assert_eq!(attempts.timeout_error(), Error::Deadline);
     }
 
     #[test]
@@ -548,7 +549,7 @@ mod tests {
         let mut attempts = Attempts::new(RetryPolicy::InSession(WRITE_ID));
         let mut then = |failure| {
             assert_eq!(attempts.note_failure(failure), RetryDecision::Retry);
-            attempts.out_of_time()
+            attempts.timeout_error()
         };
         assert_eq!(then(unsent()), Error::Unreachable("it is not there".into()));
         assert_eq!(then(TryFailure::Full), Error::InFlight);

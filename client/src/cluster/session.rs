@@ -81,7 +81,7 @@ pub(crate) struct Opening {
     /// The error of the last attempt to open the session.
     attempt_error: Mutex<Option<Error>>,
     /// The final error. It is set only if another attempt to open the session would not help.
-    failure: OnceLock<Error>,
+    final_error: OnceLock<Error>,
 }
 
 impl Sessions {
@@ -209,12 +209,12 @@ impl Opening {
 
     /// Notes the error with which the opening ends.
     pub(crate) fn note_final_error(&self, error: Error) {
-        self.failure.set(error).expect("it ends once");
+        self.final_error.set(error).expect("it ends once");
     }
 
     /// Returns the final error, with which all waiting writes end. Returns none if they can keep waiting.
-    pub(crate) fn failure(&self) -> Option<&Error> {
-        self.failure.get()
+    pub(crate) fn final_error(&self) -> Option<&Error> {
+        self.final_error.get()
     }
 }
 
@@ -234,9 +234,9 @@ impl Drop for SessionSlot<'_> {
     fn drop(&mut self) {
         let mut state = lock(&self.sessions.state);
         state.note_seen(self.seen_position);
-        let others_may_begin = state.by_ack_level[self.ack_level as usize].sequences.end(self.write_id);
+        let has_freed_sequence = state.by_ack_level[self.ack_level as usize].sequences.end(self.write_id);
         drop(state);
-        if others_may_begin {
+        if has_freed_sequence {
             self.sessions.sequence_freed(self.ack_level).notify_one();
         }
     }

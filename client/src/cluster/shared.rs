@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     servers: Mutex<Servers>,
     pub(crate) sessions: Sessions,
     pub(crate) calls: InFlight,
-    pub(crate) leader_position: LeaderPosition,
+    pub(crate) leader_log_position: LeaderPosition,
     pub(crate) outage: trace::Outage,
     /// Passes new tasks to the [`Driver`], which runs all background tasks of the client. The
     /// reference is weak, so that it shows when the driver was dropped.
@@ -98,9 +98,9 @@ impl Drop for ShutdownTask {
 impl Shared {
     /// Creates the client's state for one cluster, and the driver that runs its connections.
     pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
-        let route = Route::new(&settings.servers, settings.discovers)
-            .of_cluster(settings.cluster_id)
-            .replaceable(settings.is_replaceable);
+        let route = Route::new(&settings.servers, settings.is_discovery_enabled)
+            .with_cluster(settings.cluster_id)
+            .with_replaceable(settings.is_replaceable);
         let tasks = Arc::default();
         let shared = Arc::new(Self {
             settings: Arc::new(settings),
@@ -113,7 +113,7 @@ impl Shared {
             }),
             sessions: Sessions::default(),
             calls: InFlight::new(),
-            leader_position: LeaderPosition::default(),
+            leader_log_position: LeaderPosition::default(),
             outage: trace::Outage::default(),
             tasks: Arc::downgrade(&tasks),
         });
@@ -123,7 +123,7 @@ impl Shared {
 
     /// Creates the client's state for another cluster, with changed settings. The driver of `self` runs its
     /// connections.
-    pub(crate) fn start_beside(&self, change: impl FnOnce(Settings) -> Settings) -> Handle {
+    pub(crate) fn start_for_cluster(&self, change: impl FnOnce(Settings) -> Settings) -> Handle {
         let (handle, driver) = Self::start(change(Settings::clone(&self.settings)));
         self.spawn(driver);
         handle
@@ -131,8 +131,8 @@ impl Shared {
 
     /// Tries further addresses of the cluster from now on.
     pub(crate) fn add_servers(self: &Arc<Self>, addresses: &[String]) {
-        if self.settings.discovers {
-            self.with_route(|route| route.add(addresses));
+        if self.settings.is_discovery_enabled {
+            self.with_route(|route| route.add_named_servers(addresses));
         }
     }
 
@@ -187,32 +187,32 @@ impl Shared {
             true => links.iter().filter(|link| route.is_unformed(link.server_index)).cloned().collect(),
             false => Vec::new(),
         };
-        let dials = route.take_dials();
-        let is_new =
+        let dial_indexes = route.take_dials();
+        let is_new_leader =
             |index: &usize| cfg!(feature = "tracing") && traced_leader.replace(*index) != Some(*index);
-        let new_leader = route.leader().filter(is_new).map(|index| links[index].address.clone());
+        let new_leader = route.leader().filter(is_new_leader).map(|index| links[index].address.clone());
         drop(servers);
-        new_leader.inspect(|leader| trace::leader_is_now(leader));
-        unformed_links.iter().for_each(|link| self.replace(link, None));
+        new_leader.inspect(|leader| trace::leader_changed(leader));
+        unformed_links.iter().for_each(|link| self.replace_link(link, None));
         old_links.iter().chain(&unformed_links).for_each(|link| link.close());
         new_links.iter().for_each(|link| self.spawn_link(link, link, None));
-        dials.into_iter().for_each(|index| self.probe(self.link_at(index), false));
+        dial_indexes.into_iter().for_each(|index| self.probe(self.link_at(index), false));
         Some(result)
     }
 
     /// Gives a server a new link, which may be `connected` already. The caller has to end the old link.
-    pub(super) fn replace(self: &Arc<Self>, old: &Arc<Link>, connected: Option<Connected>) {
-        let new = Arc::new(old.duplicate());
+    pub(super) fn replace_link(self: &Arc<Self>, old_link: &Arc<Link>, connected: Option<Connected>) {
+        let new_link = Arc::new(old_link.duplicate());
         let mut servers = lock(&self.servers);
         // Another task may have replaced the link first.
-        if !Arc::ptr_eq(&servers.links[old.server_index], old) {
+        if !Arc::ptr_eq(&servers.links[old_link.server_index], old_link) {
             return;
         }
-        servers.links[old.server_index] = new.clone();
+        servers.links[old_link.server_index] = new_link.clone();
         // The old link may still have calls, which must end if the driver is dropped.
-        servers.add_unlisted(old);
+        servers.add_unlisted(old_link);
         drop(servers);
-        self.spawn_link(&new, &new, connected);
+        self.spawn_link(&new_link, &new_link, connected);
     }
 
     /// Returns a further link to a server. The caller has to close it.
@@ -229,7 +229,7 @@ impl Shared {
         let is_abandoned = lock(&self.servers).is_abandoned;
         match self.tasks.upgrade().filter(|_| !is_abandoned) {
             Some(tasks) => {
-                let listener = Listener { shared: self.clone(), link: listed_link.clone() };
+                let listener = RouteListener { shared: self.clone(), link: listed_link.clone() };
                 tasks.spawn(link::drive(link.clone(), listener, connected));
             }
             // Without a task, nothing would enforce the deadlines of this link's calls.
@@ -264,7 +264,7 @@ impl Shared {
             let probe = route
                 .next_probe(now, self.settings.probe_pause)
                 .map(|index| (index, route.was_behind(index)));
-            (route.for_read(read_from, now), probe)
+            (route.server_for_read(read_from, now), probe)
         });
         if let Some((index, was_behind)) = probe {
             self.probe(self.link_at(index), was_behind);
@@ -284,9 +284,10 @@ impl Shared {
             if link.is_dialling() {
                 return;
             }
-            let seen = shared.sessions.seen();
-            let committed = shared.leader_position.committed();
-            let required_token = if committed.index > seen.index { committed } else { seen };
+            let seen_token = shared.sessions.seen();
+            let committed_token = shared.leader_log_position.committed();
+            let required_token =
+                if committed_token.index > seen_token.index { committed_token } else { seen_token };
             let operation = match was_behind {
                 true => Operation::Get { consistency: Consistency::Session(required_token), key: PROBE_KEY },
                 false => Operation::Ping,
@@ -335,24 +336,24 @@ impl Shared {
     /// it.
     pub(crate) fn leader_link(self: &Arc<Self>) -> Arc<Link> {
         let servers = lock(&self.servers);
-        if let Some(link) = servers.links.get(servers.route.for_leader()) {
+        if let Some(link) = servers.links.get(servers.route.server_for_leader()) {
             return link.clone();
         }
         drop(servers);
         // A new client has no links until its route is first used.
-        let index = self.with_route(|route| route.for_leader());
+        let index = self.with_route(|route| route.server_for_leader());
         self.link_at(index)
     }
 
     /// Returns the error for a call that has run out of time without an answer from any server.
     pub(crate) fn unanswered_error(self: &Arc<Self>) -> Error {
         let error = self.leader_link().connection_error();
-        self.explain(error.map_or(Error::Deadline, |error| Error::Unreachable(error.text())))
+        self.refine_error(error.map_or(Error::Deadline, |error| Error::Unreachable(error.text())))
     }
 
     /// Returns the error of a call that has run out of time. If a node has answered and only the leader is out
     /// of reach, the error says that, and not what the last try has happened to meet.
-    pub(crate) fn explain(&self, error: Error) -> Error {
+    pub(crate) fn refine_error(&self, error: Error) -> Error {
         if let Error::Refused(Refusal::NotLeader { leader: Some(leader) }) = &error
             && let Some(other_node) = lock(&self.servers).route.other_node_at_address_of(leader)
         {
@@ -361,7 +362,7 @@ impl Shared {
         }
         let leader_error = || {
             let servers = lock(&self.servers);
-            let index = servers.route.leader_out_of_reach()?;
+            let index = servers.route.unreachable_leader()?;
             let reached_node = servers.route.reached_node()?;
             let leader = servers.route.node(index)?;
             let link = servers.links.get(index)?.clone();
@@ -379,7 +380,7 @@ impl Shared {
     /// Returns the link to a server that may answer reads, if `is_wanted` accepts the link. Servers that the
     /// client avoids come last. They are not left out, because a client that only watches sends no probes,
     /// and would never learn that they are available again.
-    pub(crate) fn readable_link(&self, is_wanted: impl Fn(&Link) -> bool) -> Option<Arc<Link>> {
+    pub(crate) fn find_reader_link(&self, is_wanted: impl Fn(&Link) -> bool) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
         let readers = servers.route.readers();
         let mut links = readers.into_iter().filter_map(|index| servers.links.get(index));
@@ -389,7 +390,7 @@ impl Shared {
     /// Returns the link to an available server that can take a read without a handshake.
     pub(super) fn connected_reader(&self) -> Option<Arc<Link>> {
         let servers = lock(&self.servers);
-        let mut links = servers.route.readable().filter_map(|index| servers.links.get(index));
+        let mut links = servers.route.available_readers().filter_map(|index| servers.links.get(index));
         links.find(|link| link.is_connected()).cloned()
     }
 
@@ -399,9 +400,9 @@ impl Shared {
         (servers.route.cluster(), servers.route.nodes().collect())
     }
 
-    /// See [`Route::outsiders`].
-    pub(crate) fn outsiders(&self) -> Vec<String> {
-        lock(&self.servers).route.outsiders()
+    /// See [`Route::foreign_servers`].
+    pub(crate) fn foreign_servers(&self) -> Vec<String> {
+        lock(&self.servers).route.foreign_servers()
     }
 
     pub(crate) fn server_count(&self) -> usize {
@@ -411,19 +412,19 @@ impl Shared {
     /// Notes that a server has refused a call. Returns whether calls now go to another server.
     pub(crate) fn note_refusal(self: &Arc<Self>, link: &Arc<Link>, refusal: &Refusal) -> bool {
         // If the link was replaced, the next try uses another connection anyway.
-        let Some(detour) =
+        let Some(decision) =
             self.update_server(link, |route, index| route.note_refusal(index, refusal, runtime::now()))
         else {
             return true;
         };
-        let Some(detour) = detour else { return false };
+        let Some(decision) = decision else { return false };
         // The refusal may have come on a brief connection, and then the next try dials anyway.
-        if detour.redials && link.is_connected() {
+        if decision.should_redial && link.is_connected() {
             redial::request(self, link, refusal);
         } else {
             link.redial.cancel();
         }
-        detour.changes_server
+        decision.changes_server
     }
 
     /// Notes the welcome on a new connection to a link's address. Fails if the client must not use that connection.
@@ -472,8 +473,8 @@ impl Shared {
         self.update_server(link, |route, index| route.note_read_latency(index, latency, runtime::now()));
     }
 
-    pub(crate) fn refused_by_all(&self) -> Option<Error> {
-        lock(&self.servers).route.refused_by_all()
+    pub(crate) fn error_if_all_refused(&self) -> Option<Error> {
+        lock(&self.servers).route.error_if_all_refused()
     }
 
     /// Ends all calls with an error. This is needed when the [`Driver`] was dropped, because
@@ -486,13 +487,13 @@ impl Shared {
 }
 
 /// Updates the client's list of servers when a connection to one server is made or lost.
-struct Listener {
+struct RouteListener {
     shared: Arc<Shared>,
     /// The link to the server in that list.
     link: Arc<Link>,
 }
 
-impl link::Listener for Listener {
+impl link::Listener for RouteListener {
     fn may_choose_other_cluster(&self, welcome: &Welcome) -> bool {
         self.shared.update_server(&self.link, |route, index| route.may_choose_other_cluster(index, welcome))
             == Some(true)
@@ -505,7 +506,7 @@ impl link::Listener for Listener {
     fn on_open(&self, round_trip: Duration) {
         // Calls may have gone on to other addresses before this handshake has ended.
         for link in self.shared.links() {
-            link.expect_round_trip(round_trip);
+            link.set_round_trip_estimate(round_trip);
             link.release_unconnected_calls();
         }
     }

@@ -10,7 +10,7 @@ use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{Connector, Link, PING_WAIT};
+use crate::cluster::link::{Connector, Link, PING_TIMEOUT};
 use crate::cluster::redial;
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
@@ -71,7 +71,7 @@ async fn try_new_connection(silent_link: Arc<Link>, receive_count: u64) {
     let mut has_answered = false;
     loop {
         // A server that has just woken up gets this time to answer on the old connection, too.
-        Timer::after(PING_WAIT / 3).await;
+        Timer::after(PING_TIMEOUT / 3).await;
         if !silent_link.is_silent_since(receive_count) {
             return;
         } else if has_answered {

@@ -36,8 +36,9 @@ impl CallTrace {
     pub(crate) fn note_try(&mut self, operation: &impl Outgoing, server: &str) {
         #[cfg(feature = "tracing")]
         {
-            let new = || tracing::debug_span!(target: "quorate_client", "call", operation = operation.name());
-            let span = &*self.span.get_or_insert_with(new);
+            let new_span =
+                || tracing::debug_span!(target: "quorate_client", "call", operation = operation.name());
+            let span = &*self.span.get_or_insert_with(new_span);
             if let Some(after) = self.failure.take() {
                 tracing::debug!(target: "quorate_client", parent: span, server, ?after, "sent again");
             }
@@ -60,7 +61,7 @@ pub(crate) fn disconnected(server: &str, reason: &str) {
     tracing::debug!(target: "quorate_client", server, reason, "disconnected");
 }
 
-pub(crate) fn leader_is_now(server: &str) {
+pub(crate) fn leader_changed(server: &str) {
     #[cfg(feature = "tracing")]
     tracing::info!(target: "quorate_client", server, "leader is now");
 }
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn neither_answers_of_followers_nor_an_overload_repeat_the_warning() {
-        let (outage, now) = (Outage::default(), Instant::now());
+        let outage = Outage::default();
+        let now = Instant::now();
         assert!(outage.begin(Target::Leader, now));
         assert_eq!(outage.end(Target::Any, now), None);
         assert_eq!(outage.end(Target::Leader, now), Some(Duration::ZERO));

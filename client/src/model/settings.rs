@@ -10,7 +10,7 @@ use crate::model::credentials::{AccessToken, TlsFiles};
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) servers: Vec<String>,
-    pub(crate) discovers: bool,
+    pub(crate) is_discovery_enabled: bool,
     pub(crate) cluster: String,
     /// The cluster that the servers must belong to. If none is given, it is that of the first one that answers.
     pub(crate) cluster_id: Option<ClusterId>,
@@ -39,7 +39,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             servers: Vec::new(),
-            discovers: true,
+            is_discovery_enabled: true,
             cluster: String::new(),
             cluster_id: None,
             is_replaceable: false,

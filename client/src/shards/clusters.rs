@@ -46,7 +46,8 @@ impl Clusters {
             true => (self.home.clone(), None),
             false => {
                 let (servers, cluster_id) = (location.addresses.clone(), Some(location.cluster));
-                let handle = self.home.start_beside(|settings| Settings { servers, cluster_id, ..settings });
+                let handle =
+                    self.home.start_for_cluster(|settings| Settings { servers, cluster_id, ..settings });
                 (handle.shared.clone(), Some(handle))
             }
         };

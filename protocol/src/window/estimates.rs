@@ -120,7 +120,8 @@ impl Window {
     /// target_usage = (delay − round_trip_min) / (target − round_trip_min)
     /// ```
     ///
-    /// The round trip is left out, or a distant path would count as full while it is empty.
+    /// The round trip is left out, or a distant path would count as full while it is empty. The lower bound of the
+    /// target makes the divisor at least `JITTER`.
     fn target_usage(&self, sample: &Sample) -> f64 {
         (sample.delay - self.round_trip_min) / (self.target(sample.oldest.work.timeout) - self.round_trip_min)
     }

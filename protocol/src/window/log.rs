@@ -86,7 +86,8 @@ impl LogWindow {
     /// timeout = max(the shortest recent timeout, TIMEOUT_LATENCIES_MIN × small_work_latency)
     /// ```
     ///
-    /// Without the lower bound, one client with a very short timeout would keep the log idle for all others.
+    /// Without the lower bound, one client with a very short timeout would keep the log idle for all others. The bound
+    /// also limits the initial burst, to 256 KiB × (1 + (20 / 8)²), which is about 1.8 MiB.
     fn timeout(&self) -> Duration {
         let shortest = self.current_timeouts.shortest.min(self.previous_timeouts.shortest);
         shortest.max(TIMEOUT_LATENCIES_MIN * self.window.small_work_latency())

@@ -251,7 +251,7 @@ impl Identity {
     /// quorum alone to commit an entry: before a leader does so, it stores that the change is committed.
     pub(crate) fn current_quorums(&self, stored: Option<&Membership>) -> Quorums {
         let Some(stored) = stored else { return self.quorums };
-        let configuration = stored.configuration_at(stored.last_committed(0));
+        let configuration = stored.configuration_at(stored.changes_committed_through(0));
         configuration.map_or(self.quorums, |configuration| configuration.quorums())
     }
 

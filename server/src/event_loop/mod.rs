@@ -405,7 +405,7 @@ impl EventLoop {
         // Two replicas may claim this node number, each with its own data directory. `member` is the right
         // one, because its handshake was accepted. If this node's outgoing connection leads to the wrong one,
         // this node closes it and connects again.
-        if self.node.borrow().is_linked_to_another(member) {
+        if self.node.borrow().is_linked_to_other_incarnation(member) {
             self.remove_peer(member.node);
         }
         self.handle(self.now(), Event::Accepted(member));

@@ -11,13 +11,13 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// Does jobs in order. Until it is started, the caller's thread does them.
 #[derive(Default)]
-pub(super) struct Background {
+pub(super) struct BackgroundThread {
     thread: Option<(Sender<Job>, JoinHandle<()>)>,
     /// Tells jobs to leave for the next start what can wait, because the log is being closed.
     pub(super) is_closing: Arc<AtomicBool>,
 }
 
-impl Background {
+impl BackgroundThread {
     /// Starts the thread. After `delay`, it calls `idle_step` whenever no job waits, until that returns false.
     pub(super) fn start(
         &mut self,
@@ -64,7 +64,7 @@ impl Background {
     }
 }
 
-impl Drop for Background {
+impl Drop for BackgroundThread {
     fn drop(&mut self) {
         self.is_closing.store(true, Ordering::Relaxed);
         if let Some((jobs, thread)) = self.thread.take() {

@@ -27,14 +27,14 @@ use super::format::{BatchKind, SegmentHeader};
 use super::inspect::{LogItem, check_entries};
 use super::newest;
 use super::pack::Packer;
-use super::scan::{Scan, damaged, open_shared, read_header};
+use super::scan::{Scan, damage_error, open_shared, read_header};
 use super::{LogError, segment_name};
 use crate::directory::log_names::segment_first;
 use crate::disk::{Disk, DiskFile};
 
 /// How often the end of the newest segment is read at most, in one attempt to copy the log. A running node
 /// may be writing there, so the last batch can look damaged at first.
-const READS_MAX: usize = 8;
+const TAIL_READS_MAX: usize = 8;
 
 /// A summary of the log that [`OpenLog::copy`] has copied.
 #[derive(Debug)]
@@ -78,50 +78,56 @@ impl OpenLog {
     }
 
     /// Checks the segments that a copy of only the entries after `index` would leave out.
-    pub(crate) fn check_covered(&self, index: Index) -> Result<(), LogError> {
+    pub(crate) fn check_covered_segments(&self, index: Index) -> Result<(), LogError> {
         let Some(oldest) = self.source_segments.first() else { return Ok(()) };
         let mut scan = Scan::new(oldest.header.first - 1);
-        let mut terms = Vec::new();
+        let mut term_starts = Vec::new();
         for (position, source) in self.source_segments.iter().enumerate() {
-            scan.begin(source.file.clone(), source.path.clone(), source.header)?;
+            scan.begin_segment(source.file.clone(), source.path.clone(), source.header)?;
             let next = self.source_segments.get(position + 1).map(|next| next.header);
             // The copy itself checks every segment that may have entries after `index`.
             if next.is_none_or(|next| next.first > index + 1) {
                 break;
             }
-            read_segment(&mut scan, &source.path, next, &mut terms, &mut Packer::new(source.header, 0))?;
+            read_segment(
+                &mut scan,
+                &source.path,
+                next,
+                &mut term_starts,
+                &mut Packer::new(source.header, 0),
+            )?;
             scan.segments.clear();
         }
         Ok(())
     }
 
-    /// Checks every entry, and gives `put` the name and the complete batches of each segment. `term` is that of the
-    /// checkpoint.
+    /// Checks every entry, and gives `write_segment` the name and the complete batches of each segment.
+    /// `term` is that of the checkpoint.
     pub(crate) fn copy<E: From<LogError>>(
         self,
         term: Term,
-        mut put: impl FnMut(&str, &[u8]) -> Result<(), E>,
+        mut write_segment: impl FnMut(&str, &[u8]) -> Result<(), E>,
     ) -> Result<CopySummary, E> {
         let Self { after, source_segments } = self;
         let first = source_segments.first().map_or(after + 1, |source| source.header.first);
         let segments = source_segments.len();
         let mut scan = Scan::new(first - 1);
-        let mut terms = Vec::new();
+        let mut term_starts = Vec::new();
         let mut bytes = 0;
         let mut chain = 0;
         let mut source_segments = source_segments.into_iter().peekable();
         while let Some(source) = source_segments.next() {
-            scan.begin(source.file.clone(), source.path.clone(), source.header)?;
+            scan.begin_segment(source.file.clone(), source.path.clone(), source.header)?;
             let mut packer = Packer::new(source.header, chain);
             let next = source_segments.peek().map(|next| next.header);
-            read_segment(&mut scan, &source.path, next, &mut terms, &mut packer)?;
+            read_segment(&mut scan, &source.path, next, &mut term_starts, &mut packer)?;
             // The header is the first thing that changes in a file that is reused.
             if read_header(&*source.file, &source.path)? != source.header {
-                return Err(damaged(&source.path, 0, "it has become another segment".to_owned()).into());
+                return Err(damage_error(&source.path, 0, "it has become another segment".to_owned()).into());
             }
             // The node may have installed a checkpoint from its leader, but not have replaced its log yet. The
             // entries after the checkpoint are then from an earlier leader, and were never committed.
-            if scan.last > after && term_at(&terms, after + 1) < term {
+            if scan.last > after && term_at(&term_starts, after + 1) < term {
                 return Ok(CopySummary {
                     first: after + 1,
                     last: after,
@@ -132,20 +138,20 @@ impl OpenLog {
                 });
             }
             let (packed_segment, tail) = packer.finish();
-            put(&source.name, &packed_segment)?;
+            write_segment(&source.name, &packed_segment)?;
             bytes += tail.offset;
             chain = tail.chain;
             // This closes the file, so that the node can free or reuse it.
             scan.segments.clear();
         }
-        let last_term = term_at(&terms, scan.last);
+        let last_term = term_at(&term_starts, scan.last);
         let commit = scan.commit.min(scan.last);
         Ok(CopySummary { first, last: scan.last, last_term, commit, segments, bytes })
     }
 }
 
-fn term_at(terms: &[(Index, Term)], index: Index) -> Term {
-    terms.iter().rfind(|(first, _)| *first <= index).map_or(0, |(_, term)| *term)
+fn term_at(term_starts: &[(Index, Term)], index: Index) -> Term {
+    term_starts.iter().rfind(|(first, _)| *first <= index).map_or(0, |(_, term)| *term)
 }
 
 /// Copies a whole log to the directory `to`.
@@ -179,7 +185,7 @@ fn open_segments(
         && let Some((first, name)) = names.first()
     {
         let what = format!("entries {} to {} are missing before this segment", after + 1, first - 1);
-        return Err(damaged(&directory.join(name), 0, what));
+        return Err(damage_error(&directory.join(name), 0, what));
     }
     names.drain(..candidate_count.saturating_sub(1));
     // No header is read until all files are open, which leaves the node the least time to remove one.
@@ -195,7 +201,7 @@ fn open_segments(
         let header = read_header(&*file, &path)?;
         if name != segment_name(header.first) {
             let what = format!("its header belongs to {}", segment_name(header.first));
-            return Err(damaged(&path, 0, what));
+            return Err(damage_error(&path, 0, what));
         }
         Ok(SourceSegment { name, path, file, header })
     });
@@ -207,18 +213,18 @@ fn read_segment(
     scan: &mut Scan,
     path: &Path,
     next: Option<SegmentHeader>,
-    terms: &mut Vec<(Index, Term)>,
+    term_starts: &mut Vec<(Index, Term)>,
     packer: &mut Packer,
 ) -> Result<(), LogError> {
     let mut read_count = 1;
     loop {
-        while let Some(batch) = scan.next()? {
+        while let Some(batch) = scan.next_batch()? {
             // The entries that replace truncated ones may have a lower term, which must not count as out of order.
             if batch.header.kind == BatchKind::Truncate {
-                terms.retain(|(first, _)| *first <= batch.header.index);
+                term_starts.retain(|(first, _)| *first <= batch.header.index);
             }
             let mut problem = None;
-            check_entries(path, &batch, scan.payload(), terms, |item| {
+            check_entries(path, &batch, scan.payload(), term_starts, |item| {
                 if let LogItem::Problem(error) = item {
                     problem.get_or_insert(error);
                 }
@@ -226,9 +232,11 @@ fn read_segment(
             problem.map_or(Ok(()), Err)?;
             packer.push(batch.header, scan.payload());
         }
-        match scan.end(next) {
+        match scan.end_segment(next) {
             // A read that overlaps the node's write can see any mix of old and new sectors. Real damage persists.
-            Err(LogError::Damaged { .. }) if next.is_none() && read_count < READS_MAX => scan.read_again()?,
+            Err(LogError::Damaged { .. }) if next.is_none() && read_count < TAIL_READS_MAX => {
+                scan.reread_tail()?
+            }
             result => return result,
         }
         read_count += 1;

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use quorate_protocol::Index;
 
 use super::LogError;
-use super::scan::{BreakReason, verify_segment};
-use super::segment::{Segment, Segments, SharedSegments, Verification};
+use super::scan::{ChainBreak, verify_segment};
+use super::segment::{Segment, SegmentTable, SharedSegments, Verification};
 
 impl SharedSegments {
     /// Verifies all unread segments that have the entry `index` or later ones.
@@ -35,7 +35,7 @@ impl SharedSegments {
         };
         // The lock is not held during the scan, because every append needs it.
         let mut scan_result = verify_segment(Arc::clone(&file), &segment_file, next)?;
-        if matches!(scan_result, Err(BreakReason::Damage(_))) {
+        if matches!(scan_result, Err(ChainBreak::Damage(_))) {
             // The error may have been temporary.
             scan_result = verify_segment(Arc::clone(&file), &segment_file, next)?;
         }
@@ -52,14 +52,14 @@ impl SharedSegments {
                 segments.cut_off_before(next.first);
                 // Logging may block, and must not delay an append.
                 drop(segments);
-                report_break(&reason);
+                report_chain_break(&reason);
             }
         }
         Ok(true)
     }
 }
 
-impl Segments {
+impl SegmentTable {
     /// Lets the log begin with the segment whose first entry is `first`. The earlier files go with the next drop.
     fn cut_off_before(&mut self, first: Index) {
         self.first_index_min = self.first_index_min.max(first);
@@ -70,14 +70,14 @@ impl Segments {
 }
 
 /// Tells the operator why old segments are no longer part of the log, as another replica may still need them.
-fn report_break(reason: &BreakReason) {
+fn report_chain_break(reason: &ChainBreak) {
     match reason {
-        BreakReason::Gap(error) => tracing::warn!(
+        ChainBreak::Gap(error) => tracing::warn!(
             "the log has a gap between old segments, so this node will remove the segments before the gap. No data \
              is lost: the newest checkpoint contains all their entries. A crash can cause such a gap, which \
              looks like damage: {error}"
         ),
-        BreakReason::Damage(error) => tracing::error!(
+        ChainBreak::Damage(error) => tracing::error!(
             %error,
             "an old log segment is damaged, so check the disk. No data is lost: the newest checkpoint contains \
              its entries, and followers that lack them get a checkpoint"

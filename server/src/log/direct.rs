@@ -22,12 +22,12 @@ impl ActiveSegment {
     /// The first write to a reserved block costs one more disk operation, as the file system must record that the block
     /// is in use. Zeros save this for the next batches, but the disk gets the bytes twice. That pays only under a light
     /// load, where the time of one sync is all that matters.
-    pub(super) fn zero_fill_bytes(&self, entries: u32, bytes: u64) -> u64 {
+    pub(super) fn zero_fill_bytes(&self, entry_count: u32, bytes: u64) -> u64 {
         let end = self.tail.offset + bytes;
         // No client waits for a mark, so a mark writes the next zeros before a batch of entries has to.
-        let wanted_end = end + if entries == 0 { ZERO_FILL_BYTES / 4 } else { 0 };
+        let wanted_end = end + if entry_count == 0 { ZERO_FILL_BYTES / 4 } else { 0 };
         if wanted_end <= self.written_end
-            || entries > SMALL_BATCH_ENTRIES_MAX
+            || entry_count > SMALL_BATCH_ENTRIES_MAX
             || bytes > SMALL_BATCH_BYTES_MAX
         {
             return 0;
@@ -62,6 +62,6 @@ impl AlignedBuffer {
 
 /// Whether a direct write has failed for a reason that says nothing against the disk: the file system wants
 /// another alignment, or something has run out. The same bytes may then be written through the page cache.
-pub(super) fn allows_buffered_retry(error: &io::Error) -> bool {
+pub(super) fn may_retry_buffered(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidInput || is_shortage(error)
 }

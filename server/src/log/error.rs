@@ -134,7 +134,7 @@ impl LogError {
 }
 
 /// Describes, for an error message, that the disk cannot read a part of a file.
-pub(super) fn unreadable_text(error: &io::Error) -> String {
+pub(super) fn bad_sector_message(error: &io::Error) -> String {
     format!("the disk cannot read it ({error})")
 }
 
@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn a_sync_that_finds_the_disk_full_has_failed_and_one_without_a_descriptor_was_not_tried() {
         for (kind, has_failed) in [(io::ErrorKind::StorageFull, true), (io::ErrorKind::WouldBlock, false)] {
-            let (disk, background_error) = (TraceDisk::default(), BackgroundError::default());
+            let disk = TraceDisk::default();
+            let background_error = BackgroundError::default();
             disk.fail("sync directory log", kind);
             background_error.sync_directory(&disk, Path::new("log")).unwrap_err();
             assert_eq!(background_error.take().is_some(), has_failed, "{kind}");

@@ -3,7 +3,7 @@
 use crc32c::{crc32c, crc32c_append};
 use quorate_protocol::Index;
 
-use super::layout::{BLOCK_BYTES, Layout, Stamp};
+use super::layout::{BLOCK_BYTES, Layout, SectorStamp};
 
 /// The version of packed segments, and the newest version, that of stamped ones.
 pub(super) const PACKED_VERSION: u16 = 3;
@@ -17,7 +17,7 @@ pub(super) const SEGMENT_HEADER_BYTES: usize = 4096;
 pub(super) const BATCH_HEADER_BYTES: usize = 64;
 
 const SEGMENT_MAGIC: [u8; 8] = *b"QRTLOGSG";
-const SEGMENT_CHECKED_BYTES: usize = 60;
+const SEGMENT_CHECKSUM_OFFSET: usize = 60;
 const BATCH_MAGIC: [u8; 4] = *b"BtQ\xA5";
 
 const _: () = assert!((SEGMENT_HEADER_BYTES as u64).is_multiple_of(BLOCK_BYTES));
@@ -53,12 +53,12 @@ impl SegmentHeader {
         block[24..32].copy_from_slice(&self.first.to_le_bytes());
         block[32..40].copy_from_slice(&self.salt.to_le_bytes());
         block[40..44].copy_from_slice(&self.chain.to_le_bytes());
-        if let Layout::Stamped(Stamp { file, generation }) = self.layout {
+        if let Layout::Stamped(SectorStamp { file, generation }) = self.layout {
             block[44..48].copy_from_slice(&file.to_le_bytes());
             block[48..50].copy_from_slice(&generation.to_le_bytes());
         }
-        let checksum = crc32c(&block[..SEGMENT_CHECKED_BYTES]);
-        block[SEGMENT_CHECKED_BYTES..SEGMENT_CHECKED_BYTES + 4].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = crc32c(&block[..SEGMENT_CHECKSUM_OFFSET]);
+        block[SEGMENT_CHECKSUM_OFFSET..SEGMENT_CHECKSUM_OFFSET + 4].copy_from_slice(&checksum.to_le_bytes());
         block
     }
 
@@ -66,13 +66,15 @@ impl SegmentHeader {
     /// the same places, so that a newer version is not mistaken for damage.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, SegmentHeaderError> {
         let has_magic = bytes.len() >= SEGMENT_HEADER_BYTES && bytes[..8] == SEGMENT_MAGIC;
-        if !has_magic || crc32c(&bytes[..SEGMENT_CHECKED_BYTES]) != u32_at(bytes, SEGMENT_CHECKED_BYTES) {
+        if !has_magic || crc32c(&bytes[..SEGMENT_CHECKSUM_OFFSET]) != u32_at(bytes, SEGMENT_CHECKSUM_OFFSET) {
             return Err(SegmentHeaderError::Damaged);
         }
         // The version is read only after the checksum, so that a flipped bit is not reported as another format.
         let layout = match u16_at(bytes, 8) {
             PACKED_VERSION => Layout::Packed,
-            VERSION => Layout::Stamped(Stamp { file: u32_at(bytes, 44), generation: u16_at(bytes, 48) }),
+            VERSION => {
+                Layout::Stamped(SectorStamp { file: u32_at(bytes, 44), generation: u16_at(bytes, 48) })
+            }
             version => return Err(SegmentHeaderError::Version(version)),
         };
         Ok(Self {
@@ -215,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_segment_header_with_any_bit_flipped_is_refused() {
-        let layout = Layout::Stamped(Stamp { file: 13, generation: 15 });
+        let layout = Layout::Stamped(SectorStamp { file: 13, generation: 15 });
         let header = SegmentHeader { size: 1 << 26, first: 7, salt: 9, chain: 11, layout };
         let mut block = header.encode();
         assert_eq!(SegmentHeader::decode(&block), Ok(header));

@@ -9,8 +9,10 @@ use quorate_protocol::{Index, Term};
 
 use super::format::{BatchKind, SegmentHeader, peek_length_and_index};
 use super::newest;
-use super::scan::{Batch, Scan, SegmentFile, SegmentFiles, SegmentSplit, TornTail, damaged, open_shared};
-use super::segment::{Segments, SharedSegments};
+use super::scan::{
+    Batch, Scan, SegmentFile, SegmentFiles, SegmentSplit, TornTail, damage_error, open_shared,
+};
+use super::segment::{SegmentTable, SharedSegments};
 use super::{LogError, LogReader};
 use crate::disk::Disk;
 
@@ -79,7 +81,7 @@ pub(crate) struct InspectionSummary {
 /// Whether the log is intact from entry 1 on, and records `index` as committed. It is not enough that the log
 /// has an entry at `index`: that entry may be uncommitted, and a checkpoint from the leader may have replaced
 /// it.
-pub(crate) fn has_committed_from_first(disk: &dyn Disk, directory: &Path, index: Index) -> bool {
+pub(crate) fn has_committed_prefix(disk: &dyn Disk, directory: &Path, index: Index) -> bool {
     let mut is_intact = true;
     let result = inspect(disk, directory, 0, false, |item| is_intact &= !matches!(item, LogItem::Problem(_)));
     is_intact && result.is_ok_and(|summary| summary.first == 1 && summary.commit.min(summary.last) >= index)
@@ -147,10 +149,10 @@ pub(crate) fn inspect(
     }
     inspector.deferred_problems.into_iter().map(LogItem::Problem).for_each(inspector.on_item);
     summary.last = inspector.scan.last;
-    summary.last_term = inspector.terms.last().map_or(0, |(_, term)| *term);
+    summary.last_term = inspector.term_starts.last().map_or(0, |(_, term)| *term);
     summary.mark = inspector.mark;
     summary.commit = inspector.commit.min(summary.last);
-    summary.torn = inspector.scan.torn;
+    summary.torn = inspector.scan.torn_tail;
     Ok(summary)
 }
 
@@ -166,15 +168,17 @@ fn problems_in_obsolete_segment(disk: &dyn Disk, segment_file: &SegmentFile) -> 
     inspector.inspect_segment(segment_file, None);
     // Without a next header, the scan has treated the segment as the newest. In an old segment, a torn batch is
     // damage.
-    let torn = inspector.scan.torn;
-    problems.extend(torn.map(|torn| damaged(&torn.file, torn.offset, "a batch is incomplete".to_owned())));
+    let torn_tail = inspector.scan.torn_tail;
+    problems.extend(
+        torn_tail.map(|tail| damage_error(&tail.file, tail.offset, "a batch is incomplete".to_owned())),
+    );
     problems
 }
 
 struct Inspector<'a, F> {
     disk: &'a dyn Disk,
     scan: Scan,
-    terms: Vec<(Index, Term)>,
+    term_starts: Vec<(Index, Term)>,
     mark: Index,
     commit: Index,
     /// Damage that has cost no batch. It is reported last, so that it ends no reader's log.
@@ -187,7 +191,7 @@ impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
         Self {
             disk,
             scan: Scan::new(base),
-            terms: Vec::new(),
+            term_starts: Vec::new(),
             mark: 0,
             commit: 0,
             deferred_problems: Vec::new(),
@@ -201,8 +205,8 @@ impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
         // This drops the scan of the previous segment, and so closes its file. The caller needs only the scan
         // of the newest segment.
         self.scan = Scan::new(header.first - 1);
-        let result =
-            open_shared(self.disk, path).and_then(|file| self.scan.begin(file, path.clone(), *header));
+        let result = open_shared(self.disk, path)
+            .and_then(|file| self.scan.begin_segment(file, path.clone(), *header));
         let Some(bytes) = self.scan.segments.back().map(|segment| segment.bytes) else {
             self.report_if_error(result);
             return 0;
@@ -210,21 +214,21 @@ impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
         (self.on_item)(LogItem::Segment { file: path, first: header.first, bytes });
         let mut reread_offset = None;
         loop {
-            match self.scan.next() {
+            match self.scan.next_batch() {
                 Ok(Some(batch)) => self.report_batch(path, &batch),
                 // A running node may have written more since this part of the file was read. Each offset is read again
                 // only once, so that real damage does not cause an endless loop.
                 Ok(None) if !self.scan.has_blank_tail() && reread_offset != Some(self.scan.tail().offset) => {
                     reread_offset = Some(self.scan.tail().offset);
-                    let result = self.scan.read_again();
+                    let result = self.scan.reread_tail();
                     self.report_if_error(result);
                 }
                 Ok(None) => {
                     let bad_offset = self.scan.tail().offset;
-                    // Without a later batch, `Scan::end` decides whether the rest is blank, torn or damaged.
+                    // Without a later batch, `Scan::end_segment` decides whether the rest is blank, torn or damaged.
                     let Some(later_offset) = self.scan.skip_damage() else { break };
                     let what = format!("an invalid batch, followed by a valid one at offset {later_offset}");
-                    (self.on_item)(LogItem::Problem(damaged(path, bad_offset, what)));
+                    (self.on_item)(LogItem::Problem(damage_error(path, bad_offset, what)));
                 }
                 Err(error) => {
                     (self.on_item)(LogItem::Problem(error));
@@ -234,7 +238,7 @@ impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
                 }
             }
         }
-        match self.scan.end(next) {
+        match self.scan.end_segment(next) {
             // The next header proves that no batch is missing, so the file has lost only its unused end.
             Err(error) if next.is_some_and(|next| self.scan.is_continued_by(next)) => {
                 self.deferred_problems.push(error)
@@ -270,32 +274,32 @@ impl<'a, F: FnMut(LogItem<'_>)> Inspector<'a, F> {
         }));
         match what {
             LogBatchKind::Entries { .. } => {
-                check_entries(file, batch, self.scan.payload(), &mut self.terms, &mut self.on_item);
+                check_entries(file, batch, self.scan.payload(), &mut self.term_starts, &mut self.on_item);
             }
             // The entries that replace truncated ones may have a lower term, which must not count as out of order.
-            LogBatchKind::Truncate { after } => self.terms.retain(|(first, _)| *first <= after),
+            LogBatchKind::Truncate { after } => self.term_starts.retain(|(first, _)| *first <= after),
             LogBatchKind::Mark => {}
         }
     }
 }
 
-/// Checks the checksum, term and content of each entry of a batch. `terms` contains the terms so far, each
+/// Checks the checksum, term and content of each entry of a batch. `term_starts` contains the terms so far, each
 /// with its first index. The batch's own checksum was correct, so a bad entry was already bad when it was
 /// written.
 pub(super) fn check_entries(
     file: &Path,
     batch: &Batch,
     payload: &[u8],
-    terms: &mut Vec<(Index, Term)>,
+    term_starts: &mut Vec<(Index, Term)>,
     mut on_item: impl FnMut(LogItem<'_>),
 ) {
     let mut offset = 0;
     while let Some((length, index)) = peek_length_and_index(&payload[offset..]) {
-        match check_entry(&payload[offset..], terms) {
+        match check_entry(&payload[offset..], term_starts) {
             Ok(entry) => on_item(LogItem::Entry(entry)),
             Err(why) => {
                 let what = format!("entry {index}: {why}");
-                on_item(LogItem::Problem(damaged(file, batch.offset_of(offset), what)));
+                on_item(LogItem::Problem(damage_error(file, batch.file_offset(offset), what)));
             }
         }
         offset = offset.saturating_add(length as usize).min(payload.len());
@@ -313,13 +317,13 @@ pub(crate) fn check_order(entry: &Entry<'_>, index: Index, last_term: Term) -> R
     Ok(())
 }
 
-fn check_entry<'a>(bytes: &'a [u8], terms: &mut Vec<(Index, Term)>) -> Result<Entry<'a>, String> {
+fn check_entry<'a>(bytes: &'a [u8], term_starts: &mut Vec<(Index, Term)>) -> Result<Entry<'a>, String> {
     let entry = Entry::parse(bytes).map_err(|error: EntryError| error.to_string())?;
-    let last_term = terms.last().map_or(0, |(_, term)| *term);
+    let last_term = term_starts.last().map_or(0, |(_, term)| *term);
     // The scan has already checked the indexes, so only the term can be out of order.
     check_order(&entry, entry.index, last_term)?;
     if entry.term > last_term {
-        terms.push((entry.index, entry.term));
+        term_starts.push((entry.index, entry.term));
     }
     // A correct checksum does not show that a node could apply the entry.
     let result = entry.extension().map_or_else(|| entry.payload().map(drop), |payload| payload.map(drop));
@@ -350,7 +354,7 @@ pub(crate) fn open_read_only(
         scan.read_segment(file, path.clone(), *header, next)?;
     }
     let last = scan.last;
-    let shared = Arc::new(SharedSegments::new(Segments::new(scan.segments, last)));
+    let shared = Arc::new(SharedSegments::new(SegmentTable::new(scan.segments, last)));
     Ok(ReadOnlyLog { reader: LogReader { shared }, last })
 }
 

@@ -22,14 +22,14 @@ const CONTENT_BYTES: usize = SECTOR - STAMP_BYTES;
 
 /// Identifies one use of a file as a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Stamp {
+pub(super) struct SectorStamp {
     /// A random number that the file keeps through all its uses.
     pub(super) file: u32,
     /// The number of segments that the file has held before.
     pub(super) generation: u16,
 }
 
-impl Stamp {
+impl SectorStamp {
     /// The stamp of the file's next use; `None` if its generations have run out.
     pub(super) fn next(self) -> Option<Self> {
         Some(Self { generation: self.generation.checked_add(1)?, ..self })
@@ -37,7 +37,7 @@ impl Stamp {
 
     /// The last bytes of the sector at `offset`.
     fn encode(self, offset: u64) -> [u8; STAMP_BYTES] {
-        let [a, b, c, d] = (self.file ^ mask(self.generation, offset)).to_le_bytes();
+        let [a, b, c, d] = (self.file ^ stamp_mask(self.generation, offset)).to_le_bytes();
         let [low, high] = self.generation.to_le_bytes();
         [a, b, c, d, low, high, PADDING, PADDING]
     }
@@ -46,12 +46,12 @@ impl Stamp {
     pub(super) fn decode(sector: &[u8], offset: u64) -> Option<Self> {
         let &[a, b, c, d, low, high, PADDING, PADDING] = sector.get(CONTENT_BYTES..)? else { return None };
         let generation = u16::from_le_bytes([low, high]);
-        Some(Self { file: u32::from_le_bytes([a, b, c, d]) ^ mask(generation, offset), generation })
+        Some(Self { file: u32::from_le_bytes([a, b, c, d]) ^ stamp_mask(generation, offset), generation })
     }
 }
 
 /// Ties a stamp to its generation and its offset. The factor is odd, so no two generations have the same product.
-fn mask(generation: u16, offset: u64) -> u32 {
+fn stamp_mask(generation: u16, offset: u64) -> u32 {
     u32::from(generation).wrapping_mul(0x9E37_79B1) ^ (offset / SECTOR_BYTES) as u32
 }
 
@@ -62,11 +62,11 @@ pub(super) enum Layout {
     #[default]
     Packed,
     /// Version 4: batches fill whole blocks, and each sector ends with this stamp.
-    Stamped(Stamp),
+    Stamped(SectorStamp),
 }
 
 impl Layout {
-    pub(super) fn stamp(self) -> Option<Stamp> {
+    pub(super) fn stamp(self) -> Option<SectorStamp> {
         match self {
             Self::Packed => None,
             Self::Stamped(stamp) => Some(stamp),
@@ -118,29 +118,29 @@ impl Layout {
     pub(super) fn decode(self, bytes: &mut Vec<u8>, offset: u64) -> bool {
         let Self::Stamped(stamp) = self else { return true };
         let count = bytes.len() / SECTOR;
-        let mut are_stamped = true;
+        let mut has_valid_stamps = true;
         for number in 0..count {
             let start = number * SECTOR;
             let sector = &mut bytes[start..start + SECTOR];
-            if Stamp::decode(sector, offset + start as u64) != Some(stamp) {
+            if SectorStamp::decode(sector, offset + start as u64) != Some(stamp) {
                 sector.fill(0);
-                are_stamped = false;
+                has_valid_stamps = false;
             }
             // Content moves only towards the front, so it never overwrites a sector that is still to be checked.
             bytes.copy_within(start..start + CONTENT_BYTES, number * CONTENT_BYTES);
         }
         bytes.truncate(count * CONTENT_BYTES);
-        are_stamped
+        has_valid_stamps
     }
 
     /// Replaces with zeros those of the sectors at `offset` that an earlier use of the file has left. The file then
     /// looks like one that was new.
-    pub(super) fn clear_stale(self, sectors: &mut [u8], offset: u64) {
+    pub(super) fn clear_stale_sectors(self, sectors: &mut [u8], offset: u64) {
         // A file in its first use has no stale sectors.
-        let Self::Stamped(Stamp { file, generation: generation @ 1.. }) = self else { return };
+        let Self::Stamped(SectorStamp { file, generation: generation @ 1.. }) = self else { return };
         for (sector, offset) in sectors.chunks_exact_mut(SECTOR).zip((offset..).step_by(SECTOR)) {
             // A stamp of another file or of a later generation is a sign of damage, which must stay visible.
-            if Stamp::decode(sector, offset)
+            if SectorStamp::decode(sector, offset)
                 .is_some_and(|old| old.file == file && old.generation < generation)
             {
                 sector.fill(0);
@@ -153,34 +153,35 @@ impl Layout {
 mod tests {
     use super::*;
 
-    const NOW: Stamp = Stamp { file: 0x0102_0304, generation: 7 };
+    const CURRENT_STAMP: SectorStamp = SectorStamp { file: 0x0102_0304, generation: 7 };
 
-    fn sector(stamp: Stamp, offset: u64) -> Vec<u8> {
+    fn sector(stamp: SectorStamp, offset: u64) -> Vec<u8> {
         let mut sector = vec![0; SECTOR];
         Layout::Stamped(stamp).encode(&[9; CONTENT_BYTES], &mut sector, offset);
         sector
     }
 
     /// Whether a sector at offset 4096 counts as written, and whether it counts as stale.
-    fn judged(mut sector: Vec<u8>) -> (bool, bool) {
-        let is_written = Layout::Stamped(NOW).decode(&mut sector.clone(), 4096);
-        Layout::Stamped(NOW).clear_stale(&mut sector, 4096);
+    fn classify(mut sector: Vec<u8>) -> (bool, bool) {
+        let is_written = Layout::Stamped(CURRENT_STAMP).decode(&mut sector.clone(), 4096);
+        Layout::Stamped(CURRENT_STAMP).clear_stale_sectors(&mut sector, 4096);
         (is_written, sector == [0; SECTOR])
     }
 
     #[test]
     fn the_bytes_of_a_stamp_stay_as_they_are() {
-        assert_eq!(NOW.encode(4096), [0xDB, 0x50, 0x86, 0x52, 7, 0, 0xA5, 0xA5]);
+        assert_eq!(CURRENT_STAMP.encode(4096), [0xDB, 0x50, 0x86, 0x52, 7, 0, 0xA5, 0xA5]);
     }
 
     #[test]
     fn only_an_earlier_generation_of_the_same_file_and_place_is_stale() {
-        let earlier = Stamp { generation: 3, ..NOW };
-        assert_eq!(judged(sector(NOW, 4096)), (true, false));
-        assert_eq!(judged(sector(earlier, 4096)), (false, true));
-        let (later, foreign) = (NOW.next().unwrap(), Stamp { file: 5, ..earlier });
-        for (stamp, offset) in [(NOW, 4608), (earlier, 4608), (later, 4096), (foreign, 4096)] {
-            assert_eq!(judged(sector(stamp, offset)), (false, false), "{stamp:?} of {offset}");
+        let earlier = SectorStamp { generation: 3, ..CURRENT_STAMP };
+        assert_eq!(classify(sector(CURRENT_STAMP, 4096)), (true, false));
+        assert_eq!(classify(sector(earlier, 4096)), (false, true));
+        let later = CURRENT_STAMP.next().unwrap();
+        let foreign = SectorStamp { file: 5, ..earlier };
+        for (stamp, offset) in [(CURRENT_STAMP, 4608), (earlier, 4608), (later, 4096), (foreign, 4096)] {
+            assert_eq!(classify(sector(stamp, offset)), (false, false), "{stamp:?} of {offset}");
         }
     }
 
@@ -188,21 +189,22 @@ mod tests {
     fn a_stamp_with_any_byte_changed_is_neither_written_nor_stale() {
         for at in CONTENT_BYTES..SECTOR {
             for bits in 1..=u8::MAX {
-                let mut sector = sector(NOW, 4096);
+                let mut sector = sector(CURRENT_STAMP, 4096);
                 sector[at] ^= bits;
-                assert_eq!(judged(sector), (false, false), "{bits:#x} at {at}");
+                assert_eq!(classify(sector), (false, false), "{bits:#x} at {at}");
             }
         }
     }
 
     #[test]
     fn a_generation_never_comes_again() {
-        assert_eq!(Stamp { generation: u16::MAX, ..NOW }.next(), None);
+        assert_eq!(SectorStamp { generation: u16::MAX, ..CURRENT_STAMP }.next(), None);
     }
 
     #[test]
     fn every_batch_ends_with_padding_in_its_last_unit() {
-        for (layout, unit) in [(Layout::Packed, SECTOR_BYTES), (Layout::Stamped(NOW), BLOCK_BYTES)] {
+        for (layout, unit) in [(Layout::Packed, SECTOR_BYTES), (Layout::Stamped(CURRENT_STAMP), BLOCK_BYTES)]
+        {
             for payload_end in 0..10_000 {
                 let end = layout.batch_end(payload_end);
                 let padding = layout.content_offset(end) - payload_end;

@@ -198,11 +198,11 @@ pub use worker::{LogCounters, LogEvent, LogWorker};
 use crate::directory::log_names::{ROLL_FILE_NAME, segment_name};
 use crate::disk::{Disk, DiskFile};
 use crate::mutant::{Mutant, is_on};
-use background::Background;
+use background::BackgroundThread;
 use direct::AlignedBuffer;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
-use segment::{SeekPoint, Segment, SharedSegments, Tail, collect_points};
+use segment::{SeekPoint, Segment, SharedSegments, Tail, collect_seek_points};
 
 /// The default size of a segment in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -276,7 +276,7 @@ struct ActiveSegment {
     /// Whether a write that found no space may have left a part of a batch at the tail.
     is_torn: bool,
     /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
-    direct: Option<Option<Arc<dyn DiskFile>>>,
+    direct_file: Option<Option<Arc<dyn DiskFile>>>,
     /// The offset up to which the file's blocks are known to have been written before.
     written_end: u64,
 }
@@ -292,7 +292,7 @@ impl ActiveSegment {
             layout: *layout,
             tail: *tail,
             is_torn: false,
-            direct: None,
+            direct_file: None,
             // A reused file was filled by its earlier segment, so its blocks need no zeros.
             written_end: if layout.stamp().is_some_and(|stamp| stamp.generation > 0) {
                 tail.size
@@ -315,11 +315,11 @@ pub struct Log {
     /// The highest index that is known to be durable.
     durable: Index,
     /// The durable index that the last batch records.
-    mark_written: Index,
+    recorded_mark: Index,
     /// The first index of the segment that the file `newest` names. See the module [`newest`].
     recorded_newest: Index,
     is_stopped: bool,
-    background: Background,
+    background: BackgroundThread,
     /// Dropped segments whose files will be used again.
     spares: Vec<Segment>,
     /// The last entry of the newest checkpoint when the log was opened.
@@ -327,11 +327,11 @@ pub struct Log {
     /// The first error of a job in the background.
     background_error: Arc<BackgroundError>,
     /// The batch that is being written. This buffer and the next two are kept to reuse their memory.
-    buffer: Vec<u8>,
+    batch_buffer: Vec<u8>,
     /// The same batch with its stamps, as it lies in the file.
-    sectors: AlignedBuffer,
+    sector_buffer: AlignedBuffer,
     /// The positions of some of the batch's entries.
-    points: Vec<SeekPoint>,
+    seek_points: Vec<SeekPoint>,
 }
 
 impl Log {
@@ -381,7 +381,7 @@ impl Log {
     /// Whether more entries are durable than the last batch records. A call of [`mark`](Self::mark) then
     /// writes a batch that records them.
     pub fn needs_mark(&self) -> bool {
-        !self.is_stopped && self.durable > self.mark_written
+        !self.is_stopped && self.durable > self.recorded_mark
     }
 
     /// Returns a reader that any thread can use.
@@ -405,13 +405,13 @@ impl Log {
     ) -> Result<(), LogError> {
         self.check_usable()?;
         // The header contains the payload's length and checksum, so it is filled in last.
-        self.buffer.clear();
-        self.buffer.resize(BATCH_HEADER_BYTES, 0);
+        self.batch_buffer.clear();
+        self.batch_buffer.resize(BATCH_HEADER_BYTES, 0);
         for run in runs {
-            self.buffer.extend_from_slice(run.as_ref());
+            self.batch_buffer.extend_from_slice(run.as_ref());
         }
-        let payload_bytes = self.buffer.len() - BATCH_HEADER_BYTES;
-        self.points.clear();
+        let payload_bytes = self.batch_buffer.len() - BATCH_HEADER_BYTES;
+        self.seek_points.clear();
         if let Err(what) = self.check_entries(first, last) {
             return Err(LogError::Entries { first, last, end: self.last, what });
         }
@@ -433,7 +433,7 @@ impl Log {
         let mut segments = self.shared.lock();
         segments.last = last;
         let segment = segments.list.back_mut().expect("an open log has a segment");
-        segment.add(&self.points, last, start, self.active.tail.offset);
+        segment.add_batch(&self.seek_points, last, start, self.active.tail.offset);
         drop(segments);
         self.check_invariants();
         Ok(())
@@ -454,8 +454,8 @@ impl Log {
             Err(error) if error.is_no_room() && self.has_space_for_mark() => {}
             result => result?,
         }
-        self.buffer.clear();
-        self.buffer.resize(BATCH_HEADER_BYTES, 0);
+        self.batch_buffer.clear();
+        self.batch_buffer.resize(BATCH_HEADER_BYTES, 0);
         // This batch is synced before the next one is written. If a crash lost it and kept the next batch,
         // recovery would find damage.
         self.write_batch(BatchKind::Mark, self.last, 0, self.settings.durability == Durability::Fsync)
@@ -464,7 +464,7 @@ impl Log {
     /// Records in the log that recovery has made all entries durable. A full disk must not prevent a start.
     /// So if there is no space for this record, it is written later, before the next entries
     /// ([`needs_mark`](Self::needs_mark)).
-    fn mark_recovered(&mut self) -> Result<(), LogError> {
+    fn write_recovery_mark(&mut self) -> Result<(), LogError> {
         match self.write_durable_mark() {
             Err(error) if error.is_no_room() => Ok(()),
             result => result,
@@ -490,8 +490,8 @@ impl Log {
         let kept_index = after.max(self.base + 1);
         self.lower_recorded_newest(kept_index)?;
         self.remove_segments_after(kept_index)?;
-        self.buffer.clear();
-        self.buffer.resize(BATCH_HEADER_BYTES, 0);
+        self.batch_buffer.clear();
+        self.batch_buffer.resize(BATCH_HEADER_BYTES, 0);
         // This batch is synced even with `Durability::Os`, so that a crash cannot bring the removed entries back.
         self.write_batch(BatchKind::Truncate, after, 0, true)?;
         self.last = after;
@@ -549,10 +549,10 @@ impl Log {
         if first != self.last + 1 || last < first {
             return Err("the indexes do not continue those of the log");
         }
-        if self.buffer.len() - BATCH_HEADER_BYTES > BATCH_BYTES_MAX {
+        if self.batch_buffer.len() - BATCH_HEADER_BYTES > BATCH_BYTES_MAX {
             return Err("the entries are too large for one batch");
         }
-        collect_points(&self.buffer, BATCH_HEADER_BYTES, first, last, &mut self.points)
+        collect_seek_points(&self.batch_buffer, BATCH_HEADER_BYTES, first, last, &mut self.seek_points)
             .map_err(|_| "the given bytes do not contain exactly these entries")
     }
 
@@ -567,7 +567,7 @@ impl Log {
         let is_outdated = layout == Layout::Packed
             && !is_torn
             && self.is_next_segment_stamped()
-            && self.shared.lock().quota.keeps_spares;
+            && self.shared.lock().quota.may_keep_spares;
         if (is_full || is_outdated) && self.last >= first { self.roll(payload_bytes) } else { Ok(()) }
     }
 
@@ -579,7 +579,13 @@ impl Log {
     }
 
     /// Writes a batch. Its payload is already in the buffer, after the space for the header.
-    fn write_batch(&mut self, kind: BatchKind, index: Index, count: u32, sync: bool) -> Result<(), LogError> {
+    fn write_batch(
+        &mut self,
+        kind: BatchKind,
+        index: Index,
+        count: u32,
+        must_sync: bool,
+    ) -> Result<(), LogError> {
         // Only the file `newest` can show that the last segment is lost, so it names a segment before any batch.
         // Mutants are known bugs that tests switch on. `SegmentNameNotSynced` must skip this step, too, because
         // writing the file `newest` would also sync the segment's name.
@@ -587,7 +593,7 @@ impl Log {
             self.record_newest(self.active.first)?;
         }
 
-        let payload = &self.buffer[BATCH_HEADER_BYTES..];
+        let payload = &self.batch_buffer[BATCH_HEADER_BYTES..];
         let header = BatchHeader {
             kind,
             salt: self.active.salt,
@@ -601,10 +607,10 @@ impl Log {
             payload_checksum: checksum_append(0, payload),
         };
         let bytes = header.batch_bytes(self.active.layout);
-        self.buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
-        let chain = header.encode(&mut self.buffer);
+        self.batch_buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
+        let chain = header.encode(&mut self.batch_buffer);
         let zero_bytes = self.active.zero_fill_bytes(count, bytes);
-        let result = self.write_buffer(zero_bytes, sync && !is_on(Mutant::AckBeforeSync));
+        let result = self.write_buffer(zero_bytes, must_sync && !is_on(Mutant::AckBeforeSync));
         self.active.is_torn = result.is_err();
         self.stop_on_failure(result)?;
 
@@ -612,21 +618,27 @@ impl Log {
         self.active.tail.chain = chain;
         self.active.tail.sequence += 1;
         self.active.tail.offset += bytes;
-        self.mark_written = self.durable;
+        self.recorded_mark = self.durable;
         Ok(())
     }
 
     /// Writes the buffer at the end of the log. If that can be done directly, `zero_bytes` zeros follow it.
-    fn write_buffer(&mut self, zero_bytes: u64, sync: bool) -> Result<(), LogError> {
+    fn write_buffer(&mut self, zero_bytes: u64, must_sync: bool) -> Result<(), LogError> {
         let ActiveSegment {
-            file, path, layout, tail: Tail { offset, size, .. }, direct, written_end, ..
+            file,
+            path,
+            layout,
+            tail: Tail { offset, size, .. },
+            direct_file,
+            written_end,
+            ..
         } = &mut self.active;
-        let length = layout.file_offset(self.buffer.len() as u64) as usize;
+        let length = layout.file_offset(self.batch_buffer.len() as u64) as usize;
         let bytes = if *layout == Layout::Packed {
-            &self.buffer[..]
+            &self.batch_buffer[..]
         } else {
-            let sectors = self.sectors.bytes(length + zero_bytes as usize);
-            layout.encode(&self.buffer, &mut sectors[..length], *offset);
+            let sectors = self.sector_buffer.bytes(length + zero_bytes as usize);
+            layout.encode(&self.batch_buffer, &mut sectors[..length], *offset);
             // The file must be blank after its last batch, but the reused buffer still contains earlier batches.
             if !is_on(Mutant::OldBytesInZeros) {
                 sectors[length..].fill(0);
@@ -637,20 +649,20 @@ impl Log {
         *written_end = end.max(*written_end);
 
         // A direct write makes only its own bytes durable, so all earlier ones must be durable already.
-        let is_every_batch_synced = sync && self.settings.durability == Durability::Fsync;
+        let is_every_batch_synced = must_sync && self.settings.durability == Durability::Fsync;
         // In some kernels before 6.7, ext4 does not sync the new length of a file that such a write has extended.
         let is_direct = is_every_batch_synced && *layout != Layout::Packed && end <= *size;
-        let open = || self.disk.open_direct(path).ok();
-        if is_direct && let Some(direct_file) = direct.get_or_insert_with(open) {
-            match direct_file.write_all_at(bytes, *offset) {
+        let open_direct = || self.disk.open_direct(path).ok();
+        if is_direct && let Some(handle) = direct_file.get_or_insert_with(open_direct) {
+            match handle.write_all_at(bytes, *offset) {
                 // This error may come from the write, which can be repeated, or from the sync, which cannot. The
                 // separate calls below tell them apart.
-                Err(error) if direct::allows_buffered_retry(&error) => *direct = Some(None),
+                Err(error) if direct::may_retry_buffered(&error) => *direct_file = Some(None),
                 result => return result.map_err(LogError::io("write and sync", path)),
             }
         }
         file.write_all_at(&bytes[..length], *offset).map_err(LogError::io_or_shortage("write", path))?;
-        if sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
+        if must_sync { file.sync_data().map_err(LogError::io("sync", path)) } else { Ok(()) }
     }
 
     fn sync_directory(&mut self) -> Result<(), LogError> {

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_protocol::{Index, parse};
 
-use super::error::unreadable_text;
+use super::error::bad_sector_message;
 use super::{Log, LogError, format, segment_name};
 use crate::directory::DirectoryError;
 use crate::directory::log_names::{NEWEST, NEWEST_TEMPORARY};
@@ -53,7 +53,7 @@ pub(super) fn load(disk: &dyn Disk, directory: &Path) -> Result<Option<Index>, L
             return Ok(None);
         }
         Err(DirectoryError::Io { path: file, source, .. }) if is_unreadable(&source) => {
-            return Err(LogError::Damaged { file, offset: 0, what: unreadable_text(&source) });
+            return Err(LogError::Damaged { file, offset: 0, what: bad_sector_message(&source) });
         }
         result => result.map_err(to_log_error)?,
     };
@@ -107,8 +107,8 @@ impl Log {
             segments.list[segments.list.len() - 1 - removed_count].first
         };
         // If `newest` still named a removed segment after a crash, recovery would report that segment as lost.
-        let names_removed_segment = remaining_newest < self.recorded_newest;
-        if names_removed_segment && !is_on(Mutant::NewestNotLowered) {
+        let will_remove_newest = remaining_newest < self.recorded_newest;
+        if will_remove_newest && !is_on(Mutant::NewestNotLowered) {
             self.record_newest(remaining_newest)
         } else {
             Ok(())

@@ -6,7 +6,7 @@ use super::layout::{Layout, PADDING};
 use super::segment::Tail;
 
 /// Batches are joined up to this size.
-const JOINED_BYTES_MAX: usize = 1 << 20;
+const JOINED_BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The copy of a segment. It is valid only after [`finish`](Self::finish).
 pub(super) struct Packer {
@@ -14,7 +14,7 @@ pub(super) struct Packer {
     header: SegmentHeader,
     tail: Tail,
     /// The batch that is not written yet. Its payload follows the space for its header in `buffer`.
-    batch: Option<BatchHeader>,
+    pending_batch: Option<BatchHeader>,
     buffer: Vec<u8>,
     /// The mark that has followed that batch.
     trailing_mark: Option<BatchHeader>,
@@ -28,7 +28,14 @@ impl Packer {
         let header = SegmentHeader { chain, layout: Layout::Packed, ..original };
         let buffer = vec![0; BATCH_HEADER_BYTES];
         let tail = Tail::new(header);
-        Self { bytes: vec![0; tail.offset as usize], header, tail, batch: None, buffer, trailing_mark: None }
+        Self {
+            bytes: vec![0; tail.offset as usize],
+            header,
+            tail,
+            pending_batch: None,
+            buffer,
+            trailing_mark: None,
+        }
     }
 
     /// Takes the next batch of the original.
@@ -36,8 +43,8 @@ impl Packer {
         // Every batch records the durable index and the commit index, so a mark matters only if no batch follows it.
         self.trailing_mark = Some(next).filter(|header| header.kind == BatchKind::Mark);
         let can_join =
-            next.kind == BatchKind::Entries && self.buffer.len() + payload.len() <= JOINED_BYTES_MAX;
-        match &mut self.batch {
+            next.kind == BatchKind::Entries && self.buffer.len() + payload.len() <= JOINED_BATCH_BYTES_MAX;
+        match &mut self.pending_batch {
             _ if self.trailing_mark.is_some() => {}
             Some(batch) if can_join && batch.kind == BatchKind::Entries => {
                 // The later header has the newer mark and commit index.
@@ -62,7 +69,7 @@ impl Packer {
 
     /// Writes the pending batch, if there is one, and makes `next` the pending batch.
     fn flush_and_begin(&mut self, next: Option<BatchHeader>) {
-        let Some(batch) = std::mem::replace(&mut self.batch, next) else { return };
+        let Some(batch) = std::mem::replace(&mut self.pending_batch, next) else { return };
         let Tail { offset, sequence, chain, .. } = self.tail;
         let payload = &self.buffer[BATCH_HEADER_BYTES..];
         let payload_bytes = payload.len() as u32;

@@ -10,10 +10,10 @@ use quorate_protocol::entry::{Entry, EntryError};
 use quorate_protocol::limits::ENTRY_BYTES_MAX;
 use thiserror::Error;
 
-use super::error::unreadable_text;
+use super::error::bad_sector_message;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, peek_length_and_index};
 use super::layout::Layout;
-use super::segment::{POINT_SPACING_BYTES, SeekPoint, SharedSegments};
+use super::segment::{SEEK_POINT_SPACING_BYTES, SeekPoint, SharedSegments};
 use super::{LogError, LogQuota};
 use crate::disk::{DiskFile, read_readable_at};
 
@@ -63,7 +63,7 @@ pub enum ReadError {
 
 /// The file and the range of a read. The reader copies these values while it holds the lock on the table of
 /// segments. It then reads the file without the lock.
-struct FilePosition {
+struct ReadRange {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     salt: u64,
@@ -88,13 +88,13 @@ impl LogReader {
     pub fn read_through(&self, from: Index, through: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
         // The table has no positions for a segment that the start has left unread.
         self.verify_from(from)?;
-        let mut position = self.find(from)?;
-        position.last = position.last.min(through.max(from));
+        let mut range = self.find(from)?;
+        range.last = range.last.min(through.max(from));
         // A failed read may mean a bad block, so the file must not be reused for new entries.
-        position.read(from, bytes_max).inspect_err(|_| {
+        range.read(from, bytes_max).inspect_err(|_| {
             let mut segments = self.shared.lock();
-            if let Some(segment) = segments.list.iter_mut().find(|segment| segment.path == position.path) {
-                segment.is_suspect = true;
+            if let Some(segment) = segments.list.iter_mut().find(|segment| segment.path == range.path) {
+                segment.may_be_damaged = true;
             }
         })
     }
@@ -145,7 +145,7 @@ impl LogReader {
 
     /// Lets the log begin segments that releases before 0.1.3 cannot read.
     pub(crate) fn allow_stamped_segments(&self) {
-        self.shared.lock().stays_packed = false;
+        self.shared.lock().must_stay_packed = false;
     }
 
     /// Sets how much space the log has. Surplus spares are removed by the next
@@ -175,7 +175,7 @@ impl LogReader {
         })
     }
 
-    fn find(&self, index: Index) -> Result<FilePosition, ReadError> {
+    fn find(&self, index: Index) -> Result<ReadRange, ReadError> {
         let segments = self.shared.lock();
         let first = segments.first();
         let last = segments.last;
@@ -190,7 +190,7 @@ impl LogReader {
         let Some((extent, point)) = segment.find(index) else {
             return Err(ReadError::Beyond { last });
         };
-        Ok(FilePosition {
+        Ok(ReadRange {
             path: segment.path.clone(),
             file: Arc::clone(&segment.file),
             salt: segment.salt,
@@ -202,13 +202,18 @@ impl LogReader {
     }
 }
 
-impl FilePosition {
+impl ReadRange {
     fn read(&self, from: Index, bytes_max: usize) -> Result<Bytes, ReadError> {
-        let mut collector =
-            EntryCollector { position: self, index: self.point.index, entries: Vec::new(), bytes_max, from };
+        let mut collector = EntryCollector {
+            range: self,
+            next_index: self.point.index,
+            entries: Vec::new(),
+            bytes_max,
+            from,
+        };
         // The read begins at a seek point, so it must also cover the distance from there to `from`. One read of the
         // file is then usually enough. If the first entry is large, a second read follows.
-        let window_bytes = bytes_max.saturating_add(POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
+        let window_bytes = bytes_max.saturating_add(SEEK_POINT_SPACING_BYTES as usize + BATCH_HEADER_BYTES);
         let mut window_bytes = window_bytes.min(WINDOW_BYTES_MAX) as u64;
         let mut offset = self.point.offset;
         let mut payload_end = self.point.payload_end;
@@ -232,7 +237,7 @@ impl FilePosition {
             }
             // An unreadable sector is an error only now that the first entry has proved to need it.
             if let Some(error) = sector_error {
-                return Err(collector.damaged(end, unreadable_text(&error)));
+                return Err(collector.damage_error(end, bad_sector_message(&error)));
             }
             window_bytes = window_bytes.max((ENTRY_BYTES_MAX + BATCH_HEADER_BYTES) as u64);
         }
@@ -244,9 +249,9 @@ const WINDOW_BYTES_MAX: usize = 8 << 20;
 
 /// Collects entries from consecutive batches of a segment.
 struct EntryCollector<'a> {
-    position: &'a FilePosition,
+    range: &'a ReadRange,
     /// The index of the entry that follows next in the file.
-    index: Index,
+    next_index: Index,
     entries: Vec<u8>,
     from: Index,
     bytes_max: usize,
@@ -265,19 +270,19 @@ impl EntryCollector<'_> {
         loop {
             let rest = &content[(*offset - start) as usize..];
             // The file may continue with truncated entries, or with a batch that is still being written.
-            if self.index > self.position.last {
+            if self.next_index > self.range.last {
                 return Ok(false);
             }
             if *offset == *payload_end {
                 // All entries of this batch have been read. The next batch begins after the padding.
-                let layout = self.position.layout;
+                let layout = self.range.layout;
                 let next_batch_offset = layout.content_offset(layout.batch_end(*payload_end));
                 let Some(bytes) = content.get((next_batch_offset - start) as usize..) else {
                     return Ok(true);
                 };
                 if bytes.len() < BATCH_HEADER_BYTES {
-                    return if next_batch_offset + BATCH_HEADER_BYTES as u64 > self.position.end {
-                        Err(self.damaged(next_batch_offset, "a batch is missing".to_owned()))
+                    return if next_batch_offset + BATCH_HEADER_BYTES as u64 > self.range.end {
+                        Err(self.damage_error(next_batch_offset, "a batch is missing".to_owned()))
                     } else {
                         Ok(true)
                     };
@@ -289,12 +294,12 @@ impl EntryCollector<'_> {
             }
             let available_bytes = rest.len().min((*payload_end - *offset) as usize);
             // Entries before `from` are skipped without a check, so that damage in them does not matter.
-            if self.index < self.from
+            if self.next_index < self.from
                 && let Some((length, index)) = peek_length_and_index(&rest[..available_bytes])
-                && index == self.index
+                && index == self.next_index
                 && length <= available_bytes as u64
             {
-                self.index += 1;
+                self.next_index += 1;
                 *offset += length;
                 continue;
             }
@@ -303,50 +308,51 @@ impl EntryCollector<'_> {
                 // An entry that continues beyond this read needs another read. One that exceeds its batch or its
                 // extent is damaged.
                 Err(EntryError::Incomplete)
-                    if available_bytes == rest.len() && self.ends_before_extent(content, start) =>
+                    if available_bytes == rest.len() && self.has_more_in_extent(content, start) =>
                 {
                     return Ok(true);
                 }
                 Err(error) => {
-                    return Err(self.damaged(*offset, format!("entry {}: {error}", self.index)));
+                    return Err(self.damage_error(*offset, format!("entry {}: {error}", self.next_index)));
                 }
             };
-            if entry.index != self.index {
-                let what = format!("entry {} is where {} should be", entry.index, self.index);
-                return Err(self.damaged(*offset, what));
+            if entry.index != self.next_index {
+                let what = format!("entry {} is where {} should be", entry.index, self.next_index);
+                return Err(self.damage_error(*offset, what));
             }
-            if self.index >= self.from {
+            if self.next_index >= self.from {
                 // The first entry is returned whatever its size, so that the caller always makes progress.
                 if !self.entries.is_empty() && self.entries.len() + entry.bytes.len() > self.bytes_max {
                     return Ok(false);
                 }
                 self.entries.extend_from_slice(entry.bytes);
             }
-            self.index += 1;
+            self.next_index += 1;
             *offset += entry.bytes.len() as u64;
         }
     }
 
-    fn ends_before_extent(&self, content: &[u8], start: u64) -> bool {
-        start + (content.len() as u64) < self.position.end
+    fn has_more_in_extent(&self, content: &[u8], start: u64) -> bool {
+        start + (content.len() as u64) < self.range.end
     }
 
     fn decode_header(&self, bytes: &[u8], offset: u64) -> Result<BatchHeader, ReadError> {
         // Marks may lie between the entries of an extent, but a truncation would have ended the extent.
         match BatchHeader::decode(bytes) {
             Some((header, _))
-                if header.salt == self.position.salt
+                if header.salt == self.range.salt
                     && (header.kind == BatchKind::Mark
-                        || header.kind == BatchKind::Entries && header.index == self.index) =>
+                        || header.kind == BatchKind::Entries && header.index == self.next_index) =>
             {
                 Ok(header)
             }
-            _ => Err(self.damaged(offset, format!("no valid batch begins with entry {} here", self.index))),
+            _ => Err(self
+                .damage_error(offset, format!("no valid batch begins with entry {} here", self.next_index))),
         }
     }
 
-    fn damaged(&self, offset: u64, what: String) -> ReadError {
-        let offset = self.position.layout.file_offset(offset);
-        ReadError::Damaged { file: self.position.path.clone(), offset, what }
+    fn damage_error(&self, offset: u64, what: String) -> ReadError {
+        let offset = self.range.layout.file_offset(offset);
+        ReadError::Damaged { file: self.range.path.clone(), offset, what }
     }
 }

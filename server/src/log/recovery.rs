@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use quorate_protocol::{Durability, Index};
 
-use super::background::Background;
+use super::background::BackgroundThread;
 use super::direct::AlignedBuffer;
 use super::format::{BATCH_HEADER_BYTES, BatchKind, SEGMENT_HEADER_BYTES};
 use super::layout::Layout;
@@ -25,7 +25,7 @@ use super::newest;
 use super::rewrite::{REWRITE_BYTES_MAX, rewrite};
 use super::roll::{NewFile, NewSegment};
 use super::scan::{Scan, TornTail};
-use super::segment::{Segment, Segments, SharedSegments};
+use super::segment::{Segment, SegmentTable, SharedSegments};
 use super::size::smallest_segment_bytes;
 use super::{ActiveSegment, Log, LogError, LogSettings, ROLL_FILE_NAME, Survey};
 use crate::disk::Disk;
@@ -67,7 +67,7 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
     // A log whose segments are all gone may have been packed, so it waits until the node allows stamps.
     let was_packed =
         scan.segments.back().map_or(recorded_newest.is_some(), |segment| segment.layout == Layout::Packed);
-    let mut recovery = Recovery { mark: scan.mark, torn: scan.torn.clone(), ..Recovery::default() };
+    let mut recovery = Recovery { mark: scan.mark, torn: scan.torn_tail.clone(), ..Recovery::default() };
     remove_oldest_first(&*disk, &directory, &temporary_files)?;
 
     // A log that ends before the checkpoint cannot be continued without a gap, and none of its entries is needed.
@@ -75,7 +75,7 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
         // The unread segments go first. Otherwise a crash could leave a damaged one as the newest segment.
         let paths: Vec<_> =
             covered_segments.drain(..).chain(scan.segments).map(|segment| segment.path).collect();
-        remove_all(&*disk, &directory, &paths, &mut recorded_newest)?;
+        remove_all_segments(&*disk, &directory, &paths, &mut recorded_newest)?;
         recovery.segments_removed = paths.len();
         scan = Scan::new(base);
     }
@@ -92,7 +92,9 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
 
     // The next batch may be shorter than the torn one, whose remains could then look like damage.
     scan.erase_torn_tail()?;
-    recovery.rewritten_bytes = scan.rewrite_unmarked_batches(&*disk)?;
+    if !is_on(Mutant::TailNotWrittenAgain) {
+        recovery.rewritten_bytes = scan.rewrite_unmarked_batches(&*disk)?;
+    }
     if settings.durability == Durability::Os {
         // The earlier process may have been killed before it synced a full segment.
         for Segment { file, path, .. } in &covered_segments {
@@ -103,7 +105,7 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
     let recorded_newest = record_newest_at_start(&*disk, &directory, recorded_newest, &scan)?;
 
     let mut log = Log::from_scan(disk, directory, settings, scan, recorded_newest, covered_segments, base);
-    log.mark_recovered()?;
+    log.write_recovery_mark()?;
     // That mark must not call the checkpoint's entries committed, as the log may yet prove to have other ones.
     log.commit = log.commit.max(base);
     log.check_invariants();
@@ -116,7 +118,7 @@ pub(crate) fn recover(survey: Survey) -> Result<(Log, Recovery), LogError> {
 /// Removes all segments of the log, in three steps. First the older segments are removed, which frees space
 /// for the second step. Then the file `newest` is rewritten to name no segment. Only then can the newest
 /// segment be removed.
-fn remove_all(
+fn remove_all_segments(
     disk: &dyn Disk,
     directory: &Path,
     mut paths: &[PathBuf],
@@ -144,10 +146,10 @@ impl Log {
     ) -> Self {
         let active = ActiveSegment::new(scan.segments.back().expect("an open log has a segment"));
         let last = scan.last;
-        let mark_written = scan.mark;
+        let recorded_mark = scan.mark;
         let commit = scan.commit.min(last);
         let segments = covered_segments.into_iter().chain(scan.segments).collect();
-        let shared = Arc::new(SharedSegments::new(Segments::new(segments, last)));
+        let shared = Arc::new(SharedSegments::new(SegmentTable::new(segments, last)));
         Self {
             disk,
             directory,
@@ -157,16 +159,16 @@ impl Log {
             last,
             commit,
             durable: last,
-            mark_written,
+            recorded_mark,
             recorded_newest,
             is_stopped: false,
-            background: Background::default(),
+            background: BackgroundThread::default(),
             spares: Vec::new(),
             base,
             background_error: Arc::default(),
-            buffer: Vec::new(),
-            sectors: AlignedBuffer::default(),
-            points: Vec::new(),
+            batch_buffer: Vec::new(),
+            sector_buffer: AlignedBuffer::default(),
+            seek_points: Vec::new(),
         }
     }
 
@@ -174,11 +176,11 @@ impl Log {
     /// the current segment has no space for this batch, nothing is written, and the log [still needs
     /// it](Log::needs_mark).
     pub(super) fn write_durable_mark(&mut self) -> Result<(), LogError> {
-        if self.mark_written == self.durable || !self.has_space_for_mark() {
+        if self.recorded_mark == self.durable || !self.has_space_for_mark() {
             return Ok(());
         }
-        self.buffer.clear();
-        self.buffer.resize(BATCH_HEADER_BYTES, 0);
+        self.batch_buffer.clear();
+        self.batch_buffer.resize(BATCH_HEADER_BYTES, 0);
         self.write_batch(BatchKind::Mark, self.last, 0, true)
     }
 }
@@ -232,7 +234,7 @@ fn create_first_segment(
 impl Scan {
     /// Overwrites the torn batch at the end of the log with zeros, so that no trace of it remains.
     fn erase_torn_tail(&mut self) -> Result<(), LogError> {
-        let Some(torn_tail) = self.torn.take() else { return Ok(()) };
+        let Some(torn_tail) = self.torn_tail.take() else { return Ok(()) };
         let Segment { file, path, .. } = self.segments.back().expect("a log with a torn batch has a segment");
         // The last byte of the batch's header is cleared first. If a crash interrupts the other writes, the
         // batch then still looks torn, not damaged.
@@ -257,13 +259,11 @@ impl Scan {
     /// Makes everything durable that the log does not record as durable (R18). Returns the number of bytes.
     fn rewrite_unmarked_batches(&mut self, disk: &dyn Disk) -> Result<u64, LogError> {
         let Some(from) = self.rewrite_start else { return Ok(0) };
-        if is_on(Mutant::TailNotWrittenAgain) {
-            return Ok(0);
-        }
         let mut total_bytes = 0;
-        for (position, segment) in self.segments.iter().enumerate().skip(from.segment) {
+        for (position, segment) in self.segments.iter().enumerate().skip(from.segment_position) {
             // A segment's header was synced before the file got its name, so only the batches need a rewrite.
-            let start = if position == from.segment { from.offset } else { SEGMENT_HEADER_BYTES as u64 };
+            let start =
+                if position == from.segment_position { from.offset } else { SEGMENT_HEADER_BYTES as u64 };
             let direct_file = disk.open_direct(&segment.path).ok();
             rewrite(&*segment.file, direct_file.as_deref(), start..segment.tail.offset)
                 .map_err(LogError::io("rewrite", &segment.path))?;

@@ -61,14 +61,14 @@ impl Log {
             segments.list.drain(..count).collect()
         };
         let surplus_segments = self.keep_spares(dropped_segments);
-        self.remove_later(surplus_segments);
+        self.remove_in_background(surplus_segments);
         Ok(())
     }
 
     /// Removes the files of segments in another thread, because this takes tens of milliseconds in which the
     /// log could not sync. The segments must no longer be part of the log, and no new segment may get one of
     /// their names.
-    pub(super) fn remove_later(&mut self, segments: Vec<Segment>) {
+    pub(super) fn remove_in_background(&mut self, segments: Vec<Segment>) {
         if segments.is_empty() {
             return;
         }
@@ -93,7 +93,7 @@ impl Log {
             segments.first_index_min = after + 1;
             segments.last = after;
         }
-        let result = self.remove_unverified();
+        let result = self.remove_unverified_segments();
         self.stop_on_failure(result)?;
 
         // The file `newest` must name no segment before the newest one is removed. Otherwise recovery would report
@@ -111,13 +111,13 @@ impl Log {
 
         // Recovery could take the newest segment, and any that begins after `after`, for a part of the new log. So
         // these are removed before the new log begins. The removal of the older segments can wait.
-        let urgent_positions = {
+        let conflicting_positions = {
             let list = &self.shared.lock().list;
             let older_count = list.iter().filter(|segment| segment.first <= after).count();
             older_count.min(list.len().saturating_sub(1))..list.len()
         };
         // The newest is removed first, so that a crash leaves no gap.
-        for position in urgent_positions.rev() {
+        for position in conflicting_positions.rev() {
             self.remove_segment(position)?;
         }
 
@@ -127,9 +127,9 @@ impl Log {
         // A durable checkpoint has all entries up to `after`, so they are committed (R16), and need no mark.
         self.commit = after;
         self.durable = after;
-        self.mark_written = after;
+        self.recorded_mark = after;
         let old_segments = mem::replace(&mut self.shared.lock().list, VecDeque::from([segment]));
-        self.remove_later(old_segments.into());
+        self.remove_in_background(old_segments.into());
         Ok(())
     }
 
@@ -139,7 +139,7 @@ impl Log {
     ///
     /// This thread removes only the names of the files. Another thread closes the files, which takes long and
     /// frees their space.
-    fn remove_unverified(&mut self) -> Result<(), LogError> {
+    fn remove_unverified_segments(&mut self) -> Result<(), LogError> {
         let paths: Vec<_> = {
             let segments = self.shared.lock();
             let unverified_segments =
@@ -159,7 +159,7 @@ impl Log {
         }
         // The segments leave the table only now, so that a retry after a shortage repeats the sync.
         let removed_segments = self.shared.lock().list.drain(..paths.len()).collect();
-        self.remove_later(removed_segments);
+        self.remove_in_background(removed_segments);
         Ok(())
     }
 

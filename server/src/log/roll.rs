@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_protocol::{Durability, Index};
 
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, batch_bytes};
-use super::layout::{Layout, Stamp};
+use super::layout::{Layout, SectorStamp};
 use super::segment::Segment;
 use super::size::{next_segment_bytes, smallest_segment_bytes};
 use super::{ActiveSegment, Log, LogError, ROLL_FILE_NAME, segment_name};
@@ -18,29 +18,29 @@ impl Log {
     /// Whether the next segment will be stamped. Without a sync for each batch, whole blocks would protect nothing,
     /// and multiply the bytes that the disk gets.
     pub(super) fn is_next_segment_stamped(&self) -> bool {
-        self.settings.durability == Durability::Fsync && !self.shared.lock().stays_packed
+        self.settings.durability == Durability::Fsync && !self.shared.lock().must_stay_packed
     }
 
     /// Begins the next segment, with space for a batch with `payload_bytes`.
     pub(super) fn roll(&mut self, payload_bytes: usize) -> Result<(), LogError> {
         let segment = self.begin_segment(self.last + 1, self.active.tail.chain, payload_bytes)?;
-        let previous = std::mem::replace(&mut self.active, ActiveSegment::new(&segment));
-        if previous.layout == Layout::Packed && segment.layout != Layout::Packed {
+        let previous_segment = std::mem::replace(&mut self.active, ActiveSegment::new(&segment));
+        if previous_segment.layout == Layout::Packed && segment.layout != Layout::Packed {
             tracing::info!("the log goes on in format 4, which releases before 0.1.3 cannot read");
         }
         // Otherwise half a minute of writes might be left to sync when the log is closed, which has a deadline.
         if self.settings.durability == Durability::Os && self.background.is_started() {
             let background_error = Arc::clone(&self.background_error);
             self.background.run(move || {
-                previous.file.sync_data().unwrap_or_else(|error| {
-                    background_error.set(LogError::io("sync", &previous.path)(error))
+                previous_segment.file.sync_data().unwrap_or_else(|error| {
+                    background_error.set(LogError::io("sync", &previous_segment.path)(error))
                 });
             });
         }
         let mut segments = self.shared.lock();
         // Only the writer has the current tail. The table needs it in case a truncation makes that segment active
         // again.
-        segments.list.back_mut().expect("an open log has a segment").tail = previous.tail;
+        segments.list.back_mut().expect("an open log has a segment").tail = previous_segment.tail;
         segments.list.push_back(segment);
         Ok(())
     }
@@ -112,7 +112,7 @@ pub(super) struct NewFile {
     pub(super) path: PathBuf,
     pub(super) bytes: u64,
     /// The stamp that the segment must have, if the file has held another one. Otherwise the file has only zeros.
-    pub(super) stamp: Option<Stamp>,
+    pub(super) stamp: Option<SectorStamp>,
 }
 
 /// A segment that is about to begin.
@@ -139,12 +139,12 @@ impl NewSegment {
         let path = directory.join(segment_name(first));
         // Outside simulations the salt is unpredictable, so that no client can store a value that passes for a batch.
         let salt = match salt_seed {
-            Some(seed) => salt_from(seed, first, chain),
+            Some(seed) => derive_salt(seed, first, chain),
             None => getrandom::u64().map_err(|error| {
                 LogError::io("generate a random number for", &path)(io::Error::other(error))
             })?,
         };
-        let stamp = stamp.or(is_stamped.then_some(Stamp { file: salt as u32, generation: 0 }));
+        let stamp = stamp.or(is_stamped.then_some(SectorStamp { file: salt as u32, generation: 0 }));
         let layout = stamp.map_or(Layout::Packed, Layout::Stamped);
         let header = SegmentHeader { size, first, salt, chain, layout };
 
@@ -169,7 +169,7 @@ impl NewSegment {
 
 /// Derives the random number in a segment's header from a seed. `first` and `chain` ensure that each segment
 /// gets a different number.
-fn salt_from(seed: u64, first: Index, chain: u32) -> u64 {
-    let mixed = (seed ^ first.rotate_left(32) ^ u64::from(chain)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-    (mixed ^ (mixed >> 29)).wrapping_mul(0xBF58_476D_1CE4_E5B9)
+fn derive_salt(seed: u64, first: Index, chain: u32) -> u64 {
+    let hash = (seed ^ first.rotate_left(32) ^ u64::from(chain)).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    (hash ^ (hash >> 29)).wrapping_mul(0xBF58_476D_1CE4_E5B9)
 }

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use quorate_protocol::Index;
 
 use super::bad_sector::{FILE_BYTES_MAX, is_blank_after};
-use super::error::unreadable_text;
+use super::error::bad_sector_message;
 use super::format::{
     BATCH_HEADER_BYTES, BatchHeader, BatchKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError,
     batch_bytes, checksum_append,
 };
-use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, Stamp};
-use super::segment::{SeekPoint, Segment, Tail, collect_points};
+use super::layout::{BLOCK_BYTES, Layout, PADDING, SECTOR_BYTES, SectorStamp};
+use super::segment::{SeekPoint, Segment, Tail, collect_seek_points};
 use super::{BATCH_BYTES_MAX, LogError};
 use crate::directory::log_names::{is_own_file, is_temporary, segment_first, segment_name};
 use crate::disk::{Disk, DiskFile, is_unreadable};
@@ -79,7 +79,7 @@ pub(super) struct SegmentSplit {
 }
 
 /// The reason why a segment and all older ones are not part of the log.
-pub(super) enum BreakReason {
+pub(super) enum ChainBreak {
     /// The segment is intact, but the segment that should follow it is missing.
     Gap(LogError),
     /// The segment is damaged.
@@ -104,7 +104,7 @@ impl SegmentFiles {
                 // The name counts even if the header is bad, so that a damaged segment is not also reported as
                 // missing.
                 files.newest = files.newest.max(Some(first));
-                match read_named_header(disk, &path, &name) {
+                match read_header_matching_name(disk, &path, &name) {
                     Ok(header) => files.segments.push((path, header)),
                     Err(error) => {
                         on_damage(error)?;
@@ -133,7 +133,7 @@ impl SegmentFiles {
     }
 
     /// The position of the oldest segment that may have entries after `base`.
-    pub(super) fn first_needed(&self, base: Index) -> Result<usize, LogError> {
+    pub(super) fn first_needed_position(&self, base: Index) -> Result<usize, LogError> {
         // Of the segments that begin at or before the entry after `base`, only the last can contain that entry.
         let candidate_count = self.segments.partition_point(|(_, header)| header.first <= base + 1);
         if candidate_count == 0
@@ -150,23 +150,23 @@ impl SegmentFiles {
     /// checkpoint. Older segments are included as long as each one continues the previous one, because other
     /// replicas may still need them.
     pub(super) fn split_at_base(&self, disk: &dyn Disk, base: Index) -> Result<SegmentSplit, LogError> {
-        let mut first_kept = self.first_needed(base)?;
-        let mut break_reason = None;
-        while first_kept > 0 && break_reason.is_none() {
-            let segment_file @ (path, _) = &self.segments[first_kept - 1];
+        let mut first_kept_position = self.first_needed_position(base)?;
+        let mut chain_break = None;
+        while first_kept_position > 0 && chain_break.is_none() {
+            let segment_file @ (path, _) = &self.segments[first_kept_position - 1];
             let file = disk.open_read(path).map_err(LogError::io("open", path))?;
-            match verify_segment(file, segment_file, self.segments[first_kept].1)? {
-                Ok(_) => first_kept -= 1,
-                // The segment at `first_kept` − 1 and all older ones are not part of the log. Checkpoints
+            match verify_segment(file, segment_file, self.segments[first_kept_position].1)? {
+                Ok(_) => first_kept_position -= 1,
+                // The segment at `first_kept_position` − 1 and all older ones are not part of the log. Checkpoints
                 // contain their entries.
-                Err(reason) => break_reason = Some(reason),
+                Err(reason) => chain_break = Some(reason),
             }
         }
-        let (older_segments, log_segments) = self.segments.split_at(first_kept);
+        let (older_segments, log_segments) = self.segments.split_at(first_kept_position);
         let mut obsolete_segments = Vec::new();
         let mut cut_off_segments = Vec::new();
-        match break_reason {
-            Some(BreakReason::Damage(_)) => cut_off_segments = older_segments.to_vec(),
+        match chain_break {
+            Some(ChainBreak::Damage(_)) => cut_off_segments = older_segments.to_vec(),
             _ => obsolete_segments = older_segments.to_vec(),
         }
         Ok(SegmentSplit { log_segments: log_segments.to_vec(), obsolete_segments, cut_off_segments })
@@ -179,23 +179,23 @@ pub(super) fn verify_segment(
     file: Arc<dyn DiskFile>,
     (path, header): &SegmentFile,
     next: SegmentHeader,
-) -> Result<Result<Segment, BreakReason>, LogError> {
+) -> Result<Result<Segment, ChainBreak>, LogError> {
     let mut scan = Scan::new(header.first - 1);
     match scan.read_segment(file, path.clone(), *header, Some(next)) {
         Ok(()) => Ok(Ok(scan.segments.pop_back().expect("it was read"))),
         // If nothing bad follows the last batch, the only fault is that `next` does not continue this segment.
-        Err(error @ LogError::Damaged { .. }) if scan.has_blank_tail() => Ok(Err(BreakReason::Gap(error))),
-        Err(error @ LogError::Damaged { .. }) => Ok(Err(BreakReason::Damage(error))),
+        Err(error @ LogError::Damaged { .. }) if scan.has_blank_tail() => Ok(Err(ChainBreak::Gap(error))),
+        Err(error @ LogError::Damaged { .. }) => Ok(Err(ChainBreak::Damage(error))),
         Err(error) => Err(error),
     }
 }
 
-fn read_named_header(disk: &dyn Disk, path: &Path, name: &str) -> Result<SegmentHeader, LogError> {
+fn read_header_matching_name(disk: &dyn Disk, path: &Path, name: &str) -> Result<SegmentHeader, LogError> {
     let file = disk.open_read(path).map_err(LogError::io("open", path))?;
     let header = read_header(&*file, path)?;
     if name != segment_name(header.first) {
         let what = format!("its header belongs to {}", segment_name(header.first));
-        return Err(damaged(path, 0, what));
+        return Err(damage_error(path, 0, what));
     }
     Ok(header)
 }
@@ -214,16 +214,16 @@ pub(super) fn read_header(file: &dyn DiskFile, path: &Path) -> Result<SegmentHea
     }
     result.map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => {
-            damaged(path, 0, "the file is too short for a segment header".to_owned())
+            damage_error(path, 0, "the file is too short for a segment header".to_owned())
         }
         // A bad sector is damage. Other I/O errors, such as a lack of memory, say nothing about the file.
-        _ if is_unreadable(&error) => damaged(path, 0, unreadable_text(&error)),
+        _ if is_unreadable(&error) => damage_error(path, 0, bad_sector_message(&error)),
         _ => LogError::io("read", path)(error),
     })?;
     SegmentHeader::decode(&block).map_err(|error| match error {
         SegmentHeaderError::Version(version) => LogError::Version { file: path.to_owned(), version },
         // No crash can cause this, because a segment gets its name only after its header was synced.
-        SegmentHeaderError::Damaged => damaged(path, 0, "no segment header".to_owned()),
+        SegmentHeaderError::Damaged => damage_error(path, 0, "no segment header".to_owned()),
     })
 }
 
@@ -243,16 +243,16 @@ fn reconstruct_header(disk: &dyn Disk, path: &Path, name: &str) -> Option<Segmen
     let size = file.length().ok()?;
     let BatchHeader { salt, chain, .. } = batch;
     // In a packed segment, the end of a sector may look like a stamp. But the next sector does not repeat it.
-    let stamp = Stamp::decode(&bytes, SEGMENT_HEADER_BYTES as u64);
+    let stamp = SectorStamp::decode(&bytes, SEGMENT_HEADER_BYTES as u64);
     let second_sector_offset = SEGMENT_HEADER_BYTES as u64 + SECTOR_BYTES;
     file.read_exact_at(&mut bytes, second_sector_offset).ok()?;
     let layout = stamp
-        .filter(|_| Stamp::decode(&bytes, second_sector_offset) == stamp)
+        .filter(|_| SectorStamp::decode(&bytes, second_sector_offset) == stamp)
         .map_or(Layout::Packed, Layout::Stamped);
     Some(SegmentHeader { size, first, salt, chain, layout })
 }
 
-pub(super) fn damaged(file: &Path, offset: u64, what: String) -> LogError {
+pub(super) fn damage_error(file: &Path, offset: u64, what: String) -> LogError {
     LogError::Damaged { file: file.to_owned(), offset, what }
 }
 
@@ -260,7 +260,7 @@ pub(super) fn damaged(file: &Path, offset: u64, what: String) -> LogError {
 /// all later ones again.
 #[derive(Clone, Copy)]
 pub(super) struct RewriteStart {
-    pub(super) segment: usize,
+    pub(super) segment_position: usize,
     pub(super) offset: u64,
 }
 
@@ -275,11 +275,11 @@ pub(super) struct Scan {
     pub(super) commit: Index,
     pub(super) rewrite_start: Option<RewriteStart>,
     /// The torn batch at the end of the newest segment, if any.
-    pub(super) torn: Option<TornTail>,
+    pub(super) torn_tail: Option<TornTail>,
     /// The file of the segment that is being read.
     window: Window,
     /// The header and payload of the batch that was read last.
-    batch: Vec<u8>,
+    batch_buffer: Vec<u8>,
 }
 
 /// A valid batch.
@@ -292,8 +292,8 @@ pub(super) struct Batch {
 
 impl Batch {
     /// The offset in the file of a byte of the payload.
-    pub(super) fn offset_of(&self, byte: usize) -> u64 {
-        self.offset + self.layout.file_offset((BATCH_HEADER_BYTES + byte) as u64)
+    pub(super) fn file_offset(&self, payload_offset: usize) -> u64 {
+        self.offset + self.layout.file_offset((BATCH_HEADER_BYTES + payload_offset) as u64)
     }
 }
 
@@ -306,9 +306,9 @@ impl Scan {
             mark: 0,
             commit: 0,
             rewrite_start: None,
-            torn: None,
+            torn_tail: None,
             window: Window::default(),
-            batch: Vec::new(),
+            batch_buffer: Vec::new(),
         }
     }
 
@@ -321,13 +321,13 @@ impl Scan {
         header: SegmentHeader,
         next: Option<SegmentHeader>,
     ) -> Result<(), LogError> {
-        self.begin(file, path, header)?;
-        while self.next()?.is_some() {}
-        self.end(next)
+        self.begin_segment(file, path, header)?;
+        while self.next_batch()?.is_some() {}
+        self.end_segment(next)
     }
 
     /// Begins to read the next segment.
-    pub(super) fn begin(
+    pub(super) fn begin_segment(
         &mut self,
         file: Arc<dyn DiskFile>,
         path: PathBuf,
@@ -335,12 +335,12 @@ impl Scan {
     ) -> Result<(), LogError> {
         if !(SEGMENT_HEADER_BYTES as u64..=FILE_BYTES_MAX as u64).contains(&header.size) {
             let what = format!("the header has an impossible file size of {} bytes", header.size);
-            return Err(damaged(&path, 16, what));
+            return Err(damage_error(&path, 16, what));
         }
         let length = file.length().map_err(LogError::io("read", &path))?;
         // The window may have to hold the whole rest of a damaged file, so this limit bounds its memory.
         if length > FILE_BYTES_MAX as u64 {
-            return Err(damaged(
+            return Err(damage_error(
                 &path,
                 FILE_BYTES_MAX as u64,
                 "the file is too long for a segment".to_owned(),
@@ -351,15 +351,16 @@ impl Scan {
         Ok(())
     }
 
-    /// The segment's next valid batch; `None` if there are no more. [`end`](Self::end) then checks the rest
-    /// of the segment.
-    pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
-        let next = self.apply_next_batch();
-        // `end`, `has_blank_tail` and `skip_damage` examine the window, so the following bytes must be read now.
-        if !matches!(next, Ok(Some(_))) {
+    /// The segment's next valid batch; `None` if there are no more. [`end_segment`](Self::end_segment) then
+    /// checks the rest of the segment.
+    pub(super) fn next_batch(&mut self) -> Result<Option<Batch>, LogError> {
+        let result = self.apply_next_batch();
+        // `end_segment`, `has_blank_tail` and `skip_damage` examine the window, so the following bytes must
+        // be read now.
+        if !matches!(result, Ok(Some(_))) {
             self.read_beyond_valid_batches()?;
         }
-        next
+        result
     }
 
     /// Reads what follows the last valid batch, which tells the end of the log from a torn batch and from damage. A
@@ -368,7 +369,7 @@ impl Scan {
         let segment = self.segments.back().expect("it was begun");
         let (_, mut from) = self.bad_batch_bounds();
         while self.find_later_batch(from).is_none() {
-            from += self.window.rest(from).len();
+            from += self.window.bytes_from(from).len();
             if !self.window.read_more(segment).map_err(LogError::io("read", &segment.path))? {
                 break;
             }
@@ -379,24 +380,24 @@ impl Scan {
     fn apply_next_batch(&mut self) -> Result<Option<Batch>, LogError> {
         let Some((header, checksum)) = self.read_next_batch()? else { return Ok(None) };
         let &Segment { layout, tail: Tail { offset, .. }, .. } = self.segments.back().expect("it was begun");
-        self.apply(header, checksum)?;
+        self.apply_batch(header, checksum)?;
         Ok(Some(Batch { header, offset, layout }))
     }
 
-    /// The payload of the batch that [`next`](Self::next) has just returned.
+    /// The payload of the batch that [`next_batch`](Self::next_batch) has just returned.
     pub(super) fn payload(&self) -> &[u8] {
-        &self.batch[BATCH_HEADER_BYTES..]
+        &self.batch_buffer[BATCH_HEADER_BYTES..]
     }
 
     /// Checks the bytes that follow the segment's last valid batch in the file. `next` is the header of the
     /// following segment, if there is one.
-    pub(super) fn end(&mut self, next: Option<SegmentHeader>) -> Result<(), LogError> {
+    pub(super) fn end_segment(&mut self, next: Option<SegmentHeader>) -> Result<(), LogError> {
         let segment = self.segments.back().expect("it was begun");
         let tail = segment.tail;
         // No crash leaves a file that is too short, because the length is synced together with the header.
         if segment.bytes < tail.size {
             let what = format!("the file ends here, but its header says {} bytes", tail.size);
-            return Err(damaged(&segment.path, segment.bytes, what));
+            return Err(damage_error(&segment.path, segment.bytes, what));
         }
         match (next, &self.window.bad_sector) {
             // The next header has the checksum of the last valid batch, so the rest of this file holds no part of the
@@ -412,22 +413,24 @@ impl Scan {
                     "the disk cannot read a part of a log segment, so check the disk. No data is lost: this \
                      part had no entries yet, and the log skips it"
                 );
-                self.torn = self.find_torn_tail()?;
+                self.torn_tail = self.find_torn_tail()?;
                 self.end_before_bad_sector();
                 Ok(())
             }
             // The unreadable sector may hold acknowledged entries.
-            (_, Some((offset, error))) => Err(damaged(&segment.path, *offset, unreadable_text(error))),
+            (_, Some((offset, error))) => {
+                Err(damage_error(&segment.path, *offset, bad_sector_message(error)))
+            }
             // Only the newest segment can end with a torn batch.
             (Some(next), None) => {
                 let what = format!(
                     "the log ends here at entry {}, but a segment with entry {} follows",
                     self.last, next.first
                 );
-                Err(damaged(&segment.path, tail.offset, what))
+                Err(damage_error(&segment.path, tail.offset, what))
             }
             (None, None) => {
-                self.torn = self.find_torn_tail()?;
+                self.torn_tail = self.find_torn_tail()?;
                 Ok(())
             }
         }
@@ -443,8 +446,8 @@ impl Scan {
     /// some truncations stays free before it, so that recovery can see where the log ends.
     fn end_before_bad_sector(&mut self) {
         let Some((bad_offset, _)) = self.window.bad_sector else { return };
-        let Segment { tail, layout, is_suspect, .. } = self.segments.back_mut().expect("it was begun");
-        *is_suspect = true;
+        let Segment { tail, layout, may_be_damaged, .. } = self.segments.back_mut().expect("it was begun");
+        *may_be_damaged = true;
         let reserved_bytes = RESERVED_TRUNCATIONS * batch_bytes(*layout, 0);
         tail.size = bad_offset.saturating_sub(reserved_bytes) / BLOCK_BYTES * BLOCK_BYTES;
         tail.is_shortened = true;
@@ -463,7 +466,7 @@ impl Scan {
         let full_length_segment = self.segments.back().filter(|segment| segment.bytes >= segment.tail.size);
         let end = full_length_segment.map(|segment| segment.tail.offset as usize);
         self.window.bad_sector.is_none()
-            && end.is_some_and(|end| last_nonzero_offset(self.window.rest(end)).is_none())
+            && end.is_some_and(|end| last_nonzero_offset(self.window.bytes_from(end)).is_none())
     }
 
     /// The position after the segment's last valid batch.
@@ -472,7 +475,7 @@ impl Scan {
     }
 
     /// Reads again the bytes that follow the last valid batch, because a running node may be writing there.
-    pub(super) fn read_again(&mut self) -> Result<(), LogError> {
+    pub(super) fn reread_tail(&mut self) -> Result<(), LogError> {
         let Segment { file, path, tail, .. } = self.segments.back().expect("it was begun");
         let length = file.length().map_err(LogError::io("read", path))?;
         self.window = Window::new(tail.offset, length.min(FILE_BYTES_MAX as u64));
@@ -485,9 +488,9 @@ impl Scan {
     pub(super) fn skip_damage(&mut self) -> Option<u64> {
         let (_, search_from) = self.bad_batch_bounds();
         let offset = self.find_later_batch(search_from)?;
-        let (header, _) = BatchHeader::decode(self.window.rest(offset))?;
-        // The scan adopts the state that this batch expects. Otherwise `next` would refuse the batch, as it does not
-        // continue the last valid one.
+        let (header, _) = BatchHeader::decode(self.window.bytes_from(offset))?;
+        // The scan adopts the state that this batch expects. Otherwise `next_batch` would refuse the batch,
+        // as it does not continue the last valid one.
         self.last = match header.kind {
             BatchKind::Entries => header.index.saturating_sub(1),
             BatchKind::Mark | BatchKind::Truncate => header.index,
@@ -514,18 +517,19 @@ impl Scan {
         let end = start + header.batch_bytes(*layout) as usize;
         let Some(bytes) = self.window.get(segment, start..end).map_err(read_error)? else { return Ok(None) };
         // Decoding works in place. It gets a copy, because an invalid batch is examined later as it lies in the file.
-        bytes.clone_into(&mut self.batch);
-        let is_stamped = layout.decode(&mut self.batch, tail.offset);
-        let (payload, padding) = self.batch[BATCH_HEADER_BYTES..].split_at(header.payload_bytes as usize);
+        bytes.clone_into(&mut self.batch_buffer);
+        let has_valid_stamps = layout.decode(&mut self.batch_buffer, tail.offset);
+        let (payload, padding) =
+            self.batch_buffer[BATCH_HEADER_BYTES..].split_at(header.payload_bytes as usize);
         // No checksum covers the stamps and the padding, but a write may have been interrupted there, too.
-        let is_intact = is_stamped
+        let is_intact = has_valid_stamps
             && checksum_append(0, payload) == header.payload_checksum
             && FULL_PADDING.starts_with(padding);
-        self.batch.truncate(BATCH_HEADER_BYTES + header.payload_bytes as usize);
+        self.batch_buffer.truncate(BATCH_HEADER_BYTES + header.payload_bytes as usize);
         Ok(is_intact.then_some((header, checksum)))
     }
 
-    fn apply(&mut self, batch: BatchHeader, checksum: u32) -> Result<(), LogError> {
+    fn apply_batch(&mut self, batch: BatchHeader, checksum: u32) -> Result<(), LogError> {
         let position = self.segments.len() - 1;
         let segment = self.segments.back_mut().expect("batches are read from a segment");
         let offset = segment.tail.offset;
@@ -533,7 +537,7 @@ impl Scan {
         // If this batch records all earlier entries as durable, recovery has to write only this batch and
         // later ones again.
         if self.rewrite_start.is_none() || batch.mark >= self.last {
-            self.rewrite_start = Some(RewriteStart { segment: position, offset });
+            self.rewrite_start = Some(RewriteStart { segment_position: position, offset });
         }
         match batch.kind {
             BatchKind::Entries => {
@@ -543,21 +547,20 @@ impl Scan {
                         "a batch of {} entries, which begins with entry {}, follows entry {}",
                         batch.count, batch.index, self.last
                     );
-                    return Err(damaged(&segment.path, offset, what));
+                    return Err(damage_error(&segment.path, offset, what));
                 }
                 let last = self.last + u64::from(batch.count);
                 let mut points: Vec<SeekPoint> = Vec::new();
-                collect_points(&self.batch, BATCH_HEADER_BYTES, batch.index, last, &mut points).map_err(
-                    |content_offset| {
-                        let what = "a batch's entries do not match its header".to_owned();
-                        damaged(
-                            &segment.path,
-                            offset + segment.layout.file_offset(content_offset as u64),
-                            what,
-                        )
-                    },
-                )?;
-                segment.add(&points, last, offset, end);
+                collect_seek_points(&self.batch_buffer, BATCH_HEADER_BYTES, batch.index, last, &mut points)
+                    .map_err(|content_offset| {
+                    let what = "a batch's entries do not match its header".to_owned();
+                    damage_error(
+                        &segment.path,
+                        offset + segment.layout.file_offset(content_offset as u64),
+                        what,
+                    )
+                })?;
+                segment.add_batch(&points, last, offset, end);
                 self.last = last;
             }
             BatchKind::Truncate => {
@@ -584,14 +587,18 @@ impl Scan {
         // No crash loses an entry that was durable.
         if last < mark {
             let what = format!("the log ends here at entry {last}, but entry {mark} was durable");
-            return Err(damaged(path, tail.offset, what));
+            return Err(damage_error(path, tail.offset, what));
         }
-        let Some(last_byte) = last_nonzero_offset(window.rest(start)) else { return Ok(None) };
+        let Some(last_byte) = last_nonzero_offset(window.bytes_from(start)) else { return Ok(None) };
         let written_bytes = last_byte + 1;
         let (end, search_from) = self.bad_batch_bounds();
         // The writer puts only the next batch here, so an interrupted write cannot leave a header out of sequence.
         if end == start {
-            return Err(damaged(path, tail.offset, "a batch does not continue the one before it".to_owned()));
+            return Err(damage_error(
+                path,
+                tail.offset,
+                "a batch does not continue the one before it".to_owned(),
+            ));
         }
 
         let damage = if let Some(later_offset) = self.find_later_batch(search_from) {
@@ -601,7 +608,7 @@ impl Scan {
             // If `search_from` equals `end`, the bad batch has a readable header, so it is known where this batch
             // ends. A crash cannot leave other data after this end.
             Some("an invalid batch, followed by other data".to_owned())
-        } else if !has_unwritten_part(window.rest(start), end - start) {
+        } else if !has_unwritten_part(window.bytes_from(start), end - start) {
             // A complete batch may have been acknowledged, so removing it could lose committed entries.
             Some("the last batch is invalid, although it was fully written".to_owned())
         } else {
@@ -610,7 +617,7 @@ impl Scan {
         if let Some(what) = damage
             && !is_on(Mutant::DamageCutAsTorn)
         {
-            return Err(damaged(path, tail.offset, what));
+            return Err(damage_error(path, tail.offset, what));
         }
         Ok(Some(TornTail { file: path.clone(), offset: tail.offset, bytes: written_bytes as u64 }))
     }
@@ -626,7 +633,7 @@ impl Scan {
     fn bad_batch_bounds(&self) -> (usize, usize) {
         let Segment { tail, salt, layout, .. } = self.segments.back().expect("its end was reached");
         let start = tail.offset as usize;
-        let header = BatchHeader::decode(self.window.rest(start))
+        let header = BatchHeader::decode(self.window.bytes_from(start))
             .filter(|(header, _)| header.salt == *salt && header.payload_bytes as usize <= BATCH_BYTES_MAX);
         match header {
             Some((header, _)) if header.sequence == tail.sequence && header.chain == tail.chain => {
@@ -643,11 +650,11 @@ impl Scan {
     fn find_later_batch(&self, from: usize) -> Option<usize> {
         let Segment { tail, salt, .. } = self.segments.back()?;
         // In both layouts, a batch begins at a sector boundary.
-        (from..from + self.window.rest(from).len()).step_by(SECTOR_BYTES as usize).find(|offset| {
+        (from..from + self.window.bytes_from(from).len()).step_by(SECTOR_BYTES as usize).find(|offset| {
             // The salt, which is the segment's random number, is compared first. This is cheaper than a
             // checksum, and excludes nearly all other data.
-            self.window.rest(*offset).get(8..16) == Some(&salt.to_le_bytes())
-                && BatchHeader::decode(self.window.rest(*offset))
+            self.window.bytes_from(*offset).get(8..16) == Some(&salt.to_le_bytes())
+                && BatchHeader::decode(self.window.bytes_from(*offset))
                     .is_some_and(|(header, _)| header.sequence > tail.sequence)
         })
     }

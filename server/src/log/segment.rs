@@ -13,12 +13,12 @@ use quorate_protocol::Index;
 
 use super::LogQuota;
 use super::format::{SEGMENT_HEADER_BYTES, SegmentHeader, peek_length_and_index};
-use super::layout::{Layout, Stamp};
+use super::layout::{Layout, SectorStamp};
 use crate::disk::DiskFile;
 
 /// The table in memory has the positions of only some entries. This is the minimum distance between two of
 /// them in bytes.
-pub(super) const POINT_SPACING_BYTES: u64 = 64 << 10;
+pub(super) const SEEK_POINT_SPACING_BYTES: u64 = 64 << 10;
 
 /// The position of an entry in a segment's [content](super::layout). A reader can begin here and read the
 /// following entries.
@@ -89,7 +89,7 @@ pub(super) struct Segment {
     pub(super) layout: Layout,
     pub(super) verification: Verification,
     /// Whether a read has found damage in the file, which must then not be used for another segment.
-    pub(super) is_suspect: bool,
+    pub(super) may_be_damaged: bool,
     /// The size of the file in bytes.
     pub(super) bytes: u64,
     pub(super) extents: Vec<Extent>,
@@ -112,7 +112,7 @@ impl Segment {
             salt,
             layout,
             verification: Verification::Verified,
-            is_suspect: false,
+            may_be_damaged: false,
             bytes,
             extents: Vec::new(),
             tail: Tail::new(header),
@@ -121,14 +121,14 @@ impl Segment {
     }
 
     /// The stamp that the file would have as another segment; `None` if it cannot become one.
-    pub(super) fn next_stamp(&self) -> Option<Stamp> {
+    pub(super) fn next_stamp(&self) -> Option<SectorStamp> {
         self.layout.stamp()?.next()
     }
 
     /// Adds a batch with entries up to `last`, which lies between the offsets `start` and `end` of the file. `points`
     /// contains the positions of its first entry and of some later ones, relative to the batch. Positions that are
     /// too close to the previous one are left out.
-    pub(super) fn add(&mut self, points: &[SeekPoint], last: Index, start: u64, end: u64) {
+    pub(super) fn add_batch(&mut self, points: &[SeekPoint], last: Index, start: u64, end: u64) {
         // A reader walks forward through an extent, so no extent may span truncated entries.
         if !self.is_extent_open {
             self.extents.push(Extent { points: Vec::new(), last, end });
@@ -144,7 +144,7 @@ impl Segment {
             let point = SeekPoint { index, offset: start + offset, payload_end: start + payload_end };
             // Every batch brings a point. Keeping all of them would make the table grow with each small write.
             let previous = extent.points.last();
-            if previous.is_none_or(|previous| point.offset - previous.offset >= POINT_SPACING_BYTES) {
+            if previous.is_none_or(|previous| point.offset - previous.offset >= SEEK_POINT_SPACING_BYTES) {
                 extent.points.push(point);
             }
         }
@@ -177,7 +177,7 @@ impl Segment {
 /// The table of all segments, oldest first. An open log has at least one segment, except during
 /// [`Log::restart`](super::Log::restart).
 #[cfg_attr(test, derive(Clone))]
-pub(super) struct Segments {
+pub(super) struct SegmentTable {
     pub(super) list: VecDeque<Segment>,
     /// A lower bound for the index of the log's first entry. Older segments are still in the list during
     /// [`Log::restart`](super::Log::restart), or if they are [cut off](Verification::CutOff).
@@ -185,13 +185,13 @@ pub(super) struct Segments {
     /// The index of the last entry. If the log is empty, it is one less than the index of the next entry.
     pub(super) last: Index,
     /// Whether new segments must be packed, so that earlier releases can still read the log.
-    pub(super) stays_packed: bool,
+    pub(super) must_stay_packed: bool,
     pub(super) quota: LogQuota,
     /// The size of all [spares](super::spare).
     pub(super) spare_bytes: u64,
 }
 
-impl Segments {
+impl SegmentTable {
     /// Whether each verified segment's entries end where the next segment begins, and the newest one's with the log.
     pub(super) fn are_contiguous(&self) -> bool {
         let verified_segments =
@@ -206,8 +206,8 @@ impl Segments {
 
     pub(super) fn new(list: VecDeque<Segment>, last: Index) -> Self {
         // Earlier releases cannot read a log with even one stamped segment, so packing would then gain nothing.
-        let stays_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
-        Self { list, first_index_min: 0, last, stays_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
+        let must_stay_packed = list.iter().all(|segment| segment.layout == Layout::Packed);
+        Self { list, first_index_min: 0, last, must_stay_packed, quota: LogQuota::AMPLE, spare_bytes: 0 }
     }
 
     pub(super) fn first(&self) -> Index {
@@ -225,22 +225,22 @@ impl Segments {
 }
 
 /// The table of all segments, shared by the writer and the readers.
-pub(super) struct SharedSegments(Mutex<Segments>);
+pub(super) struct SharedSegments(Mutex<SegmentTable>);
 
 impl SharedSegments {
-    pub(super) fn new(segments: Segments) -> Self {
+    pub(super) fn new(segments: SegmentTable) -> Self {
         Self(Mutex::new(segments))
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Segments> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SegmentTable> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
 /// Checks that `bytes[start..]` contains exactly the entries `first` to `last`, but does not verify their
 /// checksums. Adds to `points` the position of the first entry, and of later entries that are at least
-/// [`POINT_SPACING_BYTES`] apart. An error contains the offset of the first problem.
-pub(super) fn collect_points(
+/// [`SEEK_POINT_SPACING_BYTES`] apart. An error contains the offset of the first problem.
+pub(super) fn collect_seek_points(
     bytes: &[u8],
     start: usize,
     first: Index,
@@ -257,7 +257,7 @@ pub(super) fn collect_points(
         }
         if offset >= next_point_offset {
             points.push(SeekPoint { index, offset: offset as u64, payload_end: bytes.len() as u64 });
-            next_point_offset = offset + POINT_SPACING_BYTES as usize;
+            next_point_offset = offset + SEEK_POINT_SPACING_BYTES as usize;
         }
         offset += length as usize;
         expected_index += 1;

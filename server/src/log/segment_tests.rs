@@ -68,7 +68,7 @@ fn whatever_a_crash_keeps_of_a_new_segment_and_its_zeros_the_log_is_whole() {
     let disk = SimDisk::default();
     let (mut log, _) = Log::open(Arc::new(disk.clone()), "/log".into(), SETTINGS, 0).unwrap();
     disk.allow_direct_writes();
-    log.reader().set_quota(LogQuota { keeps_spares: false, ..LogQuota::AMPLE });
+    log.reader().set_quota(LogQuota { may_keep_spares: false, ..LogQuota::AMPLE });
     go_on(&mut log, 30);
     for round in 0..60 {
         let (before, last) = (disk.images(), log.last());
@@ -93,7 +93,7 @@ fn whatever_a_crash_keeps_of_a_new_segment_and_its_zeros_the_log_is_whole() {
 fn a_log_waits_at_a_hard_quota_and_passes_a_soft_one_in_the_smallest_steps() {
     let (mut log, _) =
         Log::open(Arc::new(SimDisk::default()), "/log".into(), LogSettings::default(), 0).unwrap();
-    let quota = LogQuota { bytes: 3 << 20, is_hard_limit: true, keeps_spares: false };
+    let quota = LogQuota { bytes: 3 << 20, is_hard_limit: true, may_keep_spares: false };
     log.reader().set_quota(quota);
     let (next, error) = (1..)
         .find_map(|next| Some((next, log.append([entries(1, next..=next)], next, next, 0).err()?)))

@@ -3,7 +3,7 @@
 use super::layout::BLOCK_BYTES;
 
 /// The size of a log's first segment, so that a node with few entries takes little space.
-const FIRST_BYTES_MAX: u64 = 1 << 20;
+const FIRST_SEGMENT_BYTES_MAX: u64 = 1 << 20;
 
 /// A segment takes at most the remaining space divided by this, as only whole segments can be freed.
 const REMAINING_SPACE_DIVISOR: u64 = 4;
@@ -16,16 +16,16 @@ pub(crate) struct LogQuota {
     /// Whether the log waits at that limit. Otherwise it continues with segments of the smallest size.
     pub(crate) is_hard_limit: bool,
     /// Whether there is space for [spares](super::spare).
-    pub(crate) keeps_spares: bool,
+    pub(crate) may_keep_spares: bool,
 }
 
 impl LogQuota {
-    pub(crate) const AMPLE: Self = Self { bytes: u64::MAX, is_hard_limit: false, keeps_spares: true };
+    pub(crate) const AMPLE: Self = Self { bytes: u64::MAX, is_hard_limit: false, may_keep_spares: true };
 }
 
 /// The size of the smallest segment that has space for `needed_bytes`. `bytes_max` is the configured size.
 pub(super) fn smallest_segment_bytes(needed_bytes: u64, bytes_max: u64) -> u64 {
-    needed_bytes.next_multiple_of(BLOCK_BYTES).clamp(bytes_max.min(FIRST_BYTES_MAX), bytes_max)
+    needed_bytes.next_multiple_of(BLOCK_BYTES).clamp(bytes_max.min(FIRST_SEGMENT_BYTES_MAX), bytes_max)
 }
 
 /// The size of the segment that follows one of `previous_bytes`, if the log may still take `remaining_bytes`.

@@ -27,7 +27,7 @@ impl Log {
     /// the log will need about as many segments as it has kept since the last one.
     pub(super) fn keep_spares(&mut self, dropped_segments: Vec<Segment>) -> Vec<Segment> {
         let spares_max = match &*self.shared.lock() {
-            segments if segments.quota.keeps_spares => segments.list.len() + 1,
+            segments if segments.quota.may_keep_spares => segments.list.len() + 1,
             _ => 0,
         };
         // The log or its quota may have shrunk since the existing spares were kept.
@@ -52,7 +52,7 @@ impl Log {
             && segment.next_stamp().is_some()
             && segment.bytes == self.settings.segment_bytes
             && segment.verification == Verification::Verified
-            && !segment.is_suspect
+            && !segment.may_be_damaged
             && Arc::get_mut(&mut segment.file).is_some();
         let path = segment.path.with_extension(SPARE_EXTENSION);
         if !is_reusable || self.disk.rename(&segment.path, &path).is_err() {
@@ -69,8 +69,8 @@ impl Log {
     pub(super) fn take_spare(&mut self) -> Result<Option<NewFile>, LogError> {
         while let Some(spare) = self.spares.pop() {
             self.update_spare_bytes();
-            let Some(file) = self.open_unchanged(&spare) else {
-                self.remove_later(vec![spare]);
+            let Some(file) = self.open_if_unchanged(&spare) else {
+                self.remove_in_background(vec![spare]);
                 continue;
             };
             // The rename must be durable before the header is overwritten. Otherwise a crash could leave the new
@@ -87,7 +87,7 @@ impl Log {
     }
 
     /// Opens a spare and reserves its space, unless it was removed, truncated, replaced, or linked into a snapshot.
-    fn open_unchanged(&self, spare: &Segment) -> Option<Arc<dyn DiskFile>> {
+    fn open_if_unchanged(&self, spare: &Segment) -> Option<Arc<dyn DiskFile>> {
         // The file is opened by name, because the old handle would not show that it was replaced.
         let file = self.disk.open(&spare.path).ok()?;
         let is_unchanged =
@@ -98,9 +98,9 @@ impl Log {
 
     /// Removes the spares, and keeps no others until the node says that there is space again.
     pub(super) fn remove_spares(&mut self) {
-        self.shared.lock().quota.keeps_spares = false;
+        self.shared.lock().quota.may_keep_spares = false;
         let spares = mem::take(&mut self.spares);
         self.update_spare_bytes();
-        self.remove_later(spares);
+        self.remove_in_background(spares);
     }
 }

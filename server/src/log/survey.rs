@@ -11,7 +11,7 @@ use bytes::{Buf, BytesMut};
 use quorate_protocol::Index;
 
 use super::format::{BatchKind, peek_length_and_index};
-use super::scan::{Scan, SegmentFile, SegmentFiles, damaged};
+use super::scan::{Scan, SegmentFile, SegmentFiles, damage_error};
 use super::segment::{Segment, Verification};
 use super::{LogError, LogSettings, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, newest};
 use crate::disk::Disk;
@@ -49,9 +49,10 @@ impl Survey {
         // The segments alone cannot show that the newest of them is missing.
         let recorded_newest = newest::load(&*disk, &directory)?;
         newest::check(&directory, recorded_newest, files.newest, settings.may_be_absent)?;
-        let first_needed = files.first_needed(base)?;
-        let covered_segments = open_covered(&*disk, &files, first_needed)?;
-        let scan = scan_needed(&*disk, &files.segments[first_needed..], base, on_committed)?;
+        let first_needed_position = files.first_needed_position(base)?;
+        let covered_segments = open_covered_segments(&*disk, &files, first_needed_position)?;
+        let scan =
+            scan_needed_segments(&*disk, &files.segments[first_needed_position..], base, on_committed)?;
         if !settings.may_lag_base {
             check_reaches_base(&directory, &scan, base)?;
         }
@@ -119,15 +120,15 @@ fn list_segments(disk: &dyn Disk, directory: &Path, base: Index) -> Result<Segme
     Ok(files)
 }
 
-/// Opens the segments before the one at `first_needed`.
-fn open_covered(
+/// Opens the segments before the one at `first_needed_position`.
+fn open_covered_segments(
     disk: &dyn Disk,
     files: &SegmentFiles,
-    first_needed: usize,
+    first_needed_position: usize,
 ) -> Result<Vec<Segment>, LogError> {
     // A segment without a header is among them, as `list_segments` has shown. It will fail its verification.
     let mut segment_files: Vec<_> =
-        files.segments.iter().take(first_needed + 1).chain(&files.headerless_segments).collect();
+        files.segments.iter().take(first_needed_position + 1).chain(&files.headerless_segments).collect();
     segment_files.sort_by_key(|(_, header)| header.first);
     // Each segment is verified against the header of the next. The first needed segment is listed only for that.
     let segments = segment_files.windows(2).map(|pair| {
@@ -144,7 +145,7 @@ fn open_covered(
 }
 
 /// Reads and checks the segments with the entries after `base`.
-fn scan_needed<E: From<LogError>>(
+fn scan_needed_segments<E: From<LogError>>(
     disk: &dyn Disk,
     needed_segments: &[SegmentFile],
     base: Index,
@@ -155,8 +156,8 @@ fn scan_needed<E: From<LogError>>(
     let mut pending_entries = BytesMut::new();
     for (position, (path, header)) in needed_segments.iter().enumerate() {
         let file = disk.open(path).map_err(LogError::io("open", path))?;
-        scan.begin(file, path.clone(), *header)?;
-        while let Some(batch) = scan.next()? {
+        scan.begin_segment(file, path.clone(), *header)?;
+        while let Some(batch) = scan.next_batch()? {
             let entries = scan.payload();
             match batch.header.kind {
                 // The first segment may begin with entries that the checkpoint already contains.
@@ -170,7 +171,7 @@ fn scan_needed<E: From<LogError>>(
             on_committed(&pending_entries[..committed_bytes])?;
             pending_entries.advance(committed_bytes);
         }
-        scan.end(needed_segments.get(position + 1).map(|(_, next)| *next))?;
+        scan.end_segment(needed_segments.get(position + 1).map(|(_, next)| *next))?;
     }
     Ok(scan)
 }
@@ -192,11 +193,11 @@ fn check_reaches_base(directory: &Path, scan: &Scan, base: Index) -> Result<(), 
         return Ok(());
     }
     let Some(newest) = scan.segments.back() else {
-        return Err(damaged(directory, 0, format!("the log is empty, but it once had entry {base}")));
+        return Err(damage_error(directory, 0, format!("the log is empty, but it once had entry {base}")));
     };
     let what = format!(
         "the log ends at entry {}, but it once had entry {base}, the last one in the newest checkpoint",
         scan.last
     );
-    Err(damaged(&newest.path, 0, what))
+    Err(damage_error(&newest.path, 0, what))
 }

@@ -120,7 +120,7 @@ impl LogThread {
             state = result.expect("nothing panics while it holds this lock").0;
         }
         let has_ended = state.has_ended;
-        let is_finished = state.is_finished;
+        let is_synced = state.is_synced;
         drop(state);
 
         if let Some(thread) = self.thread.take() {
@@ -135,7 +135,7 @@ impl LogThread {
                 );
             }
         }
-        if is_finished { Stopped::Finished } else { Stopped::Unfinished }
+        if is_synced { Stopped::Finished } else { Stopped::Unfinished }
     }
 
     /// Stops waiting for the thread, because its disk operation may never end. This process must then not use
@@ -193,7 +193,7 @@ struct QueueState {
     /// Whether new commands are refused.
     is_stopping: bool,
     /// Whether everything that was written is on the disk.
-    is_finished: bool,
+    is_synced: bool,
     /// Whether the thread has ended, successfully or not.
     has_ended: bool,
 }
@@ -219,7 +219,7 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
         let result = self.work();
         let mut state = self.queue.lock();
         match result {
-            Ok(()) => state.is_finished = true,
+            Ok(()) => state.is_synced = true,
             Err(error) => {
                 // After a failed write or sync, the file's content is unknown. A later sync could succeed although
                 // entries are lost, so nothing more is written.

@@ -94,12 +94,12 @@ struct Batch {
     bytes: usize,
     /// When the oldest of the appends was submitted.
     submitted_at: Instant,
-    runs: Vec<Bytes>,
+    entry_chunks: Vec<Bytes>,
 }
 
 /// The resource for which a write is waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shortage {
+enum Resource {
     DiskSpace,
     /// Another resource, such as file descriptors.
     Other,
@@ -112,20 +112,20 @@ pub struct LogWorker {
     batch_bytes_max: usize,
     counters: Arc<LogCounters>,
     queue: VecDeque<(Instant, LogCommand)>,
-    drop_before: Option<Index>,
+    pending_drop_index: Option<Index>,
     /// The index that was last passed to [`Log::drop_before`]. While a queued truncation delays the rest of a
     /// drop, this keeps the worker from repeating the part that is done. A new command may repeat the index,
     /// because a segment with only earlier entries outlasts a drop if it is the newest, or is written later.
-    dropped_before: Index,
+    last_drop_index: Index,
     is_mark_pending: bool,
     /// The batch that is waiting for space. It is written next, unchanged.
     blocked_batch: Option<Batch>,
     /// What the last write has lacked, if anything.
-    shortage: Option<Shortage>,
+    missing_resource: Option<Resource>,
     /// The event that the next step returns.
     deferred_event: Option<LogEvent>,
     /// The buffer of an earlier batch, kept to reuse its memory.
-    runs: Vec<Bytes>,
+    chunk_buffer: Vec<Bytes>,
 }
 
 impl LogWorker {
@@ -140,12 +140,12 @@ impl LogWorker {
             batch_bytes_max,
             counters: Arc::default(),
             queue: VecDeque::new(),
-            drop_before: None,
-            dropped_before: 0,
+            pending_drop_index: None,
+            last_drop_index: 0,
             blocked_batch: None,
-            shortage: None,
+            missing_resource: None,
             deferred_event: None,
-            runs: Vec::new(),
+            chunk_buffer: Vec::new(),
         }
     }
 
@@ -153,7 +153,9 @@ impl LogWorker {
     pub fn push(&mut self, at: Instant, command: LogCommand) {
         match command {
             // A drop bypasses the queue, because the command at the front may be waiting for the space that it frees.
-            LogCommand::DropBefore(index) => self.drop_before = self.drop_before.max(Some(index)),
+            LogCommand::DropBefore(index) => {
+                self.pending_drop_index = self.pending_drop_index.max(Some(index))
+            }
             LogCommand::Restart { .. } => {
                 // All pending writes are for the log that is being replaced, and on a full disk they would block the
                 // restart.
@@ -179,15 +181,17 @@ impl LogWorker {
                 result.map(|()| Some(LogEvent::Dropped { first: self.log.reader().first() }))
             }
             None => match self.write_next(&clock) {
-                Ok(event) if self.shortage.take().is_some() => {
+                Ok(event) if self.missing_resource.take().is_some() => {
                     // A step returns only one event, so the command's own event follows with the next step.
                     self.deferred_event = event;
                     Ok(Some(LogEvent::Resumed))
                 }
                 Err(error) if error.is_no_room() => {
-                    let shortage = if error.is_disk_full() { Shortage::DiskSpace } else { Shortage::Other };
+                    let missing_resource =
+                        if error.is_disk_full() { Resource::DiskSpace } else { Resource::Other };
                     // Retries are not reported, but a new cause is, because removing files helps only on a full disk.
-                    let has_changed = self.shortage.replace(shortage) != Some(shortage);
+                    let has_changed =
+                        self.missing_resource.replace(missing_resource) != Some(missing_resource);
                     Ok(has_changed.then_some(LogEvent::Blocked(error)))
                 }
                 other => other,
@@ -201,7 +205,7 @@ impl LogWorker {
     /// truncation is queued, the index is at most that of the first entry to be truncated, because the log
     /// cannot be truncated at a point before its first segment.
     fn take_drop_index(&mut self) -> Option<Index> {
-        let requested_index = self.drop_before?;
+        let requested_index = self.pending_drop_index?;
         let truncation_starts = self.queue.iter().filter_map(|(_, command)| match command {
             LogCommand::Truncate { after, .. } => Some(after + 1),
             _ => None,
@@ -209,11 +213,11 @@ impl LogWorker {
         let allowed_index = truncation_starts.min().unwrap_or(requested_index).min(requested_index);
         // If a truncation limits the drop, the request stays pending, and the rest follows after the truncation.
         if allowed_index == requested_index {
-            self.drop_before = None;
-        } else if allowed_index <= self.dropped_before {
+            self.pending_drop_index = None;
+        } else if allowed_index <= self.last_drop_index {
             return None;
         }
-        self.dropped_before = allowed_index;
+        self.last_drop_index = allowed_index;
         Some(allowed_index)
     }
 
@@ -229,39 +233,39 @@ impl LogWorker {
             self.is_mark_pending = false;
         }
         let Some(mut batch) = self.blocked_batch.take().or_else(|| self.take_next_batch()) else {
-            return self.truncate_next();
+            return self.truncate_or_restart();
         };
         let Batch { generation, first, last, commit, bytes, submitted_at, .. } = batch;
         let start = clock();
-        if let Err(error) = self.log.append(&batch.runs, first, last, commit) {
+        if let Err(error) = self.log.append(&batch.entry_chunks, first, last, commit) {
             // A part of the batch may be in the file. The retry must write the same bytes, so no later append may
             // join.
             self.blocked_batch = Some(batch);
             return Err(error);
         }
-        batch.runs.clear();
-        self.runs = batch.runs;
+        batch.entry_chunks.clear();
+        self.chunk_buffer = batch.entry_chunks;
         let now = clock();
-        let sync = now - start;
+        let sync_time = now - start;
         let entries = last - first + 1;
         let bytes = bytes as u64;
         let counters = &self.counters;
         counters.syncs.fetch_add(1, Ordering::Relaxed);
         counters.entries.fetch_add(entries, Ordering::Relaxed);
         counters.bytes.fetch_add(bytes, Ordering::Relaxed);
-        counters.busy_ns.fetch_add(sync.as_nanos() as u64, Ordering::Relaxed);
+        counters.busy_ns.fetch_add(sync_time.as_nanos() as u64, Ordering::Relaxed);
         Ok(Some(LogEvent::Durable(Durable {
             generation,
             index: last,
             disk: now - submitted_at,
-            sync,
+            sync: sync_time,
             entries,
             bytes,
         })))
     }
 
     /// Executes the next command in the queue, if it truncates or replaces the log.
-    fn truncate_next(&mut self) -> Result<Option<LogEvent>, LogError> {
+    fn truncate_or_restart(&mut self) -> Result<Option<LogEvent>, LogError> {
         let event = match self.queue.front() {
             Some(&(_, LogCommand::Truncate { generation, after })) => {
                 self.log.truncate(after)?;
@@ -287,7 +291,7 @@ impl LogWorker {
 
     /// Whether the next command is waiting for space.
     pub fn is_blocked(&self) -> bool {
-        self.shortage.is_some()
+        self.missing_resource.is_some()
     }
 
     /// Whether a step would do nothing.
@@ -297,13 +301,13 @@ impl LogWorker {
             || self.blocked_batch.is_some()
             || self.is_mark_pending
             || self.is_blocked();
-        !has_writes && self.drop_before.is_none() && self.deferred_event.is_none()
+        !has_writes && self.pending_drop_index.is_none() && self.deferred_event.is_none()
     }
 
     /// Whether segments wait to be dropped, which comes before the next write.
     #[cfg(test)]
     pub(crate) fn has_segments_to_drop(&self) -> bool {
-        self.drop_before.is_some()
+        self.pending_drop_index.is_some()
     }
 
     /// Whether more entries are durable than the log records.
@@ -352,12 +356,12 @@ impl LogWorker {
                 commit,
                 bytes: 0,
                 submitted_at,
-                runs: std::mem::take(&mut self.runs),
+                entry_chunks: std::mem::take(&mut self.chunk_buffer),
             });
             batch.last = last;
             batch.commit = batch.commit.max(commit);
             batch.bytes += entries.len();
-            batch.runs.push(entries);
+            batch.entry_chunks.push(entries);
         }
         next_batch
     }

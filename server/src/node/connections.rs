@@ -126,8 +126,8 @@ impl Node {
 
     /// Whether this node's outgoing connection leads to a replica with the member's node number, but with
     /// another data directory.
-    pub(crate) fn is_linked_to_another(&self, member: Member) -> bool {
-        self.replica().is_some_and(|replica| replica.is_linked_to_another(member))
+    pub(crate) fn is_linked_to_other_incarnation(&self, member: Member) -> bool {
+        self.replica().is_some_and(|replica| replica.is_linked_to_other_incarnation(member))
     }
 
     /// The nodes to which this node must connect again, because its connection leads to another data directory

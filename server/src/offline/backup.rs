@@ -23,7 +23,7 @@ use crate::directory::log_names::segment_first;
 use crate::directory::{CHECKPOINT, IDENTITY, Identity, LOG, failed, is_backup, is_own_file};
 use crate::disk::{Disk, DiskFile};
 use crate::log::copy::{CopySummary, OpenLog, may_have_changed};
-use crate::log::inspect::has_committed_from_first;
+use crate::log::inspect::has_committed_prefix;
 use crate::node::must_have_log;
 use target::{Directory, Stream, Target};
 
@@ -198,7 +198,7 @@ impl<'a> Original<'a> {
                 self.open_checkpoint(index)?.map_err(|skipped| OfflineError::Damaged(skipped.to_string()))?,
             ),
         };
-        log.check_covered(newest)?;
+        log.check_covered_segments(newest)?;
         Ok((checkpoint, log))
     }
 
@@ -215,7 +215,7 @@ impl<'a> Original<'a> {
             Some(newest @ Skipped { why: Damage::Version(_), .. }) => {
                 Err(OfflineError::Damaged(newest.to_string()))
             }
-            Some(newest) if !has_committed_from_first(self.disk, &log_of(self.path), newest.index) => {
+            Some(newest) if !has_committed_prefix(self.disk, &log_of(self.path), newest.index) => {
                 Err(CheckpointError::AllDamaged(skipped).into())
             }
             _ => Ok((None, skipped)),

@@ -106,10 +106,10 @@ impl Replica {
     /// an earlier directory, so it could otherwise win with a replica that it cannot commit with. As it leads, its
     /// log has every committed entry (R8), which is not true of a candidate.
     pub(super) fn learn_admissions(&mut self, ballots: &Ballots) {
-        let known_commit = self.members.last_committed(self.log.commit());
-        let proofs =
+        let known_commit = self.members.changes_committed_through(self.log.commit());
+        let proven_admissions =
             ballots.0.iter().filter(|(member, index)| self.members.admits(known_commit, **index, **member));
-        let proven_commit = proofs.map(|(_, index)| *index).max().unwrap_or(0);
+        let proven_commit = proven_admissions.map(|(_, index)| *index).max().unwrap_or(0);
         if self.members.commit(proven_commit.min(self.log.durable())) {
             self.apply_membership();
         }
@@ -129,12 +129,12 @@ impl Replica {
 
     /// Whether a quorum has answered in every group of voting members that counts now. `quorum_size` returns the
     /// size of such a quorum.
-    pub(super) fn have_quorum(&self, ballots: &Ballots, quorum_size: fn(Quorums) -> u8) -> bool {
-        self.have_quorum_in(|_| true, ballots, quorum_size)
+    pub(super) fn has_quorum(&self, ballots: &Ballots, quorum_size: fn(Quorums) -> u8) -> bool {
+        self.has_quorum_in(|_| true, ballots, quorum_size)
     }
 
-    /// Like [`have_quorum`](Self::have_quorum), but only for the groups that `needs_quorum` selects.
-    pub(super) fn have_quorum_in(
+    /// Like [`has_quorum`](Self::has_quorum), but only for the groups that `needs_quorum` selects.
+    pub(super) fn has_quorum_in(
         &self,
         needs_quorum: impl Fn(&Voters) -> bool,
         ballots: &Ballots,

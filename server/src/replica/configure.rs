@@ -29,7 +29,7 @@ impl Replica {
     /// returns true.
     pub fn configure(&mut self, now: Time, configuration: &Configuration) -> Result<Index, ConfigureError> {
         let Role::Leader(leader) = &self.role else { return Err(ConfigureError::NotLeader) };
-        if !self.is_elected() {
+        if !self.uses_elections() {
             return Err(ConfigureError::Fixed);
         }
         let own_node = self.settings.node;
@@ -44,7 +44,7 @@ impl Replica {
         // committed (R15), and until the log records that the last change is committed.
         let may_commit = self.reachable(now) >= self.quorums().quorum();
         let awaits_noop = may_commit && self.log.commit() < leader.first_of_term;
-        let is_changing = match self.pending_changes() {
+        let is_changing = match self.pending_change_count() {
             0 => {
                 self.members.lacks_settle_entry() || may_commit && !self.members.is_settled(self.log.commit())
             }
@@ -76,8 +76,9 @@ impl Replica {
             self.members.has(*member) || self.members.has_committed(self.log.commit(), *member)
         };
         // A new voter that has not caught up could hold up every commit (R28).
-        if let Some(newcomer) = new_voters.iter().find(|member| !is_member(member) && !is_reachable(member)) {
-            return Err(ConfigureError::NotCaughtUp(newcomer.node));
+        if let Some(new_voter) = new_voters.iter().find(|member| !is_member(member) && !is_reachable(member))
+        {
+            return Err(ConfigureError::NotCaughtUp(new_voter.node));
         }
         // A change is refused if too few replicas are reachable to commit it, or to go on writing after it.
         let count_reachable =
@@ -108,10 +109,10 @@ impl Replica {
     /// The voting members that would store a new entry now, this node included.
     fn reachable_voters(&self, now: Time) -> NodeSet {
         let timeout = self.settings.election_timeout;
-        let others = self
+        let reachable_followers = self
             .followers()
             .filter(|(_, progress)| progress.standing.confirms() && progress.is_reachable(now, timeout));
-        others.map(|(node, _)| node).chain([self.settings.node]).collect()
+        reachable_followers.map(|(node, _)| node).chain([self.settings.node]).collect()
     }
 
     /// Records in the log that the last configuration is committed. From this entry on, quorums are counted

@@ -3,8 +3,8 @@
 //!
 //! The leader's copy counts like any other (R3). The quorum stays the same however few replicas answer (R29).
 //!
-//! At the end of each iteration, [`Replica::advance`] raises the commit index to
-//! [`Replica::committed_by_counting`], or to [`Replica::applied_by_a_follower`] if that is higher (R14). The
+//! At the end of each iteration, [`Replica::advance_commit`] raises the commit index to
+//! [`Replica::quorum_commit_index`], or to [`Replica::highest_follower_applied`] if that is higher (R14). The
 //! committed entries then go to `node/running/outputs.rs`, to be applied.
 
 use quorate_protocol::{Index, Quorums, limits};
@@ -19,11 +19,11 @@ use super::{Progress, Replica};
 impl Replica {
     /// The highest index that n replicas (the quorum) hold durably; 0 if its entry is from an earlier term
     /// (R13, R14).
-    pub(super) fn committed_by_counting(&self, leader: &Leader) -> Index {
+    pub(super) fn quorum_commit_index(&self, leader: &Leader) -> Index {
         let durable = self.log.durable();
         // A leader that needs no election after a restart goes on with its own log, so its own disk must have every
-        // committed entry (R13). That is a fixed leader (`!is_elected()`), or one whose vote every election needs.
-        let needs_own_disk = !self.is_elected() || self.may_need_every_vote();
+        // committed entry (R13). That is a fixed leader (`!uses_elections()`), or one whose vote every election needs.
+        let needs_own_disk = !self.uses_elections() || self.may_need_every_vote();
         let commit_max = match needs_own_disk && !is_on(Mutant::CommitWithoutOwnDisk) {
             true => durable,
             false => Index::MAX,
@@ -53,7 +53,7 @@ impl Replica {
         let pending = &self.voting.pending;
         // Group i has the voters before change i, and group i + 1 has those after it.
         let groups: SmallVec<[Voters; 4]> =
-            pending.iter().map(|(_, before)| *before).chain([self.voting.newest]).collect();
+            pending.iter().map(|(_, old_voters)| *old_voters).chain([self.voting.newest]).collect();
         let quorum_index = |group: usize, quorum_size: fn(Quorums) -> u8| {
             quorum_value(leader, group, quorum_size(groups[group].quorums), self.log.durable(), |progress| {
                 progress.durable
@@ -61,22 +61,22 @@ impl Replica {
         };
 
         // The newest change is tried first, because its commit includes all earlier ones.
-        let mut last = commit_max;
+        let mut index_max = commit_max;
         for (old_group, (change, _)) in pending.iter().enumerate().rev() {
             // Replicas may hold a change of an earlier term, and a candidate could still replace it (Raft,
             // figure 8). So they must also hold the first entry of this leader's term.
             let required_index = (*change).max(leader.first_of_term);
-            let held_by_new = quorum_index(old_group + 1, Quorums::quorum).min(last);
-            let is_held_by_old = (0..=old_group)
-                .all(|earlier| quorum_index(earlier, Quorums::read_quorum) >= required_index)
+            let new_quorum_index = quorum_index(old_group + 1, Quorums::quorum).min(index_max);
+            let has_old_quorums = (0..=old_group)
+                .all(|group| quorum_index(group, Quorums::read_quorum) >= required_index)
                 || is_on(Mutant::ChangeCommittedByNewMembersOnly);
-            if held_by_new >= required_index && is_held_by_old {
-                return held_by_new;
+            if new_quorum_index >= required_index && has_old_quorums {
+                return new_quorum_index;
             }
             // This change is not committed, so no entry after it can be.
-            last = last.min(change - 1);
+            index_max = index_max.min(change - 1);
         }
-        quorum_index(0, Quorums::quorum).min(last)
+        quorum_index(0, Quorums::quorum).min(index_max)
     }
 
     /// The highest value that a quorum has reached, for instance the last heartbeat round that a quorum has
@@ -122,10 +122,10 @@ fn quorum_value(
     own_value: u64,
     value: impl Fn(&Progress) -> u64,
 ) -> u64 {
-    let others = leader.followers.values().filter(|progress| progress.groups.contains(group));
+    let group_followers = leader.followers.values().filter(|progress| progress.groups.contains(group));
     // A leader that is being removed does not count among the new members (R27).
     let own_value = leader.groups.contains(group).then_some(own_value);
-    nth_highest(others.map(value).chain(own_value), quorum)
+    nth_highest(group_followers.map(value).chain(own_value), quorum)
 }
 
 /// The highest index that at least `quorum` of the given durable indexes have reached; 0 if fewer than

@@ -73,7 +73,7 @@ pub(super) struct SuspendedLeadership {
     /// rounds continue from this number. So no late answer to an old round is mistaken for an answer to a new
     /// one.
     round: u64,
-    lease_has_ended: bool,
+    has_lease_ended: bool,
 }
 
 /// After each failed election, the election timeout doubles, but at most this many times.
@@ -102,11 +102,11 @@ impl Xorshift {
     pub(super) fn new(seed: u64, node: NodeId) -> Self {
         // Nodes with the same seed must get different timeouts. The state must not be 0, which xorshift never
         // leaves.
-        let mixed = (seed ^ u64::from(node.get()) << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        Self { state: mixed | 1 }
+        let mixed_seed = (seed ^ u64::from(node.get()) << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        Self { state: mixed_seed | 1 }
     }
 
-    pub(super) fn number(&mut self) -> u64 {
+    pub(super) fn next_u64(&mut self) -> u64 {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;
         self.state ^= self.state << 17;
@@ -114,9 +114,9 @@ impl Xorshift {
     }
 
     /// A random duration from `minimum` to twice `minimum`.
-    fn next(&mut self, minimum: Duration) -> Duration {
+    fn next_timeout(&mut self, minimum: Duration) -> Duration {
         let micros = minimum.as_micros().max(1) as u64;
-        minimum + Duration::from_micros((self.number() >> 11) % micros)
+        minimum + Duration::from_micros((self.next_u64() >> 11) % micros)
     }
 }
 
@@ -133,9 +133,9 @@ impl Replica {
     /// Whether this node may lead after a restart without an election, because no other node can have been
     /// elected. That holds if this node is the only replica. It also holds if every election needs this
     /// node's vote, and this node led in its last term (docs/internals/replication.md#at-n--1).
-    pub(super) fn leads_without_election(&self, terms_led: &RangeInclusive<Term>) -> bool {
-        let has_led = self.has_led_its_term(terms_led);
-        let is_eligible = self.is_elected() && self.may_campaign() && self.repair_target.is_none();
+    pub(super) fn may_lead_without_election(&self, terms_led: &RangeInclusive<Term>) -> bool {
+        let has_led = self.has_led_current_term(terms_led);
+        let is_eligible = self.uses_elections() && self.may_campaign() && self.repair_target.is_none();
         let is_sole_voter = self.voters().all(|voters| voters.quorums.replicas() == 1);
         is_eligible
             && (is_sole_voter
@@ -148,7 +148,7 @@ impl Replica {
     /// the disk proves that the node led. A vote for itself is no proof, as the node may have lost the
     /// election. Nor are log entries of that term: they may come from another node, which led without an
     /// election.
-    pub(super) fn has_led_its_term(&self, terms_led: &RangeInclusive<Term>) -> bool {
+    pub(super) fn has_led_current_term(&self, terms_led: &RangeInclusive<Term>) -> bool {
         *terms_led.end() > 0 && *terms_led.end() == self.hard_state.term && self.repair_target.is_none()
     }
 
@@ -162,7 +162,7 @@ impl Replica {
     fn is_elected_by(&self, votes: &Ballots) -> bool {
         let needs_quorum =
             |voters: &Voters| !(self.was_last_leader && voters.need_vote_of(self.settings.node));
-        self.have_quorum_in(needs_quorum, votes, votes_needed)
+        self.has_quorum_in(needs_quorum, votes, votes_needed)
     }
 
     /// Whether the cluster may have no other node that could replace this leader. This is possible if a write
@@ -173,13 +173,13 @@ impl Replica {
     }
 
     /// Whether the replicas elect their leader. Otherwise the settings name a fixed leader.
-    pub(crate) fn is_elected(&self) -> bool {
+    pub(crate) fn uses_elections(&self) -> bool {
         self.settings.leadership == Leadership::Elected
     }
 
     /// Begins a pre-vote if this node has heard no leader for its election timeout.
     pub(super) fn campaign_if_due(&mut self, now: Time) {
-        if !self.is_elected() {
+        if !self.uses_elections() {
             return;
         }
         // A replica is created without a time, so its first tick starts the timer.
@@ -192,11 +192,11 @@ impl Replica {
             return self.restart_election_timer(now);
         }
         // A node with a damaged log cannot lead, so it asks where the other logs end instead (R8, R19).
-        let may_ask = match self.repair_target {
+        let may_campaign_or_inquire = match self.repair_target {
             Some(_) => self.may_change_hard_state() && self.is_voting(),
             None => self.may_campaign() && !self.defers_to_higher_rank(now),
         };
-        if !may_ask {
+        if !may_campaign_or_inquire {
             self.leader = None; // No leader was heard for the election timeout.
             return;
         }
@@ -206,12 +206,12 @@ impl Replica {
                 // need more time to store the new term, so the next timeout is longer.
                 self.failed_inquiries += 1;
             }
-            self.note_repair_waits();
+            self.log_repair_status();
             return self.ask_for_log_ends(now, true);
         }
         self.elections.pre_votes += 1;
         match &self.role {
-            Role::Follower(_) => self.note_pre_vote(now),
+            Role::Follower(_) => self.log_pre_vote_start(now),
             // A failed pre-vote needs no backoff, as it waits for no disk and raises no term.
             Role::Candidate(Candidate { pre_vote: false, .. }) => self.failed_campaigns += 1,
             _ => {}
@@ -223,14 +223,14 @@ impl Replica {
     /// lack the log entry that makes them voting members. Only candidates that have this entry count their
     /// votes. But a node does not vote while a replica with the same number and another data directory is a
     /// voting member: candidates of older releases count votes by node number.
-    fn gives_votes(&self) -> bool {
+    fn may_answer_vote_requests(&self) -> bool {
         self.is_voting() || !self.members.may_have_voter(self.log.commit(), self.settings.node)
     }
 
     /// Whether this node may vote, or begin a new term. It does neither while its disk does not answer,
     /// because it could not store its vote or the term.
     pub(super) fn may_change_hard_state(&self) -> bool {
-        self.obstacle != Some(Obstacle::DiskStalled) && self.gives_votes()
+        self.obstacle != Some(Obstacle::DiskStalled) && self.may_answer_vote_requests()
     }
 
     /// Whether this node may campaign. A node no longer campaigns once its log has the entry that admits its
@@ -241,7 +241,7 @@ impl Replica {
     }
 
     pub(super) fn restart_election_timer(&mut self, now: Time) {
-        let timeout = self.random.next(self.shortest_timeout());
+        let timeout = self.random.next_timeout(self.shortest_timeout());
         self.election_due = Some(now + timeout * self.election_backoff_factor());
     }
 
@@ -312,10 +312,10 @@ impl Replica {
         self.ask_for_votes(now, false, reason);
     }
 
-    fn count_vote(&mut self, now: Time, from: Ballot, granted: bool) {
+    fn count_vote(&mut self, now: Time, from: Ballot, is_granted: bool) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let pre_vote = candidate.pre_vote;
-        if granted {
+        if is_granted {
             candidate.votes.insert(from);
         }
         // Even a refusal shows that the voter is in no later term (R10a).
@@ -325,7 +325,7 @@ impl Replica {
         let Candidate { votes, answers, .. } = candidate.clone();
         if !self.is_elected_by(&votes) {
             // Replicas that are too few to elect a leader may still let the last one continue (R10a).
-            if self.have_quorum(&answers, Quorums::quorum) {
+            if self.has_quorum(&answers, Quorums::quorum) {
                 self.resume_leadership(&answers);
             }
             return;
@@ -351,7 +351,7 @@ impl Replica {
     /// log cannot vote, but needs a leader.
     fn resume_leadership(&mut self, answers: &Ballots) {
         let term = self.hard_state.term;
-        let Some(SuspendedLeadership { round, lease_has_ended, .. }) =
+        let Some(SuspendedLeadership { round, has_lease_ended, .. }) =
             self.suspended_leadership.take_if(|leadership| leadership.term == term)
         else {
             return;
@@ -364,15 +364,15 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             // The term is the same, so late answers to its earlier rounds must not confirm new ones (R10a).
             leader.round = round + 1;
-            leader.confirmations.lease_has_ended = lease_has_ended;
+            leader.confirmations.has_lease_ended = has_lease_ended;
         }
     }
 
     pub(super) fn receive_request_vote(&mut self, now: Time, from: NodeId, request: &RequestVote) {
-        if !self.gives_votes() {
+        if !self.may_answer_vote_requests() {
             return; // A replica with the same number and another data directory may vote instead (R26).
         }
-        let granted = self.is_elected()
+        let granted = self.uses_elections()
             && self.may_change_hard_state()
             && match request.pre_vote {
                 // A pre-vote promises nothing, so nothing is stored, and several candidates may get one.
@@ -381,7 +381,7 @@ impl Replica {
                         && self.would_vote(now, request)
                         && !self.is_better_candidate(now, from, request)
                 }
-                false => self.vote(now, from, request),
+                false => self.try_grant_vote(now, from, request),
             };
         match granted {
             true if !request.pre_vote => {
@@ -395,7 +395,7 @@ impl Replica {
                 self.note(format!("not voting for node {from}: {reason}"));
             }
         }
-        self.move_stagger(now, from, request, granted);
+        self.reschedule_pre_vote(now, from, request, granted);
         // A refusal is sent, too, as it tells a candidate of an old term about the current one (R7).
         let vote = Vote { term: self.hard_state.term, pre_vote: request.pre_vote, granted };
         self.send_ballot(from, PeerMessage::Vote(vote));
@@ -404,7 +404,7 @@ impl Replica {
     /// The reason why a vote was refused.
     fn refusal_reason(&self, now: Time, from: NodeId, request: &RequestVote) -> String {
         let (last_term, last) = self.voting_position();
-        if !self.is_elected() {
+        if !self.uses_elections() {
             "the leader is fixed by --leader, not elected".into()
         } else if !self.may_change_hard_state() {
             "this node's disk does not answer".into()
@@ -435,13 +435,13 @@ impl Replica {
     }
 
     /// Logs that this node asks for pre-votes, and why.
-    fn note_pre_vote(&mut self, now: Time) {
+    fn log_pre_vote_start(&mut self, now: Time) {
         let required_votes = votes_needed(self.quorums());
         let action =
             format!("asking for pre-votes, {required_votes} of {} needed", self.quorums().replicas());
         self.note(match (self.leader, self.leader_heard_at) {
-            (Some(leader), Some(heard)) => {
-                let silence_ms = now.saturating_sub(heard).as_millis();
+            (Some(leader), Some(heard_at)) => {
+                let silence_ms = now.saturating_sub(heard_at).as_millis();
                 format!("no message from the leader, node {leader}, for {silence_ms} ms: {action}")
             }
             _ => format!("no leader is known: {action}"),
@@ -455,7 +455,7 @@ impl Replica {
         self.is_candidate_up_to_date(request) && (request.hand_over || !self.hears_leader(now))
     }
 
-    fn vote(&mut self, now: Time, from: NodeId, request: &RequestVote) -> bool {
+    fn try_grant_vote(&mut self, now: Time, from: NodeId, request: &RequestVote) -> bool {
         if request.term < self.hard_state.term {
             return false; // The candidate's term is over (R7).
         }
@@ -464,21 +464,21 @@ impl Replica {
             // would depose that leader.
             return false;
         }
-        let grants = self.would_vote(now, request);
+        let is_granted = self.would_vote(now, request);
         if request.term > self.hard_state.term {
             // Term and vote are stored in one write, as the candidate waits for each sync.
-            self.enter_term(now, request.term, grants.then_some(from));
-            return grants;
+            self.enter_term(now, request.term, is_granted.then_some(from));
+            return is_granted;
         }
         // A vote is not repeated: the hard state names only a node, and another of its data directories may ask
         // now (R6). A candidate asks only once in a term.
-        let grants = grants && self.hard_state.voted_for.is_none();
-        if grants {
+        let is_granted = is_granted && self.hard_state.voted_for.is_none();
+        if is_granted {
             self.store_hard_state(HardState { term: self.hard_state.term, voted_for: Some(from) });
             // The candidate needs time to win before this node competes with it.
             self.restart_election_timer(now);
         }
-        grants
+        is_granted
     }
 
     /// Whether this node leads, or has heard a leader so recently that it votes for no other node (R9). With
@@ -493,7 +493,7 @@ impl Replica {
     }
 
     pub(super) fn receive_vote(&mut self, now: Time, from: Ballot, vote: &Vote) {
-        if !self.is_elected() {
+        if !self.uses_elections() {
             return;
         }
         if vote.term > self.hard_state.term {
@@ -501,10 +501,10 @@ impl Replica {
         }
         // A follower sends its leader a pre-vote to say that the follower could be elected.
         if vote.pre_vote && vote.granted && vote.term == self.hard_state.term {
-            self.note_offer(from.member.node);
+            self.note_electable_follower(from.member.node);
         }
         if vote.pre_vote && vote.granted && self.count_requested_pre_vote(now, from) {
-            return self.use_requested_pre_vote(now);
+            return self.finish_requested_pre_vote(now);
         }
         let Role::Candidate(candidate) = &self.role else { return };
         // A vote counts only if the voter is in this node's term. A pre-vote also counts if the voter is in a
@@ -525,7 +525,7 @@ impl Replica {
         };
         requested_pre_vote.votes.insert(from);
         let RequestedPreVote { votes, required_votes, deadline, .. } = requested_pre_vote.clone();
-        let is_electable = self.have_quorum(&votes, votes_needed);
+        let is_electable = self.has_quorum(&votes, votes_needed);
         // Only the votes of the newest members are compared with `required_votes`, because the leader wants a
         // successor that can also commit writes. A node that is being removed still votes, but its copies of
         // new writes do not count.
@@ -537,7 +537,7 @@ impl Replica {
     /// them. If the leader transfers its leadership, this node campaigns. Otherwise it only tells the leader
     /// that it could be elected, and the leader decides. This node must not campaign unasked: the leader may
     /// meanwhile hear enough replicas again, and may have accepted writes that this node lacks.
-    fn use_requested_pre_vote(&mut self, now: Time) {
+    fn finish_requested_pre_vote(&mut self, now: Time) {
         let Role::Follower(follower) = &mut self.role else { return };
         let should_campaign =
             follower.requested_pre_vote.take().is_some_and(|requested| requested.should_campaign);
@@ -570,9 +570,20 @@ impl Replica {
         let votes = Ballots::default();
         follower.requested_pre_vote =
             Some(RequestedPreVote { votes, required_votes, deadline, should_campaign });
-        if is_on(Mutant::HandOverWithoutVoters) && should_campaign {
-            return self.campaign(now, CampaignReason::LeadershipTransfer);
+        match is_on(Mutant::HandOverWithoutVoters) && should_campaign {
+            false => self.begin_requested_pre_vote(now, from, required_votes, should_campaign),
+            true => self.campaign(now, CampaignReason::LeadershipTransfer),
         }
+    }
+
+    /// Asks for the pre-votes that the leader `from` has told this follower to collect.
+    fn begin_requested_pre_vote(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        required_votes: u8,
+        should_campaign: bool,
+    ) {
         self.elections.pre_votes += 1;
         let intention =
             if should_campaign { "transfers its leadership to this node" } else { "looks for a successor" };
@@ -583,7 +594,7 @@ impl Replica {
         // This node's own pre-vote may be enough: if the leader was removed, this node may be the only
         // member.
         if self.count_requested_pre_vote(now, self.own_ballot()) {
-            self.use_requested_pre_vote(now);
+            self.finish_requested_pre_vote(now);
         }
     }
 
@@ -625,10 +636,10 @@ impl Replica {
         {
             let term = self.hard_state.term;
             let round = leader.round;
-            let lease_has_ended = leader.confirmations.lease_has_ended;
-            self.suspended_leadership = Some(SuspendedLeadership { term, round, lease_has_ended });
+            let has_lease_ended = leader.confirmations.has_lease_ended;
+            self.suspended_leadership = Some(SuspendedLeadership { term, round, has_lease_ended });
         }
-        debug_assert!(self.is_leader() && self.is_elected());
+        debug_assert!(self.is_leader() && self.uses_elections());
         self.elections.stepped_down += 1;
         self.note(format!("stepping down as leader of term {}: {reason}", self.hard_state.term));
         self.follow(None);

@@ -25,8 +25,8 @@ const STAGGER_STEPS_PER_TIMEOUT: u32 = 30;
 
 impl Replica {
     /// Notes that the process of this node's leader has ended.
-    pub(crate) fn lose_leader(&mut self, now: Time) {
-        if !self.is_elected() || self.is_leader() || is_on(Mutant::GoneLeaderAwaited) {
+    pub(crate) fn note_leader_gone(&mut self, now: Time) {
+        if !self.uses_elections() || self.is_leader() || is_on(Mutant::GoneLeaderAwaited) {
             return;
         }
         let Some(leader) = self.leader.take() else { return };
@@ -76,16 +76,16 @@ impl Replica {
 
     /// Moves this node's step of the stagger after it has answered a request: it makes way for a candidate that it has
     /// granted an early pre-vote, and asks soon in the place of one that it goes before.
-    pub(super) fn move_stagger(
+    pub(super) fn reschedule_pre_vote(
         &mut self,
         now: Time,
         candidate: NodeId,
         request: &RequestVote,
-        granted: bool,
+        is_granted: bool,
     ) {
         if self.is_better_candidate(now, candidate, request) {
             self.stagger_pre_vote(now);
-        } else if granted && self.is_early_pre_vote(now, request) {
+        } else if is_granted && self.is_early_pre_vote(now, request) {
             self.restart_election_timer(now);
         }
     }
@@ -96,11 +96,12 @@ impl Replica {
         if !self.takes_part_in_stagger(now) {
             return;
         }
-        let is_before = |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
-        let steps = 1 + self.voting.newest.nodes.iter().filter(is_before).count() as u32;
+        let is_earlier_candidate =
+            |node: &NodeId| *node < self.settings.node && Some(*node) != self.gone_leader;
+        let steps = 1 + self.voting.newest.nodes.iter().filter(is_earlier_candidate).count() as u32;
         // Voters refuse until the lease has ended, so the steps count from then on (R22).
         let stagger_start =
-            self.leader_heard_at.map_or(now, |heard| now.max(heard + self.vote_refusal_time()));
+            self.leader_heard_at.map_or(now, |heard_at| now.max(heard_at + self.vote_refusal_time()));
         let pre_vote_due = stagger_start + self.settings.election_timeout / STAGGER_STEPS_PER_TIMEOUT * steps;
         self.election_due = Some(self.election_due.map_or(pre_vote_due, |due| due.min(pre_vote_due)));
     }
@@ -125,8 +126,8 @@ impl Replica {
         self.has_lost_leader_within(now, self.settings.election_timeout)
     }
 
-    fn has_lost_leader_within(&self, now: Time, time: Time) -> bool {
+    fn has_lost_leader_within(&self, now: Time, period: Time) -> bool {
         self.gone_leader.is_some()
-            && self.leader_heard_at.is_some_and(|heard| now.saturating_sub(heard) < time)
+            && self.leader_heard_at.is_some_and(|heard_at| now.saturating_sub(heard_at) < period)
     }
 }

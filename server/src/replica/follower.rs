@@ -50,14 +50,14 @@ pub(super) struct Follower {
 impl Follower {
     /// Records that this node's log equals the leader's up to `index`, and that the entries up to there are
     /// committed.
-    pub(super) fn matched_through(&mut self, index: Index) {
+    pub(super) fn note_committed_match(&mut self, index: Index) {
         self.matched = self.matched.max(index);
         self.commit = self.commit.max(index);
     }
 
     /// Makes an acknowledgement due at the end of this iteration. It still answers any round that is owed.
     #[inline]
-    fn owe_ack(&mut self) {
+    fn schedule_ack(&mut self) {
         self.ack_round = self.ack_round.max(Some(0));
     }
 }
@@ -77,7 +77,7 @@ impl Replica {
             return self.reject(from, append.previous_index, append.round, reason);
         }
 
-        let Some(matched) = self.take_entries(from, append) else { return };
+        let Some(matched) = self.append_missing_entries(from, append) else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         follower.matched = follower.matched.max(matched);
         // Entries after `matched` may be another leader's, so this leader's commit does not cover them (R16).
@@ -93,7 +93,7 @@ impl Replica {
 
     pub(super) fn receive_chunk(&mut self, now: Time, from: NodeId, chunk: &CheckpointChunk<'_>) {
         if self.accept_as_leader(now, from, chunk.term, (0, chunk.round)) {
-            self.take_chunk(from, chunk);
+            self.handle_leader_chunk(from, chunk);
         }
     }
 
@@ -107,12 +107,12 @@ impl Replica {
         (index, round): (Index, u64),
     ) -> bool {
         // This node ignores a leader whose links are too slow, so that its election timer runs out (R45).
-        if self.has_deserted(from, term) {
+        if self.is_ignoring_leader(from, term) {
             return false;
         }
         if let Err(reason) = self.check_sender(from, term) {
             // A stale term is normal after an election. The other cases may need an operator.
-            if reason == RejectReason::NotLeader || !self.is_elected() {
+            if reason == RejectReason::NotLeader || !self.uses_elections() {
                 let why = match reason {
                     RejectReason::StaleTerm => {
                         "a later term has begun. This is normal for a late message; if it repeats, that node \
@@ -135,16 +135,16 @@ impl Replica {
     /// Checks that the sender of an append can be the leader of this node's term or of a later term. Appends
     /// of other nodes are refused (R7).
     fn check_sender(&self, from: NodeId, term: Term) -> Result<(), RejectReason> {
-        let is_other = self.leader.is_some_and(|leader| leader != from);
+        let has_other_leader = self.leader.is_some_and(|leader| leader != from);
         // A fixed leader is the only leader in every term.
-        if !self.is_elected() && (is_other || self.is_leader()) {
+        if !self.uses_elections() && (has_other_leader || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
         if term < self.hard_state.term {
             return Err(RejectReason::StaleTerm);
         }
         // A term has at most one leader.
-        if term == self.hard_state.term && (is_other || self.is_leader()) {
+        if term == self.hard_state.term && (has_other_leader || self.is_leader()) {
             return Err(RejectReason::NotLeader);
         }
         Ok(())
@@ -163,7 +163,7 @@ impl Replica {
         }
         self.leader_heard_at = Some(now);
         self.gone_leader = None;
-        if self.is_elected() {
+        if self.uses_elections() {
             self.restart_election_timer(now);
         }
     }
@@ -171,26 +171,26 @@ impl Replica {
     /// Handles a part of a long message that is still arriving. If the sender is the leader, its heartbeats
     /// wait behind this message on the same connection. So the part counts as a heartbeat, and this node
     /// acknowledges it, but at most once per heartbeat interval.
-    pub(super) fn hear_partial_message(&mut self, now: Time, from: NodeId, began: Time) {
-        let is_heard = |heard| now.saturating_sub(heard) < self.settings.heartbeat;
-        let is_too_slow = now.saturating_sub(began) >= PARTS_AS_HEARTBEATS_MAX
-            || self.has_deserted(from, self.hard_state.term);
-        if self.leader != Some(from) || self.leader_heard_at.is_some_and(is_heard) || is_too_slow {
+    pub(super) fn hear_partial_message(&mut self, now: Time, from: NodeId, began_at: Time) {
+        let is_recent = |heard_at| now.saturating_sub(heard_at) < self.settings.heartbeat;
+        let is_too_slow = now.saturating_sub(began_at) >= PARTS_AS_HEARTBEATS_MAX
+            || self.is_ignoring_leader(from, self.hard_state.term);
+        if self.leader != Some(from) || self.leader_heard_at.is_some_and(is_recent) || is_too_slow {
             return;
         }
         if let Role::Follower(follower) = &mut self.role
             && !is_on(Mutant::PartsUnheard)
         {
-            follower.owe_ack();
+            follower.schedule_ack();
             self.hear_leader(now, from, self.hard_state.term);
         }
     }
 
     /// The last index at which this node's log may equal the leader's log, if the two logs differ at
-    /// `previous`. To find this index quickly, all entries of the same term as the one at `previous` are
+    /// `previous_index`. To find this index quickly, all entries of the same term as the one at `previous_index` are
     /// skipped at once.
-    fn last_possible_match(&self, previous: Index) -> Index {
-        if previous > self.log.last() {
+    fn last_possible_match(&self, previous_index: Index) -> Index {
+        if previous_index > self.log.last() {
             return self.log.last();
         }
         // The entries up to `matched` are known to equal the leader's, and this node may have acknowledged
@@ -199,14 +199,14 @@ impl Replica {
             Role::Follower(follower) => follower.matched.max(self.log.commit()),
             _ => self.log.commit(),
         };
-        let before_term = self.log.terms().first_of_same_term(previous).saturating_sub(1);
-        before_term.max(matched.min(previous.saturating_sub(1)))
+        let previous_term_end = self.log.terms().first_of_same_term(previous_index).saturating_sub(1);
+        previous_term_end.max(matched.min(previous_index.saturating_sub(1)))
     }
 
     /// Appends the entries of a leader's message that this log lacks. Returns the last index up to which this
     /// log now contains the message's entries. Returns `None` if an entry is malformed or contradicts a
     /// committed one. That entry and all later ones are not appended.
-    fn take_entries(&mut self, from: NodeId, append: &Append<'_>) -> Option<Index> {
+    fn append_missing_entries(&mut self, from: NodeId, append: &Append<'_>) -> Option<Index> {
         let mut index = append.previous_index;
         let mut term = append.previous_term;
         for entry in entry::iterate(append.entries) {
@@ -237,7 +237,7 @@ impl Replica {
             if own_term != Some(entry.term) {
                 // The entries before this one still match, so they may be acknowledged and committed.
                 if self.obstacle.is_some() {
-                    self.owe_obstacle_report();
+                    self.schedule_obstacle_report();
                     break;
                 }
                 if let Some(conflicting_term) = own_term
@@ -247,7 +247,7 @@ impl Replica {
                 }
 
                 self.log.append_encoded(&entry);
-                self.note_change(entry.index, entry.membership_change());
+                self.note_membership_change(entry.index, entry.membership_change());
             }
             index = entry.index;
             term = entry.term;
@@ -256,10 +256,10 @@ impl Replica {
     }
 
     /// Tells the leader at the end of this iteration why this node takes no entries.
-    fn owe_obstacle_report(&mut self) {
+    fn schedule_obstacle_report(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             follower.obstacle_to_report = self.obstacle;
-            follower.owe_ack();
+            follower.schedule_ack();
         }
     }
 
@@ -302,11 +302,11 @@ impl Replica {
     /// Records that the log has made the entries up to `index` durable. This runs in every role: a leader may then
     /// count its own copy (R13), and a follower owes its leader an acknowledgement.
     pub(super) fn synced(&mut self, Durable { generation, index, disk, sync, .. }: Durable) {
-        if !self.log.synced(generation, index) {
+        if !self.log.note_synced(generation, index) {
             return;
         }
         if let Role::Follower(follower) = &mut self.role {
-            follower.owe_ack();
+            follower.schedule_ack();
             // One acknowledgement may cover several syncs. It reports the entry that took longest to become
             // durable.
             follower.disk_time = if follower.has_synced { follower.disk_time.max(disk) } else { disk };

@@ -62,7 +62,7 @@ impl Replica {
     /// rank becomes the leader. Writes are refused until this node no longer leads or the transfer fails;
     /// see [`is_handing_over`](Self::is_handing_over). A repeated request does not prolong the transfer.
     pub fn hand_over(&mut self, now: Time, to: Option<NodeId>) -> Result<(), HandOverError> {
-        if !self.is_elected() {
+        if !self.uses_elections() {
             return Err(HandOverError::Configured);
         }
         if !self.is_leader() {
@@ -100,8 +100,9 @@ impl Replica {
     /// Checks that this node or its successor reaches enough replicas that could vote. The successor's report may
     /// lack one that has just returned.
     fn check_electable(&self, now: Time, successor: NodeId) -> Result<(), HandOverError> {
-        let vote_shortfall = |node| self.voting.vote_shortfall(self.vitals_of(now, node).not_voting);
-        match vote_shortfall(successor).and(vote_shortfall(self.settings.node)) {
+        let vote_shortfall_of =
+            |node| self.voting.vote_shortfall_without(self.vitals_of(now, node).not_voting);
+        match vote_shortfall_of(successor).and(vote_shortfall_of(self.settings.node)) {
             Some((have, need)) => Err(HandOverError::TooFewVoters { have, need }),
             None => Ok(()),
         }
@@ -136,11 +137,15 @@ impl Replica {
         }
         // If the best successor has not caught up within an election timeout, any will do.
         let accepts_any_successor = to.is_none() && now >= began_at + timeout;
-        let others = self.successors(now).into_iter().map(|(_, node)| node).filter(|_| accepts_any_successor);
+        let fallback_successors =
+            self.successors(now).into_iter().map(|(_, node)| node).filter(|_| accepts_any_successor);
         // Voters would refuse a successor whose log is shorter than theirs (R8).
         let has_whole_log =
             |node: &NodeId| self.follower(*node).is_some_and(|progress| progress.durable == self.log.last());
-        let Some(to) = self.successor(now, to).into_iter().chain(others).find(has_whole_log) else { return };
+        let Some(to) = self.successor(now, to).into_iter().chain(fallback_successors).find(has_whole_log)
+        else {
+            return;
+        };
         // A voter may have failed since the transfer began.
         if self.check_electable(now, to).is_ok() {
             self.ask_to_campaign(now, to, 0);
@@ -153,7 +158,7 @@ impl Replica {
         if let Role::Leader(leader) = &mut self.role {
             // The others may now vote for that follower. So this leader must not rely on its lease any more
             // (R22).
-            leader.confirmations.lease_has_ended = true;
+            leader.confirmations.has_lease_ended = true;
             if let Some(transfer) = &mut leader.leadership_transfer {
                 transfer.asked_at = Some(now);
             }
@@ -166,11 +171,11 @@ impl Replica {
         self.send_small(to, PeerMessage::TimeoutNow(TimeoutNow { term, needs }));
     }
 
-    /// The follower that should lead next: the node `wanted`, or else the best. `None` if it could not take over now.
-    pub(crate) fn successor(&self, now: Time, wanted: Option<NodeId>) -> Option<NodeId> {
+    /// The follower that should lead next: `requested_node`, or else the best. `None` if it could not take over now.
+    pub(crate) fn successor(&self, now: Time, requested_node: Option<NodeId>) -> Option<NodeId> {
         self.successors(now)
             .into_iter()
             .map(|(_, node)| node)
-            .find(|node| wanted.is_none_or(|wanted| wanted == *node))
+            .find(|node| requested_node.is_none_or(|requested_node| requested_node == *node))
     }
 }

@@ -58,7 +58,7 @@ pub(super) struct Leader {
 impl Leader {
     /// Begins a round of heartbeats if one is due.
     pub(super) fn begin_round_if_due(&mut self, now: Time, heartbeat: Duration) {
-        if self.round_began_at.is_none_or(|began| now.saturating_sub(began) >= heartbeat) {
+        if self.round_began_at.is_none_or(|began_at| now.saturating_sub(began_at) >= heartbeat) {
             self.begin_round(now);
             self.periodic_round = self.round;
             self.round_began_at = Some(now);
@@ -96,9 +96,9 @@ impl Replica {
             Role::Candidate(Candidate { pre_vote: false, votes, .. }) => votes.nodes().iter().collect(),
             _ => Vec::new(),
         };
-        let others = self.nodes().iter().filter(|node| *node != self.settings.node);
+        let peers = self.nodes().iter().filter(|node| *node != self.settings.node);
         // This comes before the no-op, so that the first probe names an entry that the followers may have.
-        let followers = others.map(|node| (node, self.new_progress(node))).collect();
+        let followers = peers.map(|node| (node, self.new_progress(node))).collect();
         let may_skip_election = self.may_skip_election();
         let is_log_durable = self.log.durable() == self.log.last();
         if may_skip_election && is_log_durable {
@@ -133,7 +133,7 @@ impl Replica {
             false => {
                 format!("elected leader of term {term} with the votes of nodes {}", node_list_text(&voters))
             }
-            true if self.is_elected() => {
+            true if self.uses_elections() => {
                 format!(
                     "leading term {term} without an election, because no other node can have been elected"
                 )
@@ -145,8 +145,8 @@ impl Replica {
 
     /// Whether this node may lead again after a restart without an election, if its disk says that it led.
     fn may_skip_election(&self) -> bool {
-        let has_others = self.voters().any(|voters| voters.quorums.replicas() > 1);
-        self.is_elected() && self.may_need_every_vote() && has_others
+        let has_other_voters = self.voters().any(|voters| voters.quorums.replicas() > 1);
+        self.uses_elections() && self.may_need_every_vote() && has_other_voters
     }
 
     /// What a leader knows of a follower before the follower has answered in this term.
@@ -192,8 +192,8 @@ impl Replica {
     /// Updates the leader's list of followers, and which of them count towards quorums.
     pub(super) fn update_followers(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
-        let others = self.nodes().iter().filter(|node| *node != self.settings.node);
-        let new_nodes = others.filter(|node| !leader.followers.contains_key(node));
+        let peers = self.nodes().iter().filter(|node| *node != self.settings.node);
+        let new_nodes = peers.filter(|node| !leader.followers.contains_key(node));
         let new_followers: Vec<_> = new_nodes.map(|node| (node, self.new_progress(node))).collect();
         let nodes = self.nodes();
         let standing = self.standing();
@@ -266,13 +266,14 @@ impl Replica {
         // replaced again: the pending admission is for a disk that is gone, and might never be committed.
         let pending_admission = self.members.admission_after(self.log.commit());
         // Like every change, an admission waits until the log records that the last configuration is committed.
-        let is_configuring = self.members.lacks_settle_entry() || self.pending_changes() >= CHANGES_MAX;
+        let is_configuring = self.members.lacks_settle_entry() || self.pending_change_count() >= CHANGES_MAX;
         // The log must not grow while a successor catches up with it.
         let is_handing_over = leader.leadership_transfer.is_some() && !is_on(Mutant::AdmitsWhileHandingOver);
         if is_handing_over
             || is_configuring
             || awaits_noop
-            || pending_admission.is_some_and(|(_, pending)| pending.node != node || pending == member)
+            || pending_admission
+                .is_some_and(|(_, pending_member)| pending_member.node != node || pending_member == member)
         {
             return Err(AdmitError::Busy);
         }
@@ -304,23 +305,25 @@ impl Replica {
     /// Steps down if this leader heard from fewer replicas than the read quorum during the last election
     /// timeout (Raft's CheckQuorum, R10). Another leader may have been elected, and clients should look for
     /// it.
-    pub(super) fn step_down_if_alone(&mut self, now: Time) {
-        let timeout = self.silence_max();
-        let is_elected = self.is_elected();
+    pub(super) fn step_down_if_quorum_lost(&mut self, now: Time) {
+        let timeout = self.silence_timeout();
+        let uses_elections = self.uses_elections();
         let Role::Leader(leader) = &mut self.role else { return };
         let leading_since = *leader.leading_since.get_or_insert(now);
         // No node can replace a fixed leader. A new leader first gives its followers a whole timeout to answer.
-        if !is_elected || now.saturating_sub(leading_since) < timeout {
+        if !uses_elections || now.saturating_sub(leading_since) < timeout {
             return;
         }
         // Learners do not count (R28).
         let is_heard = |progress: &Progress| progress.may_confirm() && progress.was_heard(now, timeout);
-        let others = leader.followers.iter().filter(|(_, progress)| is_heard(progress));
-        let heard_nodes: NodeSet = others.map(|(node, _)| *node).chain([self.settings.node]).collect();
+        let heard_followers = leader.followers.iter().filter(|(_, progress)| is_heard(progress));
+        let heard_nodes: NodeSet =
+            heard_followers.map(|(node, _)| *node).chain([self.settings.node]).collect();
         // While the members change, each group of voters needs its own read quorum (R27).
-        let counts =
+        let group_counts =
             self.voters().map(|voters| (voters.count_among(heard_nodes), voters.quorums.read_quorum()));
-        let shortfall = counts.into_iter().find(|(heard_count, needed)| *heard_count < usize::from(*needed));
+        let shortfall =
+            group_counts.into_iter().find(|(heard_count, needed)| *heard_count < usize::from(*needed));
         if let Some((heard_count, needed)) = shortfall {
             let reason = format!(
                 "this node reaches {heard_count} of the {needed} nodes that a leader needs, itself included"
@@ -336,7 +339,7 @@ impl Replica {
         let timeout = self.settings.election_timeout;
         let is_new_leader =
             leader.leading_since.is_none_or(|leading_since| now.saturating_sub(leading_since) < timeout);
-        self.is_elected() && is_new_leader && self.log.commit() < leader.first_of_term
+        self.uses_elections() && is_new_leader && self.log.commit() < leader.first_of_term
     }
 
     pub(super) fn with_progress(&mut self, node: NodeId, change: impl FnOnce(&mut Progress)) {
@@ -351,7 +354,7 @@ impl Replica {
     /// Followers apply only committed entries, so this entry is committed, even if too few replicas still
     /// hold it. This matters if every write needs all replicas and one disk was lost. Without this rule, the
     /// leader could commit nothing more, not even the admission of the new disk.
-    pub(super) fn applied_by_a_follower(&self, leader: &Leader) -> Index {
+    pub(super) fn highest_follower_applied(&self, leader: &Leader) -> Index {
         let applied = leader.followers.values().map(|progress| progress.applied).max();
         applied.unwrap_or(0).min(self.log.durable())
     }
@@ -359,7 +362,7 @@ impl Replica {
     pub(super) fn receive_ack(&mut self, now: Time, from: Member, ack: &Ack) {
         let last = self.log.last();
         let first_in_memory = self.log.first_in_memory();
-        let Some(progress) = self.current_follower(now, from, ack.term) else { return };
+        let Some(progress) = self.progress_of_sender(now, from, ack.term) else { return };
         // Counting this copy could commit an entry that does not exist.
         if ack.durable > last {
             return self.report(format!(
@@ -382,7 +385,7 @@ impl Replica {
             progress.flow = if is_in_memory { Flow::Streaming } else { Flow::Reading { pending: false } };
             let durable = progress.durable;
             let matched = progress.next - 1;
-            self.count_as_sent(from.node, durable, matched, is_first_ack);
+            self.count_as_in_flight(from.node, durable, matched, is_first_ack);
         }
     }
 
@@ -390,7 +393,7 @@ impl Replica {
     /// which entries are in flight each time it asks up to where the follower's log equals its own. Without
     /// this count, it would then send another full window of entries to a follower with a slow disk.
     /// `is_first_ack` says that the follower had acknowledged no entry in this term before.
-    fn count_as_sent(&mut self, to: NodeId, durable: Index, matched: Index, is_first_ack: bool) {
+    fn count_as_in_flight(&mut self, to: NodeId, durable: Index, matched: Index, is_first_ack: bool) {
         if matched <= durable {
             return;
         }
@@ -409,7 +412,7 @@ impl Replica {
 
     pub(super) fn receive_reject(&mut self, now: Time, from: Member, reject: &Reject) {
         let next_round = self.next_round();
-        let Some(progress) = self.current_follower(now, from, reject.term) else { return };
+        let Some(progress) = self.progress_of_sender(now, from, reject.term) else { return };
         // A follower that refuses this node as its leader confirms no heartbeat round. Its answer may name a
         // round of an earlier term, because every term counts its rounds from 1.
         let answered_round = match reject.reason {
@@ -464,9 +467,14 @@ impl Replica {
     /// from an earlier term, because the follower's log may have changed since (R12). If the message is from
     /// a later term, this node stops leading. A leader that is fixed by the settings goes on, and warns that
     /// its data directory may be an old copy, because no other node can have begun a later term.
-    pub(super) fn current_follower(&mut self, now: Time, from: Member, term: Term) -> Option<&mut Progress> {
+    pub(super) fn progress_of_sender(
+        &mut self,
+        now: Time,
+        from: Member,
+        term: Term,
+    ) -> Option<&mut Progress> {
         if term > self.hard_state.term {
-            if self.is_elected() {
+            if self.uses_elections() {
                 self.enter_term(now, term, None);
                 return None;
             }
@@ -482,14 +490,15 @@ impl Replica {
             Role::Leader(leader) if term == self.hard_state.term || is_on(Mutant::AckWithoutTerm) => {
                 // After a disk was replaced, late messages from the replica with the old disk say nothing
                 // about the new replica.
-                let is_linked = |progress: &&mut Progress| progress.incarnation == Some(from.incarnation);
-                leader.followers.get_mut(&from.node).filter(is_linked)
+                let is_same_incarnation =
+                    |progress: &&mut Progress| progress.incarnation == Some(from.incarnation);
+                leader.followers.get_mut(&from.node).filter(is_same_incarnation)
             }
             _ => None,
         }
     }
 
-    pub(super) fn log_read(&mut self, to: NodeId, read: LogRead) {
+    pub(super) fn on_log_read(&mut self, to: NodeId, read: LogRead) {
         let sender = self.append_sender();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.followers.get_mut(&to) else { return };
@@ -511,13 +520,13 @@ impl Replica {
         }
         progress.flow = Flow::Reading { pending: false };
         let (last, length) = longest_prefix(entries, progress.next, limits::APPEND_BYTES_MAX);
-        let message = sender.append(self.log.terms(), progress, 0, entries.slice(..length));
+        let message = sender.build_append(self.log.terms(), progress, 0, entries.slice(..length));
         progress.note_sent(last, length);
         self.outputs.push(Output::Send { to, message });
     }
 
     /// Sends every follower the entries that it has not been sent yet, as far as its window allows.
-    pub(super) fn feed_followers(&mut self, now: Time) {
+    pub(super) fn replicate_to_followers(&mut self, now: Time) {
         let append_sender = self.append_sender();
         let bytes_per_second = self.settings.transfer_bytes_per_second;
         let read_retry_delay = READ_RETRY_HEARTBEATS * self.settings.heartbeat;
@@ -538,14 +547,20 @@ impl Replica {
             if progress.flow == Flow::Checkpoint {
                 let checkpoint_sender =
                     CheckpointSender { now, term, leadership, round, periodic_round, bytes_per_second };
-                checkpoint_sender.feed(*to, progress, &mut self.outputs);
+                checkpoint_sender.advance_transfer(*to, progress, &mut self.outputs);
             }
             if progress.wants_probe() {
                 progress.flow = Flow::Probing { round };
             }
             // Entries would be sent in vain while it is unknown where the logs match.
             if !matches!(progress.flow, Flow::Probing { .. } | Flow::Checkpoint) {
-                append_sender.feed(*to, progress, self.log.terms(), self.log.tail(), &mut self.outputs);
+                append_sender.send_entries(
+                    *to,
+                    progress,
+                    self.log.terms(),
+                    self.log.tail(),
+                    &mut self.outputs,
+                );
             }
             if progress.flow == Flow::Streaming {
                 progress.transfer = None; // The follower no longer needs the checkpoint.
@@ -558,7 +573,7 @@ impl Replica {
         AppendSender {
             term: self.hard_state.term,
             leadership: self.leadership_count,
-            last: self.last_to_send(),
+            last: self.last_sendable_index(),
             commit: self.log.commit(),
             last_in_files: self.log.applied_and_durable(),
             window_bytes_max: self.settings.window_bytes_max,
@@ -568,7 +583,7 @@ impl Replica {
 
 impl AppendSender {
     /// Sends a follower the entries that it lacks, as far as its window allows.
-    fn feed(
+    fn send_entries(
         &self,
         to: NodeId,
         progress: &mut Progress,
@@ -604,7 +619,7 @@ impl AppendSender {
             };
             progress.flow = Flow::Streaming;
             let bytes = entries.len();
-            let message = self.append(terms, progress, 0, entries);
+            let message = self.build_append(terms, progress, 0, entries);
             progress.note_sent(last, bytes);
             outputs.push(Output::Send { to, message });
         }
@@ -631,12 +646,12 @@ impl AppendSender {
             progress.round_sent = round;
             // Round 0 asks for no answer, as a new commit index needs none.
             let round_to_answer = if is_new_round { round } else { 0 };
-            let message = self.append(terms, progress, round_to_answer, Bytes::new());
+            let message = self.build_append(terms, progress, round_to_answer, Bytes::new());
             outputs.push(Output::Send { to, message });
         }
     }
 
-    fn append(&self, terms: &Terms, progress: &mut Progress, round: u64, entries: Bytes) -> Message {
+    fn build_append(&self, terms: &Terms, progress: &mut Progress, round: u64, entries: Bytes) -> Message {
         // A follower that receives a checkpoint may lack the entry before `next`. So its heartbeats name
         // index 0 as the previous entry, which matches every log.
         let previous_index = if progress.flow == Flow::Checkpoint { 0 } else { progress.next - 1 };

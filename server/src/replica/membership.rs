@@ -77,7 +77,7 @@ pub(crate) enum Change {
 
 impl Change {
     /// Whether `member` is a voting member after this change; `None` if the change does not concern its node.
-    fn has(&self, member: Member) -> Option<bool> {
+    fn has_voter(&self, member: Member) -> Option<bool> {
         match self {
             Self::Admit(admitted) => (admitted.node == member.node).then_some(*admitted == member),
             Self::Configure(configuration) => {
@@ -158,7 +158,7 @@ impl Membership {
             // If the log was damaged, this node may remember another change at this index. That change was
             // never committed, so it is removed.
             let is_replaced = self.set(index, None);
-            return self.settle(index) || is_replaced;
+            return self.note_settle_entry(index) || is_replaced;
         }
         let may_change = index > self.committed || self.is_replaced_later(index);
         if self.changes.is_empty() && change.is_none() || !may_change {
@@ -194,16 +194,16 @@ impl Membership {
     /// allowed to replace the change at `index`, although that index is committed. This is needed after a
     /// crash: the log can have an outdated entry at `index` until the leader sends the right one.
     fn is_replaced_later(&self, index: Index) -> bool {
-        let replaces = |(change_index, change): &(Index, Change)| {
+        let is_later_configuration = |(change_index, change): &(Index, Change)| {
             (index + 1..=self.committed).contains(change_index) && matches!(change, Change::Configure(_))
         };
-        self.changes.iter().any(replaces)
+        self.changes.iter().any(is_later_configuration)
     }
 
     /// Handles the [`MembershipChange::Settle`] entry at `index`: marks the last configuration before that
     /// entry as committed, but not the admissions after that configuration. Returns `true` if the
     /// configuration was not known to be committed before.
-    fn settle(&mut self, index: Index) -> bool {
+    fn note_settle_entry(&mut self, index: Index) -> bool {
         // A later leader may append a second entry that says the same. Only the first one counts, because the
         // second one may be truncated.
         if self.lacks_settle_entry() {
@@ -241,8 +241,8 @@ impl Membership {
     }
 
     fn merge_oldest_change(&mut self) {
-        let (index, oldest) = self.changes.remove(0);
-        apply(&mut self.base, &oldest);
+        let (index, oldest_change) = self.changes.remove(0);
+        apply_change(&mut self.base, &oldest_change);
         // Until a log entry sets a configuration, the members are stored as in older releases, without this
         // index.
         self.base_at = if self.is_configured() { index } else { 0 };
@@ -252,8 +252,8 @@ impl Membership {
     /// whether any change was undone.
     pub fn truncate(&mut self, after: Index) -> bool {
         let count_before = self.changes.len();
-        let last = after.max(self.committed);
-        self.changes.retain(|(index, _)| *index <= last);
+        let last_kept_index = after.max(self.committed);
+        self.changes.retain(|(index, _)| *index <= last_kept_index);
         if self.settle > after {
             self.settle = 0; // The next leader records again that the configuration is committed.
         }
@@ -263,8 +263,9 @@ impl Membership {
     /// Records that all entries up to `index` are committed. Returns whether a change is among the newly
     /// committed entries.
     pub fn commit(&mut self, index: Index) -> bool {
-        let newest = self.changes.iter().rev().find(|(change_index, _)| *change_index <= index);
-        let Some((change_index, _)) = newest.filter(|(change_index, _)| *change_index > self.committed)
+        let newest_change = self.changes.iter().rev().find(|(change_index, _)| *change_index <= index);
+        let Some((change_index, _)) =
+            newest_change.filter(|(change_index, _)| *change_index > self.committed)
         else {
             return false;
         };
@@ -305,8 +306,9 @@ impl Membership {
     /// Whether `member` is a voting member at `index` of the log.
     pub fn has_at(&self, index: Index, member: Member) -> bool {
         let mut changes = self.changes.iter().rev().filter(|(change_index, _)| *change_index <= index);
-        let latest = changes.find_map(|(_, change)| change.has(member));
-        latest.unwrap_or_else(|| self.base.voter(member.node) == Some(member.incarnation))
+        let is_voter_after_changes = changes.find_map(|(_, change)| change.has_voter(member));
+        is_voter_after_changes
+            .unwrap_or_else(|| self.base.voter_incarnation(member.node) == Some(member.incarnation))
     }
 
     /// The standing of `member` if all entries up to `commit` are committed.
@@ -334,13 +336,14 @@ impl Membership {
     /// The index of the last admission of `member` that is known to be committed; 0 if there is none. If a
     /// checkpoint may have replaced that entry, a later committed index, before any further change.
     pub(super) fn admitted_by(&self, commit: Index, member: Member) -> Index {
-        let committed = self.last_committed(commit);
+        let known_commit = self.changes_committed_through(commit);
         // Before a committed configuration, a crash may have brought back an admission that was truncated.
-        let is_certain =
-            |index: Index| index <= commit || index <= committed && !self.is_replaced_later(index);
-        let is_own =
-            |(index, change): &&(Index, Change)| *change == Change::Admit(member) && is_certain(*index);
-        match self.changes.iter().rev().find(is_own) {
+        let is_known_committed =
+            |index: Index| index <= commit || index <= known_commit && !self.is_replaced_later(index);
+        let is_committed_admission = |(index, change): &&(Index, Change)| {
+            *change == Change::Admit(member) && is_known_committed(*index)
+        };
+        match self.changes.iter().rev().find(is_committed_admission) {
             Some((index, _)) => *index,
             None if !self.has_at(0, member) => 0,
             // The member is among the initial ones, so any admission of it came before the first known change.
@@ -351,12 +354,12 @@ impl Membership {
     /// Whether a change that may be uncommitted has admitted another disk of the same node in the place of
     /// `member`. This also counts if a later change has removed the node, or admitted `member` again.
     fn is_being_replaced(&self, commit: Index, member: Member) -> bool {
-        let committed = self.last_committed(commit);
-        let replaces = |change: &Change| match change {
+        let known_commit = self.changes_committed_through(commit);
+        let is_replacement = |change: &Change| match change {
             Change::Admit(admitted) => admitted.node == member.node && *admitted != member,
             Change::Configure(_) => false,
         };
-        self.changes.iter().any(|(index, change)| *index > committed && replaces(change))
+        self.changes.iter().any(|(index, change)| *index > known_commit && is_replacement(change))
     }
 
     /// Whether `member` is a voting member if the commit index is `index` and uncommitted changes are
@@ -373,7 +376,7 @@ impl Membership {
     /// Whether a replica with the number `node` is a voting member, either with or without the uncommitted
     /// changes.
     pub(super) fn may_have_voter(&self, commit: Index, node: NodeId) -> bool {
-        [self.last_committed(commit), Index::MAX]
+        [self.changes_committed_through(commit), Index::MAX]
             .iter()
             .any(|index| self.incarnation_at(*index, node).is_some())
     }
@@ -397,7 +400,7 @@ impl Membership {
                 }
             }
         }
-        self.base.voter(node)
+        self.base.voter_incarnation(node)
     }
 
     /// The members at `index` of the log.
@@ -406,7 +409,7 @@ impl Membership {
         self.changes
             .iter()
             .take_while(|(change_index, _)| *change_index <= index)
-            .for_each(|(_, change)| apply(&mut roster, change));
+            .for_each(|(_, change)| apply_change(&mut roster, change));
         roster
     }
 
@@ -450,12 +453,12 @@ impl Membership {
     /// that can be elected know that this configuration is committed.
     pub(crate) fn former_roster_indexes(&self, commit: Index) -> impl Iterator<Item = Index> {
         let unsettled_change = (!self.is_settled(commit)).then(|| self.configured_at());
-        let changes = self.changes_after(self.last_committed(commit)).chain(unsettled_change);
+        let changes = self.changes_after(self.changes_committed_through(commit)).chain(unsettled_change);
         changes.map(|change| change.saturating_sub(1))
     }
 
     /// The highest index up to which all changes are known to be committed, if the commit index is `commit`.
-    pub(crate) fn last_committed(&self, commit: Index) -> Index {
+    pub(crate) fn changes_committed_through(&self, commit: Index) -> Index {
         commit.max(self.committed)
     }
 
@@ -494,7 +497,7 @@ impl Membership {
 
     /// Whether the last configuration is known to be committed, if the commit index is `commit`.
     pub fn is_configuration_committed(&self, commit: Index) -> bool {
-        self.configured_at() <= self.last_committed(commit)
+        self.configured_at() <= self.changes_committed_through(commit)
     }
 
     /// The index of the entry that set the current configuration; 0 if the cluster still has the one with
@@ -505,7 +508,7 @@ impl Membership {
     }
 }
 
-fn apply(roster: &mut Roster, change: &Change) {
+fn apply_change(roster: &mut Roster, change: &Change) {
     match change {
         Change::Admit(member) => roster.admit(*member),
         Change::Configure(configuration) => *roster = Roster::Configured(configuration.clone()),

@@ -12,12 +12,12 @@
 //! 1. [`Replica::propose`] adds an entry to the leader's batch, in memory. Once the cluster has used a newer
 //!    feature such as a TTL, every write needs the leader's time, and takes [`Replica::propose_extension`] instead.
 //! 2. When the iteration ends, `take_outputs` asks the caller (`node/running/outputs.rs`) to send the batch to the
-//!    followers (`feed_followers` in `leader.rs`), and to write it to the log.
+//!    followers (`replicate_to_followers` in `leader.rs`), and to write it to the log.
 //! 3. Each follower stores the entry, and acknowledges it (`follower.rs`). At the leader, [`Replica::step`] passes
 //!    the acknowledgements to `receive_ack` in `leader.rs`, and the report of its own sync to `synced` in
 //!    `follower.rs`.
-//! 4. Once n replicas hold the entry (`counting.rs`), `advance` commits it, and the caller gets [`Output::Apply`].
-//!    The number n is the write quorum, which is a setting and need not be a majority (R1).
+//! 4. Once n replicas hold the entry (`counting.rs`), `advance_commit` commits it, and the caller gets
+//!    [`Output::Apply`]. The number n is the write quorum, which is a setting and need not be a majority (R1).
 //!
 //! # Invariants
 //!
@@ -100,7 +100,7 @@ use log::ReplicaLog;
 use receiving::CheckpointReceiver;
 use repair::Inquiry;
 use succession::Succession;
-use voting::{KnownMembers, Voting};
+use voting::{CommittedChange, Voting};
 
 /// Monotonic time since an origin that the caller chooses.
 pub type Time = Duration;
@@ -133,7 +133,7 @@ pub struct Replica {
     members: Membership,
     /// The members among which quorums are counted now.
     voting: Voting,
-    known_members: KnownMembers,
+    committed_change: CommittedChange,
     /// How far this node's log may have reached before it was damaged; `None` if the log needs no repair (R8).
     repair_target: Option<(Term, Index)>,
     /// How many times this node has asked the others in vain where their logs end, to repair its own damaged
@@ -179,7 +179,7 @@ impl Replica {
     /// store and send.
     pub fn new(settings: Settings, recovered: Recovered) -> Self {
         let voting = Voting::of(&recovered.members, recovered.applied, &settings);
-        let known_members = KnownMembers::of(&recovered.members, recovered.hard_state.term);
+        let committed_change = CommittedChange::of(&recovered.members, recovered.hard_state.term);
         let terms_led = recovered.terms_led();
         let mut replica = Self {
             hard_state: recovered.hard_state,
@@ -193,7 +193,7 @@ impl Replica {
             connected_peers: BTreeMap::new(),
             members: recovered.members,
             voting,
-            known_members,
+            committed_change,
             repair_target: recovered.held,
             failed_inquiries: 0,
             failed_campaigns: 0,
@@ -211,21 +211,22 @@ impl Replica {
             settings,
         };
 
-        let leads = match replica.settings.leadership {
+        let should_lead = match replica.settings.leadership {
             _ if replica.has_withdrawn => false,
             Leadership::Configured(node) => {
                 replica.leader = Some(node);
                 node == replica.settings.node
             }
-            Leadership::Elected => replica.leads_without_election(&terms_led),
+            Leadership::Elected => replica.may_lead_without_election(&terms_led),
         };
-        if leads {
+        if should_lead {
             // This node may have sent entries of its old term that it never stored, so that term is over (R11).
             let term = replica.hard_state.term + 1;
             replica.store_hard_state(HardState { term, voted_for: Some(replica.settings.node) });
             replica.lead();
         } else {
-            replica.was_last_leader = replica.has_led_its_term(&terms_led) && replica.may_need_every_vote();
+            replica.was_last_leader =
+                replica.has_led_current_term(&terms_led) && replica.may_need_every_vote();
         }
         replica
     }
@@ -255,16 +256,16 @@ impl Replica {
             }
             Input::Receiving { from, began } => self.hear_partial_message(now, from, began),
             Input::Durable(durable) => self.synced(durable),
-            Input::LogRead { to, read } => self.log_read(to.node, read),
-            Input::CheckpointOpened { to, checkpoint } => self.checkpoint_opened(to.node, checkpoint),
+            Input::LogRead { to, read } => self.on_log_read(to.node, read),
+            Input::CheckpointOpened { to, checkpoint } => self.on_checkpoint_opened(to.node, checkpoint),
             Input::Piece(PieceEvent::Read { to, index, offset, bytes }) => {
-                self.checkpoint_read(to.node, index, offset, bytes);
+                self.on_checkpoint_read(to.node, index, offset, bytes);
             }
-            Input::Piece(PieceEvent::Stored { index, bytes }) => self.part_stored(index, bytes),
-            Input::CheckpointSuperseded(to) => self.checkpoint_superseded(to),
-            Input::PartBlocked { index, obstacle } => self.part_blocked(index, obstacle),
-            Input::PartInstalled { terms, members } => self.part_installed(terms, members),
-            Input::PartDamaged(index) => self.part_damaged(index),
+            Input::Piece(PieceEvent::Stored { index, bytes }) => self.on_part_stored(index, bytes),
+            Input::CheckpointSuperseded(to) => self.on_checkpoint_superseded(to),
+            Input::PartBlocked { index, obstacle } => self.on_part_blocked(index, obstacle),
+            Input::PartInstalled { terms, members } => self.on_part_installed(terms, members),
+            Input::PartDamaged(index) => self.on_part_damaged(index),
         }
         self.check_invariants();
     }
@@ -368,7 +369,7 @@ impl Replica {
         self.record_leadership_if_due();
 
         // The commit index rises first, so that the messages below can carry the new one.
-        let committed_entries = self.advance(now, can_apply);
+        let committed_entries = self.advance_commit(now, can_apply);
         match self.role {
             Role::Leader(_) => {
                 if self.is_handing_over() {
@@ -378,7 +379,7 @@ impl Replica {
                     // A round that begins here goes out with the messages below.
                     self.advance_reads(now);
                 }
-                self.feed_followers(now);
+                self.replicate_to_followers(now);
             }
             Role::Follower(_) => self.acknowledge(now),
             Role::Candidate(_) | Role::Inquirer(_) => {}
@@ -428,11 +429,11 @@ impl Replica {
         match &mut self.role {
             Role::Leader(leader) => {
                 leader.begin_round_if_due(now, self.settings.heartbeat);
-                self.step_down_if_alone(now);
+                self.step_down_if_quorum_lost(now);
             }
             Role::Follower(_) | Role::Candidate(_) | Role::Inquirer(_) => self.campaign_if_due(now),
         }
-        if self.is_elected() {
+        if self.uses_elections() {
             self.compare_ranks(now);
         }
     }
@@ -440,7 +441,7 @@ impl Replica {
     fn receive(&mut self, now: Time, from: Member, message: &PeerMessage<'_>, admitted_by: Index) {
         if self.obstacle == Some(Obstacle::DiskStalled) && required_term(message) > self.hard_state.term {
             // The disk could not store the new term (R5). Stepping down needs no disk, and sends the clients on.
-            if self.is_leader() && self.is_elected() {
+            if self.is_leader() && self.uses_elections() {
                 self.step_down(now, "another node has a later term");
             }
             return;
@@ -453,7 +454,8 @@ impl Replica {
             PeerMessage::Reject(reject) => self.receive_reject(now, from, reject),
             // This node's connection leads to a replica with the sender's number, but another data directory.
             // That replica would take the answer for its own, so none is sent.
-            PeerMessage::RequestVote(_) | PeerMessage::Inquire(_) if self.is_linked_to_another(from) => {}
+            PeerMessage::RequestVote(_) | PeerMessage::Inquire(_)
+                if self.is_linked_to_other_incarnation(from) => {}
             PeerMessage::RequestVote(request) => self.receive_request_vote(now, from.node, request),
             PeerMessage::Vote(vote) if self.ballot_counts_in_any_group(ballot) => {
                 self.receive_vote(now, ballot, vote);
@@ -491,24 +493,24 @@ impl Replica {
         };
         // A change of members affects the quorums as soon as it is in the log, before it is committed (R27).
         if change.is_some() {
-            self.note_change(index, change);
+            self.note_membership_change(index, change);
         }
         index
     }
 
     /// Records the `change` of the members that the entry at `index` makes; `change` is `None` if the entry
     /// makes none.
-    fn note_change(&mut self, index: Index, change: Option<MembershipChange>) {
+    fn note_membership_change(&mut self, index: Index, change: Option<MembershipChange>) {
         if self.members.set(index, change) {
             self.apply_membership();
         }
     }
 
     /// Raises the commit index. Returns committed entries that the caller must apply in this iteration.
-    fn advance(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
+    fn advance_commit(&mut self, now: Time, can_apply: bool) -> Vec<Bytes> {
         let mut commit = match &self.role {
             Role::Leader(leader) => {
-                self.committed_by_counting(leader).max(self.applied_by_a_follower(leader))
+                self.quorum_commit_index(leader).max(self.highest_follower_applied(leader))
             }
             Role::Follower(follower) => follower.commit.min(self.log.last()),
             Role::Candidate(_) | Role::Inquirer(_) => 0,
@@ -521,7 +523,7 @@ impl Replica {
         if self.members.commit(self.log.commit()) {
             self.apply_membership();
         }
-        self.notice_settled();
+        self.apply_membership_if_settled();
 
         if self.log.applied() >= self.log.commit() || !can_apply {
             return Vec::new();

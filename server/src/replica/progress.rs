@@ -136,7 +136,7 @@ impl Progress {
 
     /// Whether the follower has answered within `timeout`.
     pub(super) fn was_heard(&self, now: Time, timeout: Time) -> bool {
-        self.heard.is_some_and(|heard| now.saturating_sub(heard) < timeout)
+        self.heard.is_some_and(|heard_at| now.saturating_sub(heard_at) < timeout)
     }
 
     /// Records that the follower has answered in this term. `round` is the heartbeat round that it answers,
@@ -205,13 +205,15 @@ impl Progress {
         self.connected && self.flow == Flow::Probing { round: 0 }
     }
 
-    /// Whether the follower's report that the logs differ at `previous` still counts. It does not if it
+    /// Whether the follower's report that the logs differ at `previous_index` still counts. It does not if it
     /// answers an append that is older than the leader's last probe ([`Flow::Probing`]).
-    pub(super) fn is_mismatch_current(&self, previous: Index) -> bool {
+    pub(super) fn is_mismatch_current(&self, previous_index: Index) -> bool {
         match self.flow {
+            // The probe was not sent yet, so the report answers an older append.
             Flow::Probing { round: 0 } => false,
-            Flow::Probing { .. } => previous == self.next - 1,
-            Flow::Streaming | Flow::Reading { .. } | Flow::Unreadable { .. } => previous < self.next,
+            // A probe names the entry before `next` as its previous entry.
+            Flow::Probing { .. } => previous_index == self.next - 1,
+            Flow::Streaming | Flow::Reading { .. } | Flow::Unreadable { .. } => previous_index < self.next,
             Flow::Checkpoint => false, // The leader sends no entries now, so the report is outdated.
         }
     }
@@ -225,6 +227,7 @@ impl Progress {
     pub(super) fn note_ack(&mut self, durable: Index) {
         // A late acknowledgement must not take back a newer one.
         self.durable = self.durable.max(durable);
+        // Acknowledgements are cumulative, so one may cover several appends.
         while let Some((last, bytes)) = self.in_flight.front()
             && *last <= self.durable
         {
@@ -244,6 +247,7 @@ impl Progress {
 
     /// How many bytes of entries may be sent to the follower before it acknowledges more.
     pub(super) fn window_bytes_left(&self, window_bytes_max: usize) -> usize {
+        // An append is not cut to fit the window, so the last one may exceed it.
         window_bytes_max.saturating_sub(self.in_flight_bytes)
     }
 

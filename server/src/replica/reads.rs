@@ -24,7 +24,7 @@ use super::{Replica, Role, Time};
 
 /// The maximum number of unconfirmed heartbeat rounds whose start times are remembered. The oldest are
 /// forgotten first, because they would give the shortest leases.
-const ROUNDS_MAX: usize = 256;
+const UNCONFIRMED_ROUNDS_MAX: usize = 256;
 
 /// The shortest time between the starts of overlapping rounds. Near replicas answer sooner, even if they are busy.
 const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(2);
@@ -34,7 +34,7 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(2);
 pub(super) const ROUNDS_PER_TRIP: u32 = 16;
 
 /// A leader leaves one tenth of its lease unused, because clocks run at different speeds.
-const DRIFT_DIVISOR: u32 = 10;
+const CLOCK_DRIFT_DIVISOR: u32 = 10;
 
 /// A linearizable read that waits to be answered.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -85,14 +85,14 @@ pub(super) struct Confirmations {
     lease_start: Option<Time>,
     /// Whether this leader has no lease for the rest of its term, because it has asked a follower to campaign
     /// or to collect pre-votes (R22).
-    pub(super) lease_has_ended: bool,
+    pub(super) has_lease_ended: bool,
 }
 
 impl Confirmations {
     /// Records the start of a heartbeat round, which serves all reads that wait.
     pub(super) fn note_round_start(&mut self, round: u64, now: Time) {
         self.is_round_wanted = false;
-        if self.round_starts.len() == ROUNDS_MAX {
+        if self.round_starts.len() == UNCONFIRMED_ROUNDS_MAX {
             self.round_starts.pop_front();
         }
         self.round_starts.push_back((round, now));
@@ -148,10 +148,10 @@ impl Replica {
     pub(crate) fn confirm_leadership(&mut self, now: Time) -> ReadTicket {
         let own_node = self.settings.node;
         // If this node is a read quorum by itself, no other can be elected without its vote (R2).
-        let needs_others = self
+        let needs_peer_confirmation = self
             .voters()
             .any(|voters| voters.quorums.read_quorum() > u8::from(voters.nodes.contains(own_node)));
-        let needs_round = self.is_elected() && needs_others && !self.has_lease(now);
+        let needs_round = self.uses_elections() && needs_peer_confirmation && !self.has_lease(now);
         // A running round may have been answered before the read arrived, so only the next one counts (R21).
         let mut round = if needs_round { self.next_round() } else { 0 };
         if is_on(Mutant::ReadJoinsRunningRound)
@@ -210,10 +210,10 @@ impl Replica {
         let Role::Leader(leader) = &self.role else { return false };
         let Some(lease) = self.settings.lease else { return false };
         let confirmations = &leader.confirmations;
-        let usable_lease: Duration = lease - lease / DRIFT_DIVISOR;
-        let is_running =
-            confirmations.lease_start.is_some_and(|from| now.saturating_sub(from) < usable_lease);
-        let may_hold_lease = self.counts_itself() && !confirmations.lease_has_ended;
-        is_running && may_hold_lease && self.log.applied() >= leader.first_of_term.max(self.log.commit())
+        let usable_lease: Duration = lease - lease / CLOCK_DRIFT_DIVISOR;
+        let is_unexpired =
+            confirmations.lease_start.is_some_and(|start| now.saturating_sub(start) < usable_lease);
+        let may_hold_lease = self.counts_itself() && !confirmations.has_lease_ended;
+        is_unexpired && may_hold_lease && self.log.applied() >= leader.first_of_term.max(self.log.commit())
     }
 }

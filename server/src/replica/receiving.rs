@@ -18,7 +18,7 @@ use quorate_protocol::{Index, NodeId, Term};
 use crate::mutant::{Mutant, is_on};
 
 use super::sending::CHECKPOINT_WINDOW_BYTES;
-use super::voting::KnownMembers;
+use super::voting::CommittedChange;
 use super::{Membership, Output, PieceCommand, Replica, Role, Terms, Time};
 
 /// The state of the checkpoint that this follower receives.
@@ -115,7 +115,7 @@ impl CheckpointReceiver {
 impl Replica {
     /// Handles a piece of a checkpoint from the leader of this node's term. An empty piece is a question: the
     /// leader asks how much of the checkpoint this node has.
-    pub(super) fn take_chunk(&mut self, from: NodeId, chunk: &CheckpointChunk<'_>) {
+    pub(super) fn handle_leader_chunk(&mut self, from: NodeId, chunk: &CheckpointChunk<'_>) {
         let is_question = chunk.bytes.is_empty();
         // This node already has all that the checkpoint contains, so the leader can go on with entries.
         if chunk.index <= self.log.commit() {
@@ -169,7 +169,7 @@ impl Replica {
     }
 
     /// Records that the file of the checkpoint at `index` now has this many bytes.
-    pub(super) fn part_stored(&mut self, index: Index, bytes: u64) {
+    pub(super) fn on_part_stored(&mut self, index: Index, bytes: u64) {
         if let Some(incoming) = self.receiver.finish_disk_operation(index) {
             let expected_bytes =
                 incoming.written_bytes.unwrap_or(0) + std::mem::take(&mut incoming.in_flight_bytes);
@@ -184,7 +184,7 @@ impl Replica {
     }
 
     /// Gives up receiving a checkpoint, because this node has no space for it, and tells the leader.
-    pub(super) fn part_blocked(&mut self, index: Index, obstacle: Obstacle) {
+    pub(super) fn on_part_blocked(&mut self, index: Index, obstacle: Obstacle) {
         let current_term = self.hard_state.term;
         if let Some(incoming) = self.receiver.finish_disk_operation(index) {
             let from = incoming.from;
@@ -195,7 +195,7 @@ impl Replica {
     }
 
     /// Gives up a checkpoint whose checksums were wrong, and tells the leader. The file was removed.
-    pub(super) fn part_damaged(&mut self, index: Index) {
+    pub(super) fn on_part_damaged(&mut self, index: Index) {
         if let Some(IncomingCheckpoint { from, .. }) = self.receiver.finish_disk_operation(index) {
             let from = *from;
             self.receiver.incoming = None;
@@ -204,7 +204,7 @@ impl Replica {
     }
 
     /// Keeps a checkpoint that is durable and loaded. It takes effect at the end of this iteration.
-    pub(super) fn part_installed(&mut self, terms: Terms, members: Membership) {
+    pub(super) fn on_part_installed(&mut self, terms: Terms, members: Membership) {
         self.receiver.loaded_checkpoint = Some((terms, members));
     }
 
@@ -240,7 +240,7 @@ impl Replica {
             if self.repair_target.is_some() {
                 self.members.add_lost(&previous_members, index);
             }
-            self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
+            self.committed_change = CommittedChange::of(&self.members, self.hard_state.term);
             self.apply_membership();
             self.log.restore(terms);
         } else {
@@ -248,7 +248,7 @@ impl Replica {
         }
         self.applied_at = now;
         if let Role::Follower(follower) = &mut self.role {
-            follower.matched_through(index);
+            follower.note_committed_match(index);
         }
         let generation = replaces_log.then_some(self.log.generation());
         self.outputs.push(Output::Restore { index, generation });

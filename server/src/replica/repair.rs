@@ -77,7 +77,7 @@ impl Replica {
         if self.repair_target.is_none() || follower.log_end_question.as_ref().is_some_and(needs_no_retry) {
             return;
         }
-        let nonce = self.random.number();
+        let nonce = self.random.next_u64();
         follower.log_end_question = Some(LogEndQuestion { nonce, sent_at: now, end: None });
         self.send_small(leader, PeerMessage::Inquire(Inquire { term, pre_vote: true, question: nonce }));
     }
@@ -129,11 +129,11 @@ impl Replica {
     }
 
     /// Logs what the repair waits for: a leader, or the answers of other replicas whose logs are intact.
-    pub(super) fn note_repair_waits(&mut self) {
+    pub(super) fn log_repair_status(&mut self) {
         let own_node = self.settings.node;
         let answers_min =
-            self.voters().map(|voters| Self::positions_needed(voters.quorums)).max().unwrap_or(0);
-        let others: Vec<_> = self.nodes().iter().filter(|node| *node != own_node).collect();
+            self.voters().map(|voters| Self::log_ends_needed(voters.quorums)).max().unwrap_or(0);
+        let peers: Vec<_> = self.nodes().iter().filter(|node| *node != own_node).collect();
         let responders: Vec<_> = match &self.role {
             Role::Inquirer(inquiry) => inquiry.answers.nodes().iter().collect(),
             _ => Vec::new(),
@@ -143,7 +143,7 @@ impl Replica {
             "this node's log was damaged. Its repair needs a leader, or {answers_min} of the other nodes ({}) must \
              say where their logs end (answered so far: {responders_text}). If fewer than {answers_min} of these \
              have an undamaged log, restore a backup as a new cluster",
-            node_list_text(&others)
+            node_list_text(&peers)
         ));
     }
 
@@ -154,7 +154,7 @@ impl Replica {
     /// the answers of all other replicas are enough. A log is repaired at n = 1 only while this node does not
     /// know whether the change to n = 1 is committed. If that change is committed, another node was the
     /// leader, and that node has every committed entry.
-    fn positions_needed(quorums: Quorums) -> u8 {
+    fn log_ends_needed(quorums: Quorums) -> u8 {
         (quorums.replicas() - quorums.quorum() + 1).min(quorums.replicas() - 1)
     }
 
@@ -166,7 +166,7 @@ impl Replica {
             Role::Inquirer(Inquiry { pre_vote, answers: Ballots::default(), highest_position: (0, 0) });
         self.restart_election_timer(now);
         let term = if pre_vote { self.hard_state.term + 1 } else { self.hard_state.term };
-        let nonce = self.random.number();
+        let nonce = self.random.next_u64();
         self.send_to_others(&PeerMessage::Inquire(Inquire { term, pre_vote, question: nonce }));
     }
 
@@ -177,7 +177,7 @@ impl Replica {
         }
         // A damaged log cannot prove that an entry is absent (R19). And a new term must not depose a leader (R9).
         let is_intact = self.repair_target.is_none() || is_on(Mutant::CorruptCountedAsAbsent);
-        if !self.is_elected() || !self.may_change_hard_state() || !is_intact || self.hears_leader(now) {
+        if !self.uses_elections() || !self.may_change_hard_state() || !is_intact || self.hears_leader(now) {
             return;
         }
         if inquire.term <= self.hard_state.term {
@@ -219,7 +219,7 @@ impl Replica {
         inquiry.answers.insert(from);
         inquiry.highest_position = inquiry.highest_position.max((position.last_term, position.last_index));
         let Inquiry { pre_vote, answers, highest_position } = inquiry.clone();
-        if !self.have_quorum(&answers, Self::positions_needed) {
+        if !self.has_quorum(&answers, Self::log_ends_needed) {
             return;
         }
         if pre_vote {

@@ -13,15 +13,16 @@ impl Replica {
             && self.receiver.is_idle();
         match &self.role {
             Role::Leader(leader) if is_idle && self.counts_itself() && !self.is_handing_over() => {
-                let until = leader.round_began_at? + self.settings.heartbeat;
+                let next_heartbeat_at = leader.round_began_at? + self.settings.heartbeat;
                 // If a follower would time out before then, a tick must notice that in time.
-                let stays_reachable =
-                    |progress: &Progress| progress.is_reachable(until, self.settings.election_timeout);
-                leader.followers.values().all(stays_reachable).then_some(until)
+                let stays_reachable = |progress: &Progress| {
+                    progress.is_reachable(next_heartbeat_at, self.settings.election_timeout)
+                };
+                leader.followers.values().all(stays_reachable).then_some(next_heartbeat_at)
             }
             Role::Follower(_) if is_idle && self.leader.is_some() => {
                 // The follower of a fixed leader has no timer.
-                if self.is_elected() { self.election_due } else { Some(Time::MAX) }
+                if self.uses_elections() { self.election_due } else { Some(Time::MAX) }
             }
             _ => None,
         }

@@ -25,7 +25,7 @@ impl Default for Roster {
 
 impl Roster {
     /// The incarnation of `node`, if it is a voting member.
-    pub(super) fn voter(&self, node: NodeId) -> Option<Incarnation> {
+    pub(super) fn voter_incarnation(&self, node: NodeId) -> Option<Incarnation> {
         match self {
             Self::Formed(members) => members.get(&node).copied(),
             Self::Configured(configuration) => match configuration.member(node)?.role {

@@ -24,7 +24,7 @@ use super::{Flow, Message, Output, PieceCommand, Progress, ReadFor, Replica, Rol
 pub const CHECKPOINT_WINDOW_BYTES: u64 = 2 << 20;
 
 /// How many bytes of a checkpoint are read at once. They are sent in smaller pieces.
-const READ_BYTES: u64 = 1 << 20;
+const CHECKPOINT_READ_BYTES_MAX: u64 = 1 << 20;
 
 /// If a read for a rate-limited checkpoint transfer is late, the next reads come sooner, to make up for at
 /// most this much lost time. Reads are often a little late, because time advances in ticks.
@@ -79,7 +79,7 @@ impl Transfer {
     }
 
     /// Makes the leader ask how many bytes the follower has, because pieces on their way may be lost.
-    fn ask(&mut self) {
+    fn request_offset(&mut self) {
         self.question_round = Some(0);
     }
 
@@ -104,8 +104,9 @@ impl Transfer {
     fn next_read(&mut self, now: Time, bytes_per_second: u64) -> Option<(Index, u64, usize)> {
         let Checkpoint { index, bytes } = self.checkpoint?;
         let bytes_left = bytes - self.next_offset;
-        let window_bytes_left =
-            CHECKPOINT_WINDOW_BYTES.saturating_sub(self.next_offset - self.acknowledged).min(READ_BYTES);
+        let window_bytes_left = CHECKPOINT_WINDOW_BYTES
+            .saturating_sub(self.next_offset - self.acknowledged)
+            .min(CHECKPOINT_READ_BYTES_MAX);
         // Small reads are avoided, because each read goes to another thread and back.
         let is_window_full = window_bytes_left < bytes_left.min(limits::CHECKPOINT_CHUNK_BYTES_MAX as u64);
         if self.is_reading
@@ -138,7 +139,7 @@ pub(super) struct CheckpointSender {
 
 impl CheckpointSender {
     /// Asks the follower how many bytes of the checkpoint it has, or reads the next bytes to send.
-    pub(super) fn feed(&self, to: NodeId, progress: &mut Progress, outputs: &mut Vec<Output>) {
+    pub(super) fn advance_transfer(&self, to: NodeId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         // The rounds for reads follow each other too quickly to show that a follower is silent.
         let is_new_round = progress.round_sent < self.periodic_round;
         let Some(transfer) = &mut progress.transfer else { return };
@@ -148,7 +149,7 @@ impl CheckpointSender {
         // that are read while a question is unanswered are dropped, so a slow read could be wasted every
         // time.
         if is_silent && !transfer.is_reading && transfer.question_round.is_none() {
-            transfer.ask();
+            transfer.request_offset();
         }
         if let Some(first_round) = &mut transfer.question_round {
             // The question may be lost, so it is repeated. The first round is kept, so that a slow answer still
@@ -177,22 +178,22 @@ impl Replica {
     /// Begins to send a checkpoint to a follower, or continues an interrupted transfer. This is needed if the
     /// leader's log no longer has the entries that the follower lacks.
     pub(super) fn send_checkpoint(&mut self, to: NodeId) {
-        let Some(progress) = self.progress(to) else { return };
+        let Some(progress) = self.progress_mut(to) else { return };
         progress.flow = Flow::Checkpoint;
         match &mut progress.transfer {
-            Some(transfer) => transfer.ask(),
+            Some(transfer) => transfer.request_offset(),
             None => self.open_checkpoint(to, false),
         }
     }
 
     fn open_checkpoint(&mut self, to: NodeId, verify: bool) {
-        let Some(progress) = self.progress(to) else { return };
+        let Some(progress) = self.progress_mut(to) else { return };
         let is_reading = progress.transfer.is_some_and(|transfer| transfer.is_reading);
         progress.transfer = Some(Transfer { is_reading, ..Transfer::opening() });
         self.outputs.push(Output::OpenCheckpoint { to: self.read_for(to), verify });
     }
 
-    pub(super) fn checkpoint_opened(&mut self, to: NodeId, checkpoint: Option<Checkpoint>) {
+    pub(super) fn on_checkpoint_opened(&mut self, to: NodeId, checkpoint: Option<Checkpoint>) {
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.round;
         let Some(progress) = leader.followers.get_mut(&to) else { return };
@@ -209,9 +210,9 @@ impl Replica {
         }
     }
 
-    pub(super) fn checkpoint_read(&mut self, to: NodeId, index: Index, offset: u64, bytes: Option<Bytes>) {
+    pub(super) fn on_checkpoint_read(&mut self, to: NodeId, index: Index, offset: u64, bytes: Option<Bytes>) {
         let term = self.hard_state.term;
-        let Some(progress) = self.progress(to) else { return };
+        let Some(progress) = self.progress_mut(to) else { return };
         let flow = progress.flow;
         let Some(transfer) = &mut progress.transfer else { return };
         transfer.is_reading = false;
@@ -236,8 +237,8 @@ impl Replica {
 
     /// Sends a newer checkpoint instead of the current one, because the log no longer has all entries after
     /// the current one.
-    pub(super) fn checkpoint_superseded(&mut self, to: NodeId) {
-        let Some(progress) = self.progress(to) else { return };
+    pub(super) fn on_checkpoint_superseded(&mut self, to: NodeId) {
+        let Some(progress) = self.progress_mut(to) else { return };
         // A transfer that has not opened its checkpoint yet has nothing to replace.
         if progress.transfer.is_none_or(|transfer| transfer.checkpoint.is_none()) {
             return;
@@ -250,7 +251,7 @@ impl Replica {
     }
 
     pub(super) fn receive_checkpoint_ack(&mut self, now: Time, from: Member, ack: &CheckpointAck) {
-        let Some(progress) = self.current_follower(now, from, ack.term) else { return };
+        let Some(progress) = self.progress_of_sender(now, from, ack.term) else { return };
         let from = from.node;
         let round = progress.note_answer(now, ack.round);
         let flow = progress.flow;
@@ -291,7 +292,7 @@ impl Replica {
         }
     }
 
-    fn progress(&mut self, node: NodeId) -> Option<&mut Progress> {
+    fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
         match &mut self.role {
             Role::Leader(leader) => leader.followers.get_mut(&node),
             _ => None,
@@ -361,7 +362,7 @@ mod tests {
     fn nothing_is_sent_before_the_question_is_answered() {
         let mut transfer = transfer(1000);
         send(&mut transfer, Time::ZERO, 0);
-        transfer.ask();
+        transfer.request_offset();
         assert_eq!(transfer.next_read(Time::ZERO, 0), None);
         transfer.question_round = Some(7);
         transfer.note_received_bytes(1000, 6);

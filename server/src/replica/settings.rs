@@ -88,8 +88,8 @@ pub struct Recovered {
 impl Recovered {
     /// The consecutive terms up to `led` that this node has led. No other node can have led between them.
     pub(super) fn terms_led(&self) -> RangeInclusive<Term> {
-        let since = if self.led_since == 0 { self.led } else { self.led_since };
-        since..=self.led
+        let first_term = if self.led_since == 0 { self.led } else { self.led_since };
+        first_term..=self.led
     }
 }
 

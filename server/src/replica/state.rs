@@ -45,7 +45,7 @@ impl Replica {
 
     /// Whether this node's outgoing connection leads to a replica that has the member's node number, but
     /// another data directory.
-    pub(crate) fn is_linked_to_another(&self, member: Member) -> bool {
+    pub(crate) fn is_linked_to_other_incarnation(&self, member: Member) -> bool {
         self.connected_peers.get(&member.node).is_some_and(|incarnation| *incarnation != member.incarnation)
     }
 
@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// The entry with which this node's leadership began; 0 if this node does not lead.
-    pub(crate) fn first_of_leadership(&self) -> Index {
+    pub(crate) fn leadership_start_index(&self) -> Index {
         match &self.role {
             Role::Leader(leader) => leader.first_of_term,
             _ => 0,
@@ -115,8 +115,9 @@ impl Replica {
     /// The replicas known to hold an entry durably. This node is one of them if it holds the entry.
     pub fn holders(&self, index: Index) -> NodeSet {
         let own_node = (self.log.durable() >= index && self.counts_itself()).then_some(self.settings.node);
-        let others = self.followers().filter(|(_, progress)| progress.voting && progress.durable >= index);
-        others.map(|(node, _)| node).chain(own_node).collect()
+        let holding_followers =
+            self.followers().filter(|(_, progress)| progress.voting && progress.durable >= index);
+        holding_followers.map(|(node, _)| node).chain(own_node).collect()
     }
 
     /// What the leader knows of each follower; empty if this node does not lead.
@@ -141,9 +142,10 @@ impl Replica {
     /// answered within the election timeout, and all entries that it lacks are still in the leader's memory.
     pub fn reachable(&self, now: Time) -> u8 {
         let timeout = self.settings.election_timeout;
-        let counts = |progress: &Progress| progress.voting && progress.is_reachable(now, timeout);
-        let others = self.followers().filter(|(_, progress)| counts(progress)).count() as u8;
-        u8::from(self.counts_itself()) + others
+        let is_reachable_voter = |progress: &Progress| progress.voting && progress.is_reachable(now, timeout);
+        let follower_count =
+            self.followers().filter(|(_, progress)| is_reachable_voter(progress)).count() as u8;
+        u8::from(self.counts_itself()) + follower_count
     }
 
     /// The index of the first entry that is in memory.

@@ -56,17 +56,17 @@ pub(super) struct GroupSet(u64);
 
 /// The last change of the members that a node knows to be committed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct KnownMembers {
+pub(super) struct CommittedChange {
     index: Index,
     /// The change was committed in this term or in an earlier one. This need not be the term of its entry: a
     /// later leader may have committed it (Raft, figure 8).
     pub(super) term: Term,
 }
 
-impl KnownMembers {
+impl CommittedChange {
     /// Notes the last change in `members` that is known to be committed. `term` is the node's current term.
     pub(super) fn of(members: &Membership, term: Term) -> Self {
-        Self { index: members.last_committed(0), term }
+        Self { index: members.changes_committed_through(0), term }
     }
 }
 
@@ -96,7 +96,7 @@ impl Voters {
 
 impl Voting {
     pub(super) fn of(members: &Membership, commit: Index, settings: &Settings) -> Self {
-        let voters = |index| {
+        let voters_at = |index| {
             let roster = members.roster(index);
             let nodes = roster.voters().iter().map(|member| member.node).collect();
             let is_replaced = |member: &&Member| {
@@ -106,42 +106,52 @@ impl Voting {
                 roster.voters().iter().filter(is_replaced).map(|member| member.node).collect();
             Voters { nodes, replaced_nodes, quorums: roster.quorums(settings.quorums), last: index }
         };
-        let changes = members.changes_after(members.last_committed(commit));
-        let mut pending: SmallVec<_> = changes.map(|change| (change, voters(change - 1))).collect();
+        let changes = members.changes_after(members.changes_committed_through(commit));
+        let mut pending: SmallVec<_> = changes.map(|change| (change, voters_at(change - 1))).collect();
         if is_on(Mutant::SecondChangeTooEarly) {
             pending = pending.pop().into_iter().collect();
         }
         let is_unsettled = !members.is_settled(commit);
         let mut nodes = members.roster(Index::MAX).nodes(settings.nodes);
         // Removed nodes stay connected until the change has settled, so that they learn of it (R27).
-        for former in members.former_roster_indexes(commit) {
-            members.roster(former).nodes(settings.nodes).iter().for_each(|node| nodes.insert(node));
+        for roster_index in members.former_roster_indexes(commit) {
+            members.roster(roster_index).nodes(settings.nodes).iter().for_each(|node| nodes.insert(node));
         }
-        Self { newest: voters(Index::MAX), pending, nodes, is_unsettled }
+        Self { newest: voters_at(Index::MAX), pending, nodes, is_unsettled }
     }
 
     /// The groups of voting members that each need a quorum: first the newest members, then those before each
     /// uncommitted change.
-    pub(super) fn all(&self) -> impl Iterator<Item = Voters> {
+    pub(super) fn groups_newest_first(&self) -> impl Iterator<Item = Voters> {
         std::iter::once(self.newest).chain(self.pending.iter().rev().map(|(_, voters)| *voters))
     }
 
     /// Whether a new entry could be committed without these nodes, if the others have their newest directories.
-    pub(super) fn commits_without(&self, nodes: NodeSet) -> bool {
+    pub(super) fn can_commit_without(&self, absent_nodes: NodeSet) -> bool {
         let has_enough = |voters: Voters, needed: u8| {
-            voters.nodes.without(nodes.union(voters.replaced_nodes)).len() >= needed.into()
+            voters.nodes.without(absent_nodes.union(voters.replaced_nodes)).len() >= needed.into()
         };
         // A commit needs n of the newest members, and r of each group (R27).
         has_enough(self.newest, self.newest.quorums.quorum())
-            && self.all().all(|voters| has_enough(voters, voters.quorums.read_quorum()))
+            && self.groups_newest_first().all(|voters| has_enough(voters, voters.quorums.read_quorum()))
     }
 
     /// How many votes are left without these nodes, and how many an election needs; `None` if they are enough.
-    pub(super) fn vote_shortfall(&self, nodes: NodeSet) -> Option<(u8, u8)> {
+    pub(super) fn vote_shortfall_without(&self, absent_nodes: NodeSet) -> Option<(u8, u8)> {
         let vote_counts = self
-            .all()
-            .map(|voters| (voters.nodes.without(nodes).len() as u8, voters.quorums.election_quorum()));
+            .groups_newest_first()
+            .map(|voters| (voters.nodes.without(absent_nodes).len() as u8, voters.quorums.election_quorum()));
         vote_counts.into_iter().find(|(have, need)| have < need && !is_on(Mutant::HandOverWithoutVoters))
+    }
+
+    /// Whether the other nodes have enough votes to elect a leader.
+    pub(super) fn can_elect_without(&self, absent_nodes: NodeSet) -> bool {
+        self.vote_shortfall_without(absent_nodes).is_none()
+    }
+
+    /// Whether these nodes have enough votes to elect a leader.
+    pub(super) fn is_election_quorum(&self, nodes: NodeSet) -> bool {
+        self.can_elect_without(self.nodes.without(nodes))
     }
 }
 
@@ -157,12 +167,13 @@ impl Replica {
     /// least a quorum is assumed, as every committed entry has that many. While the quorum changes, the lower
     /// one counts.
     pub fn survivable_losses(&self, holders: u8) -> u8 {
-        let newest = self.quorums();
-        let earlier = || self.voting.pending.iter().map(|(_, voters)| voters.quorums);
-        let copies = earlier().map(Quorums::quorum).fold(newest.quorum(), u8::min).max(holders);
-        earlier()
+        let newest_quorums = self.quorums();
+        let earlier_quorums = || self.voting.pending.iter().map(|(_, voters)| voters.quorums);
+        let copies =
+            earlier_quorums().map(Quorums::quorum).fold(newest_quorums.quorum(), u8::min).max(holders);
+        earlier_quorums()
             .map(|quorums| quorums.survivable_losses(copies))
-            .fold(newest.survivable_losses(copies), u8::min)
+            .fold(newest_quorums.survivable_losses(copies), u8::min)
     }
 
     /// This node and all nodes to which it connects: the members, and removed nodes that may not know yet
@@ -178,7 +189,7 @@ impl Replica {
 
     /// The voting members among which quorums are counted now.
     pub(super) fn voters(&self) -> impl Iterator<Item = Voters> {
-        self.voting.all()
+        self.voting.groups_newest_first()
     }
 
     /// Puts a change of the members into effect, and tells the caller to store the members (R26).
@@ -186,15 +197,15 @@ impl Replica {
         self.voting = Voting::of(&self.members, self.log.commit(), &self.settings);
         // The term moves only with a newly committed change, because the lowest bound lets this node vote for the
         // most candidates (R8).
-        if self.members.last_committed(0) != self.known_members.index {
-            self.known_members = KnownMembers::of(&self.members, self.hard_state.term);
+        if self.members.changes_committed_through(0) != self.committed_change.index {
+            self.committed_change = CommittedChange::of(&self.members, self.hard_state.term);
         }
         self.update_followers();
         self.outputs.push(Output::Members(self.members.clone()));
     }
 
     /// Stops talking to removed nodes once all members that can be elected know the new configuration.
-    pub(super) fn notice_settled(&mut self) {
+    pub(super) fn apply_membership_if_settled(&mut self) {
         if self.voting.is_unsettled && self.members.is_settled(self.log.commit()) {
             self.apply_membership();
         }
@@ -204,9 +215,9 @@ impl Replica {
     pub(super) fn groups_of(&self, member: Member) -> GroupSet {
         let changes = self.voting.pending.iter().map(|(change, _)| *change);
         // Each group lasts until just before the next change, and the newest has no end.
-        let ends = changes.map(|change| change - 1).chain([Index::MAX]).enumerate();
+        let group_ends = changes.map(|change| change - 1).chain([Index::MAX]).enumerate();
         let is_member = |(_, end): &(usize, Index)| self.members.has_at(*end, member);
-        GroupSet(ends.filter(is_member).fold(0, |groups, (group, _)| groups | 1 << group.min(63)))
+        GroupSet(group_ends.filter(is_member).fold(0, |groups, (group, _)| groups | 1 << group.min(63)))
     }
 
     /// Whether every election needs the vote of every voting member, and so the vote of this node.
@@ -222,23 +233,23 @@ impl Replica {
     /// unanimously, and this node is one of them.
     pub(super) fn is_needed_until_own_change(&self, terms_led: &RangeInclusive<Term>) -> bool {
         let own_node = self.settings.node;
-        let is_own = |(change, _): &(Index, Voters)| {
+        let is_own_change = |(change, _): &(Index, Voters)| {
             self.log.terms().term(*change).is_some_and(|term| terms_led.contains(&term))
         };
-        self.voting.pending.first().is_some_and(|(_, before)| before.need_vote_of(own_node))
-            && self.voting.pending.iter().all(is_own)
+        self.voting.pending.first().is_some_and(|(_, old_voters)| old_voters.need_vote_of(own_node))
+            && self.voting.pending.iter().all(is_own_change)
     }
 
     /// Whether these nodes could commit the last change, if it is not committed yet.
-    pub(super) fn could_commit_change(&self, reachable: NodeSet) -> bool {
-        self.voting.newest.count_among(reachable) >= usize::from(self.quorums().quorum())
-            && self
-                .voters()
-                .all(|voters| voters.count_among(reachable) >= usize::from(voters.quorums.read_quorum()))
+    pub(super) fn could_commit_change(&self, reachable_nodes: NodeSet) -> bool {
+        self.voting.newest.count_among(reachable_nodes) >= usize::from(self.quorums().quorum())
+            && self.voters().all(|voters| {
+                voters.count_among(reachable_nodes) >= usize::from(voters.quorums.read_quorum())
+            })
     }
 
     /// The number of changes of the members that are not known to be committed.
-    pub(super) fn pending_changes(&self) -> usize {
+    pub(super) fn pending_change_count(&self) -> usize {
         self.voting.pending.len()
     }
 
@@ -253,7 +264,7 @@ impl Replica {
     /// change to or from a quorum of 1, it sends only durable entries. The reason is that after a crash this
     /// node may be the only one that can be elected, and a follower with a longer log would not vote for it.
     /// During a leadership transfer, the leader does not wait for its disk, which may be full.
-    pub(super) fn last_to_send(&self) -> Index {
+    pub(super) fn last_sendable_index(&self) -> Index {
         let is_changing = !self.voting.pending.is_empty();
         let has_quorum_of_1 = || self.voters().any(|voters| voters.quorums.quorum() == 1);
         match is_changing && has_quorum_of_1() && !self.needs_every_vote() && !self.is_handing_over() {
@@ -281,17 +292,18 @@ impl Replica {
         let common_index = self.log.terms().last_of(last_term).min(last_index);
         // This node's log may have no entry of the candidate's last term. The candidate still has the changes
         // of the members if that term began after they were committed.
-        let has_members = common_index >= self.members.last_committed(self.log.commit())
-            || last_term > self.members_committed_by();
-        (last_term, last_index) >= self.voting_position() || self.counts_in_no_quorum() && has_members
+        let has_committed_changes = common_index >= self.members.changes_committed_through(self.log.commit())
+            || last_term > self.members_commit_term_max();
+        (last_term, last_index) >= self.voting_position()
+            || self.counts_in_no_quorum() && has_committed_changes
     }
 
     /// An upper bound for the term in which the last committed change of the members was committed. It is the
     /// lower of two terms: the term in which this node learned of the commit, and the term of the log entry
     /// that records the commit, if there is one.
-    fn members_committed_by(&self) -> Term {
+    fn members_commit_term_max(&self) -> Term {
         let settle_term = self.members.settle_entry().and_then(|index| self.log.terms().term(index));
-        settle_term.unwrap_or(Term::MAX).min(self.known_members.term)
+        settle_term.unwrap_or(Term::MAX).min(self.committed_change.term)
     }
 
     /// Whether this node counts in no quorum: it is not a voting member, either before or after the

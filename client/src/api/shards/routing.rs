@@ -165,7 +165,7 @@ impl Routing {
             if let Some(Ok(delay)) = within(Timer::after(pause), wanted.recv()).await {
                 Timer::after(delay).await;
             }
-            if !self.ask_shards(&mut asked).await && home.settings.discovers {
+            if !self.ask_shards(&mut asked).await && home.settings.is_discovery_enabled {
                 self.ask_named(&home).await;
             }
             Timer::after(REFRESH_PAUSE).await;
@@ -201,9 +201,13 @@ impl Routing {
             (has_own || report.cluster == own).then(|| self.router.learn(map))
         };
         let beside = |server| {
-            home.start_beside(|settings| Settings { servers: vec![server], cluster_id: None, ..settings })
+            home.start_for_cluster(|settings| Settings {
+                servers: vec![server],
+                cluster_id: None,
+                ..settings
+            })
         };
-        let others: Vec<_> = home.outsiders().into_iter().map(beside).collect();
+        let others: Vec<_> = home.foreign_servers().into_iter().map(beside).collect();
         let asked = others.iter().map(|other| &other.shared).chain([home]).cloned().map(ask).collect();
         join_all(asked).await;
     }

@@ -44,7 +44,12 @@ async fn inspect_all(client: &Client, shard: &Seen) -> (ShardId, Vec<Result<Insp
     let mut calls = Vec::new();
     for address in shard.report.addresses.chunks(1) {
         let (servers, cluster_id) = (address.to_vec(), Some(shard.report.cluster));
-        let node = client.changed(|settings| Settings { servers, cluster_id, discovers: false, ..settings });
+        let node = client.changed(|settings| Settings {
+            servers,
+            cluster_id,
+            is_discovery_enabled: false,
+            ..settings
+        });
         calls.push(unless_closed(address, inspect(node.with_deadline(GRACE_MAX))));
     }
     (shard.shard(), join_all(calls).await)

@@ -18,7 +18,7 @@ impl Drop for BriefLink {
 
 impl Call<'_> {
     /// Sends a request to the server of `listed_link`, over a connection of its own.
-    pub(super) async fn ask_briefly(
+    pub(super) async fn ask_on_brief_link(
         &mut self,
         listed_link: &Arc<Link>,
         operation: &impl Outgoing,

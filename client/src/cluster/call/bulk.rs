@@ -1,4 +1,4 @@
-//! [`Bulk`]: when a call of bulk work gives up, such as a batch of an import, or a page of a move.
+//! [`BulkTimeout`]: when a call of bulk work gives up, such as a batch of an import, or a page of a move.
 //!
 //! Such a call may wait behind others, or need long on a thin link. So its timeout counts from the last *progress*: a
 //! result of any bulk call at this cluster, or a part of a long message that arrives. It stays one call all the time,
@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use quorate_protocol::response::Refusal;
 
-use super::Pending;
+use super::PendingRequest;
 use crate::cluster::backoff;
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{BYTE_TIME, Link};
+use crate::cluster::link::{Link, TIME_PER_BYTE_MAX};
 use crate::cluster::shared::Shared;
 use crate::model::reply::Answer;
 use crate::runtime::{self, Timer};
@@ -30,7 +30,7 @@ const ANSWER_TIMEOUTS: u32 = 2;
 const PAUSES_PER_TIMEOUT: u32 = 4;
 
 #[derive(Clone, Copy)]
-pub(super) struct Bulk {
+pub(super) struct BulkTimeout {
     started_at: Instant,
     /// When the leader has last answered with back pressure, or else when the call began.
     back_pressure_at: Instant,
@@ -40,11 +40,11 @@ pub(super) struct Bulk {
     progress_timeout: Duration,
 }
 
-impl Bulk {
+impl BulkTimeout {
     #[cold]
     pub(super) fn new(timeout: Duration, request_bytes: usize) -> Box<Self> {
         let now = runtime::now();
-        let progress_timeout = timeout + BYTE_TIME * request_bytes as u32;
+        let progress_timeout = timeout + TIME_PER_BYTE_MAX * request_bytes as u32;
         Box::new(Self { started_at: now, back_pressure_at: now, try_started_at: now, progress_timeout })
     }
 
@@ -88,7 +88,7 @@ impl Bulk {
 }
 
 /// Ends a try that has stalled, as if its deadline had passed.
-pub(super) fn expire(pending: &Pending) -> Answer {
+pub(super) fn expire(pending: &PendingRequest) -> Answer {
     // Only a request that never left the client is certain to have had no effect.
     if pending.withdraw() { Answer::LateUnsent } else { Answer::LateSent { silent: true } }
 }

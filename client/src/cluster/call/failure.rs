@@ -7,7 +7,7 @@ use quorate_protocol::handshake::HelloRefusal;
 use quorate_protocol::response::{Refusal, SessionError};
 
 use super::{Call, Policy, Target, opening};
-use crate::cluster::backoff::{self, Pauses};
+use crate::cluster::backoff::{self, RetryPauses};
 use crate::cluster::link::Link;
 use crate::cluster::retry::{RetryDecision, RetryPolicy, TryFailure};
 use crate::cluster::route::Route;
@@ -49,8 +49,8 @@ impl Call<'_> {
             RetryDecision::Retry => {
                 // This check must come after `attempts` has recorded a lost connection. Otherwise a call that may have
                 // been carried out could be reported as refused.
-                if is_disconnected && let Some(error) = self.shared.refused_by_all() {
-                    return Err(self.attempts.or_unknown(error));
+                if is_disconnected && let Some(error) = self.shared.error_if_all_refused() {
+                    return Err(self.attempts.error_or_unknown(error));
                 }
                 let pause = self.next_pause(is_overloaded, changes_server)?;
                 self.pause_or_end(pause).await?;
@@ -93,8 +93,8 @@ impl Call<'_> {
             {
                 return Err(Error::Unreachable(error.text()));
             }
-            Answer::LateUnsent => return Err(self.out_of_time()),
-            Answer::Closed => return Err(self.attempts.or_unknown(Error::Closed)),
+            Answer::LateUnsent => return Err(self.timeout_error()),
+            Answer::Closed => return Err(self.attempts.error_or_unknown(Error::Closed)),
             Answer::Refused(refusal) => TryFailure::Refused(refusal),
             Answer::Uncommitted(appended) => TryFailure::Uncommitted(appended),
             Answer::Unsent(error) | Answer::Unconnected(error) => TryFailure::Unsent(error),
@@ -146,9 +146,9 @@ impl Call<'_> {
     /// too, a read may go to any replica again.
     fn update_target(&mut self, failed_link: &Arc<Link>) {
         // Without discovery, such a read must stay with the servers that the caller has named.
-        if self.shared.settings.discovers {
-            self.leader_failed |= Arc::ptr_eq(failed_link, &self.shared.leader_link());
-            self.target = if self.leader_failed { self.policy.target() } else { Target::Leader };
+        if self.shared.settings.is_discovery_enabled {
+            self.has_leader_failed |= Arc::ptr_eq(failed_link, &self.shared.leader_link());
+            self.target = if self.has_leader_failed { self.policy.target() } else { Target::Leader };
         }
     }
 
@@ -177,7 +177,7 @@ impl Call<'_> {
         };
         // The pause also estimates how long the request would queue again, so the call needs that time twice.
         if time_left <= 2 * pause {
-            return Err(self.out_of_time());
+            return Err(self.timeout_error());
         }
         Ok(pause)
     }
@@ -185,11 +185,12 @@ impl Call<'_> {
     /// Ends a call that was refused, if the answer to another try could come too late.
     fn check_time_for_retry(&self) -> Result<(), Error> {
         // A late answer would turn a refusal into an unknown outcome. Other calls lose nothing by trying.
-        let is_unapplied_change = self.policy.retry() != RetryPolicy::Harmless && !self.attempts.is_unknown();
+        let is_unapplied_change =
+            self.policy.retry_policy() != RetryPolicy::Harmless && !self.attempts.is_outcome_unknown();
         let round_trip =
             if is_unapplied_change { self.shared.leader_link().round_trip() } else { Duration::ZERO };
         if self.was_answered && self.deadline.is_too_close(round_trip) {
-            return Err(self.out_of_time());
+            return Err(self.timeout_error());
         }
         Ok(())
     }
@@ -202,13 +203,13 @@ impl Call<'_> {
         }
     }
 
-    pub(crate) fn out_of_time(&self) -> Error {
-        self.shared.explain(self.attempts.out_of_time())
+    pub(crate) fn timeout_error(&self) -> Error {
+        self.shared.refine_error(self.attempts.timeout_error())
     }
 
-    fn pauses(&mut self) -> &mut Pauses {
+    fn pauses(&mut self) -> &mut RetryPauses {
         self.pauses.get_or_insert_with(|| {
-            Pauses::new(self.shared.settings.pause_max, self.shared.server_count()).into()
+            RetryPauses::new(self.shared.settings.pause_max, self.shared.server_count()).into()
         })
     }
 
@@ -216,10 +217,10 @@ impl Call<'_> {
     async fn pause_or_end(&mut self, pause: Duration) -> Result<(), Error> {
         // A connection that is only overdue may still succeed, and would then not explain why there is no session.
         if let Some(opening) = self.opening.filter(|_| !self.lacks_connection) {
-            opening.note_attempt_error(self.out_of_time());
+            opening.note_attempt_error(self.timeout_error());
         }
         if self.deadline.refresh() <= pause {
-            return Err(self.out_of_time());
+            return Err(self.timeout_error());
         }
         if !pause.is_zero() {
             Timer::after(pause).await;

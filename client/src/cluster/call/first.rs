@@ -42,7 +42,7 @@ impl<'a> FirstTry<'a> {
         let operation = operation(policy.stamp());
         let mut trace = CallTrace::default();
         trace.note_try(&operation, &link.address);
-        match link.exchange_now(&operation, deadline, waker) {
+        match link.try_send(&operation, deadline, waker) {
             Some(pending) => Ok(Self { pending, policy, trace }),
             // The full call meets the same obstacle again, and can wait for a slot or report the error.
             None => Err(Box::new(Call { trace, ..Call::new(shared, deadline, policy) })),

@@ -24,7 +24,7 @@ use std::task::{Context, Poll};
 use futures_lite::future;
 use quorate_protocol::request::{SessionSequence, Token};
 
-use crate::cluster::backoff::Pauses;
+use crate::cluster::backoff::RetryPauses;
 use crate::cluster::deadline::{Deadline, within};
 use crate::cluster::link::{Link, Outgoing, PendingAnswer};
 use crate::cluster::retry::{Attempts, RetryPolicy, TryFailure};
@@ -36,12 +36,12 @@ use crate::model::reply::{Answer, Reply};
 use crate::runtime;
 
 use brief::BriefLink;
-use bulk::Bulk;
+use bulk::BulkTimeout;
 pub(crate) use first::FirstTry;
 pub(crate) use progress::ProgressCall;
 pub(crate) use watch::Detail;
 
-type Pending = PendingAnswer<Arc<Link>>;
+type PendingRequest = PendingAnswer<Arc<Link>>;
 
 /// Which servers may answer a call.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,7 +78,7 @@ impl Policy<'_> {
         }
     }
 
-    fn retry(&self) -> RetryPolicy {
+    fn retry_policy(&self) -> RetryPolicy {
         match self {
             Self::Harmless(_) | Self::Brief => RetryPolicy::Harmless,
             Self::Idempotent => RetryPolicy::Idempotent,
@@ -113,18 +113,18 @@ pub(crate) struct Call<'a> {
     attempts: Attempts,
     /// The pauses between the tries of this call. `None` until the call has to pause for the first time.
     /// Boxed, as most calls never pause.
-    pauses: Option<Box<Pauses>>,
+    pauses: Option<Box<RetryPauses>>,
     /// Which servers may answer the next try.
     target: Target,
     /// Whether a try at the leader has failed.
-    leader_failed: bool,
+    has_leader_failed: bool,
     /// Whether a server has answered a try, though with no result.
     was_answered: bool,
     /// Whether the last try has got no connection in time.
     lacks_connection: bool,
     brief_links: Vec<BriefLink>,
     /// The requests that are still open at silent servers.
-    unanswered_requests: Vec<Pending>,
+    unanswered_requests: Vec<PendingRequest>,
     /// The link to the server for which this read has waited, because there was no connection or no capacity for
     /// more requests. That server can take the read now, so the next try goes there.
     preferred_link: Option<Arc<Link>>,
@@ -134,9 +134,9 @@ pub(crate) struct Call<'a> {
     /// the session.
     opening: Option<&'a Opening>,
     /// How a [`FirstTry`] has ended, until the call has handled that.
-    first_try: Option<Box<(Pending, Answer)>>,
+    first_try: Option<Box<(PendingRequest, Answer)>>,
     /// Only for a call of bulk work, from its first try on.
-    bulk: Option<Box<Bulk>>,
+    bulk: Option<Box<BulkTimeout>>,
     trace: CallTrace,
 }
 
@@ -149,11 +149,11 @@ impl<'a> Call<'a> {
         Self {
             shared,
             deadline,
-            attempts: Attempts::new(policy.retry()),
+            attempts: Attempts::new(policy.retry_policy()),
             policy,
             pauses: None,
             target,
-            leader_failed: false,
+            has_leader_failed: false,
             was_answered: false,
             lacks_connection: false,
             brief_links: Vec::new(),
@@ -211,7 +211,7 @@ impl<'a> Call<'a> {
             // The rare paths are boxed, so that the future stays small for calls that succeed at once.
             let answer = match self.policy {
                 Policy::Brief if !link.is_connected() => {
-                    Box::pin(self.ask_briefly(&link, operation.borrow())).await
+                    Box::pin(self.ask_on_brief_link(&link, operation.borrow())).await
                 }
                 _ => self.ask(&mut link, operation.borrow()).await,
             };
@@ -252,7 +252,7 @@ impl<'a> Call<'a> {
     /// asked earlier has a result first, `link` becomes that one's.
     async fn ask(&mut self, link: &mut Arc<Link>, operation: &impl Outgoing) -> Result<Answer, Error> {
         // A change that must not be repeated keeps waiting for its open request, whichever server was chosen.
-        let may_repeat = self.policy.retry() != RetryPolicy::Never;
+        let may_repeat = self.policy.retry_policy() != RetryPolicy::Never;
         let open_request = self
             .unanswered_requests
             .iter()
@@ -293,7 +293,8 @@ impl<'a> Call<'a> {
         if !self.deadline.is_bulk {
             return Some(self.deadline);
         }
-        let bulk = self.bulk.get_or_insert_with(|| Bulk::new(self.deadline.timeout, operation.data_bytes()));
+        let bulk =
+            self.bulk.get_or_insert_with(|| BulkTimeout::new(self.deadline.timeout, operation.data_bytes()));
         bulk.begin_try(self.shared, self.deadline)
     }
 
@@ -316,7 +317,7 @@ impl<'a> Call<'a> {
     }
 
     /// Lets the next try choose a server again. The request at the silent one stays open if it may have been sent.
-    fn handle_silence(&mut self, pending: Pending) {
+    fn handle_silence(&mut self, pending: PendingRequest) {
         // An unsent request keeps its place in the queue, unless there is a better server.
         if !self.prefers_other_server(&pending.link) || !pending.withdraw() {
             self.unanswered_requests.push(pending);
@@ -327,19 +328,21 @@ impl<'a> Call<'a> {
     fn prefers_other_server(&mut self, silent_link: &Arc<Link>) -> bool {
         self.deadline.refresh();
         self.target = self.policy.target();
-        let next = self.choose_link();
-        let is_other = !Arc::ptr_eq(&next, silent_link);
+        let next_link = self.choose_link();
+        let is_other_server = !Arc::ptr_eq(&next_link, silent_link);
         // Choosing again could give a read a different replica.
-        self.preferred_link = Some(next);
-        is_other
+        self.preferred_link = Some(next_link);
+        is_other_server
     }
 
     /// Handles an error that kept a try from being sent. Usually the call ends with this error. There is one
     /// exception: if too many calls are in flight, a write that may already have happened is tried again.
     fn handle_send_error(&self, error: Error) -> Result<Answer, Error> {
         match (error, &self.policy) {
-            (Error::InFlight, Policy::ExactlyOnce(_)) if self.attempts.is_unknown() => Ok(Answer::Full),
-            (error, _) => Err(self.attempts.or_unknown(error)),
+            (Error::InFlight, Policy::ExactlyOnce(_)) if self.attempts.is_outcome_unknown() => {
+                Ok(Answer::Full)
+            }
+            (error, _) => Err(self.attempts.error_or_unknown(error)),
         }
     }
 

@@ -115,7 +115,7 @@ async fn wait_for_slot<'a>(
             OpeningTask::spawn(shared, ack_level, opening.clone(), *deadline, runtime::elapsed(started_at));
         }
         let is_in_time = wait_for_change(session_changed, deadline).await;
-        if let Some(error) = opening.failure() {
+        if let Some(error) = opening.final_error() {
             return Err(error.clone());
         }
         // A new task has no error yet, and that of its predecessor says more than a timeout.

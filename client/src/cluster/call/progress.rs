@@ -3,7 +3,7 @@
 use quorate_protocol::request::SessionSequence;
 
 use super::Call;
-use crate::cluster::link::{Answers, Outgoing, Part, Parts};
+use crate::cluster::link::{AnswerMode, Outgoing, Part, Parts};
 use crate::model::error::{Appended, Error};
 use crate::model::reply::{Answer, Reply};
 
@@ -50,7 +50,7 @@ impl<'a> ProgressCall<'a> {
     async fn send(&mut self, operation: &impl Outgoing) -> Result<(), Error> {
         let link = self.call.choose_link();
         self.call.trace.note_try(operation, &link.address);
-        let answer = match link.open(operation, self.call.deadline, Answers::Progress).await {
+        let answer = match link.open(operation, self.call.deadline, AnswerMode::Progress).await {
             Ok(Ok(parts)) => {
                 self.parts = Some(parts);
                 return Ok(());

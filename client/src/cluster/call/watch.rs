@@ -10,7 +10,7 @@ use quorate_protocol::{Index, extension};
 
 use super::Call;
 use crate::cluster::deadline::within;
-use crate::cluster::link::{Answers, Link, Outgoing, Part, Parts};
+use crate::cluster::link::{AnswerMode, Link, Outgoing, Part, Parts};
 use crate::model::error::Error;
 use crate::model::reply::{Answer, Reply};
 use crate::runtime::Timer;
@@ -91,23 +91,23 @@ impl Call<'_> {
         operation: &impl Outgoing,
     ) -> Result<Result<(Parts, Reply), Answer>, Error> {
         let deadline = self.deadline;
-        let mut parts = match link.open(operation, deadline, Answers::Watch).await? {
+        let mut parts = match link.open(operation, deadline, AnswerMode::Watch).await? {
             Ok(parts) => parts,
             Err(answer) => return Ok(Err(answer)),
         };
         // The link gives a watch no deadline, so the wait for the first answer needs its own timer.
-        let until = parts.end_of_wait(deadline);
-        let first = loop {
-            match within(Timer::at(until), parts.next()).await {
+        let wait_deadline = parts.wait_deadline(deadline);
+        let first_part = loop {
+            match within(Timer::at(wait_deadline), parts.next()).await {
                 Some(Part::Last(Answer::Silent)) if !self.prefers_other_server(link) => {}
-                first => break first,
+                first_part => break first_part,
             }
         };
         self.deadline.refresh();
-        Ok(match first {
+        Ok(match first_part {
             Some(Part::Reply(reply)) => Ok((parts, reply)),
             Some(Part::Last(answer)) => Err(answer),
-            None => Err(parts.out_of_time()),
+            None => Err(parts.timeout_answer()),
         })
     }
 
@@ -121,15 +121,16 @@ impl Call<'_> {
     ) -> Result<Arc<Link>, Error> {
         let may_have_history = |link: &Link| !missing_history.replicas.contains(&link.server_index);
         let is_eligible = |link: &Link| link.accepts_watch() && may_have_history(link);
-        let is_next = |link: &Link| is_eligible(link) && !asked_replicas.contains(&link.server_index);
+        let is_untried_candidate =
+            |link: &Link| is_eligible(link) && !asked_replicas.contains(&link.server_index);
         let link = self.choose_link();
         // A replica that was only slow to connect has not been asked yet.
         let has_connected = self.lacks_connection && link.is_connected();
-        if is_next(&link) || has_connected && is_eligible(&link) {
+        if is_untried_candidate(&link) || has_connected && is_eligible(&link) {
             return Ok(link);
         }
-        let next = self.shared.readable_link(is_next);
-        match (&next, &missing_history.error) {
+        let untried_link = self.shared.find_reader_link(is_untried_candidate);
+        match (&untried_link, &missing_history.error) {
             (Some(_), _) => {}
             // A replica that is cut off or gone may never say whether it has the changes.
             (None, Some(lost @ Error::Refused(Refusal::HistoryLost { .. }))) if detail == Detail::Current => {
@@ -138,11 +139,13 @@ impl Call<'_> {
             // Every eligible replica has had its turn, and their failures may have been temporary.
             (None, _) => asked_replicas.clear(),
         }
-        let other = next.or_else(|| self.shared.readable_link(is_eligible));
+        let eligible_link = untried_link.or_else(|| self.shared.find_reader_link(is_eligible));
         // The history is lost only if no replica may have it. Otherwise those that may are at their limit of watches.
-        other.ok_or_else(|| match (&missing_history.error, self.shared.readable_link(may_have_history)) {
-            (Some(error), None) => error.clone(),
-            _ => Error::TooManyWatches,
+        eligible_link.ok_or_else(|| {
+            match (&missing_history.error, self.shared.find_reader_link(may_have_history)) {
+                (Some(error), None) => error.clone(),
+                _ => Error::TooManyWatches,
+            }
         })
     }
 }
@@ -158,7 +161,7 @@ struct MissingHistory {
     stuck_replica: Option<usize>,
     /// The refusal of the replica with the longest history.
     error: Option<Error>,
-    oldest: Index,
+    oldest_index: Index,
 }
 
 impl MissingHistory {
@@ -175,8 +178,8 @@ impl MissingHistory {
         if matches!(refusal, Refusal::HistoryLost { .. }) {
             self.replicas.extend(self.stuck_replica.take());
         }
-        if self.error.is_none() || oldest < self.oldest {
-            self.oldest = oldest;
+        if self.error.is_none() || oldest < self.oldest_index {
+            self.oldest_index = oldest;
             self.error = Some(Error::Refused(refusal.clone()));
         }
         true

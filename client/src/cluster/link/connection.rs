@@ -24,11 +24,11 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
-use super::handshake::{ConnectError, Connected, Connector, check_serves};
+use super::handshake::{ConnectError, Connected, Connector, check_serves_keys};
 use super::liveness::{NO_ANSWER, ServerState};
-use super::tls::Channel;
+use super::tls::TlsChannel;
 use super::upkeep::NO_LONGER_USED;
-use super::{ConnectionState, DEADLINE_GRAIN, Link};
+use super::{ConnectionState, DEADLINE_TOLERANCE, Link};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::trace;
 use crate::model::error::{Error, LinkError, is_permanent};
@@ -71,10 +71,10 @@ pub(crate) trait Listener {
     fn on_loss(&self, refusal: Option<Error>);
 }
 
-/// Runs the connection to one server until the link accepts no further calls. The `first` connection may exist
+/// Runs the connection to one server until the link accepts no further calls. `first_connection` may exist
 /// already.
-pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: Option<Connected>) {
-    let mut deadlines = Deadlines::new(link.clone());
+pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_connection: Option<Connected>) {
+    let mut deadlines = DeadlineTimer::new(link.clone());
     let mut backoff = Backoff::new(link.settings.pause_max);
     // What the server has answered to the last attempt says more than that it has not answered this one yet.
     let has_answered = AtomicBool::new(false);
@@ -88,7 +88,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
         // A handshake of an earlier attempt may still end while no call waits. Its result saves a new attempt.
         let mut late_result = None;
         let late_handshake = async {
-            late_result = Some(match first.take() {
+            late_result = Some(match first_connection.take() {
                 Some(connected) => Ok(connected),
                 None => connector.next_result().await,
             });
@@ -97,7 +97,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
         if !future::or(late_handshake, deadlines.wait_for_call()).await {
             return;
         }
-        let connected = async {
+        let connect = async {
             let mut connected = match late_result {
                 Some(result) => result?,
                 None => connector.connect().await?,
@@ -106,13 +106,13 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first: O
             // The first welcome binds the client to a cluster. While another one may be available, the client must not
             // choose one that serves no key.
             if listener.may_choose_other_cluster(&connected.welcome) {
-                check_serves(&mut connected, &link.settings).await?;
+                check_serves_keys(&mut connected, &link.settings).await?;
             }
             listener.on_welcome(&connected.welcome)?;
             Ok(connected)
         };
         // Waiting calls must time out during the handshake, too, so that they can try other servers.
-        match future::or(async { Some(connected.await) }, deadlines.enforce_until_finished()).await {
+        match future::or(async { Some(connect.await) }, deadlines.enforce_until_finished()).await {
             None => return,
             Some(Ok(connected)) => {
                 trace::connected(&link.address, connected.welcome.node);
@@ -189,7 +189,7 @@ struct Connection<'a> {
     link: &'a Link,
     socket: Box<dyn Socket>,
     /// The encryption of the connection; `None` without TLS.
-    channel: Option<Channel>,
+    tls: Option<TlsChannel>,
     /// Frames that were queued by calls and taken for sending. The socket has taken the first `written_bytes`
     /// bytes.
     output: Vec<u8>,
@@ -221,7 +221,7 @@ impl<'a> Connection<'a> {
         Self {
             link,
             socket: connected.stream.socket,
-            channel: connected.channel,
+            tls: connected.tls,
             output: Vec::new(),
             written_bytes: 0,
             sent_offset,
@@ -242,11 +242,11 @@ impl<'a> Connection<'a> {
 
     /// Receives and sends as much as possible without waiting. Must be called each time that the task of the
     /// connection is polled. Ready with the reason once the connection has ended.
-    fn iterate(&mut self, cx: &mut Context<'_>, deadlines: &mut Deadlines) -> Poll<(EndReason, String)> {
+    fn iterate(&mut self, cx: &mut Context<'_>, deadlines: &mut DeadlineTimer) -> Poll<(EndReason, String)> {
         // Read the server's answers before checking deadlines. An answer that has already arrived then counts
         // as in time, however late this task was polled.
         let now = runtime::now();
-        if let Err(reason) = self.receive(cx, deadlines.are_due(now)) {
+        if let Err(reason) = self.receive(cx, deadlines.is_due(now)) {
             return Poll::Ready((EndReason::Broken, reason));
         }
         let (end_reason, reason) = match deadlines.poll(cx, now) {
@@ -272,12 +272,12 @@ impl<'a> Connection<'a> {
                 self.link.take_output(&mut self.output, &mut self.wakers);
                 self.wakers.drain(..).for_each(Waker::wake);
             }
-            let rest = &self.output[self.written_bytes..];
-            let write_result = match &mut self.channel {
-                None if rest.is_empty() => Ok(0),
-                None => self.socket.write(rest),
+            let unsent_bytes = &self.output[self.written_bytes..];
+            let write_result = match &mut self.tls {
+                None if unsent_bytes.is_empty() => Ok(0),
+                None => self.socket.write(unsent_bytes),
                 // Even an empty write is needed, because it flushes the bytes that are encrypted already.
-                Some(channel) => channel.write(&*self.socket, rest),
+                Some(tls) => tls.write(&*self.socket, unsent_bytes),
             };
             match write_result {
                 Ok(0) if self.output.is_empty() => return Ok(()),
@@ -330,10 +330,10 @@ impl<'a> Connection<'a> {
     /// Receives once into `input`. Returns the number of received bytes, 0 if the server has closed the
     /// connection.
     fn read(&mut self) -> io::Result<usize> {
-        if let Some(channel) = &mut self.channel {
+        if let Some(tls) = &mut self.tls {
             // The channel appends to the buffer, whereas a socket fills its unused end.
             self.input.truncate(self.filled_bytes);
-            let bytes = channel.read(&*self.socket, &mut self.input);
+            let bytes = tls.read(&*self.socket, &mut self.input);
             self.filled_bytes = self.input.len();
             return bytes;
         }
@@ -351,7 +351,7 @@ impl<'a> Connection<'a> {
         let mut parsed_bytes = 0;
         let mut state = lock(&self.link.state);
         let now = runtime::now();
-        let time = state.lanes.window_time(now);
+        let window_time = state.lanes.window_time(now);
         loop {
             let rest = &self.input[parsed_bytes..self.filled_bytes];
             let next_frame =
@@ -362,7 +362,7 @@ impl<'a> Connection<'a> {
                 // A pong without a request is the server's report that a replicator's request is still arriving.
                 Ok(Response { id: 0, outcome: Outcome::Pong }) => state.last_progress_at = now,
                 Ok(response) => {
-                    state.lanes.note_answer(response.id, frame.bytes, time);
+                    state.lanes.note_answer(response.id, frame.bytes, window_time);
                     handle_response(&mut state, response, frame.body, &mut self.wakers)?;
                 }
                 Err(error) => {
@@ -371,7 +371,7 @@ impl<'a> Connection<'a> {
                         .ok()
                         .filter(|response: &extension::Response<'_>| state.slots.is_known(response.id))
                         .ok_or_else(|| format!("the server's answer cannot be read: {error}"))?;
-                    state.lanes.note_answer(id, frame.bytes, time);
+                    state.lanes.note_answer(id, frame.bytes, window_time);
                     let is_last = outcome.is_last();
                     let reply =
                         Reply::of_extension(outcome).ok_or("the server's answer is of an unknown kind")?;
@@ -443,11 +443,11 @@ fn deliver(
 }
 
 /// Enforces the deadlines of a link's calls, and notices when the link accepts no further calls.
-struct Deadlines {
+struct DeadlineTimer {
     link: Arc<Link>,
     timer: Timer,
     /// The time for which the timer is set.
-    timer_due: Option<Instant>,
+    timer_due_at: Option<Instant>,
     /// The `receive_count` argument of a pending call to [`Listener::on_silence`].
     silence_to_report: Option<u64>,
     wakers: Vec<Waker>,
@@ -461,14 +461,14 @@ enum DeadlineCheck {
     Finished,
 }
 
-impl Deadlines {
+impl DeadlineTimer {
     fn new(link: Arc<Link>) -> Self {
-        Self { link, timer: Timer::never(), timer_due: None, silence_to_report: None, wakers: Vec::new() }
+        Self { link, timer: Timer::never(), timer_due_at: None, silence_to_report: None, wakers: Vec::new() }
     }
 
     /// Whether a deadline has passed, or it is time to check whether the server is still there.
-    fn are_due(&self, now: Instant) -> bool {
-        self.timer_due.is_some_and(|timer_due| timer_due <= now)
+    fn is_due(&self, now: Instant) -> bool {
+        self.timer_due_at.is_some_and(|timer_due_at| timer_due_at <= now)
     }
 
     /// Must be called each time that the connection's task is polled, before the task takes the queued
@@ -479,25 +479,26 @@ impl Deadlines {
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant) -> DeadlineCheck {
         let mut state = lock(&self.link.state);
         state.is_driver_woken = false;
-        state.driver.clone_from(cx.waker());
+        state.driver_waker.clone_from(cx.waker());
         if state.is_retired && (!state.is_draining || state.slots.open_calls() == 0) {
             return DeadlineCheck::Finished;
         }
         let mut is_gone = false;
         // The timer is never postponed when a call ends. One early wake-up costs less than a new timer for each call.
-        let is_earlier =
-            state.wake_at.is_some_and(|wake_at| self.timer_due.is_none_or(|timer_due| wake_at < timer_due));
-        if is_earlier {
-            self.timer_due = state.wake_at;
+        let needs_earlier_timer = state
+            .wake_at
+            .is_some_and(|wake_at| self.timer_due_at.is_none_or(|timer_due_at| wake_at < timer_due_at));
+        if needs_earlier_timer {
+            self.timer_due_at = state.wake_at;
             let wake_at = state.wake_at.expect("it is earlier");
             // Even if the deadline has already passed, do not end the call now: its answer may be waiting in
             // the socket. The timer wakes this task again, and the task reads the socket before it ends any
             // call.
-            self.timer = Timer::at(wake_at.max(now + DEADLINE_GRAIN));
+            self.timer = Timer::at(wake_at.max(now + DEADLINE_TOLERANCE));
         }
         // Poll the timer only if it was set just now, or is due. In all other cases an earlier poll has
         // already registered this task's waker with the timer.
-        if is_earlier || self.are_due(now) {
+        if needs_earlier_timer || self.is_due(now) {
             while Pin::new(&mut self.timer).poll(cx).is_ready() {
                 state.expire(now, &mut self.wakers);
                 match state.check_liveness(now) {
@@ -505,10 +506,10 @@ impl Deadlines {
                     server_state => is_gone |= server_state == ServerState::Gone,
                 }
                 state.wake_at = state.next_wake_at();
-                self.timer_due = state.wake_at;
+                self.timer_due_at = state.wake_at;
                 match state.wake_at {
                     // The due time may already be past, because `now` was read earlier.
-                    Some(wake_at) => self.timer = Timer::at(wake_at.max(runtime::now() + DEADLINE_GRAIN)),
+                    Some(wake_at) => self.timer = Timer::at(wake_at.max(runtime::now() + DEADLINE_TOLERANCE)),
                     None => break,
                 }
             }
@@ -558,10 +559,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = block_on(runtime::Stream::connect(listener.local_addr().unwrap())).unwrap();
         let (server, _) = listener.accept().unwrap();
-        (
-            Connected { stream: client, channel: None, welcome: welcome(), round_trip: Default::default() },
-            server,
-        )
+        (Connected { stream: client, tls: None, welcome: welcome(), round_trip: Default::default() }, server)
     }
 
     #[test]
@@ -585,7 +583,7 @@ mod tests {
                 EndReason::Broken => connection.socket.shutdown_write().unwrap(),
                 _ => link.close(),
             }
-            let mut deadlines = Deadlines::new(link.clone());
+            let mut deadlines = DeadlineTimer::new(link.clone());
             let (end_reason, reason) = block_on(poll_fn(|cx| connection.iterate(cx, &mut deadlines)));
             assert_eq!(end_reason, expected, "{reason}");
             connection.end(&reason);

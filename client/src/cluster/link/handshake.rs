@@ -23,7 +23,7 @@ use quorate_tls::TlsError;
 use thiserror::Error;
 
 use super::encode_extension;
-use super::tls::Channel;
+use super::tls::TlsChannel;
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
 use crate::model::settings::Settings;
@@ -33,7 +33,7 @@ use crate::runtime::{self, Stream, Timer};
 pub(crate) struct Connected {
     pub(super) stream: Stream,
     /// The encryption of the connection; `None` without TLS.
-    pub(super) channel: Option<Channel>,
+    pub(super) tls: Option<TlsChannel>,
     pub(crate) welcome: Welcome,
     /// How long the server has taken to answer the hello, but at most `connect_timeout`.
     pub(super) round_trip: Duration,
@@ -138,7 +138,7 @@ pub(crate) struct Connector<'a> {
     settings: &'a Settings,
     /// Called when an address accepts a connection, even if no answer follows.
     on_accept: &'a (dyn Fn() + Sync),
-    attempts: usize,
+    attempt_count: usize,
     /// The unfinished handshakes, oldest first.
     handshakes: Vec<Handshake<'a>>,
 }
@@ -146,12 +146,12 @@ pub(crate) struct Connector<'a> {
 impl<'a> Connector<'a> {
     pub(crate) fn new(server: Arc<str>, settings: &'a Settings, on_accept: &'a (dyn Fn() + Sync)) -> Self {
         let name = ServerName { server, lookup: None };
-        Self { name, settings, on_accept, attempts: 0, handshakes: Vec::new() }
+        Self { name, settings, on_accept, attempt_count: 0, handshakes: Vec::new() }
     }
 
     /// Begins with any address of the name, because the first one has probably led to the present node.
-    pub(crate) fn in_random_rotation(self) -> Self {
-        Self { attempts: (runtime::random_fraction() * f64::from(u16::MAX)) as usize, ..self }
+    pub(crate) fn with_random_first_address(self) -> Self {
+        Self { attempt_count: (runtime::random_fraction() * f64::from(u16::MAX)) as usize, ..self }
     }
 
     /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
@@ -159,9 +159,9 @@ impl<'a> Connector<'a> {
     pub(crate) async fn connect(&mut self) -> Result<Connected, ConnectError> {
         let lookup = async { Ok(self.name.addresses().await?) };
         let mut addresses = within(self.settings.connect_timeout, lookup).await?;
-        let first_address_index = self.attempts % addresses.len();
+        let first_address_index = self.attempt_count % addresses.len();
         addresses.rotate_left(first_address_index);
-        self.attempts += 1;
+        self.attempt_count += 1;
         self.connect_to_any(&addresses).await
     }
 
@@ -187,25 +187,25 @@ impl<'a> Connector<'a> {
         // Every address must get its turn within the timeout. The last one gets all the time that is left.
         let delay = attempt_delay(self.settings).min(time_left / addresses.len() as u32);
         // There is at least one address, so this placeholder is never returned.
-        let mut connected = Err(ConnectError::NotQuorate);
+        let mut result = Err(ConnectError::NotQuorate);
         for (address, addresses_left) in addresses.iter().zip((0..addresses.len()).rev()) {
             let wait_max = if addresses_left == 0 { time_left } else { delay };
             time_left -= wait_max;
             self.begin_handshake(*address, is_tcp_accepted.clone());
-            connected = within(wait_max, self.next_result()).await;
-            if connected.is_ok() {
+            result = within(wait_max, self.next_result()).await;
+            if result.is_ok() {
                 break;
             }
             self.handshakes.iter_mut().for_each(|handshake| handshake.is_overdue = true);
         }
         // A timeout after TCP has connected points to the program at that address, and not to the network.
-        match connected {
+        match result {
             Err(ConnectError::Io(error))
                 if error.kind() == io::ErrorKind::TimedOut && is_tcp_accepted.load(Ordering::Relaxed) =>
             {
                 Err(ConnectError::Silent)
             }
-            connected => connected,
+            result => result,
         }
     }
 
@@ -247,28 +247,31 @@ pub(crate) async fn ask_for_welcome(
 ) -> Result<Welcome, ConnectError> {
     let timer = Timer::after(timeout);
     let mut connector = Connector::new(server.clone(), settings, &|| {});
-    let mut connected = connector.connect().await;
-    if connected.is_err() && !connector.handshakes.is_empty() {
-        connected = deadline::within(timer, connector.next_result()).await.unwrap_or(connected);
+    let mut result = connector.connect().await;
+    if result.is_err() && !connector.handshakes.is_empty() {
+        result = deadline::within(timer, connector.next_result()).await.unwrap_or(result);
     }
-    Ok(connected?.welcome)
+    Ok(result?.welcome)
 }
 
 /// Fails if the node's shard waits to be added or repaired, or if the node does not know the client's user. A removed
 /// shard may lack that user.
-pub(super) async fn check_serves(connected: &mut Connected, settings: &Settings) -> Result<(), ConnectError> {
+pub(super) async fn check_serves_keys(
+    connected: &mut Connected,
+    settings: &Settings,
+) -> Result<(), ConnectError> {
     // Without a leader, a node does not know whether its shard still waits.
     connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
     let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
-    let Connected { stream, channel, .. } = connected;
+    let Connected { stream, tls, .. } = connected;
     let mut request = Vec::new();
     encode_extension(extension::Operation::Health, 1, 0, &mut request);
     let exchange = async {
-        match channel {
-            Some(channel) => channel.send(stream, &request).await?,
+        match tls {
+            Some(tls) => tls.send(stream, &request).await?,
             None => stream.send(&request).await?,
         }
-        read_frame(stream, channel.as_mut(), limits::RESPONSE_BYTES_MAX).await
+        read_frame(stream, tls.as_mut(), limits::RESPONSE_BYTES_MAX).await
     };
     let answer = within(timeout, exchange).await?;
     // A refusal has the basic format, and a health report has that of the extensions.
@@ -299,23 +302,23 @@ async fn handshake_with(
     on_accept: impl FnOnce(),
 ) -> Result<Connected, ConnectError> {
     // This comes first, so that the client does not connect at all if it may not send its token.
-    let authentication = authentication(settings, server)?;
+    let authentication = token_to_send(settings, server)?;
     let stream = Stream::connect(server).await?;
     on_accept();
     let mut hello = Vec::new();
     Hello { cluster: &settings.cluster, authentication, role: Role::Client }.encode(&mut hello);
-    let mut channel = None;
+    let mut tls = None;
     match &settings.tls {
-        Some(files) => channel.insert(Channel::begin(files).await?).send(&stream, &hello).await?,
+        Some(files) => tls.insert(TlsChannel::begin(files).await?).send(&stream, &hello).await?,
         None => stream.send(&hello).await?,
     }
     let sent_at = runtime::now();
-    let reply = read_frame(&stream, channel.as_mut(), limits::HELLO_BYTES_MAX).await?;
+    let reply = read_frame(&stream, tls.as_mut(), limits::HELLO_BYTES_MAX).await?;
     match parse(&reply).map_err(|_| ConnectError::NotQuorate)? {
         Reply::Welcome(welcome) if welcome.version == VERSION => {
             // The server may have been frozen. A long round trip would delay the detection of its next silence.
             let round_trip = runtime::elapsed(sent_at).min(settings.connect_timeout);
-            Ok(Connected { stream, channel, welcome, round_trip })
+            Ok(Connected { stream, tls, welcome, round_trip })
         }
         Reply::Welcome(_) => Err(ConnectError::NotQuorate),
         Reply::Refused(refusal) => Err(ConnectError::Refused(refusal)),
@@ -324,7 +327,7 @@ async fn handshake_with(
 
 /// Returns the access token to send to a server; empty if the client has none. Fails if others could read the
 /// token on the way.
-fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], ConnectError> {
+fn token_to_send(settings: &Settings, server: SocketAddr) -> Result<&[u8], ConnectError> {
     // With TLS, the client sends the token only after the server has shown that it belongs to the cluster.
     let is_protected = settings.tls.is_some() || server.ip().to_canonical().is_loopback();
     match &settings.token {
@@ -338,16 +341,16 @@ fn authentication(settings: &Settings, server: SocketAddr) -> Result<&[u8], Conn
 /// request.
 async fn read_frame(
     stream: &Stream,
-    mut channel: Option<&mut Channel>,
+    mut tls: Option<&mut TlsChannel>,
     bytes_max: usize,
 ) -> Result<Vec<u8>, ConnectError> {
     let mut buffer = vec![0; frame::HEADER_BYTES + limits::HELLO_BYTES_MAX];
     let mut input = Vec::new();
     loop {
         let read_bytes = stream.receive(&mut buffer).await?;
-        match &mut channel {
+        match &mut tls {
             _ if read_bytes == 0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
-            Some(channel) => channel.receive(stream, &mut buffer[..read_bytes], &mut input).await??,
+            Some(tls) => tls.receive(stream, &mut buffer[..read_bytes], &mut input).await??,
             None => input.extend_from_slice(&buffer[..read_bytes]),
         }
         match frame::decode(&input, bytes_max) {
@@ -430,16 +433,16 @@ mod tests {
         let shown = format!("app.{}", "Z".repeat(43));
         let settings = Settings { token: Some(AccessToken::new(&shown)), ..Settings::default() };
         for local in ["127.0.0.1:7401", "[::1]:7401", "[::ffff:127.0.0.1]:7401"] {
-            assert_eq!(authentication(&settings, local.parse().unwrap()).unwrap(), shown.as_bytes());
+            assert_eq!(token_to_send(&settings, local.parse().unwrap()).unwrap(), shown.as_bytes());
         }
         let other = "192.0.2.1:7401".parse().unwrap();
-        let error = authentication(&settings, other).unwrap_err().to_string();
+        let error = token_to_send(&settings, other).unwrap_err().to_string();
         assert!(error.contains("is not sent to 192.0.2.1:7401") && !error.contains("ZZZ"), "{error}");
         assert!(error.contains("--tls"), "{error}");
-        assert!(authentication(&Settings::default(), other).unwrap().is_empty(), "there is nothing to hide");
+        assert!(token_to_send(&Settings::default(), other).unwrap().is_empty(), "there is nothing to hide");
         let files = Some(Arc::new(TlsFiles::new("certificates".into())));
         let settings = Settings { tls: files, ..settings };
-        assert_eq!(authentication(&settings, other).unwrap(), shown.as_bytes());
+        assert_eq!(token_to_send(&settings, other).unwrap(), shown.as_bytes());
     }
 
     #[test]

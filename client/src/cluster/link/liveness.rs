@@ -24,7 +24,7 @@ pub(super) const CALL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const SILENT_CHECKS_BEFORE_PING: u32 = 3;
 
 /// No connection is closed before a ping has been unanswered for this long.
-pub(crate) const PING_WAIT: Duration = Duration::from_millis(1250);
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_millis(1250);
 
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
@@ -32,7 +32,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const PING_QUEUEING_MIN: Duration = Duration::from_millis(50);
 
 /// The time for a byte on the slowest supported connection: 1 Mbit/s, packet headers included.
-pub(crate) const BYTE_TIME: Duration = Duration::from_nanos(8700);
+pub(crate) const TIME_PER_BYTE_MAX: Duration = Duration::from_nanos(8700);
 
 /// A silent server gets more time for the bytes that are on their way to it, but only for those of the largest request.
 /// It can answer each request when that has arrived.
@@ -54,7 +54,7 @@ pub(super) struct Ping {
     pub(super) id: u64,
     pub(super) sent_at: Instant,
     /// The position of the ping's frame among all bytes ever queued on the link.
-    pub(super) start: u64,
+    pub(super) frame_offset: u64,
 }
 
 /// What the checks of one connection have found so far.
@@ -73,7 +73,7 @@ struct Silence {
     since: Instant,
     is_suspected: bool,
     /// Whether the server has accepted another connection meanwhile.
-    is_broken: bool,
+    is_connection_broken: bool,
 }
 
 impl Liveness {
@@ -95,7 +95,7 @@ impl Liveness {
 
     /// Notes that the server answers on another connection.
     pub(super) fn note_answer_elsewhere(&mut self) {
-        self.silence.iter_mut().for_each(|silence| silence.is_broken = true);
+        self.silence.iter_mut().for_each(|silence| silence.is_connection_broken = true);
     }
 
     /// Whether the server is still [suspected](ServerState::Suspected), and a request of `arriving_bytes` does not
@@ -105,7 +105,7 @@ impl Liveness {
             .silence
             .as_ref()
             .filter(|silence| silence.is_suspected && receive_count == self.receive_count);
-        silence.is_some_and(|silence| now >= silence.since + BYTE_TIME * arriving_bytes as u32)
+        silence.is_some_and(|silence| now >= silence.since + TIME_PER_BYTE_MAX * arriving_bytes as u32)
     }
 
     /// Checks a server that owes an answer. It has sent data `receive_count` times, and received the bytes up to
@@ -120,8 +120,11 @@ impl Liveness {
         if receive_count != self.receive_count {
             self.end_silence(receive_count);
         }
-        let silence =
-            self.silence.get_or_insert(Silence { since: now, is_suspected: false, is_broken: false });
+        let silence = self.silence.get_or_insert(Silence {
+            since: now,
+            is_suspected: false,
+            is_connection_broken: false,
+        });
         // No call waits if only watches are open, so the ping is less urgent then.
         let grace_period = interval
             .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
@@ -135,12 +138,12 @@ impl Liveness {
         // Data that has arrived after the ping was sent shows that the server was still alive then.
         let unanswered_for = now.saturating_duration_since(ping.sent_at.max(silence.since));
         // The server cannot answer the ping before the bytes in front of it have arrived.
-        let upload_time =
-            BYTE_TIME * ping.start.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
+        let upload_time = TIME_PER_BYTE_MAX
+            * ping.frame_offset.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
         let wait_max = match interval {
             // Closing would lose the answers of a server that is only slow, and make the outcomes of writes unknown.
-            Some(_) if !silence.is_broken => SILENCE_MAX,
-            _ => PING_WAIT + self.round_trip + upload_time,
+            Some(_) if !silence.is_connection_broken => SILENCE_MAX,
+            _ => PING_TIMEOUT + self.round_trip + upload_time,
         };
         if unanswered_for >= wait_max {
             ServerState::Gone
@@ -173,7 +176,9 @@ mod tests {
             let state = liveness.check_liveness(began + time, 0, 0, interval);
             found.extend((state != Alive).then_some((state, time.as_millis())));
             match state {
-                Silent => liveness.ping = Some(Ping { id: 1, sent_at: began + time, start: under_way }),
+                Silent => {
+                    liveness.ping = Some(Ping { id: 1, sent_at: began + time, frame_offset: under_way })
+                }
                 Suspected if answers_elsewhere => liveness.note_answer_elsewhere(),
                 Gone => break,
                 _ => {}

@@ -40,8 +40,8 @@ use crate::runtime;
 pub(crate) use connection::{Listener, drive};
 pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
 use lanes::Lanes;
-pub(crate) use liveness::{BYTE_TIME, PING_WAIT};
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
+pub(crate) use liveness::{PING_TIMEOUT, TIME_PER_BYTE_MAX};
 pub(crate) use outgoing::{Outgoing, Traffic, encode_extension};
 pub(crate) use parts::Parts;
 pub(crate) use slots::Part;
@@ -52,12 +52,12 @@ const OUTPUT_BYTES_MAX: usize = 8 << 20;
 
 /// How late a deadline may be noticed. This tolerance lets the connection's task wake up only once for calls
 /// whose deadlines are close together.
-const DEADLINE_GRAIN: Duration = Duration::from_millis(5);
+const DEADLINE_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// A connection has a limited number of slots, and each open call needs one. When a slot becomes free, it is
 /// reserved for a waiting call for this long. After that, any call may take it, in case the waiting call is
 /// no longer polled.
-const SLOT_RESERVED_MAX: Duration = Duration::from_millis(100);
+const RESERVATION_TIME_MAX: Duration = Duration::from_millis(100);
 
 pub(crate) struct Link {
     /// `HOST:PORT`.
@@ -73,7 +73,7 @@ pub(crate) struct Link {
 
 /// Which answers a call gets.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Answers {
+pub(crate) enum AnswerMode {
     One,
     /// The call gets several answers, until its deadline.
     Progress,
@@ -130,7 +130,7 @@ struct ConnectionState {
     /// Whether the client's [`Driver`](crate::Driver) was dropped, so that no task runs the connection.
     is_abandoned: bool,
     /// Wakes the task that runs the connection.
-    driver: Waker,
+    driver_waker: Waker,
     /// Whether the connection's task was woken and has not run since.
     is_driver_woken: bool,
     /// The number of calls that wait for a free slot.
@@ -167,7 +167,7 @@ impl ConnectionState {
             is_retired: false,
             is_draining: false,
             is_abandoned: false,
-            driver: Waker::noop().clone(),
+            driver_waker: Waker::noop().clone(),
             is_driver_woken: false,
             slot_waiters: 0,
             reserved_slots: 0,
@@ -179,12 +179,16 @@ impl ConnectionState {
     /// Returns the waker of the connection's task, which the caller has to wake. Returns none if the task was
     /// already woken.
     fn driver_to_wake(&mut self) -> Option<Waker> {
-        if std::mem::replace(&mut self.is_driver_woken, true) { None } else { Some(self.driver.clone()) }
+        if std::mem::replace(&mut self.is_driver_woken, true) {
+            None
+        } else {
+            Some(self.driver_waker.clone())
+        }
     }
 
     /// Until when a call waits here. Without a connection it soon tries another server, while the handshake goes on.
     #[inline]
-    fn end_of_wait(&self, settings: &Settings, deadline: Deadline) -> Instant {
+    fn wait_deadline(&self, settings: &Settings, deadline: Deadline) -> Instant {
         if self.is_open {
             return deadline.at;
         }
@@ -209,8 +213,8 @@ impl ConnectionState {
     }
 
     /// Ends the reservation of some slots, because waiting calls have taken them, or no longer wait.
-    fn release_reservations(&mut self, slots: usize) {
-        self.reserved_slots = self.reserved_slots.saturating_sub(slots);
+    fn release_reservations(&mut self, count: usize) {
+        self.reserved_slots = self.reserved_slots.saturating_sub(count);
     }
 
     /// Tells the calls that wait for the connection, or for buffer space, that they can be sent now.
@@ -275,19 +279,19 @@ impl Link {
         operation: &impl Outgoing,
         deadline: Deadline,
     ) -> Result<Result<PendingAnswer<L>, Answer>, Error> {
-        let request_id = link.begin(operation, deadline, Answers::One).await?;
+        let request_id = link.begin(operation, deadline, AnswerMode::One).await?;
         Ok(request_id.map(|id| PendingAnswer::new(link, id, operation)))
     }
 
     /// Sends one request if a slot is free now. Otherwise it does nothing. The answer wakes `waker`.
     #[inline]
-    pub(crate) fn exchange_now(
+    pub(crate) fn try_send(
         self: Arc<Self>,
         operation: &impl Outgoing,
         deadline: Deadline,
         waker: &Waker,
     ) -> Option<PendingAnswer<Arc<Self>>> {
-        let id = self.take_slot(operation, deadline, Answers::One, false, Some(waker)).ok()?;
+        let id = self.take_slot(operation, deadline, AnswerMode::One, false, Some(waker)).ok()?;
         Some(PendingAnswer::new(self, id, operation))
     }
 
@@ -296,12 +300,12 @@ impl Link {
         &self,
         operation: &impl Outgoing,
         deadline: Deadline,
-        answers: Answers,
+        answer_mode: AnswerMode,
     ) -> Result<Result<u64, Answer>, Error> {
-        match self.take_slot(operation, deadline, answers, false, None) {
+        match self.take_slot(operation, deadline, answer_mode, false, None) {
             Ok(id) => Ok(Ok(id)),
             // Boxed, so that the future stays small for calls that begin at once.
-            Err(error) => Box::pin(self.begin_later(error, operation, deadline, answers)).await,
+            Err(error) => Box::pin(self.retry_begin(error, operation, deadline, answer_mode)).await,
         }
     }
 
@@ -311,7 +315,7 @@ impl Link {
         &self,
         operation: &impl Outgoing,
         deadline: Deadline,
-        answers: Answers,
+        answer_mode: AnswerMode,
         has_reservation: bool,
         waker: Option<&Waker>,
     ) -> Result<u64, BeginError> {
@@ -338,13 +342,13 @@ impl Link {
         if deadline.is_over() {
             return Err(BeginError::Late);
         }
-        let is_watch = answers == Answers::Watch;
+        let is_watch = answer_mode == AnswerMode::Watch;
         if is_watch && !state.accepts_watch() {
             return Err(BeginError::Failed(Error::TooManyWatches));
         }
-        let ends_at = (!is_watch).then(|| state.end_of_wait(&self.settings, deadline));
+        let ends_at = (!is_watch).then(|| state.wait_deadline(&self.settings, deadline));
         let id = state.slots.insert(ends_at);
-        if answers != Answers::One {
+        if answer_mode != AnswerMode::One {
             state.slots.expect_several_answers(id);
         }
         // Without a connection, the call only waits. It gets `Answer::Proceed` once there is one, and begins again.
@@ -361,13 +365,13 @@ impl Link {
         // Suspecting a silent server takes about six checks, which must leave the call time for another server. On a
         // busy link, the checks are running already.
         if state.next_check_at.is_none() || state.slots.open_calls() <= 1 {
-            state.check_interval = (deadline.timeout / 16).clamp(DEADLINE_GRAIN, CALL_CHECK_INTERVAL);
+            state.check_interval = (deadline.timeout / 16).clamp(DEADLINE_TOLERANCE, CALL_CHECK_INTERVAL);
             let check_at = deadline.refreshed_at() + state.check_interval;
             state.next_check_at = Some(state.next_check_at.map_or(check_at, |at| at.min(check_at)));
         }
         let next_check_at = state.next_check_at.expect("it was just set");
         // All calls share one timer, which is set for the earliest deadline or liveness check.
-        let wake_at = ends_at.map_or(next_check_at, |at| next_check_at.min(at + DEADLINE_GRAIN));
+        let wake_at = ends_at.map_or(next_check_at, |at| next_check_at.min(at + DEADLINE_TOLERANCE));
         if state.wake_at.is_none_or(|current| wake_at < current) {
             state.wake_at = Some(wake_at);
         }
@@ -402,19 +406,19 @@ impl Link {
     /// Reserves free slots for the calls that have waited longest, releases the lock, and tells these calls.
     fn offer_free_slots(&self, mut state: MutexGuard<'_, ConnectionState>) {
         let free_slots = state.in_flight_max.saturating_sub(state.slots.open_calls() + state.reserved_slots);
-        let reserved_slots = free_slots.min(state.slot_waiters.saturating_sub(state.reserved_slots));
+        let new_reservations = free_slots.min(state.slot_waiters.saturating_sub(state.reserved_slots));
         // Only the first reserved slot sets the time when the reservation ends. If each further slot
         // postponed that time, slots that no call takes could stay reserved for ever.
-        if state.reserved_slots == 0 && reserved_slots > 0 {
-            state.reserved_until = runtime::now() + SLOT_RESERVED_MAX;
+        if state.reserved_slots == 0 && new_reservations > 0 {
+            state.reserved_until = runtime::now() + RESERVATION_TIME_MAX;
         }
-        state.reserved_slots += reserved_slots;
+        state.reserved_slots += new_reservations;
         drop(state);
-        for woken_calls in 0..reserved_slots {
+        for woken_calls in 0..new_reservations {
             if !self.slot_freed.notify_one() {
                 // Every waiting call was already notified of a free slot, although some have not taken theirs
                 // yet. So the remaining slots need no reservation.
-                lock(&self.state).release_reservations(reserved_slots - woken_calls);
+                lock(&self.state).release_reservations(new_reservations - woken_calls);
                 self.slot_freed.notify_one(); // A new call may be waiting for the slots just released.
                 return;
             }

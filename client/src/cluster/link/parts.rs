@@ -8,7 +8,7 @@ use std::time::Instant;
 use quorate_protocol::response::Refusal;
 
 use super::slots::Part;
-use super::{Answers, Link, Outgoing};
+use super::{AnswerMode, Link, Outgoing};
 use crate::cluster::deadline::Deadline;
 use crate::model::error::Error;
 use crate::model::lock;
@@ -40,9 +40,9 @@ impl Link {
         self: &Arc<Self>,
         operation: &impl Outgoing,
         deadline: Deadline,
-        answers: Answers,
+        answer_mode: AnswerMode,
     ) -> Result<Result<Parts, Answer>, Error> {
-        Ok(self.begin(operation, deadline, answers).await?.map(|id| Parts { link: self.clone(), id }))
+        Ok(self.begin(operation, deadline, answer_mode).await?.map(|id| Parts { link: self.clone(), id }))
     }
 }
 
@@ -52,12 +52,12 @@ impl Parts {
     }
 
     /// Until when a watch waits for its first answer.
-    pub(crate) fn end_of_wait(&self, deadline: Deadline) -> Instant {
-        lock(&self.link.state).end_of_wait(&self.link.settings, deadline)
+    pub(crate) fn wait_deadline(&self, deadline: Deadline) -> Instant {
+        lock(&self.link.state).wait_deadline(&self.link.settings, deadline)
     }
 
     /// Returns what a watch was still waiting for when its deadline passed without a first answer.
-    pub(crate) fn out_of_time(&self) -> Answer {
+    pub(crate) fn timeout_answer(&self) -> Answer {
         let state = lock(&self.link.state);
         if !state.is_open {
             Answer::Unconnected(state.down_reason.clone())

@@ -19,18 +19,18 @@ use crate::model::event::Report;
 use crate::model::reply::{Answer, Reply};
 
 /// The most memory in bytes that the buffered answers of one call may take. The memory is estimated.
-const PARTS_BYTES_MAX: usize = 4 << 20;
+const CALL_BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// While the buffered answers of all calls take more memory than this, in bytes, each call buffers only one,
 /// besides the first answer to a watch.
-const ALL_PARTS_BYTES_MAX: usize = 256 << 20;
+const TOTAL_BUFFER_BYTES_MAX: usize = 256 << 20;
 
 /// The memory that a buffered answer takes besides its bytes on the wire.
-const PART_BYTES: usize = 128;
+const PART_OVERHEAD_BYTES: usize = 128;
 
 /// The memory that each change in an answer takes besides its bytes on the wire: the fields of a change, and
 /// the smallest allocations for its key and its value.
-const CHANGE_BYTES: usize = size_of::<Report>() + 2 * 32;
+const CHANGE_OVERHEAD_BYTES: usize = size_of::<Report>() + 2 * 32;
 
 /// One of several answers to a call.
 #[derive(Debug)]
@@ -46,13 +46,13 @@ pub(crate) enum Part {
 struct AnswerBuffer {
     replies: VecDeque<(Reply, usize)>,
     bytes: usize,
-    has_begun: bool,
+    has_first_answer: bool,
 }
 
 impl AnswerBuffer {
     /// Whether the next answer is buffered however large it is. The first answer to a watch has no changes, and the
     /// second may arrive with it. If that ended the watch, it would begin at the same position again and again.
-    fn must_take_next(&self) -> bool {
+    fn must_buffer_next(&self) -> bool {
         match self.replies.front() {
             None => true,
             Some((Reply::Changes { changes, .. }, _)) => changes.is_empty() && self.replies.len() == 1,
@@ -68,7 +68,7 @@ pub(super) enum Phase {
     Held,
     Queued {
         /// The position of the frame's first byte among all bytes ever queued on the link.
-        start: u64,
+        frame_offset: u64,
         /// How many times data had been received from the server when the frame was queued.
         receive_count: u64,
     },
@@ -83,7 +83,7 @@ struct Slot {
     deadline: Option<Instant>,
     waker: Option<Waker>,
     /// The buffered answers; only for a call that gets several.
-    parts: Option<Box<AnswerBuffer>>,
+    buffer: Option<Box<AnswerBuffer>>,
     /// Whether the call is yet to get an [`Answer::Silent`].
     has_silence_notice: bool,
 }
@@ -92,7 +92,8 @@ impl Slot {
     /// Whether a caller waits with a deadline. A watch that has begun does not.
     fn is_awaited(&self) -> bool {
         !matches!(self.phase, Phase::Free | Phase::Done(_))
-            && (self.deadline.is_some() || self.parts.as_ref().is_some_and(|parts| !parts.has_begun))
+            && (self.deadline.is_some()
+                || self.buffer.as_ref().is_some_and(|buffer| !buffer.has_first_answer))
     }
 }
 
@@ -108,7 +109,7 @@ pub(super) struct Slots {
     /// How many of the waiting and queued calls are watches.
     pub(super) watch_count: usize,
     /// The memory of the buffered answers of all calls, in bytes.
-    parts_bytes: usize,
+    buffered_bytes: usize,
     /// The position of the latest frame that was answered, among all bytes ever queued on the link. The
     /// server has received everything before that position.
     pub(super) answered_offset: u64,
@@ -125,18 +126,20 @@ impl Slots {
         self.waiting_count + self.held_count + self.queued_count - self.watch_count
     }
 
-    /// Notes that the frame at the position `start` was answered.
-    pub(super) fn note_frame_answered(&mut self, start: u64) {
+    /// Notes that the frame at the position `frame_offset` was answered.
+    pub(super) fn note_frame_answered(&mut self, frame_offset: u64) {
         // Answers may come out of order.
-        self.answered_offset = self.answered_offset.max(start);
+        self.answered_offset = self.answered_offset.max(frame_offset);
     }
 
     /// Adds a waiting call and returns its id, which is never 0.
     pub(super) fn insert(&mut self, deadline: Option<Instant>) -> u64 {
         self.waiting_count += 1;
+        // A call without a deadline is a watch.
         self.watch_count += usize::from(deadline.is_none());
         if let Some(index) = self.free_indexes.pop() {
             let slot = &mut self.slots[index as usize];
+            // `remove` has already advanced the generation, so the id differs from that of the previous call.
             slot.phase = Phase::Waiting;
             slot.deadline = deadline;
             slot.has_silence_notice = false;
@@ -148,7 +151,7 @@ impl Slots {
             phase: Phase::Waiting,
             deadline,
             waker: None,
-            parts: None,
+            buffer: None,
             has_silence_notice: false,
         });
         1 << 32 | index
@@ -156,7 +159,7 @@ impl Slots {
 
     /// Marks a waiting call as one that gets several answers.
     pub(super) fn expect_several_answers(&mut self, id: u64) {
-        self.slots[split_id(id).0].parts = Some(Box::default());
+        self.slots[split_id(id).0].buffer = Some(Box::default());
     }
 
     /// Whether a call waits for a connection, or for buffer space.
@@ -178,11 +181,11 @@ impl Slots {
         }
     }
 
-    /// Notes that a waiting call's frame is queued, and begins at the position `start`. `receive_count` is how many
-    /// times data was received so far.
-    pub(super) fn queue(&mut self, id: u64, start: u64, receive_count: u64) {
+    /// Notes that a waiting call's frame is queued, and begins at the position `frame_offset`. `receive_count` is how
+    /// many times data was received so far.
+    pub(super) fn queue(&mut self, id: u64, frame_offset: u64, receive_count: u64) {
         let slot = &mut self.slots[split_id(id).0];
-        match std::mem::replace(&mut slot.phase, Phase::Queued { start, receive_count }) {
+        match std::mem::replace(&mut slot.phase, Phase::Queued { frame_offset, receive_count }) {
             Phase::Held => self.held_count -= 1,
             _ => self.waiting_count -= 1,
         }
@@ -214,9 +217,9 @@ impl Slots {
     }
 
     /// The ids of the watches that have had their first answer.
-    pub(super) fn begun_watches(&self) -> Vec<u64> {
-        let has_begun = |slot: &Slot| matches!(slot.phase, Phase::Queued { .. }) && !slot.is_awaited();
-        let watches = (0..).zip(&self.slots).filter(|(_, slot)| has_begun(slot));
+    pub(super) fn started_watch_ids(&self) -> Vec<u64> {
+        let is_started_watch = |slot: &Slot| matches!(slot.phase, Phase::Queued { .. }) && !slot.is_awaited();
+        let watches = (0..).zip(&self.slots).filter(|(_, slot)| is_started_watch(slot));
         watches.map(|(index, slot)| u64::from(slot.generation) << 32 | index).collect()
     }
 
@@ -234,11 +237,11 @@ impl Slots {
         let (index, generation) = split_id(id);
         let slot = self.close(index, Phase::Free);
         debug_assert_eq!(slot.generation, generation);
-        let parts = slot.parts.take();
+        let buffer = slot.buffer.take();
         // Generation 0 is skipped, because the server uses the id 0 for messages that answer no request.
         slot.generation = slot.generation.wrapping_add(1).max(1);
         let waker = slot.waker.take();
-        self.parts_bytes -= parts.map_or(0, |parts| parts.bytes);
+        self.buffered_bytes -= buffer.map_or(0, |buffer| buffer.bytes);
         self.free_indexes.push(index as u32);
         waker
     }
@@ -251,6 +254,7 @@ impl Slots {
             Phase::Waiting => Some(&mut self.waiting_count),
             Phase::Held => Some(&mut self.held_count),
             Phase::Queued { .. } => Some(&mut self.queued_count),
+            // The call left the counts when it got its last answer.
             Phase::Done(_) => None,
             Phase::Free => unreachable!("a call is removed once"),
         };
@@ -288,13 +292,14 @@ impl Slots {
 
     /// Returns the next answer to a call that gets several, if it has arrived.
     pub(super) fn take_part(&mut self, id: u64) -> Option<Part> {
-        let parts = self.slots[split_id(id).0].parts.as_mut().expect("it is answered in parts");
-        match parts.replies.pop_front() {
+        let buffer = self.slots[split_id(id).0].buffer.as_mut().expect("it is answered in parts");
+        match buffer.replies.pop_front() {
             Some((reply, bytes)) => {
-                parts.bytes -= bytes;
-                self.parts_bytes -= bytes;
+                buffer.bytes -= bytes;
+                self.buffered_bytes -= bytes;
                 Some(Part::Reply(reply))
             }
+            // The last answer comes only once the buffer is empty, so it overtakes no earlier one.
             None => self.take(id).map(Part::Last),
         }
     }
@@ -311,27 +316,29 @@ impl Slots {
         let (index, generation) = split_id(id);
         let slot = &mut self.slots[index];
         let is_open = slot.generation == generation && matches!(slot.phase, Phase::Queued { .. });
-        let Some(parts) = slot.parts.as_mut().filter(|_| is_open) else { return false };
-        let changes = if let Reply::Changes { changes, .. } = &reply { changes.len() } else { 0 };
-        let bytes = wire_bytes + PART_BYTES + changes * CHANGE_BYTES;
-        let is_full = parts.bytes + bytes > PARTS_BYTES_MAX || self.parts_bytes + bytes > ALL_PARTS_BYTES_MAX;
-        if is_full && !parts.must_take_next() {
+        let Some(buffer) = slot.buffer.as_mut().filter(|_| is_open) else { return false };
+        let change_count = if let Reply::Changes { changes, .. } = &reply { changes.len() } else { 0 };
+        let bytes = wire_bytes + PART_OVERHEAD_BYTES + change_count * CHANGE_OVERHEAD_BYTES;
+        let is_full = buffer.bytes + bytes > CALL_BUFFER_BYTES_MAX
+            || self.buffered_bytes + bytes > TOTAL_BUFFER_BYTES_MAX;
+        if is_full && !buffer.must_buffer_next() {
             let reason = "the application takes the answers too slowly, so too many are buffered";
             self.finish(index, Answer::Lost(LinkError::in_client(reason)), wakers);
             return true;
         }
-        parts.has_begun = true;
+        buffer.has_first_answer = true;
         // This answer ends the silence, so an undelivered notice of it is out of date.
         slot.has_silence_notice = false;
-        parts.bytes += bytes;
-        self.parts_bytes += bytes;
-        parts.replies.push_back((reply, bytes));
+        buffer.bytes += bytes;
+        self.buffered_bytes += bytes;
+        buffer.replies.push_back((reply, bytes));
         wakers.extend(slot.waker.take());
         false
     }
 
     /// Whether a request with this id may have been sent.
     pub(super) fn is_known(&self, id: u64) -> bool {
+        // The generation is ignored, because a late answer to a call that was given up is no protocol error.
         split_id(id).0 < self.slots.len()
     }
 
@@ -341,9 +348,9 @@ impl Slots {
         let (index, generation) = split_id(id);
         let slot = &self.slots[index];
         if slot.generation == generation
-            && let Phase::Queued { start, .. } = slot.phase
+            && let Phase::Queued { frame_offset, .. } = slot.phase
         {
-            self.note_frame_answered(start);
+            self.note_frame_answered(frame_offset);
             self.finish(index, answer, wakers);
         }
     }
@@ -382,7 +389,8 @@ mod tests {
 
     #[test]
     fn an_answer_to_a_call_given_up_does_not_reach_the_next_in_its_place() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let first = slots.insert(None);
         slots.queue(first, 0, 0);
         assert!(slots.remove(first).is_none());
@@ -397,7 +405,8 @@ mod tests {
 
     #[test]
     fn parts_come_in_order_before_the_last_answer() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let id = slots.insert(None);
         slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
@@ -411,7 +420,8 @@ mod tests {
 
     #[test]
     fn calls_that_leave_too_much_untaken_together_buffer_one_answer_each() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let mut buffer = |slots: &mut Slots, bytes: usize| {
             let id = slots.insert(None);
             slots.expect_several_answers(id);
@@ -419,7 +429,7 @@ mod tests {
             assert!(!slots.answer_part(id, Reply::Pong, bytes, &mut wakers));
             (id, slots.answer_part(id, Reply::Pong, 0, &mut wakers))
         };
-        let (large, _) = buffer(&mut slots, ALL_PARTS_BYTES_MAX);
+        let (large, _) = buffer(&mut slots, TOTAL_BUFFER_BYTES_MAX);
         assert!(buffer(&mut slots, 0).1, "the second answer ends the call");
         assert!(slots.remove(large).is_none());
         assert!(!buffer(&mut slots, 0).1, "there is room again");
@@ -427,12 +437,13 @@ mod tests {
 
     #[test]
     fn a_watch_gets_changes_behind_its_first_answer_however_full_the_buffers_are() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let id = slots.insert(None);
         slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
         let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
-        let ends = [(0, 0), (1, ALL_PARTS_BYTES_MAX), (0, 0)].map(|(count, bytes)| {
+        let ends = [(0, 0), (1, TOTAL_BUFFER_BYTES_MAX), (0, 0)].map(|(count, bytes)| {
             let page = Reply::Changes { through: Token::default(), changes: vec![change.clone(); count] };
             slots.answer_part(id, page, bytes, &mut wakers)
         });
@@ -441,11 +452,12 @@ mod tests {
 
     #[test]
     fn a_call_that_leaves_too_much_untaken_ends_behind_what_it_has() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let id = slots.insert(None);
         slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
-        let half = PARTS_BYTES_MAX / 2 - PART_BYTES;
+        let half = CALL_BUFFER_BYTES_MAX / 2 - PART_OVERHEAD_BYTES;
         assert!(!slots.answer_part(id, Reply::Pong, half, &mut wakers));
         assert!(!slots.answer_part(id, Reply::Pong, half, &mut wakers));
         assert!(slots.answer_part(id, Reply::Pong, 0, &mut wakers), "there is no room for an empty one");
@@ -457,20 +469,24 @@ mod tests {
 
     #[test]
     fn small_changes_count_with_the_memory_that_they_take() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
         let id = slots.insert(None);
         slots.expect_several_answers(id);
         slots.queue(id, 0, 0);
         let change = Report::Removed { index: 1, key: b"k".to_vec(), has_expired: false };
         let page = || Reply::Changes { through: Token::default(), changes: vec![change.clone(); 10] };
         let pages = (1..).find(|_| slots.answer_part(id, page(), 40, &mut wakers)).unwrap();
-        assert!(pages * 10 * size_of::<Report>() <= PARTS_BYTES_MAX, "{pages} pages");
+        assert!(pages * 10 * size_of::<Report>() <= CALL_BUFFER_BYTES_MAX, "{pages} pages");
     }
 
     #[test]
     fn counts_follow_every_way_a_call_can_end() {
-        let (mut slots, mut wakers) = (Slots::default(), Vec::new());
-        let [waiting, queued, answered] = [(); 3].map(|()| slots.insert(None));
+        let mut slots = Slots::default();
+        let mut wakers = Vec::new();
+        let waiting = slots.insert(None);
+        let queued = slots.insert(None);
+        let answered = slots.insert(None);
         slots.queue(queued, 0, 0);
         slots.queue(answered, 5, 0);
         slots.answer(answered, Answer::Closed, &mut wakers);

@@ -39,13 +39,14 @@ pub(super) async fn ping(link: &Link) -> Result<Answer, Error> {
 
 fn watch(link: &Arc<Link>) -> Parts {
     let watch = Operation::Watch { range: Range { start: b"", end: RangeEnd::Open }, after: None };
-    block_on(link.open(&watch, Deadline::after(Duration::from_secs(1)), Answers::Watch)).unwrap().unwrap()
+    block_on(link.open(&watch, Deadline::after(Duration::from_secs(1)), AnswerMode::Watch)).unwrap().unwrap()
 }
 
 #[test]
 fn an_operation_is_sent_as_a_request() {
     let operation = Operation::Cancel { request: 5 };
-    let (mut sent, mut request) = (Vec::new(), Vec::new());
+    let mut sent = Vec::new();
+    let mut request = Vec::new();
     operation.encode(300, 70_000, &mut sent);
     frame::encode(&Request { id: 300, deadline_ms: 70_000, operation }, &mut request);
     assert_eq!(sent, request);
@@ -73,7 +74,8 @@ fn watches_leave_the_slots_to_other_calls() {
 fn a_dead_server_of_an_old_watch_is_noticed_as_soon_as_that_of_a_new_one() {
     let link = open_link();
     let watch = watch(&link);
-    let (mut state, mut now) = (lock(&link.state), runtime::now());
+    let mut state = lock(&link.state);
+    let mut now = runtime::now();
     state.slots.answer_part(watch.id, crate::model::reply::Reply::Pong, 0, &mut Vec::new());
     for _ in 0..100_001 {
         now += WATCH_CHECK_INTERVAL;
@@ -105,7 +107,11 @@ fn calls_that_are_given_up_together_keep_no_place_from_the_next() {
 fn places_that_become_free_together_are_kept_for_all_who_have_waited() {
     let link = open_link();
     lock(&link.state).in_flight_max = 2;
-    let [first, second, mut third, mut fourth, mut late] = [(); 5].map(|()| Box::pin(ping(&link)));
+    let first = Box::pin(ping(&link));
+    let second = Box::pin(ping(&link));
+    let mut third = Box::pin(ping(&link));
+    let mut fourth = Box::pin(ping(&link));
+    let mut late = Box::pin(ping(&link));
     let mut open = [first, second];
     assert!(open.iter_mut().all(|call| block_on(poll_once(call)).is_none()));
     assert!([&mut third, &mut fourth].into_iter().all(|call| block_on(poll_once(call)).is_none()));
@@ -128,7 +134,9 @@ fn a_call_that_has_waited_and_cannot_be_sent_leaves_its_place_to_the_next() {
         let operation = Operation::Watch { range, after: None };
         link.exchange(&operation, Deadline::after(Duration::from_secs(1))).await
     };
-    let [mut first, mut too_long, mut next] = [b"", &long[..], b""].map(|key| Box::pin(ask(key)));
+    let mut first = Box::pin(ask(&b""[..]));
+    let mut too_long = Box::pin(ask(&long[..]));
+    let mut next = Box::pin(ask(&b""[..]));
     for call in [&mut first, &mut too_long, &mut next] {
         assert!(block_on(poll_once(call)).is_none());
     }
@@ -144,7 +152,8 @@ fn a_call_that_has_waited_for_room_and_goes_elsewhere_leaves_its_place_to_the_ne
     let link = open_link();
     lock(&link.state).in_flight_max = 1;
     lock(&link.state).output = vec![0; OUTPUT_BYTES_MAX];
-    let [mut first, mut next] = [(); 2].map(|()| Box::pin(ping(&link)));
+    let mut first = Box::pin(ping(&link));
+    let mut next = Box::pin(ping(&link));
     assert!([&mut first, &mut next].into_iter().all(|call| block_on(poll_once(call)).is_none()));
     link.take_output(&mut Vec::new(), &mut Vec::new());
     assert!(matches!(block_on(poll_once(&mut first)), Some(Ok(Answer::Proceed(Awaited::BufferSpace)))));
@@ -174,7 +183,7 @@ fn the_address_of_a_follower_is_dialled_again_although_a_brief_connection_has_me
     lock(&link.state).open(Duration::ZERO);
     assert!(handle.shared.note_welcome(&link, &of_leader).is_ok());
     let refusal = Refusal::NotLeader { leader: Some(leader) };
-    let detour =
+    let decision =
         handle.shared.update_server(&link, |route, at| route.note_refusal(at, &refusal, runtime::now()));
-    assert!(detour.flatten().unwrap().redials);
+    assert!(decision.flatten().unwrap().should_redial);
 }

@@ -24,7 +24,7 @@ thread_local! {
 }
 
 /// The encryption of a connection, and the encrypted bytes on their way to and from the socket.
-pub(super) struct Channel {
+pub(super) struct TlsChannel {
     session: Session,
     /// The error in the certificate files, if they were wrong when the connection began. If the handshake
     /// fails, this is the likely reason.
@@ -32,7 +32,7 @@ pub(super) struct Channel {
     output: Output,
 }
 
-impl Channel {
+impl TlsChannel {
     pub(super) async fn begin(files: &Arc<TlsFiles>) -> Result<Self, TlsError> {
         let files = files.clone();
         // This may read the certificate files, which must not block the other connections.
@@ -53,10 +53,10 @@ impl Channel {
     pub(super) async fn receive(
         &mut self,
         stream: &Stream,
-        received: &mut [u8],
+        ciphertext: &mut [u8],
         plaintext: &mut Vec<u8>,
     ) -> Result<io::Result<()>, TlsError> {
-        let decrypt_result = self.session.receive(received, plaintext);
+        let decrypt_result = self.session.receive(ciphertext, plaintext);
         // This sends the next message of the handshake. After an error, it tells the server the reason.
         let send_result = self.send(stream, &[]).await;
         decrypt_result.map_err(|error| self.files_error.take().unwrap_or(error))?;
@@ -75,7 +75,7 @@ impl Channel {
             OUTPUT.with_borrow_mut(|records| {
                 records.clear();
                 self.session.send(chunk, records)?;
-                self.output.start(socket, records)
+                self.output.write_once(socket, records)
             })?;
         }
         Ok(chunk.len())
@@ -122,7 +122,7 @@ impl Output {
     /// Writes `bytes` to the socket once, and keeps the rest for [`flush`](Self::flush). All earlier bytes
     /// must have been sent. There is no second write, so that an error always means that none of `bytes` was
     /// sent.
-    fn start(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
+    fn write_once(&mut self, mut socket: impl Write, bytes: &[u8]) -> io::Result<()> {
         let written_bytes = match socket.write(bytes) {
             // TLS records are numbered, so these bytes must be kept, and cannot be encrypted again later.
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => 0,
@@ -165,7 +165,11 @@ mod tests {
         ] {
             let mut socket = FailingSocket(taken, error);
             let mut output = Output::default();
-            assert_eq!(output.start(&mut socket, &[0; 10]).is_ok(), is_sent, "{taken} bytes, then {error}");
+            assert_eq!(
+                output.write_once(&mut socket, &[0; 10]).is_ok(),
+                is_sent,
+                "{taken} bytes, then {error}"
+            );
             let reported = output.flush(&mut socket).err().map(|error| error.kind());
             assert_eq!(reported, is_sent.then_some(error), "else the next call reports the error");
         }

@@ -11,7 +11,7 @@ use super::handshake::ConnectError;
 use super::lanes::Lanes;
 use super::liveness::{Liveness, Ping, ServerState, WATCH_CHECK_INTERVAL};
 use super::slots::Phase;
-use super::{ConnectionState, DEADLINE_GRAIN, Link, Outgoing};
+use super::{ConnectionState, DEADLINE_TOLERANCE, Link, Outgoing};
 use crate::model::error::LinkError;
 use crate::model::lock;
 use crate::model::reply::Answer;
@@ -41,7 +41,7 @@ impl Link {
         let mut wakers = Vec::new();
         let mut state = lock(&self.state);
         state.slots.notify_of_silence(&mut wakers);
-        for id in state.slots.begun_watches() {
+        for id in state.slots.started_watch_ids() {
             let error = LinkError::at(&self.address, "the server is silent");
             state.slots.end(id, Answer::Lost(error), &mut wakers);
             // The server may only be slow, and would then keep sending changes.
@@ -81,7 +81,7 @@ impl Link {
     }
 
     /// Takes the round trip to another server as the estimate for this one, unless this link is connected.
-    pub(crate) fn expect_round_trip(&self, round_trip: Duration) {
+    pub(crate) fn set_round_trip_estimate(&self, round_trip: Duration) {
         let mut state = lock(&self.state);
         if !state.is_open {
             state.liveness.round_trip = round_trip;
@@ -125,13 +125,13 @@ impl Link {
     /// Returns a new link to the same address, with what this one has measured.
     pub(crate) fn duplicate(&self) -> Self {
         let link = Self::new(self.address.clone(), self.server_index, self.settings.clone());
-        let old = lock(&self.state);
-        let mut new = lock(&link.state);
-        new.liveness.round_trip = old.liveness.round_trip;
-        new.commit_time = old.commit_time;
+        let old_state = lock(&self.state);
+        let mut new_state = lock(&link.state);
+        new_state.liveness.round_trip = old_state.liveness.round_trip;
+        new_state.commit_time = old_state.commit_time;
         // A new connection is no progress. Otherwise bulk work would never give up in an outage.
-        new.last_progress_at = old.last_progress_at;
-        drop(new);
+        new_state.last_progress_at = old_state.last_progress_at;
+        drop(new_state);
         link
     }
 
@@ -216,7 +216,9 @@ impl ConnectionState {
         self.down_reason = reason.clone();
         self.slots.answer_all(wakers, |phase, _| match phase {
             // To be safe, a request counts as sent from its first byte on.
-            Phase::Queued { start, .. } if *start < sent_offset => Some(Answer::Lost(reason.clone())),
+            Phase::Queued { frame_offset, .. } if *frame_offset < sent_offset => {
+                Some(Answer::Lost(reason.clone()))
+            }
             Phase::Queued { .. } | Phase::Held => Some(Answer::Unsent(reason.clone())),
             _ => None,
         });
@@ -266,29 +268,32 @@ impl ConnectionState {
         if self.liveness.ping.is_none() {
             // The leader never sees the requests that were shed, so the ping reports the congestion.
             let deadline_ms = if std::mem::take(&mut self.lanes.has_shed) { CONGESTED_PING_MS } else { 0 };
-            let start = self.queued_bytes;
-            self.liveness.ping =
-                Some(Ping { id: self.queue_without_call(Operation::Ping, deadline_ms), sent_at: now, start });
+            let frame_offset = self.queued_bytes;
+            self.liveness.ping = Some(Ping {
+                id: self.queue_without_call(Operation::Ping, deadline_ms),
+                sent_at: now,
+                frame_offset,
+            });
         }
     }
 
     /// Notes the answer to a ping. The server has received everything before it.
     pub(super) fn note_ping_answered(&mut self, ping: Ping) {
-        self.slots.note_frame_answered(ping.start);
+        self.slots.note_frame_answered(ping.frame_offset);
         let is_prompt = self.liveness.note_ping_time(runtime::elapsed(ping.sent_at));
         self.lanes.note_ping_answered(ping.sent_at, is_prompt);
     }
 
     /// Returns when the connection's task must next check deadlines, or check whether the server is alive.
     pub(super) fn next_wake_at(&self) -> Option<Instant> {
-        let deadline = self.slots.earliest_deadline().map(|deadline| deadline + DEADLINE_GRAIN);
+        let deadline = self.slots.earliest_deadline().map(|deadline| deadline + DEADLINE_TOLERANCE);
         deadline.into_iter().chain(self.next_check_at).min()
     }
 
     /// Asks the server to end a watch, or the wait of a write for more copies.
-    pub(super) fn cancel(&mut self, request: u64) {
+    pub(super) fn cancel(&mut self, request_id: u64) {
         if self.is_open {
-            self.queue_without_call(Operation::Cancel { request }, 0);
+            self.queue_without_call(Operation::Cancel { request: request_id }, 0);
         }
     }
 

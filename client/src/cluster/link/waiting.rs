@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::liveness::WATCH_CHECK_INTERVAL;
-use super::{Answers, BeginError, Link, Outgoing};
+use super::{AnswerMode, BeginError, Link, Outgoing};
 use crate::cluster::deadline::{Deadline, within};
 use crate::model::error::Error;
 use crate::model::lock;
@@ -14,12 +14,12 @@ use crate::runtime::{self, Timer};
 impl Link {
     /// Handles the error of a call that could not begin. If there was no free slot, waits for one, and tries
     /// again.
-    pub(super) async fn begin_later(
+    pub(super) async fn retry_begin(
         &self,
         mut error: BeginError,
         operation: &impl Outgoing,
         mut deadline: Deadline,
-        answers: Answers,
+        answer_mode: AnswerMode,
     ) -> Result<Result<u64, Answer>, Error> {
         // While `waiter` is set, this call counts as waiting for a slot. When the value is dropped, a slot
         // that is still reserved for this call goes to the next waiting call.
@@ -46,7 +46,7 @@ impl Link {
             // Some time has passed, and the server must get the shorter timeout.
             deadline.refresh();
             let has_reservation = waiter.as_ref().is_some_and(|waiter| waiter.has_reservation);
-            match self.take_slot(operation, deadline, answers, has_reservation, None) {
+            match self.take_slot(operation, deadline, answer_mode, has_reservation, None) {
                 Ok(id) => return Ok(Ok(id)),
                 Err(next_error) => error = next_error,
             }

@@ -44,7 +44,7 @@ const MEASUREMENT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// After this many failed connections in a row, the client also tries the address that the cluster reports
 /// for the node. A single failure may be just a broken connection.
-const FAILURES_TO_MOVE: u32 = 2;
+const FAILURES_BEFORE_FALLBACK: u32 = 2;
 
 #[derive(Debug)]
 struct Server {
@@ -77,7 +77,7 @@ struct Server {
     /// used.
     refusal: Option<Error>,
     /// How many connections broke or failed since the server last accepted the client.
-    failures: u32,
+    failure_count: u32,
 }
 
 /// The servers, and what is known about them.
@@ -89,7 +89,7 @@ pub(crate) struct Route {
     cluster: Option<ClusterId>,
     is_replaceable: bool,
     /// Whether reads may go to servers that the caller did not name.
-    discovers: bool,
+    is_discovery_enabled: bool,
     leader: Option<usize>,
     /// The address of the leader, as a server has last reported it.
     leader_address: String,
@@ -118,7 +118,7 @@ impl Server {
             avoided_at: None,
             was_behind: false,
             refusal: None,
-            failures: 0,
+            failure_count: 0,
         }
     }
 
@@ -150,12 +150,12 @@ impl Server {
 
 impl Route {
     /// Creates the list of servers from the addresses that the caller named. There must be at least one.
-    pub(crate) fn new(addresses: &[String], discovers: bool) -> Self {
+    pub(crate) fn new(addresses: &[String], is_discovery_enabled: bool) -> Self {
         let mut route = Self {
             servers: Vec::new(),
             cluster: None,
             is_replaceable: false,
-            discovers,
+            is_discovery_enabled,
             leader: None,
             leader_address: String::new(),
             search_cursor: 0,
@@ -167,17 +167,17 @@ impl Route {
     }
 
     /// Refuses the servers of any other cluster than this one.
-    pub(crate) fn of_cluster(self, cluster: Option<ClusterId>) -> Self {
+    pub(crate) fn with_cluster(self, cluster: Option<ClusterId>) -> Self {
         Self { cluster, ..self }
     }
 
     /// Sets whether the client accepts servers whose cluster id differs from the one that it knows.
-    pub(crate) fn replaceable(self, is_replaceable: bool) -> Self {
+    pub(crate) fn with_replaceable(self, is_replaceable: bool) -> Self {
         Self { is_replaceable, ..self }
     }
 
     /// Adds servers that a map of shards names, up to [`SERVERS_MAX`].
-    pub(crate) fn add(&mut self, addresses: &[String]) {
+    pub(crate) fn add_named_servers(&mut self, addresses: &[String]) {
         let free_positions = SERVERS_MAX.saturating_sub(self.servers.len());
         addresses.iter().take(free_positions).for_each(|address| self.add_named_server(address));
     }
@@ -209,15 +209,15 @@ impl Route {
     }
 
     /// Returns the position of the server for a call that only the leader can answer.
-    pub(crate) fn for_leader(&self) -> usize {
+    pub(crate) fn server_for_leader(&self) -> usize {
         self.leader.unwrap_or(self.search_cursor)
     }
 
     /// Returns the position of the server for a read that any replica may answer.
-    pub(crate) fn for_read(&mut self, policy: ReadFrom, now: Instant) -> usize {
+    pub(crate) fn server_for_read(&mut self, policy: ReadFrom, now: Instant) -> usize {
         match policy {
-            ReadFrom::Nearest => self.nearest(now),
-            ReadFrom::Spread => self.spread(),
+            ReadFrom::Nearest => self.nearest_server(now),
+            ReadFrom::Spread => self.next_spread_server(),
         }
     }
 
@@ -231,7 +231,7 @@ impl Route {
     }
 
     /// Returns the positions of the servers that may answer reads, without those that the client avoids.
-    pub(crate) fn readable(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn available_readers(&self) -> impl Iterator<Item = usize> {
         (0..self.servers.len()).filter(|index| self.is_readable(*index))
     }
 
@@ -241,7 +241,7 @@ impl Route {
 
     fn may_answer_reads(&self, index: usize) -> bool {
         let server = &self.servers[index];
-        self.is_for_reads(server) && server.refusal.is_none() && !self.is_duplicate(index)
+        self.is_read_candidate(server) && server.refusal.is_none() && !self.is_duplicate(index)
     }
 
     /// Whether an earlier server in the list is the same node, and is available.
@@ -280,14 +280,14 @@ impl Route {
         std::mem::take(&mut self.pending_dials)
     }
 
-    fn nearest(&mut self, now: Instant) -> usize {
+    fn nearest_server(&mut self, now: Instant) -> usize {
         let is_stale = |server: &Server| {
             server.latency.is_none_or(|(_, measured_at)| {
                 now.saturating_duration_since(measured_at) >= MEASUREMENT_AGE_MAX
             })
         };
         // If a server's latency is unknown or too old, one read goes there to measure it.
-        let stale_index = self.readable().find(|index| is_stale(&self.servers[*index]));
+        let stale_index = self.available_readers().find(|index| is_stale(&self.servers[*index]));
         if let Some(index) = stale_index {
             let latency = self.servers[index].latency.map_or(Duration::MAX, |(latency, _)| latency);
             // Renewing the time now keeps further reads from following, in case the server hangs. An unmeasured server
@@ -296,10 +296,10 @@ impl Route {
             return index;
         }
         let latency = |index: &usize| self.servers[*index].latency.map(|(latency, _)| latency);
-        self.readable().min_by_key(latency).unwrap_or_else(|| self.longest_avoided_server())
+        self.available_readers().min_by_key(latency).unwrap_or_else(|| self.longest_avoided_server())
     }
 
-    fn spread(&mut self) -> usize {
+    fn next_spread_server(&mut self) -> usize {
         for _ in 0..self.servers.len() {
             let index = self.spread_cursor % self.servers.len();
             self.spread_cursor = index + 1;
@@ -310,18 +310,18 @@ impl Route {
         self.longest_avoided_server()
     }
 
-    fn is_for_reads(&self, server: &Server) -> bool {
-        self.discovers || server.is_named_by_caller
+    fn is_read_candidate(&self, server: &Server) -> bool {
+        self.is_discovery_enabled || server.is_named_by_caller
     }
 
     /// Returns the server for a read when the client avoids all suitable ones: the one that it has avoided
     /// for longest.
     fn longest_avoided_server(&self) -> usize {
         let eligible_indexes = (0..self.servers.len())
-            .filter(|index| self.is_for_reads(&self.servers[*index]) && !self.is_duplicate(*index));
+            .filter(|index| self.is_read_candidate(&self.servers[*index]) && !self.is_duplicate(*index));
         eligible_indexes
             .min_by_key(|index| self.servers[*index].avoided_at)
-            .unwrap_or_else(|| self.for_leader())
+            .unwrap_or_else(|| self.server_for_leader())
     }
 
     /// Notes the latency of an answered read.
@@ -355,7 +355,7 @@ impl Route {
         // An address that has led to two nodes, or that its node does not advertise, may be that of a load balancer.
         server.is_dedicated = is_same_node && !server.is_unformed && server.has_reported_address();
         server.refusal = None;
-        server.failures = 0;
+        server.failure_count = 0;
         self.mark_available(index);
         self.add_reported_nodes(welcome);
         if self.leader == Some(index) && welcome.leader.is_none() {
@@ -418,7 +418,7 @@ impl Route {
     /// itself if it was elected while it held its refusal. Returns whether calls now go elsewhere.
     pub(crate) fn note_not_leader(&mut self, index: usize, hint: Option<&NodeAddress>) -> bool {
         // Many calls report the same refusal, and only the first may advance the search.
-        if self.for_leader() != index {
+        if self.server_for_leader() != index {
             return true;
         }
         if let Some(hint) = hint.filter(|hint| self.servers[index].has_introduced_itself_as(hint)) {
@@ -427,7 +427,7 @@ impl Route {
             return false;
         }
         // If a replaced machine kept the leader's number, each hint would lead back to that machine.
-        if self.only_has_number_of_leader(index) {
+        if self.may_be_replaced_leader(index) {
             self.servers[index].node = None;
         }
         // A hint may lead back to the address that has just refused, as behind a load balancer.
@@ -436,12 +436,12 @@ impl Route {
         if self.leader.is_none() {
             self.advance_leader_search(index);
         }
-        self.for_leader() != index
+        self.server_for_leader() != index
     }
 
     /// Returns the position of the leader that a server has last named, if the address that the leader advertises
     /// seems [hidden](Self::is_hidden).
-    pub(crate) fn leader_out_of_reach(&self) -> Option<usize> {
+    pub(crate) fn unreachable_leader(&self) -> Option<usize> {
         let index = self.servers.iter().position(|server| *server.address == *self.leader_address)?;
         let leader = &self.servers[index];
         // The advertised address does not matter if another address leads to the same node.
@@ -477,15 +477,16 @@ impl Route {
     /// Notes that a server is not ready. A leader is ready after a moment, so calls still go there. Another
     /// replica may have no data for a long time, so calls avoid it. Returns whether calls now go elsewhere.
     fn note_not_ready(&mut self, index: usize) -> bool {
-        (self.leader != Some(index) || self.only_has_number_of_leader(index))
+        (self.leader != Some(index) || self.may_be_replaced_leader(index))
             && self.note_not_leader(index, None)
     }
 
     /// Whether this server only seems to be the leader. It has the leader's node number, but its own address
     /// differs from the leader's reported address. So it may be an old machine that was replaced.
-    fn only_has_number_of_leader(&self, index: usize) -> bool {
+    fn may_be_replaced_leader(&self, index: usize) -> bool {
         let reported_address = &self.servers[index].reported_address;
-        self.leader == Some(index) && reported_address.as_ref().is_some_and(|own| *own != self.leader_address)
+        self.leader == Some(index)
+            && reported_address.as_ref().is_some_and(|own_address| *own_address != self.leader_address)
     }
 
     /// Notes that a server has refused the client for having too many connections. So the server's address is right.
@@ -497,7 +498,7 @@ impl Route {
     /// will fail, too.
     pub(crate) fn note_connection_loss(&mut self, index: usize, refusal: Option<Error>, now: Instant) {
         self.servers[index].refusal = refusal;
-        self.servers[index].failures += 1;
+        self.servers[index].failure_count += 1;
         self.mark_unreachable(index, now);
     }
 
@@ -510,7 +511,7 @@ impl Route {
     /// Makes the client avoid a server until it is available again.
     pub(crate) fn avoid(&mut self, index: usize, now: Instant) {
         self.mark_silent(index, now);
-        if self.for_leader() == index {
+        if self.server_for_leader() == index {
             self.leader = None;
             self.advance_leader_search(index);
         }
@@ -522,10 +523,10 @@ impl Route {
     /// the client asked the next server in the list after each refused write, it would run into a hanging
     /// server again and again.
     pub(crate) fn avoid_without_quorum(&mut self, index: usize, now: Instant) {
-        let last_asked = self.search_cursor;
+        let previous_cursor = self.search_cursor;
         self.avoid(index, now);
-        if last_asked != index && self.servers[last_asked].is_usable(now) {
-            self.search_cursor = last_asked;
+        if previous_cursor != index && self.servers[previous_cursor].is_usable(now) {
+            self.search_cursor = previous_cursor;
         }
     }
 
@@ -543,7 +544,7 @@ impl Route {
         self.servers[index].was_behind = true;
     }
 
-    pub(crate) fn refused_by_all(&self) -> Option<Error> {
+    pub(crate) fn error_if_all_refused(&self) -> Option<Error> {
         let have_all_refused = self.servers.iter().all(|server| server.refusal.is_some());
         self.servers.last().filter(|_| have_all_refused)?.refusal.clone()
     }
@@ -556,21 +557,24 @@ impl Route {
     /// address that the nodes report, but only at one that the caller has named.
     fn advance_leader_search(&mut self, index: usize) {
         let now = runtime::now();
-        let last_asked = self.search_cursor;
-        let count = self.servers.len();
-        let others = (1..=count).map(|step| (last_asked + step) % count).filter(|other| *other != index);
+        let previous_cursor = self.search_cursor;
+        let server_count = self.servers.len();
+        let candidates = (1..=server_count)
+            .map(|step| (previous_cursor + step) % server_count)
+            .filter(|other| *other != index);
         // A named address may lead to another node next time.
-        let others = others
+        let candidates = candidates
             .chain([index])
             .filter(|other| self.servers[*other].is_named_by_caller || !self.is_duplicate(*other));
-        let (mut hidden_indexes, others): (Vec<_>, Vec<_>) = others.partition(|other| self.is_hidden(*other));
+        let (mut hidden_indexes, candidates): (Vec<_>, Vec<_>) =
+            candidates.partition(|other| self.is_hidden(*other));
         let is_usable = |other: &usize| self.servers[*other].is_usable(now);
-        let usable_index = others.iter().copied().find(is_usable);
+        let usable_index = candidates.iter().copied().find(is_usable);
         // A hidden server is dialled whenever the search could have chosen it.
         hidden_indexes.retain(|other| usable_index.is_none() || is_usable(other));
         self.pending_dials.append(&mut hidden_indexes);
         // If all servers are avoided, they still take turns, because any of them may be back.
-        self.search_cursor = usable_index.or(others.first().copied()).unwrap_or(index);
+        self.search_cursor = usable_index.or(candidates.first().copied()).unwrap_or(index);
     }
 
     /// Whether a server's address is probably in a network that the client cannot reach.
@@ -622,11 +626,11 @@ impl Route {
             (0..).zip(&self.servers).filter(|(_, server)| is_same_node(server) || has_address(server));
         // Of several equally good servers, take the first one, because the caller may have named it.
         let best = candidates.min_by_key(|(_, server)| {
-            if is_same_node(server) && server.avoided_at.is_none() { 0 } else { 1 + server.failures }
+            if is_same_node(server) && server.avoided_at.is_none() { 0 } else { 1 + server.failure_count }
         });
         // After repeated failures, the reported address is worth a try, unless it is in the list already.
         if let Some((index, server)) = best
-            && (server.failures < FAILURES_TO_MOVE || self.servers.iter().any(has_address))
+            && (server.failure_count < FAILURES_BEFORE_FALLBACK || self.servers.iter().any(has_address))
         {
             let server = &mut self.servers[index];
             server.node = Some(node.node);

@@ -19,12 +19,12 @@ impl Route {
             return Vec::new();
         }
         let mut servers: Vec<_> = self.addresses().cloned().collect();
-        servers.rotate_left(self.for_leader());
+        servers.rotate_left(self.server_for_leader());
         servers
     }
 
     /// Returns the servers that the caller has named, and that have turned out to be in other clusters.
-    pub(crate) fn outsiders(&self) -> Vec<String> {
+    pub(crate) fn foreign_servers(&self) -> Vec<String> {
         let is_outsider = |server: &&Server| {
             server.is_named_by_caller
                 && matches!(
@@ -38,12 +38,14 @@ impl Route {
     /// Whether the client could still choose another cluster: it is bound to none, and has an address that has not
     /// failed, and is not among the nodes in `welcome`.
     pub(crate) fn may_choose_other_cluster(&self, index: usize, welcome: &Welcome) -> bool {
-        let is_other = |(other, server): (usize, &Server)| {
-            other != index
-                && server.failures == 0
+        let may_be_in_other_cluster = |(other_index, server): (usize, &Server)| {
+            other_index != index
+                && server.failure_count == 0
                 && welcome.nodes.iter().all(|node| *node.address != *server.address)
         };
-        self.cluster.is_none() && !welcome.nodes.is_empty() && self.servers.iter().enumerate().any(is_other)
+        self.cluster.is_none()
+            && !welcome.nodes.is_empty()
+            && self.servers.iter().enumerate().any(may_be_in_other_cluster)
     }
 
     /// Notes the nodes that a server has reported on a connection that was made only to ask for them.
@@ -79,18 +81,19 @@ impl Route {
         }
     }
 
-    /// If the node `new` is not in the list of servers yet, it replaces a server that has left the cluster.
+    /// If the node `new_node` is not in the list of servers yet, it replaces a server that has left the cluster.
     /// `nodes` are the current nodes of the cluster. Without this, the list would grow with each node that is
     /// replaced.
-    fn replace_departed_server(&mut self, new: &NodeAddress, nodes: &[NodeAddress]) {
-        let is_other = |server: &Server| server.node != Some(new.node) && *server.address != *new.address;
+    fn replace_departed_server(&mut self, new_node: &NodeAddress, nodes: &[NodeAddress]) {
+        let is_other_node =
+            |server: &Server| server.node != Some(new_node.node) && *server.address != *new_node.address;
         let has_left = |server: &Server| {
             !server.is_named_by_caller && nodes.iter().all(|node| server.node != Some(node.node))
         };
-        if self.servers.iter().all(is_other)
+        if self.servers.iter().all(is_other_node)
             && let Some(index) = self.servers.iter().position(has_left)
         {
-            self.servers[index] = Server::new(new.address.as_str().into(), Some(new.node));
+            self.servers[index] = Server::new(new_node.address.as_str().into(), Some(new_node.node));
         }
     }
 }

@@ -35,7 +35,7 @@ fn the_nodes_that_a_server_names_are_found_and_its_leader_is_asked() {
     let mut route = route(&["host1:7401"]);
     route.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
     assert_eq!(route.addresses().count(), 3);
-    assert_eq!(address_of(&route, route.for_leader()), "host3:7401");
+    assert_eq!(address_of(&route, route.server_for_leader()), "host3:7401");
 }
 
 #[test]
@@ -44,10 +44,10 @@ fn a_server_that_is_not_ready_is_left_unless_it_leads() {
     assert!(route.note_not_ready(0));
     route.note_welcome(1, &welcome(2, Some(2), &[])).unwrap();
     assert!(!route.note_not_ready(1), "it soon will be");
-    assert_eq!(address_of(&route, route.for_leader()), "host2:7401");
+    assert_eq!(address_of(&route, route.server_for_leader()), "host2:7401");
     route.note_welcome(1, &welcome(2, None, &[])).unwrap(); // The disk of node 2 was replaced.
     assert!(route.note_not_ready(1));
-    assert_eq!(address_of(&route, route.for_leader()), "host1:7401");
+    assert_eq!(address_of(&route, route.server_for_leader()), "host1:7401");
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn a_server_that_was_named_otherwise_is_kept_as_it_was_named() {
     let mut route = route(&["proxy1:1", "proxy2:1"]);
     route.note_welcome(1, &welcome(2, None, &[])).unwrap();
     route.note_welcome(0, &welcome(1, Some(2), &[1, 2, 3])).unwrap();
-    assert_eq!(address_of(&route, route.for_leader()), "proxy2:1");
+    assert_eq!(address_of(&route, route.server_for_leader()), "proxy2:1");
     assert_eq!(route.addresses().count(), 3, "only node 3 is new");
 }
 
@@ -78,14 +78,17 @@ fn a_node_that_has_moved_is_found_where_it_is_said_to_be_now() {
             let index = route.find_or_add(&moved(id)).unwrap();
             assert_eq!(address_of(&route, index), moved(id).address);
             route.note_welcome(index, &welcome(id, None, &[])).unwrap();
-            assert!(route.readable().any(|readable| readable == index), "it is reached by no other address");
+            assert!(
+                route.available_readers().any(|readable| readable == index),
+                "it is reached by no other address"
+            );
         }
     }
     assert_eq!(route.addresses().count(), count + 1, "node 1, beside what the caller has named");
     route.note_welcome(0, &welcome(1, None, &[])).unwrap();
     let index = route.find_or_add(&node(1)).unwrap();
     assert_eq!(address_of(&route, index), "proxy1:1", "as it was named, if it can be");
-    assert_eq!(route.readable().count(), 3);
+    assert_eq!(route.available_readers().count(), 3);
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn many_calls_with_the_same_news_move_on_once() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     assert!(route.note_not_leader(0, None));
     assert!(route.note_not_leader(0, None), "that is no news of the one that is asked now");
-    assert_eq!(route.for_leader(), 1);
+    assert_eq!(route.server_for_leader(), 1);
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn a_leader_that_is_lost_is_left_for_one_that_is_not() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     route.note_connection_loss(1, None, Instant::now());
     route.note_connection_loss(0, None, Instant::now());
-    assert_eq!(route.for_leader(), 2, "b is lost, too");
+    assert_eq!(route.server_for_leader(), 2, "b is lost, too");
 }
 
 #[test]
@@ -127,20 +130,20 @@ fn a_leader_without_a_quorum_is_left_for_the_server_that_was_asked_last() {
     let mut route = route(&["host1:7401", "host2:7401", "host3:7401"]);
     for _ in 0..3 {
         route.avoid_without_quorum(0, Instant::now());
-        assert_eq!(route.for_leader(), 1, "host3 may hang");
+        assert_eq!(route.server_for_leader(), 1, "host3 may hang");
         assert!(route.note_not_leader(1, Some(&node(1))));
-        assert_eq!(route.for_leader(), 0);
+        assert_eq!(route.server_for_leader(), 0);
     }
     route.note_connection_loss(1, None, Instant::now());
     route.avoid_without_quorum(0, Instant::now());
-    assert_eq!(route.for_leader(), 2, "the one that was asked last is lost");
+    assert_eq!(route.server_for_leader(), 2, "the one that was asked last is lost");
 }
 
 #[test]
 fn a_leader_that_cannot_be_reached_at_its_own_address_is_found_at_the_one_that_the_caller_named() {
     let mut route = route(&["proxy1:1", "proxy2:1", "proxy3:1"]);
     for _ in 0..10 {
-        match route.for_leader() {
+        match route.server_for_leader() {
             index @ 0..3 => {
                 route.note_welcome(index, &welcome(index as u8 + 1, Some(3), &[1, 2, 3])).unwrap();
                 route.note_not_leader(index, Some(&node(3)));
@@ -148,7 +151,7 @@ fn a_leader_that_cannot_be_reached_at_its_own_address_is_found_at_the_one_that_t
             index => route.note_connection_loss(index, None, Instant::now()), // Only the nodes can connect to `host3`.
         }
     }
-    assert_eq!(address_of(&route, route.for_leader()), "proxy3:1");
+    assert_eq!(address_of(&route, route.server_for_leader()), "proxy3:1");
 }
 
 #[test]
@@ -158,11 +161,11 @@ fn a_leader_is_found_although_the_machine_that_it_has_replaced_still_answers() {
         let mut route = route(&["host1:7401", "proxy3:1"]);
         route.note_welcome(1, &welcome(3, None, &[1, 3])).unwrap();
         assert!(route.note_not_leader(0, Some(&leader)));
-        assert_eq!(route.for_leader(), 1, "it is node 3, as far as the client knows");
+        assert_eq!(route.server_for_leader(), 1, "it is node 3, as far as the client knows");
         let goes_on = if has_state { route.note_not_leader(1, None) } else { route.note_not_ready(1) };
         assert!(goes_on);
         assert!(route.note_not_leader(0, Some(&leader)));
-        assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
+        assert_eq!(address_of(&route, route.server_for_leader()), "new3:7401");
     }
 }
 
@@ -174,8 +177,8 @@ fn a_leader_that_has_moved_is_asked_at_its_new_address_at_once() {
         route.note_welcome(0, &welcome(1, None, &[1, 3])).unwrap();
         assert_eq!(address_of(&route, 1), "host3:7401");
         assert!(route.note_not_leader(0, Some(&leader)));
-        assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
-        let found = route.readable().find(|index| address_of(&route, *index) == "new3:7401");
+        assert_eq!(address_of(&route, route.server_for_leader()), "new3:7401");
+        let found = route.available_readers().find(|index| address_of(&route, *index) == "new3:7401");
         assert!(found.is_some(), "its old address keeps no reads from it");
     }
 }
@@ -189,7 +192,7 @@ fn a_leader_that_stays_reports_new_nodes_which_take_the_positions_of_those_that_
         assert_eq!(route.addresses().count(), 3);
     }
     route.note_connection_loss(0, None, Instant::now());
-    assert!(["host62:7401", "host63:7401"].contains(&address_of(&route, route.for_leader())));
+    assert!(["host62:7401", "host63:7401"].contains(&address_of(&route, route.server_for_leader())));
 }
 
 #[test]
@@ -198,8 +201,8 @@ fn a_server_that_has_only_reported_the_nodes_is_not_available_again() {
     route.note_welcome(0, &welcome(1, Some(1), &[1, 2])).unwrap();
     route.note_connection_loss(0, None, Instant::now());
     route.note_reported_nodes(&welcome(1, Some(1), &[1, 2])).unwrap();
-    assert_eq!(route.for_leader(), 1);
-    assert_eq!(route.readable().collect::<Vec<_>>(), [1]);
+    assert_eq!(route.server_for_leader(), 1);
+    assert_eq!(route.available_readers().collect::<Vec<_>>(), [1]);
 }
 
 #[test]
@@ -207,7 +210,7 @@ fn a_node_that_was_removed_is_not_taken_for_another_that_has_its_number_now() {
     let mut route = route(&["host1:7401", "host3:7401"]);
     route.note_welcome(1, &welcome(3, None, &[1])).unwrap();
     assert!(route.note_not_leader(0, Some(&NodeAddress { address: "new3:7401".into(), ..node(3) })));
-    assert_eq!(address_of(&route, route.for_leader()), "new3:7401");
+    assert_eq!(address_of(&route, route.server_for_leader()), "new3:7401");
 }
 
 #[test]
@@ -222,23 +225,23 @@ fn a_node_that_names_itself_as_it_did_in_its_welcome_is_the_leader() {
 fn a_server_whose_address_is_named_is_otherwise_asked_again_only_after_the_others() {
     let mut route = route(&["host1:7401", "host2:7401"]);
     assert!(route.note_not_leader(0, Some(&node(1))));
-    assert_eq!(route.for_leader(), 1);
+    assert_eq!(route.server_for_leader(), 1);
 }
 
 #[test]
 fn reads_go_to_the_fastest_and_now_and_then_to_the_others() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     let now = Instant::now();
-    let first: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, now)).collect();
+    let first: Vec<_> = (0..3).map(|_| route.server_for_read(ReadFrom::Nearest, now)).collect();
     assert_eq!(first, [0, 1, 2], "each is measured");
     for (index, ms) in [(0, 5), (1, 2), (2, 9)] {
         route.note_read_latency(index, Duration::from_millis(ms), now);
     }
-    assert_eq!(route.for_read(ReadFrom::Nearest, now), 1);
+    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 1);
     route.note_connection_loss(1, None, now);
-    assert_eq!(route.for_read(ReadFrom::Nearest, now), 0);
+    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0);
     let later = now + MEASUREMENT_AGE_MAX;
-    let again: Vec<_> = (0..3).map(|_| route.for_read(ReadFrom::Nearest, later)).collect();
+    let again: Vec<_> = (0..3).map(|_| route.server_for_read(ReadFrom::Nearest, later)).collect();
     assert_eq!(again, [0, 2, 0], "each is measured again but the one that was lost");
 }
 
@@ -249,7 +252,7 @@ fn a_server_that_was_lost_is_probed_now_and_then_and_gets_reads_when_it_is_back(
     route.note_connection_loss(0, None, lost);
     assert_eq!(route.next_probe(lost, MEASUREMENT_AGE_MAX), None, "it has just been found out");
     let reads = |route: &mut Route, now| {
-        [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.for_read(read_from, now))
+        [ReadFrom::Nearest, ReadFrom::Spread].map(|read_from| route.server_for_read(read_from, now))
     };
     for round in 1..3 {
         let now = lost + MEASUREMENT_AGE_MAX * round;
@@ -269,22 +272,22 @@ fn reads_that_have_nowhere_else_to_go_show_that_a_server_is_back() {
     route.note_connection_loss(1, None, now);
     route.note_connection_loss(0, None, now + MEASUREMENT_AGE_MAX);
     for read_from in [ReadFrom::Nearest, ReadFrom::Spread] {
-        assert_eq!(route.for_read(read_from, now), 1, "the one that was lost first");
+        assert_eq!(route.server_for_read(read_from, now), 1, "the one that was lost first");
     }
     route.note_read_latency(0, Duration::from_millis(1), now);
-    assert_eq!(route.readable().collect::<Vec<_>>(), [0]);
+    assert_eq!(route.available_readers().collect::<Vec<_>>(), [0]);
 }
 
 #[test]
 fn without_discovery_only_the_leader_is_found() {
     let mut route = Route::new(&["host1:7401".to_owned()], false);
     route.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3])).unwrap();
-    assert_eq!(address_of(&route, route.for_leader()), "host3:7401");
+    assert_eq!(address_of(&route, route.server_for_leader()), "host3:7401");
     let now = Instant::now();
-    assert_eq!(route.for_read(ReadFrom::Nearest, now), 0);
+    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0);
     route.note_connection_loss(0, None, now);
-    assert_eq!(route.for_read(ReadFrom::Nearest, now), 0, "there is no other");
-    assert_eq!(route.for_read(ReadFrom::Spread, now), 0);
+    assert_eq!(route.server_for_read(ReadFrom::Nearest, now), 0, "there is no other");
+    assert_eq!(route.server_for_read(ReadFrom::Spread, now), 0);
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn spread_reads_go_round() {
     let mut route = route(&["a:1", "b:1", "c:1"]);
     let now = Instant::now();
     route.note_connection_loss(1, None, now);
-    let all: Vec<_> = (0..4).map(|_| route.for_read(ReadFrom::Spread, now)).collect();
+    let all: Vec<_> = (0..4).map(|_| route.server_for_read(ReadFrom::Spread, now)).collect();
     assert_eq!(all, [0, 2, 0, 2]);
 }
 
@@ -315,9 +318,9 @@ fn a_client_that_nobody_lets_in_is_told_why() {
         Some(Error::HelloRefused { server: server.into(), refusal })
     };
     route.note_connection_loss(0, refused("a:1"), Instant::now());
-    assert_eq!(route.refused_by_all(), None);
+    assert_eq!(route.error_if_all_refused(), None);
     route.note_connection_loss(1, refused("b:1"), Instant::now());
-    assert_eq!(route.refused_by_all(), refused("b:1"));
+    assert_eq!(route.error_if_all_refused(), refused("b:1"));
 }
 
 #[test]
@@ -338,7 +341,7 @@ fn formed(id: u8, leader: Option<u8>) -> Welcome {
 }
 
 fn redials(route: &mut Route, refusal: &Refusal) -> bool {
-    route.note_refusal(0, refusal, Instant::now()).is_some_and(|detour| detour.redials)
+    route.note_refusal(0, refusal, Instant::now()).is_some_and(|decision| decision.should_redial)
 }
 
 #[test]
@@ -365,12 +368,12 @@ fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_backgroun
     let mut route = route(&["balancer:1"]);
     route.note_welcome(0, &formed(1, None)).unwrap();
     assert!(!redials(&mut route, &naming(2)));
-    assert_eq!((route.for_leader(), route.take_dials()), (1, vec![]));
+    assert_eq!((route.server_for_leader(), route.take_dials()), (1, vec![]));
 
     route.mark_unreachable(1, Instant::now());
-    assert_eq!((route.for_leader(), route.take_dials()), (0, vec![2]));
+    assert_eq!((route.server_for_leader(), route.take_dials()), (0, vec![2]));
     assert!(redials(&mut route, &naming(3)));
-    assert!(route.for_leader() == 0 && route.take_dials().contains(&2));
+    assert!(route.server_for_leader() == 0 && route.take_dials().contains(&2));
 
     route.note_welcome(2, &formed(3, Some(3))).unwrap();
     assert_eq!(route.leader(), Some(2));
@@ -379,10 +382,10 @@ fn once_an_advertised_address_has_failed_the_others_are_dialled_in_the_backgroun
 
 #[test]
 fn a_reader_without_discovery_dials_again_although_it_knows_the_leader() {
-    for discovers in [false, true] {
-        let mut route = Route::new(&["balancer:1".to_owned()], discovers);
+    for is_discovery_enabled in [false, true] {
+        let mut route = Route::new(&["balancer:1".to_owned()], is_discovery_enabled);
         route.note_welcome(0, &formed(1, Some(2))).unwrap();
-        assert_eq!(redials(&mut route, &Refusal::Stopping), !discovers);
+        assert_eq!(redials(&mut route, &Refusal::Stopping), !is_discovery_enabled);
     }
 }
 
@@ -391,7 +394,7 @@ fn a_balancer_is_asked_although_it_has_led_to_the_same_node_as_a_tunnel() {
     let mut route = route(&["tunnel:1", "balancer:1"]);
     (0..2).for_each(|index| route.note_welcome(index, &formed(1, None)).unwrap());
     assert!(route.note_not_leader(0, None));
-    assert_eq!(route.for_leader(), 1);
+    assert_eq!(route.server_for_leader(), 1);
 }
 
 #[test]
@@ -408,7 +411,7 @@ fn a_leader_is_out_of_reach_only_until_another_address_has_led_to_it() {
     let mut route = route(&["balancer:1"]);
     route.note_welcome(0, &formed(1, Some(2))).unwrap();
     route.note_connection_loss(1, None, Instant::now());
-    assert_eq!(route.leader_out_of_reach(), Some(1));
+    assert_eq!(route.unreachable_leader(), Some(1));
     route.note_welcome(0, &formed(2, Some(2))).unwrap();
-    assert_eq!(route.leader_out_of_reach(), None);
+    assert_eq!(route.unreachable_leader(), None);
 }

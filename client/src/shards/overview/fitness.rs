@@ -136,7 +136,8 @@ impl Side<'_> {
 
     fn space_objection(&self, gain: &Usage) -> Option<String> {
         let shard = self.seen.shard();
-        let lack = |space, gain: u64, free: u64| (gain > free).then(|| lack_of_space(shard, space, gain, free));
+        let lack =
+            |space, gain: u64, free: u64| (gain > free).then(|| lack_of_space(shard, space, gain, free));
         self.nodes.iter().flatten().find_map(|Inspected { status, usage, .. }| {
             let limit = status.view().memory_bytes_max;
             let memory = (limit - limit / SPARE_MEMORY_PARTS).saturating_sub(usage.memory_bytes);

@@ -279,7 +279,7 @@ fn kept_size(data: &Path) -> Option<(Index, Size)> {
     let identity = Identity::load(&RealDisk, data).ok()?;
     let members = directory::load_members(&RealDisk, data).ok().flatten();
     let size = Size { founded: identity.quorums, current: identity.current_quorums(members.as_ref()) };
-    Some((members.map_or(0, |members| members.last_committed(0)), size))
+    Some((members.map_or(0, |members| members.changes_committed_through(0)), size))
 }
 
 /// Creates the cluster's directory, and keeps a second `local` out of it.

@@ -20,7 +20,7 @@ pub(super) struct Window {
     /// The file is read up to this offset. Between the end of `bytes` and this offset, it has only zeros.
     read_end: usize,
     /// The length of the file.
-    length: usize,
+    file_length: usize,
     /// The buffer for one read.
     chunk: Vec<u8>,
     /// The first sector that the disk cannot read, if the window has reached one.
@@ -30,12 +30,17 @@ pub(super) struct Window {
 impl Window {
     /// An empty window at the offset `start` of a file with `length` bytes.
     pub(super) fn new(start: u64, length: u64) -> Self {
-        Self { start: start as usize, read_end: start as usize, length: length as usize, ..Self::default() }
+        Self {
+            start: start as usize,
+            read_end: start as usize,
+            file_length: length as usize,
+            ..Self::default()
+        }
     }
 
     /// Returns a range of the file; `None` if the file is shorter. Earlier bytes cannot be asked for afterwards.
     pub(super) fn get(&mut self, segment: &Segment, range: Range<usize>) -> io::Result<Option<&[u8]>> {
-        if range.end > self.length {
+        if range.end > self.file_length {
             return Ok(None);
         }
         if range.end > self.read_end {
@@ -52,24 +57,24 @@ impl Window {
     }
 
     /// The bytes that were read from `offset` on. Zeros at their end may be left out.
-    pub(super) fn rest(&self, offset: usize) -> &[u8] {
+    pub(super) fn bytes_from(&self, offset: usize) -> &[u8] {
         self.bytes.get(offset - self.start..).unwrap_or_default()
     }
 
     /// Reads the next chunk of the file, and returns whether there was one. The unused end of a file takes no memory.
     pub(super) fn read_more(&mut self, Segment { file, layout, .. }: &Segment) -> io::Result<bool> {
-        if self.read_end >= self.length || self.bad_sector.is_some() {
+        if self.read_end >= self.file_length || self.bad_sector.is_some() {
             return Ok(false);
         }
         let offset = self.read_end as u64;
-        self.chunk.resize(READ_BYTES.min(self.length - self.read_end), 0);
+        self.chunk.resize(READ_BYTES.min(self.file_length - self.read_end), 0);
         let (readable_bytes, error) = match file.read_exact_at(&mut self.chunk, offset) {
             // The error may have been temporary.
             Err(error) if is_unreadable(&error) => read_readable_at(&**file, &mut self.chunk, offset)?,
             result => result.map(|()| (self.chunk.len(), None))?,
         };
         let chunk = &mut self.chunk[..readable_bytes];
-        layout.clear_stale(chunk, offset);
+        layout.clear_stale_sectors(chunk, offset);
         if last_nonzero_offset(chunk).is_some() {
             // Earlier chunks of zeros were not stored. They are filled in now, so that this data keeps its offset.
             self.bytes.resize(self.read_end - self.start, 0);

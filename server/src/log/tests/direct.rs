@@ -14,7 +14,7 @@ fn open_simulated(disk: &SimDisk, is_direct: bool) -> Log {
 }
 
 fn is_direct(log: &Log) -> bool {
-    matches!(log.active.direct, Some(Some(_)))
+    matches!(log.active.direct_file, Some(Some(_)))
 }
 
 /// What a log has after a power cut that keeps only what is durable.
@@ -108,7 +108,7 @@ fn only_the_first_small_batch_in_new_space_carries_zeros() {
     shows(Mutant::OldBytesInZeros, || {
         let disk = SimDisk::default();
         let mut log = open_simulated(&disk, true);
-        log.sectors.bytes(SETTINGS.segment_bytes as usize).fill(1);
+        log.sector_buffer.bytes(SETTINGS.segment_bytes as usize).fill(1);
         disk.record();
         [1..=5, 6..=6, 7..=7].into_iter().for_each(|indexes| append(&mut log, 1, indexes));
         let ends = disk.take_recorded().into_iter().filter_map(|change| match change {

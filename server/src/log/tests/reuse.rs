@@ -36,7 +36,7 @@ fn fill_segment(log: &mut Log) {
 fn wrapped(is_reused: bool) -> (SimDisk, Log) {
     let disk = SimDisk::default();
     let (mut log, _) = open_simulated(&disk, 0).unwrap();
-    log.reader().set_quota(LogQuota { keeps_spares: is_reused, ..LogQuota::AMPLE });
+    log.reader().set_quota(LogQuota { may_keep_spares: is_reused, ..LogQuota::AMPLE });
     for _ in 0..4 {
         fill_segment(&mut log);
         log.drop_before(log.active.first).unwrap();
@@ -81,7 +81,10 @@ fn each_lost_block_has_the_same_verdict_as_in_a_new_file_and_only_the_last_batch
                     verdict(disk.images(), &log, bytes)
                 };
                 let (blank, garbage) = ([with(&stale[at..]), with(&[0; 4096])], with(&[0xFF; 4096]));
-                assert!(blank.iter().flatten().all(|last| *last >= log.mark_written), "{size} bytes at {at}");
+                assert!(
+                    blank.iter().flatten().all(|last| *last >= log.recorded_mark),
+                    "{size} bytes at {at}"
+                );
                 assert!(at >= end || garbage.is_none(), "{size} bytes at {at}");
                 verdicts.push((at, blank, garbage, with(&whole[start..])));
             }
@@ -221,7 +224,7 @@ fn spares_are_removed_when_space_is_short() {
             disk.fail(Some(Fault { call: Call::Write, number: 1, failure: Failure::Full, for_ever: true }));
             assert!(log.mark(0).unwrap_err().is_no_room());
         } else {
-            log.reader().set_quota(LogQuota { keeps_spares: false, ..LogQuota::AMPLE });
+            log.reader().set_quota(LogQuota { may_keep_spares: false, ..LogQuota::AMPLE });
             log.drop_before(0).unwrap();
         }
         assert!(!has_spare(&disk));

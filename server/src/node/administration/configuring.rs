@@ -128,7 +128,8 @@ pub(crate) fn members(context: &Context<'_>) -> Result<Members, Refusal> {
     // entry that gives a member's vote to a new data directory. The answer must leave that entry out. The
     // next leader may truncate it, and the joining node would then count the votes of the wrong replica
     // (R26).
-    let last = if settled { replica.members().last_committed(replica.commit()) } else { Index::MAX };
+    let last =
+        if settled { replica.members().changes_committed_through(replica.commit()) } else { Index::MAX };
     Ok(Members {
         index: replica.members().configured_at(),
         settled,

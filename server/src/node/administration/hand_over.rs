@@ -189,7 +189,7 @@ fn successor_with_wrong_clock(
 ) -> Option<NodeId> {
     let wrong = replica.survey().wrong_clocks;
     let successor =
-        replica.successor(*now, to).filter(|node| replica.is_elected() && wrong.contains(*node))?;
+        replica.successor(*now, to).filter(|node| replica.uses_elections() && wrong.contains(*node))?;
     [replica.node(), replica.successor(*now, None)?]
         .iter()
         .any(|node| !wrong.contains(*node))

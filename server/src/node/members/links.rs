@@ -75,8 +75,9 @@ impl Links {
     /// this node's outgoing connection leads to the other one. This happens if the voting member was admitted
     /// after both connections were made.
     pub(crate) fn misled(&self, replica: &Replica) -> Vec<NodeId> {
-        let is_misled =
-            |member: &Member| replica.members().has(*member) && replica.is_linked_to_another(*member);
+        let is_misled = |member: &Member| {
+            replica.members().has(*member) && replica.is_linked_to_other_incarnation(*member)
+        };
         members(&self.accepted).filter(is_misled).map(|member| member.node).collect()
     }
 

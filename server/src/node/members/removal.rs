@@ -42,7 +42,7 @@ impl Members {
     /// whether this node has only now learned that it was removed.
     pub(crate) fn notice_removal(&mut self, replica: &Replica) -> bool {
         let members = replica.members();
-        let committed = members.configuration_at(members.last_committed(replica.commit()));
+        let committed = members.configuration_at(members.changes_committed_through(replica.commit()));
         let is_removed =
             committed.is_some_and(|configuration| !configuration.nodes().contains(self.identity().node));
         !std::mem::replace(&mut self.is_removed_in_log, is_removed) && is_removed

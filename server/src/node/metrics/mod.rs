@@ -53,7 +53,7 @@ impl Metrics {
 
     /// Starts the lag measurements again, because this node has begun or stopped leading.
     pub(super) fn restart_lag(&mut self, replica: &Replica) {
-        self.lag = Lag::new(replica.followers().map(|(node, _)| node), replica.first_of_leadership());
+        self.lag = Lag::new(replica.followers().map(|(node, _)| node), replica.leadership_start_index());
     }
 
     /// Measures how far a follower lags behind, from its acknowledgement `ack`. This node may have refused

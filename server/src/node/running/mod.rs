@@ -359,7 +359,7 @@ impl Running {
         self.step(base, now, Input::Tick);
         self.applied_at_tick = self.replica.applied();
         if self.replica.leader().is_some_and(|leader| base.members.links.is_gone(leader)) {
-            self.replica.lose_leader(now);
+            self.replica.note_leader_gone(now);
         }
         self.reads.freshness.tick(now, &self.replica);
         self.expiry.tick(&mut Context { now, replica: &mut self.replica, base }, effects);

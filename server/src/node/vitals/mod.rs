@@ -153,7 +153,7 @@ impl Monitor {
         self.slowness.forget_old(now);
         disk.into_iter().chain(writes).for_each(|problem| self.slowness.note(now, problem, REPORT_AFTER));
         self.note_slow_links(context);
-        context.replica.survey().is_strained =
+        context.replica.survey().has_sustained_overload =
             self.slowness.problems().any(|problem| problem.kind == ProblemKind::SlowWrites);
     }
 
@@ -257,7 +257,7 @@ impl Monitor {
     fn probe_links(&mut self, context: &mut Context<'_>, effects: &mut impl Effects) {
         let (now, replica) = (context.now, &mut *context.replica);
         let Some((leader, load)) = replica.recent_leader().zip(replica.survey().load) else { return };
-        if replica.is_leader() || !replica.is_elected() || !replica.is_voting() {
+        if replica.is_leader() || !replica.uses_elections() || !replica.is_voting() {
             return;
         }
         let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);

@@ -1,7 +1,7 @@
 //! The replica's view of its log: which entries exist, and which of them are durable, committed and applied.
 //!
 //! [`ReplicaLog`] does no I/O, and knows nothing of roles or quorums. The replica decides what to append, commit or
-//! truncate, and this module panics if a decision would break an invariant.
+//! truncate, and this module asserts the invariants below, some of them only in debug builds.
 //!
 //! ```text
 //!                        applied      commit                    last
@@ -17,13 +17,15 @@
 //!
 //! - `applied ≤ commit ≤ last`, and `durable ≤ last`.
 //! - The commit index never falls, and no committed entry is truncated (R16).
-//! - Indexes have no gaps, and terms never fall.
+//! - Indexes have no gaps, and terms never fall. Only debug builds check the terms ([`Terms::push`]).
 //! - The batch continues the tail. Together they have all entries that are not applied, or not durable.
 //! - Truncating or replacing the log begins a new generation. A sync of an earlier generation does not count, because
 //!   it may cover removed entries (R12).
 //!
-//! Release builds check the indexes, too, as a wrong index would acknowledge or apply an entry that does not exist. So
-//! the replica must validate a peer's message before it calls an operation.
+//! Only debug builds check the whole state after each change (`check_invariants`). Release builds check the index of
+//! a received entry, a sync, a commit, a truncation or a checkpoint, and the first invariant once per iteration, as a
+//! wrong index would acknowledge or apply an entry that does not exist. A failed check panics, so the replica must
+//! validate a peer's message before it calls an operation.
 
 mod tail;
 mod terms;
@@ -137,7 +139,7 @@ impl ReplicaLog {
 
     /// Records that the disk has synced the entries up to `index`. Returns whether the sync counts.
     #[inline]
-    pub(super) fn synced(&mut self, generation: u64, mut index: Index) -> bool {
+    pub(super) fn note_synced(&mut self, generation: u64, mut index: Index) -> bool {
         // After a truncation, other entries may have the indexes that the sync covered (R12).
         let mut is_current = generation == self.generation;
         if is_on(Mutant::StaleSyncCounted) {
@@ -198,7 +200,14 @@ impl ReplicaLog {
             self.pending_tail_bytes = self.tail.bytes_above(self.commit);
         }
 
-        assert!(self.applied <= self.commit && self.commit <= self.last() && self.durable <= self.last());
+        assert!(
+            self.applied <= self.commit && self.commit <= self.last() && self.durable <= self.last(),
+            "the log's indexes are out of order: applied {}, commit {}, durable {}, last {}",
+            self.applied,
+            self.commit,
+            self.durable,
+            self.last()
+        );
         self.check_invariants();
     }
 
@@ -247,7 +256,7 @@ impl ReplicaLog {
         self.check_invariants();
     }
 
-    /// Checks the whole state in debug builds. A falling term is caught in [`Terms::push`].
+    /// Checks the whole state in debug builds. [`Terms::push`] checks the terms, also only in debug builds.
     #[inline]
     fn check_invariants(&self) {
         debug_assert!(self.applied <= self.commit, "an uncommitted entry is applied");

@@ -46,6 +46,7 @@ impl Tail {
     /// Adds the entries `first..=last`, which must follow the last entry.
     pub fn push(&mut self, first: Index, last: Index, entries: Bytes) {
         debug_assert!(self.last().is_none_or(|end| end + 1 == first) && first <= last);
+        // With running offsets, the size of many batches is a subtraction, and needs no loop over them.
         let start_offset = self.end_offset();
         self.batches.push_back(Batch { first, last, start_offset, entries });
     }
@@ -85,6 +86,7 @@ impl Tail {
     /// in memory.
     pub fn run(&self, from: Index, bytes_max: usize) -> Option<(Index, Bytes)> {
         let batch = self.batches.get(self.batches.partition_point(|batch| batch.last < from))?;
+        // The batches have no gaps, so such an entry is older than the whole tail.
         if from < batch.first {
             return None;
         }
@@ -120,6 +122,7 @@ impl Tail {
 
     /// Removes batches up to `through`, oldest first, while the tail holds more than `keep_bytes`.
     pub fn forget(&mut self, through: Index, keep_bytes: usize) {
+        // Only whole batches are removed: their entries share one buffer, so removing a part would free nothing.
         while self.bytes() > keep_bytes
             && let Some(batch) = self.batches.front()
             && batch.last <= through

@@ -73,8 +73,8 @@ impl Terms {
 
     /// The last index of `term`; 0 if there is no entry of this term.
     pub fn last_of(&self, term: Term) -> Index {
-        let found = self.starts.binary_search_by_key(&term, |(_, start_term)| *start_term);
-        found.map_or(0, |position| self.last_of_same_term(self.starts[position].0))
+        let search_result = self.starts.binary_search_by_key(&term, |(_, start_term)| *start_term);
+        search_result.map_or(0, |position| self.last_of_same_term(self.starts[position].0))
     }
 
     /// Removes the entries after an index.

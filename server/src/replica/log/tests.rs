@@ -39,14 +39,14 @@ fn the_commit_index_never_falls() {
 #[test]
 fn a_sync_that_began_before_a_truncation_does_not_count() {
     let mut log = committed_to(2);
-    assert!(log.synced(0, 4));
+    assert!(log.note_synced(0, 4));
     assert_eq!(log.truncate(3), Output::Log(LogCommand::Truncate { generation: 1, after: 3 }));
     append(&mut log, 2, 4..=5);
     log.flush_batch();
 
-    assert!(!log.synced(0, 5));
+    assert!(!log.note_synced(0, 5));
     assert_eq!(log.durable(), 3);
-    assert!(log.synced(1, 5));
+    assert!(log.note_synced(1, 5));
     assert_eq!(log.durable(), 5);
 }
 
@@ -65,7 +65,7 @@ fn applied_entries_stay_in_memory_until_they_are_durable() {
     log.applied_through(5, 0);
     assert_eq!((log.first_in_memory(), log.pending_bytes()), (1, entries(1, 1..=5).len()));
 
-    log.synced(0, 5);
+    log.note_synced(0, 5);
     log.applied_through(5, 0);
     assert_eq!((log.first_in_memory(), log.pending_bytes()), (6, 0));
 }
@@ -75,7 +75,7 @@ fn a_checkpoint_within_the_log_keeps_later_entries_and_their_syncs() {
     let mut log = committed_to(1);
     log.fast_forward(3);
     assert_eq!([log.applied(), log.commit(), log.durable(), log.last()], [3, 3, 3, 5]);
-    assert!(log.synced(0, 5));
+    assert!(log.note_synced(0, 5));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn a_checkpoint_that_replaces_the_log_discards_the_batch_and_running_syncs() {
     log.restore(Terms::from_starts(vec![(1, 1), (3, 2)], 4));
     assert_eq!([log.applied(), log.commit(), log.durable(), log.last()], [4; 4]);
     assert!(log.flush_batch().is_empty());
-    assert!(!log.synced(0, 5));
+    assert!(!log.note_synced(0, 5));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn an_append_cannot_leave_a_gap() {
 #[test]
 #[should_panic(expected = "the log synced entry 6")]
 fn a_missing_entry_cannot_become_durable() {
-    committed_to(0).synced(0, 6);
+    committed_to(0).note_synced(0, 6);
 }
 
 #[test]

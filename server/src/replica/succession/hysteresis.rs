@@ -50,7 +50,7 @@ impl Replica {
 
     fn begin_hysteresis(&mut self, now: Time, rank: Rank, deadline: Option<Time>) {
         let load = self.succession.survey.load.unwrap_or(0);
-        let expires_at = self.end_of_trial(now);
+        let expires_at = self.trial_ends_at(now);
         self.succession.hysteresis = Some(RankHysteresis {
             rank,
             load,
@@ -62,13 +62,13 @@ impl Replica {
     }
 
     /// The time by which a leader that begins now has shown whether it needs its hysteresis.
-    fn end_of_trial(&self, now: Time) -> Time {
+    fn trial_ends_at(&self, now: Time) -> Time {
         now + 3 * settling_time(self.settings.election_timeout)
     }
 
-    pub(super) fn review_hysteresis(&mut self, now: Time, elapsed: Time) {
+    pub(super) fn update_hysteresis(&mut self, now: Time, elapsed: Time) {
         let is_leader = self.is_leader();
-        let end_of_trial = self.end_of_trial(now);
+        let trial_ends_at = self.trial_ends_at(now);
         let Succession { hysteresis, survey, .. } = &mut self.succession;
         hysteresis.take_if(|hysteresis| {
             now >= hysteresis.expires_at || hysteresis.deadline.is_some_and(|end| now >= end)
@@ -79,17 +79,17 @@ impl Replica {
             let weight = elapsed.div_duration_f64(LOAD_SMOOTHING_TIME).min(0.5);
             hysteresis.load += (load.saturating_sub(hysteresis.load) as f64 * weight) as u64;
             if !is_leader {
-                hysteresis.expires_at = hysteresis.expires_at.min(end_of_trial);
+                hysteresis.expires_at = hysteresis.expires_at.min(trial_ends_at);
             } else if survey.own.is_overloaded || load < hysteresis.predecessor_load / 2 {
                 // The trial ends only if the leader carries the load in time. A pause between two bursts proves
                 // nothing.
-                hysteresis.expires_at = hysteresis.expires_at.max(end_of_trial);
+                hysteresis.expires_at = hysteresis.expires_at.max(trial_ends_at);
             }
         }
         // A possible successor of a late leader notes that leader's load now, to compare its own with it later.
-        let is_chosen = hysteresis.is_some_and(|hysteresis| hysteresis.deadline.is_none());
+        let is_operator_choice = hysteresis.is_some_and(|hysteresis| hysteresis.deadline.is_none());
         if !is_leader
-            && !is_chosen
+            && !is_operator_choice
             && self.late_leader(now).is_some()
             && self.rank(now, self.settings.node) > Rank::Late
         {
@@ -107,18 +107,18 @@ impl Replica {
     ) {
         let node = self.settings.node;
         let settling_period = settling_time(self.settings.election_timeout);
-        let applies = |hysteresis: &RankHysteresis| {
+        let is_applicable = |hysteresis: &RankHysteresis| {
             !better_nodes.is_empty()
                 && self.hysteresis_holds(now, node, hysteresis.rank, hysteresis.predecessor_load)
         };
-        let Some(mut hysteresis) = self.succession.hysteresis.filter(applies) else { return };
+        let Some(mut hysteresis) = self.succession.hysteresis.filter(is_applicable) else { return };
         // At first, a traffic shaper lets through what the idle node has saved up.
         let has_load_grown = hysteresis.time_in_use >= 3 * settling_period
             && hysteresis.deadline.is_some()
             && self.succession.survey.load.unwrap_or(0) / LOAD_GAIN_FACTOR > hysteresis.predecessor_load;
         // The load also rises and falls with the size of values. So that is no reason to try an earlier leader again.
-        let has_changed = has_load_grown || !self.is_within_hysteresis(now, node);
-        better_nodes.retain(|(rank, _)| has_changed && *rank == Rank::Fit);
+        let has_load_changed = has_load_grown || !self.is_within_hysteresis(now, node);
+        better_nodes.retain(|(rank, _)| has_load_changed && *rank == Rank::Fit);
         hysteresis.time_in_use += elapsed;
         if hysteresis.time_in_use >= settling_period {
             hysteresis.expires_at = now + LEADER_CHANGE_MEMORY;

@@ -21,7 +21,7 @@ use quorate_protocol::{NodeId, NodeSet, Term};
 use super::{Replica, Role, Time};
 use crate::mutant::{Mutant, is_on};
 use hysteresis::RankHysteresis;
-use older::Poll;
+use older::PreVotePoll;
 
 /// Better nodes have this many election timeouts to replace a leader. Their own timeouts end within two.
 const HEAD_START_TIMEOUTS: u32 = 4;
@@ -29,8 +29,8 @@ const HEAD_START_TIMEOUTS: u32 = 4;
 /// The election timeouts from one transfer to the next, and how often they double. Writes wait during each transfer,
 /// which matters less if the leader is late or unable anyway.
 const TRANSFER_PAUSE_TIMEOUTS: u32 = 5;
-const DOUBLINGS_MAX: u32 = 5;
-const URGENT_DOUBLINGS_MAX: u32 = 2;
+const PAUSE_DOUBLINGS_MAX: u32 = 5;
+const URGENT_PAUSE_DOUBLINGS_MAX: u32 = 2;
 
 /// How long a node remembers that it, or the leader before it, committed too slowly.
 const LEADER_CHANGE_MEMORY: Time = Time::from_secs(15 * 60);
@@ -61,7 +61,7 @@ pub(crate) struct Survey {
     /// The bytes per second that the leader gets through to a follower.
     pub(crate) load: Option<u64>,
     /// Whether the cluster has been overloaded for a while.
-    pub(crate) is_strained: bool,
+    pub(crate) has_sustained_overload: bool,
     /// The nodes that have answered nothing that was sent after this node's vote. They may be storing their own.
     pub(crate) busy: NodeSet,
 }
@@ -84,9 +84,9 @@ pub(super) struct Succession {
     /// The number of leadership transfers that this leader has begun since it last ranked as fit.
     successors_tried: usize,
     /// The leader whose appends this node drops.
-    deserted_leader: Option<(NodeId, Term)>,
+    ignored_leader: Option<(NodeId, Term)>,
     hysteresis: Option<RankHysteresis>,
-    poll: Poll,
+    poll: PreVotePoll,
 }
 
 impl Replica {
@@ -99,15 +99,15 @@ impl Replica {
         // A pause of this process says nothing about ranks.
         let last_tick_at = std::mem::replace(&mut self.succession.last_tick_at, now);
         let elapsed = now.saturating_sub(last_tick_at).min(self.settings.election_timeout);
-        self.review_hysteresis(now, elapsed);
+        self.update_hysteresis(now, elapsed);
         if self.is_leader() {
             self.succession.last_led_at = Some(now);
             self.transfer_if_outranked(now, elapsed);
         } else {
             self.succession.outranked_for = Time::ZERO;
             self.succession.successors_tried = 0;
-            self.succession.poll = Poll::default();
-            self.desert_if_congested(now);
+            self.succession.poll = PreVotePoll::default();
+            self.ignore_leader_if_congested(now);
             // Once the slow vote is given, the winner needs time to announce that it leads.
             let Survey { busy, silent, .. } = self.succession.survey;
             if !busy.common(silent).is_empty() && self.awaits_slow_votes(now) {
@@ -128,8 +128,9 @@ impl Replica {
         let mut better_nodes = if keeps_leadership { Vec::new() } else { self.successors(now) };
         better_nodes.retain(|(successor_rank, _)| *successor_rank > rank);
         // No follower can catch up from a disk that hangs.
-        let is_stuck = self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
-        if is_stuck && self.best_other_rank(now) > Rank::Unable {
+        let is_stalled_and_cannot_transfer =
+            self.obstacle == Some(Obstacle::DiskStalled) && !self.can_be_done_without(now);
+        if is_stalled_and_cannot_transfer && self.best_other_rank(now) > Rank::Unable {
             return self.step_down(now, "this node's disk does not answer");
         }
         self.apply_hysteresis(now, elapsed, &mut better_nodes);
@@ -150,11 +151,11 @@ impl Replica {
         let own_vitals = self.vitals_of(now, node);
         // In an overload, each disk stalls for a moment in its turn.
         let may_be_transient =
-            self.obstacle == Some(Obstacle::DiskStalled) && self.succession.survey.is_strained;
-        let is_out_of_order =
+            self.obstacle == Some(Obstacle::DiskStalled) && self.succession.survey.has_sustained_overload;
+        let has_local_fault =
             own_vitals.ceiling == Rank::Unable || own_vitals.not_storing.contains(node) && !may_be_transient;
         // A difference in rank may come from outdated reports, so it must last. A fault of this node is certain.
-        if is_outranked_long_enough || is_out_of_order && better_nodes[0].0 > Rank::Late {
+        if is_outranked_long_enough || has_local_fault && better_nodes[0].0 > Rank::Late {
             self.attempt_transfer(now, rank, &better_nodes);
         }
     }
@@ -162,15 +163,17 @@ impl Replica {
     /// Begins a transfer to the next of the `better_nodes`, unless the last one was too recent.
     fn attempt_transfer(&mut self, now: Time, rank: Rank, better_nodes: &[(Rank, NodeId)]) {
         let Succession { recent_transfers, last_transfer_at, .. } = self.succession;
-        let has_paused = |doublings: u32| {
+        let has_pause_elapsed = |doublings: u32| {
             now >= last_transfer_at + (TRANSFER_PAUSE_TIMEOUTS << doublings) * self.settings.election_timeout
         };
         // After twice the longest pause, the backoff begins again.
-        let attempts = if has_paused(DOUBLINGS_MAX + 1) { 0 } else { recent_transfers };
-        let doublings_max = if rank == Rank::Handicapped { DOUBLINGS_MAX } else { URGENT_DOUBLINGS_MAX };
+        let attempts = if has_pause_elapsed(PAUSE_DOUBLINGS_MAX + 1) { 0 } else { recent_transfers };
+        let doublings_max =
+            if rank == Rank::Handicapped { PAUSE_DOUBLINGS_MAX } else { URGENT_PAUSE_DOUBLINGS_MAX };
         // A leader that cannot commit loses nothing by a transfer, so its first attempt does not wait.
         let is_first_attempt = attempts == 0 || rank == Rank::Unable && self.succession.successors_tried == 0;
-        if !self.is_handing_over() && (is_first_attempt || has_paused(doublings_max.min(attempts - 1))) {
+        if !self.is_handing_over() && (is_first_attempt || has_pause_elapsed(doublings_max.min(attempts - 1)))
+        {
             // The best node may be the reason why the last attempt failed, so the attempts rotate.
             let (successor_rank, to) = better_nodes[self.succession.successors_tried % better_nodes.len()];
             self.succession.recent_transfers = attempts + 1;
@@ -186,7 +189,9 @@ impl Replica {
     /// The followers that could take over now, by their rank and then by the length of their log.
     pub(super) fn successors(&self, now: Time) -> Vec<(Rank, NodeId)> {
         let eligible_followers = self.followers().filter(|(_, progress)| {
-            progress.voting && progress.is_reachable(now, self.silence_max()) && progress.obstacle.is_none()
+            progress.voting
+                && progress.is_reachable(now, self.silence_timeout())
+                && progress.obstacle.is_none()
         });
         let mut successors: Vec<_> =
             eligible_followers.map(|(node, _)| (self.rank(now, node), node)).collect();
@@ -199,48 +204,47 @@ impl Replica {
     /// Whether another replica could be elected and commit, if this leader stepped down. False after a failed attempt.
     pub fn can_be_done_without(&self, now: Time) -> bool {
         let has_transfer_failed = self.succession.successors_tried > 0 && !self.is_handing_over();
-        self.is_elected()
+        self.uses_elections()
             && !has_transfer_failed
             && self.successors(now).iter().any(|(rank, _)| *rank > Rank::Unable)
     }
 
-    fn desert_if_congested(&mut self, now: Time) {
+    fn ignore_leader_if_congested(&mut self, now: Time) {
         // A transfer would wait behind the entries on the congested links, so the followers must act (R45).
-        let deserted_leader = self.recent_leader().filter(|leader| {
+        let ignored_leader = self.recent_leader().filter(|leader| {
             self.is_congested(*leader)
                 && !self.is_within_hysteresis(now, *leader)
                 && self.best_other_rank(now).max(self.rank(now, self.settings.node)) > Rank::Late
                 && !is_on(Mutant::CongestedLeaderObeyed)
         });
         if let Some(leader) =
-            deserted_leader.filter(|leader| !self.has_deserted(*leader, self.hard_state.term))
+            ignored_leader.filter(|leader| !self.is_ignoring_leader(*leader, self.hard_state.term))
         {
             self.note(format!(
                 "leaving node {leader}: its messages take too long, and another node ranks higher"
             ));
         }
-        self.succession.deserted_leader = deserted_leader.map(|leader| (leader, self.hard_state.term));
+        self.succession.ignored_leader = ignored_leader.map(|leader| (leader, self.hard_state.term));
     }
 
     /// Whether the leader's messages take too long to reach an election quorum, which includes this node.
     fn is_congested(&self, leader: NodeId) -> bool {
         let Survey { congested, reports, silent, .. } = &self.succession.survey;
-        let others = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
-        let congested_nodes = NodeSet::from_iter(others.map(|(node, _)| *node).chain([self.settings.node]));
+        let congestion_reports = reports.iter().filter(|(_, vitals)| vitals.clogged_leader == Some(leader));
+        let congested_nodes =
+            NodeSet::from_iter(congestion_reports.map(|(node, _)| *node).chain([self.settings.node]));
         // Any n replicas include one of an election quorum, so this leader cannot commit in time (R1).
-        congested.contains(leader)
-            && self.voting.vote_shortfall(self.nodes().without(congested_nodes.without(*silent))).is_none()
+        congested.contains(leader) && self.voting.is_election_quorum(congested_nodes.without(*silent))
     }
 
-    pub(super) fn has_deserted(&self, leader: NodeId, term: Term) -> bool {
-        self.succession.deserted_leader == Some((leader, term))
+    pub(super) fn is_ignoring_leader(&self, leader: NodeId, term: Term) -> bool {
+        self.succession.ignored_leader == Some((leader, term))
     }
 
-    /// The leader of this node's term, even if this node has deserted it.
+    /// The leader of this node's term, even if this node ignores it.
     pub(crate) fn recent_leader(&self) -> Option<NodeId> {
-        let deserted_leader =
-            self.succession.deserted_leader.filter(|(_, term)| *term == self.hard_state.term);
-        self.leader.or(deserted_leader.map(|(leader, _)| leader))
+        let ignored_leader = self.succession.ignored_leader.filter(|(_, term)| *term == self.hard_state.term);
+        self.leader.or(ignored_leader.map(|(leader, _)| leader))
     }
 
     fn best_other_rank(&self, now: Time) -> Rank {
@@ -249,14 +253,14 @@ impl Replica {
 
     /// How long a leader and its followers tolerate each other's silence. Full links drop packets, and TCP then pauses
     /// for longer than an election timeout. No election cures that.
-    pub(super) fn silence_max(&self) -> Time {
+    pub(super) fn silence_timeout(&self) -> Time {
         self.settings.election_timeout
-            * if self.succession.survey.is_strained { HEAD_START_TIMEOUTS } else { 1 }
+            * if self.succession.survey.has_sustained_overload { HEAD_START_TIMEOUTS } else { 1 }
     }
 
     pub(super) fn tolerates_leader_silence(&self, now: Time) -> bool {
-        self.leader.is_some_and(|leader| !self.has_deserted(leader, self.hard_state.term))
-            && self.leader_heard_at.is_some_and(|heard| now < heard + self.silence_max())
+        self.leader.is_some_and(|leader| !self.is_ignoring_leader(leader, self.hard_state.term))
+            && self.leader_heard_at.is_some_and(|heard_at| now < heard_at + self.silence_timeout())
     }
 
     /// Whether this node leaves the election to one of a higher rank.
@@ -264,7 +268,7 @@ impl Replica {
         // The head start is limited, because this node may be the only one whose log can win.
         let leaderless_since =
             self.leader_heard_at.max(self.succession.last_led_at).or(self.started_at).unwrap_or(now);
-        now < leaderless_since + self.silence_max() + (HEAD_START_TIMEOUTS - 1) * self.shortest_timeout()
+        now < leaderless_since + self.silence_timeout() + (HEAD_START_TIMEOUTS - 1) * self.shortest_timeout()
             && self.best_other_rank(now) > self.rank(now, self.settings.node)
     }
 
@@ -277,9 +281,8 @@ impl Replica {
         };
         let non_voting_nodes = self.vitals_of(now, self.settings.node).not_voting;
         let busy = self.succession.survey.busy;
-        let can_elect_without = |without| self.voting.vote_shortfall(without).is_none();
         is_election_open
-            && can_elect_without(non_voting_nodes.without(busy))
-            && !can_elect_without(non_voting_nodes.union(busy))
+            && self.voting.can_elect_without(non_voting_nodes.without(busy))
+            && !self.voting.can_elect_without(non_voting_nodes.union(busy))
     }
 }

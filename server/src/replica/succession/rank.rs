@@ -9,16 +9,16 @@ use crate::mutant::{Mutant, is_on};
 use crate::replica::voting::Voting;
 use crate::replica::{Replica, Time};
 
-/// The rank of a node with these vitals. One that `leads` needs no votes.
-fn rank(node: NodeId, vitals: &Vitals, leads: bool, voting: &Voting) -> Rank {
+/// The rank of a node with these vitals. A leader needs no votes.
+fn rank(node: NodeId, vitals: &Vitals, is_leader: bool, voting: &Voting) -> Rank {
     // Faster followers can make up for a leader's slow disk, unless every commit needs the leader's copy (R13).
-    let needs_own_disk = voting.all().any(|voters| voters.need_vote_of(node));
+    let needs_own_disk = voting.groups_newest_first().any(|voters| voters.need_vote_of(node));
     let measured_rank = if vitals.not_storing.contains(node)
-        || !voting.commits_without(vitals.not_storing)
-        || !leads && voting.vote_shortfall(vitals.not_voting).is_some()
+        || !voting.can_commit_without(vitals.not_storing)
+        || !is_leader && !voting.can_elect_without(vitals.not_voting)
     {
         Rank::Unable
-    } else if !voting.commits_without(vitals.not_storing.union(vitals.slow))
+    } else if !voting.can_commit_without(vitals.not_storing.union(vitals.slow))
         || needs_own_disk && vitals.slow.contains(node)
     {
         Rank::Late
@@ -31,17 +31,17 @@ fn rank(node: NodeId, vitals: &Vitals, leads: bool, voting: &Voting) -> Rank {
 impl Replica {
     /// How well a member would lead, as far as this node knows.
     pub(crate) fn rank(&self, now: Time, node: NodeId) -> Rank {
-        let leads = self.recent_leader() == Some(node);
+        let is_leader = self.recent_leader() == Some(node);
         let mut vitals = self.vitals_of(now, node);
         // The leader's own report is delayed on the same links, so it may be outdated.
-        if leads && self.is_congested(node) {
+        if is_leader && self.is_congested(node) {
             vitals.ceiling = vitals.ceiling.min(Rank::Late);
-        } else if !leads
+        } else if !is_leader
             && let Some(leader) = self.late_leader(now)
             && !is_on(Mutant::IdleLinksTrusted)
         {
             let needs_leader_copy =
-                !self.voting.commits_without(vitals.not_storing.union(vitals.slow).union(leader.into()));
+                !self.voting.can_commit_without(vitals.not_storing.union(vitals.slow).union(leader.into()));
             // An idle link seems faster than a loaded one, so it counts as slow until it has passed a probe (R44).
             vitals.slow = vitals.slow.union(self.nodes().without(vitals.tested).without(node.into()));
             // Only a change of leader can show what the link to this one carries once it is idle.
@@ -54,12 +54,12 @@ impl Replica {
                 }
             }
         }
-        rank(node, &vitals, leads, &self.voting)
+        rank(node, &vitals, is_leader, &self.voting)
     }
 
     /// The leader, if it is late.
     pub(crate) fn late_leader(&self, now: Time) -> Option<NodeId> {
-        self.recent_leader().filter(|leader| self.is_elected() && self.rank(now, *leader) == Rank::Late)
+        self.recent_leader().filter(|leader| self.uses_elections() && self.rank(now, *leader) == Rank::Late)
     }
 
     /// What a member has reported, and what each node has last said about its own disk and log.
@@ -75,10 +75,10 @@ impl Replica {
             vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
         }
         let mut add_faults = |node: NodeId, [cannot_vote, cannot_store, is_slow]: [bool; 3]| {
-            let add = |set: &mut NodeSet, applies: bool| _ = applies.then(|| set.insert(node));
-            add(&mut vitals.not_voting, cannot_vote);
-            add(&mut vitals.not_storing, cannot_store);
-            add(&mut vitals.slow, is_slow);
+            let insert_if = |set: &mut NodeSet, has_fault: bool| _ = has_fault.then(|| set.insert(node));
+            insert_if(&mut vitals.not_voting, cannot_vote);
+            insert_if(&mut vitals.not_storing, cannot_store);
+            insert_if(&mut vitals.slow, is_slow);
         };
         // A leader whose memory is full still takes entries.
         let is_blocked =
@@ -115,9 +115,9 @@ impl Replica {
             vitals.ceiling = vitals.ceiling.min(Rank::Handicapped);
         }
         // A node counts only if it answers, and with the member's data directory (R26).
-        let others = self.nodes().without(self.settings.node.into());
-        vitals.not_voting = others;
-        vitals.not_storing = others;
+        let peers = self.nodes().without(self.settings.node.into());
+        vitals.not_voting = peers;
+        vitals.not_storing = peers;
         for member in self.responsive_members(now) {
             if self.members.standing(self.log.commit(), member).confirms() {
                 vitals.not_voting.remove(member.node);
@@ -134,7 +134,7 @@ impl Replica {
         let connected_peers =
             self.connected_peers.iter().map(|(&node, &incarnation)| Member { node, incarnation });
         connected_peers.filter(move |member| match self.follower(member.node) {
-            Some(progress) => progress.is_heard(now, self.silence_max()),
+            Some(progress) => progress.is_heard(now, self.silence_timeout()),
             None => !self.succession.survey.silent.contains(member.node),
         })
     }

@@ -124,7 +124,7 @@ impl Script {
                 None => cluster.connect_all(),
             },
             "isolate" => cluster.isolate(id(args)?),
-            "gone" => ids(args)?.into_iter().for_each(|id| cluster.iterate(id, Replica::lose_leader)),
+            "gone" => ids(args)?.into_iter().for_each(|id| cluster.iterate(id, Replica::note_leader_gone)),
             "sync" => {
                 let some = ids(args)?;
                 cluster

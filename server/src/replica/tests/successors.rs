@@ -558,7 +558,7 @@ fn a_leader_with_a_full_disk_first_asks_the_follower_that_has_all_entries() {
 }
 
 #[test]
-fn a_congested_leader_without_vitals_is_deserted_only_for_a_node_with_tested_links() {
+fn a_congested_leader_without_vitals_is_ignored_only_for_a_node_with_tested_links() {
     let check = |is_tested: bool| {
         let mut cluster = without(3, 2, &[]);
         cluster.iterate(2, |replica, _| {
@@ -579,7 +579,7 @@ fn a_congested_leader_without_vitals_is_deserted_only_for_a_node_with_tested_lin
 #[test]
 fn in_an_overload_a_leader_gives_way_only_for_a_stall_that_lasts() {
     let mut cluster = without(3, 2, &[]);
-    cluster.iterate(1, |replica, _| replica.survey().is_strained = true);
+    cluster.iterate(1, |replica, _| replica.survey().has_sustained_overload = true);
     cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
     pass(&mut cluster, 10);
     assert_eq!(cluster.replica(2).leader(), Some(node(1)));
@@ -598,7 +598,7 @@ fn a_transfer_that_failed_long_ago_does_not_make_a_short_stall_cost_the_leadersh
         cluster.set_obstacle(1, None);
     }
     pass(&mut cluster, 1);
-    cluster.iterate(1, |replica, _| replica.survey().is_strained = true);
+    cluster.iterate(1, |replica, _| replica.survey().has_sustained_overload = true);
     cluster.set_obstacle(1, Some(Obstacle::DiskStalled));
     pass(&mut cluster, 3);
     assert!(cluster.replica(1).is_leader());

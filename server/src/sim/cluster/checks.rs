@@ -72,7 +72,7 @@ impl Cluster {
     /// the change can be elected (R27).
     pub(super) fn known_change(&self, host: Host, index: Index) -> Option<(Index, MemberSet)> {
         let members = self.machines[host].replica()?.members();
-        let change = members.last_committed(0);
+        let change = members.changes_committed_through(0);
         if change <= index {
             return None;
         }
@@ -206,7 +206,7 @@ impl Cluster {
         let commit = replica.map_or(0, |replica| replica.commit());
         // A `Settle` in the node's log says that a change is committed, even if the node's commit index is
         // still lower.
-        let known = replica.map_or(0, |replica| replica.members().last_committed(commit));
+        let known = replica.map_or(0, |replica| replica.members().changes_committed_through(commit));
         // The node may have sent the message before it knew the last entries of this turn to be committed.
         let before = machine.model.commit;
         let (applied, member) = (&self.oracle.configurations, machine.member());

@@ -129,7 +129,8 @@ impl Machine {
     /// The last committed change of the members that the node ever had. A node forgets a change that it takes
     /// as never committed, so the content of its disk before the damage counts, too.
     fn last_change_had(&self, oracle: &Oracle) -> Index {
-        let last_of = |noted: Membership| noted.change_after(0).unwrap_or_else(|| noted.last_committed(0));
+        let last_of =
+            |noted: Membership| noted.change_after(0).unwrap_or_else(|| noted.changes_committed_through(0));
         let noted = self.noted().map_or(0, last_of);
         let had =
             |index: &Index| *index == noted || self.has_held(self.incarnation, *index, oracle.mark(*index));
@@ -139,13 +140,13 @@ impl Machine {
     /// The quorum (n) of the last configuration that the node knows to be committed.
     fn known_quorum(&self) -> Option<u8> {
         let noted = self.noted()?;
-        Some(noted.configuration_at(noted.last_committed(0))?.quorums().quorum())
+        Some(noted.configuration_at(noted.changes_committed_through(0))?.quorums().quorum())
     }
 
     /// Whether the node knows of a change to n = 1 that may be uncommitted.
     fn may_have_one_copy(&self) -> bool {
         let is_possible = |noted: Membership| {
-            let open: Vec<Index> = noted.changes_after(noted.last_committed(0)).collect();
+            let open: Vec<Index> = noted.changes_after(noted.changes_committed_through(0)).collect();
             let configurations = open.iter().filter_map(|change| noted.configuration_at(*change));
             configurations.into_iter().any(|configuration| configuration.quorums().quorum() == 1)
         };
@@ -159,8 +160,9 @@ impl Machine {
 
     /// Whether the node's disk records that an admission of this disk is committed, at `index` or later.
     pub(super) fn has_noted_admission(&self, index: Index) -> bool {
-        let is_recent =
-            |noted: &Membership| noted.last_committed(0) >= index || self.newest_checkpoint() >= index;
+        let is_recent = |noted: &Membership| {
+            noted.changes_committed_through(0) >= index || self.newest_checkpoint() >= index
+        };
         self.noted().is_some_and(|noted| noted.has_committed(0, self.member()) && is_recent(&noted))
     }
 
@@ -286,7 +288,8 @@ impl Cluster {
         // restart. They do when an admission is answered.
         let last_change = self.oracle.configurations.last_change();
         let has_noted = |other: &Machine| {
-            other.has_formed && other.noted().is_some_and(|noted| noted.last_committed(0) >= last_change)
+            other.has_formed
+                && other.noted().is_some_and(|noted| noted.changes_committed_through(0) >= last_change)
         };
         let is_known = || others().all(|other| has_noted(other) || other.newest_checkpoint() >= last_change);
         if !roster.votes(host) || is_replaced && n == m && !is_known() {

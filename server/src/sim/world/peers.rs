@@ -198,7 +198,7 @@ impl<S: Scenario> World<S> {
                 ); // R26
                 earlier.close();
             }
-            if life.process.node.is_linked_to_another(from) {
+            if life.process.node.is_linked_to_other_incarnation(from) {
                 self.hang_up(host, from.node);
             }
             self.tell(host, Event::Accepted(from));

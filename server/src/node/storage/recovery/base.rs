@@ -8,7 +8,7 @@ use quorate_protocol::Index;
 use crate::checkpoint::{self, CheckpointError, CheckpointHeader, Loaded, Owner, Skipped, part};
 use crate::directory::{DataDirectory, Identity};
 use crate::disk::Disk;
-use crate::log::inspect::has_committed_from_first;
+use crate::log::inspect::has_committed_prefix;
 use crate::node::storage::checkpoints::members_at;
 use crate::replica::{Membership, Terms};
 use crate::store::Store;
@@ -35,7 +35,7 @@ impl Base {
             Ok(None) => (Self { header: None, skipped: Vec::new() }, Store::default()),
             // The log keeps all entries until the second checkpoint is written, so it may be enough.
             Err(CheckpointError::AllDamaged(skipped))
-                if has_committed_from_first(disk, &directory.log(), skipped[0].index) =>
+                if has_committed_prefix(disk, &directory.log(), skipped[0].index) =>
             {
                 (Self { header: None, skipped }, Store::default())
             }

@@ -108,7 +108,7 @@ impl Budget {
             bytes: self.left_beside(others),
             // If waiting frees nothing, only deletes can help, and they need the log.
             is_hard_limit: self.reclaimable() > 0 && self.can_make_room(),
-            keeps_spares: self.log_room_bytes().saturating_sub(self.spares)
+            may_keep_spares: self.log_room_bytes().saturating_sub(self.spares)
                 >= self.wanted_room_bytes(u64::MAX),
         }
     }

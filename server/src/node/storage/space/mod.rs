@@ -126,13 +126,13 @@ impl Storage {
         self.checkpoints.skips_regular = budget.skips_regular();
 
         let quota = budget.quota();
-        let keeps_spares = quota.keeps_spares && !is_full && !self.disk.is_full();
+        let may_keep_spares = quota.may_keep_spares && !is_full && !self.disk.is_full();
         // Deletes do not need this follower. It keeps the room to receive a smaller checkpoint later.
         let drops_out = self.space.is_lacking()
             && !replica.is_leader()
             && self.space.quorum_bytes_max > self.space.data_bytes_max.max(Some(budget.data));
         self.reader.set_quota(LogQuota {
-            keeps_spares,
+            may_keep_spares,
             is_hard_limit: quota.is_hard_limit || drops_out,
             ..quota
         });
@@ -140,7 +140,7 @@ impl Storage {
         // count as below any index. On a roomy disk they stay until the next drop, so that an operator can examine them.
         let spared = if is_short { 0 } else { self.reader.bytes_below(0) };
         let has_leftover = self.reader.bytes_below(self.dropped_before) > spared;
-        if has_leftover || !keeps_spares && budget.spares > 0 {
+        if has_leftover || !may_keep_spares && budget.spares > 0 {
             effects.log(LogCommand::DropBefore(self.dropped_before));
         }
         self.drop_log(replica, is_short || self.disk.is_full(), effects);

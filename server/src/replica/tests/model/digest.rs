@@ -158,7 +158,7 @@ pub(super) fn configurations(replica: &Replica) -> u64 {
     let mut digest = Digest::default();
     replica.members.is_configured().then_some(&replica.members).hash(&mut digest);
     (replica.nodes(), replica.was_last_leader).hash(&mut digest);
-    replica.counts_in_no_quorum().then_some(replica.known_members.term).hash(&mut digest);
+    replica.counts_in_no_quorum().then_some(replica.committed_change.term).hash(&mut digest);
     replica.voters().for_each(|voters| (voters.nodes, voters.quorums).hash(&mut digest));
     digest.finish()
 }

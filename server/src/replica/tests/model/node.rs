@@ -350,7 +350,7 @@ impl Node {
                 self.replica.step(self.clock, Input::Disconnected(to.node));
                 self.replica.step(self.clock, Input::Connected(*to));
             }
-            Event::LoseLeader => self.replica.lose_leader(self.clock),
+            Event::LoseLeader => self.replica.note_leader_gone(self.clock),
             Event::Admit { node } => return self.replica.admit(self.clock, *node).is_ok(),
             Event::Configure { target } => {
                 let configuration = target.configuration(&self.replica);

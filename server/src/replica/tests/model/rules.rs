@@ -106,7 +106,7 @@ pub(super) fn check(
     ensure(is_restart || node.replica.commit() >= before.replica.commit(), Rule::CommitNeverGoesBack)?;
     check_leader(node, at, history)?;
     check_applied(nodes, before, at, transition, is_restart, history)?;
-    let known = node.replica.members().last_committed(0);
+    let known = node.replica.members().changes_committed_through(0);
     ensure(known <= history.committed.len() as Index, Rule::KnownChangesAreCommitted)?;
     check_leaders_hold_all(nodes, history)?;
     check_acks(nodes, node, transition)
