@@ -1,6 +1,8 @@
 //! Tests of calls to a cluster that is slow or silent.
 
+use std::cell::Cell;
 use std::pin::pin;
+use std::rc::Rc;
 use std::thread;
 use std::time::Duration;
 
@@ -111,6 +113,54 @@ fn a_call_that_is_held_back_in_an_outage_names_the_silent_server() {
     let error = sim.run(brief.set("held", vec![0; 1 << 20])).unwrap_err();
     assert!(matches!(&error, Error::Unreachable(why) if why.starts_with(&server.address())), "{error}");
     sim.run(sent).unwrap();
+}
+
+#[test]
+fn a_held_call_is_not_shed_while_its_server_is_silent() {
+    let sim = Simulation::start();
+    let server = sim.script(async |connection| {
+        if connection.number > 0 {
+            return connection.hang().await;
+        }
+        connection.welcome().await.answer_next(written(1)).await;
+        // After this slow answer, the connection's window counts as full.
+        Timer::after(Duration::from_millis(700)).await;
+        connection.answer_next(written(2)).await;
+        Timer::after(Duration::from_secs(3)).await;
+        connection.serve(success).await;
+    });
+    let client = Client::connect([server.address()]).unwrap().with_deadline(TIMEOUT);
+    sim.run(client.set("first", "v")).unwrap();
+    let mut sent = pin!(client.set("sent", [0; 1000]).into_future());
+    assert!(sim.run(poll_once(&mut sent)).is_none());
+    sim.run(client.with_deadline(Duration::from_millis(3100)).set("held", vec![0; 1 << 20])).unwrap();
+    sim.run(sent).unwrap();
+}
+
+#[test]
+fn a_brief_wait_at_the_server_does_not_lift_the_bound_on_a_burst_of_reads() {
+    let sim = Simulation::start();
+    let received = Rc::new(Cell::new(0));
+    let counter = received.clone();
+    let server = sim.script(async move |connection| {
+        connection.welcome().await;
+        while connection.request().await.is_some() {
+            counter.update(|count| count + 1);
+        }
+    });
+    let client = &Client::connect([server.address()]).unwrap().with_deadline(TIMEOUT);
+    sim.run(client.ping()).unwrap();
+    let read = async |number: u64| {
+        Timer::after(Duration::from_millis(number / 10)).await;
+        client.get("key").await
+    };
+    let mut reads = pin!(join_all((0..800).map(read).collect()));
+    let [early, late] = [40, 60].map(|ms| {
+        let pause = async { _ = Timer::after(Duration::from_millis(ms)).await };
+        sim.run(future::or(pause, async { _ = reads.as_mut().await }));
+        received.get()
+    });
+    assert!(early == 128 && late > early, "{early} and {late}");
 }
 
 #[test]

@@ -128,7 +128,8 @@ fn run(kind: Senders, size: usize, at: impl Fn(u64) -> (Path, f64)) -> Calls {
             let sent = free_at.max(now as f64) + (batch * size) as f64 / path.bytes_per_ms;
             begun.extend(arrived.drain(..batch).map(|call| (sent + path.latency_ms, call)));
             free_at = if path.is_disk { sent + path.latency_ms } else { sent };
-            sync = ms(if path.is_disk { free_at as u64 - now } else { 0 });
+            // A leader that its links limit still has a disk.
+            sync = ms(if path.is_disk { free_at as u64 - now } else { 1 });
         }
         while begun.front().is_some_and(|(done, _)| *done <= now as f64) {
             let (_, (sender, began)) = begun.pop_front().unwrap();
@@ -201,6 +202,13 @@ fn a_load_that_fits_never_fails_and_no_client_holds_it_back_however_the_latency_
     }
 }
 
+#[test]
+fn a_leader_with_fast_disks_notices_at_once_that_its_links_have_a_higher_latency() {
+    let path = |now| Path { latency_ms: if now < 2000 { 20.0 } else { 190.0 }, bytes_per_ms: 2000.0, ..LINK };
+    let wait_ms = run(Leader, 1000, |now| (path(now), 1000.0)).longest_wait_ms;
+    assert!(wait_ms < 100, "{wait_ms}");
+}
+
 /// At first, both clients see the same delay, and neither can know which of them causes it.
 #[test]
 fn a_flood_soon_yields_to_a_light_client_on_its_link() {
@@ -253,6 +261,14 @@ fn a_burst_that_fits_into_its_timeout_is_not_refused() {
             assert_eq!(calls.last_failure(), None, "{case:?} {size} {share}");
         }
     }
+}
+
+#[test]
+fn a_burst_that_fits_into_its_timeout_is_not_refused_on_a_distant_link() {
+    let burst = 0.9 * TIMEOUT_MS as f64 * LINK.bytes_per_ms;
+    let path = Path { latency_ms: 100.0, ..LINK };
+    let calls = run(Clients(1), 1000, |now| (path, if now == 1000 { burst } else { 0.0 }));
+    assert_eq!(calls.count(0..u64::MAX, End::Refused), 0.0);
 }
 
 #[test]
@@ -337,6 +353,19 @@ fn work_behind_a_stall_is_expected_to_take_at_most_one_and_a_half_targets() {
     let refuses =
         |left_ms| loaded_window(true).refuses(TIMEOUT, Duration::from_millis(left_ms), TIMEOUT, false);
     assert_eq!([990, 1010].map(refuses), [true, false]);
+}
+
+#[test]
+fn work_is_not_refused_for_the_delay_of_a_load_that_has_drained() {
+    let refuses = |finished_count| {
+        let mut window = loaded_window(true);
+        for id in 2..=100 {
+            window.enter(ms(0), id, Work { size: 1000, timeout: TIMEOUT, is_single: true });
+        }
+        window.remove(finished_count);
+        window.refuses(ms(600), ms(500), TIMEOUT, false)
+    };
+    assert_eq!([0, 99].map(refuses), [true, false]);
 }
 
 #[test]

@@ -356,6 +356,29 @@ mod tests {
     use crate::runtime::simulation::Simulation;
 
     #[test]
+    fn a_burst_of_reads_is_bounded_while_the_size_of_their_answers_is_unknown() {
+        let timeout = Duration::from_secs(2);
+        let try_read = |lanes: &mut Lanes, id| {
+            let size = lanes.window_cost(READ_LANE, 20);
+            let window = &mut lanes.lanes[READ_LANE].window;
+            let is_admitted = window.admits(Duration::ZERO, size, timeout);
+            if is_admitted {
+                window.enter(Duration::ZERO, id, Work { size, timeout, is_single: true });
+            }
+            is_admitted
+        };
+        let burst_after = |tiny_answers: u64| {
+            let mut lanes = Lanes::new(Duration::ZERO);
+            for id in 0..tiny_answers {
+                assert!(try_read(&mut lanes, id));
+                lanes.note_answer(id, 10, Duration::ZERO);
+            }
+            (tiny_answers..).take_while(|id| try_read(&mut lanes, *id)).count()
+        };
+        assert_eq!([0, 20].map(burst_after), [128, 1024]);
+    }
+
+    #[test]
     fn a_slow_ping_frees_the_window_only_of_writes_that_take_over_twice_as_long() {
         let sim = Simulation::start();
         for (lane, ms_before_ping, load) in

@@ -155,6 +155,75 @@ fn entries_with_priority_do_not_keep_a_large_write_out() {
 }
 
 #[test]
+fn a_write_that_is_larger_than_the_window_does_not_wait_for_an_empty_log() {
+    let mut world = World::with(3, 2, |settings| settings.uncommitted_bytes_max = 8 << 20).form();
+    world.request(1, FLOODER, 1, set("a", &"v".repeat(150 << 10)));
+    world.deliver(2);
+    [1, 2].into_iter().for_each(|id| world.work_log(id));
+    world.request(1, FLOODER, 2, set("a", &"v".repeat(150 << 10)));
+    let last = world.last_entry(1);
+    world.request(1, 8, 1, set("b", &"v".repeat(900 << 10)));
+    assert_eq!(world.last_entry(1), last);
+
+    world.deliver(1); // Only the first write commits.
+    world.finish(1);
+    assert_eq!((world.answers(1).len(), world.last_entry(1)), (1, last + 1));
+}
+
+#[test]
+fn waiting_writes_fill_an_empty_window_in_two_batches() {
+    let mut world = World::formed(3, 2);
+    world.request(1, FLOODER, 1, set("a", &large().repeat(33)));
+    let last = world.last_entry(1);
+    (0..60).for_each(|id| world.request(1, 8, id, set("b", &large())));
+    world.deliver(2);
+    [1, 2].into_iter().for_each(|id| world.work_log(id));
+    world.deliver(1);
+    let appended = [(); 2].map(|()| {
+        world.finish(1);
+        world.last_entry(1) - last
+    });
+    assert!(matches!(appended, [1..40, 60]), "{appended:?}");
+}
+
+#[test]
+fn a_refusal_is_no_sign_of_overload_if_the_timeout_was_too_short_for_two_commits() {
+    let reports_overload = |timeout_ms| {
+        let mut world = World::formed(3, 2);
+        world.request(1, FLOODER, 1, set("a", "1"));
+        world.stall(1); // A commit takes 50 ms.
+        world.drain(1);
+        world.request(1, FLOODER, 2, set("a", &large().repeat(50)));
+        world.stall(2);
+        world.request_within(1, 8, timeout_ms, set("b", "1"));
+        world.stall(6);
+        assert!(matches!(world.answers(1)[0].refusal(), Refusal::Overloaded(_)));
+        let now = world.now;
+        world.machine(1).node.replica().unwrap().vitals_of(now, node_id(1)).is_overloaded
+    };
+    assert_eq!([50, 150].map(reports_overload), [false, true]);
+}
+
+#[test]
+fn links_that_take_slightly_longer_than_a_single_write_do_not_count_as_slow() {
+    let has_slow_links = |heartbeats| {
+        let mut world = World::formed(3, 2);
+        world.stall(10);
+        world.request(1, FLOODER, 1, set("a", "1"));
+        world.stall(11); // After this late write, the leader looks for queues on its links.
+        world.drain(1);
+        world.request(1, FLOODER, 2, set("a", "2"));
+        world.stall(6); // A single write now takes 300 ms.
+        world.drain(1);
+        (0..heartbeats).for_each(|_| world.advance(HEARTBEAT));
+        let now = world.now;
+        world.machine(1).node.replica().unwrap().vitals_of(now, node_id(1)).slow.contains(node_id(2))
+    };
+    // The leader measures its links again after four heartbeats, so their delays are 400 and 450 ms.
+    assert_eq!([12, 13].map(has_slow_links), [false, true]);
+}
+
+#[test]
 fn a_flood_leaves_memory_for_the_writes_of_other_connections() {
     let mut world = World::formed(3, 2);
     world.congest(1, set("a", &large()));

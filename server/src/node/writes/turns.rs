@@ -174,6 +174,7 @@ impl Turns {
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::entry;
     use quorate_protocol::request::{Mutation, Operation, Request, Write, WriteOptions};
 
     use super::*;
@@ -200,6 +201,16 @@ mod tests {
         (0..2).for_each(|_| turns.push(write(APPLICATION, 100_000)));
         let places: Vec<_> = (0..302).filter(|_| serve(&mut turns) == APPLICATION).collect();
         assert!(matches!(places[..], [20..30, 190..200]), "{places:?}");
+    }
+
+    #[test]
+    fn tiny_writes_pay_for_the_headers_of_their_entries() {
+        let mut turns = Turns::default();
+        (0..1000).for_each(|_| turns.push(write(1, 0)));
+        (0..100).for_each(|_| turns.push(write(APPLICATION, 1000)));
+        let large_count = (0..1000).filter(|_| serve(&mut turns) == APPLICATION).count();
+        let tiny_count = 1000 - large_count;
+        assert!(tiny_count * entry::HEADER_BYTES < large_count * 1000, "{tiny_count} and {large_count}");
     }
 
     #[test]
