@@ -105,7 +105,8 @@ impl Window {
     /// The bytes of the `count` finished pieces, and of unfinished pieces that may have shared their sync.
     ///
     /// A disk syncs all that has arrived, even if only a part is then on enough disks. That part alone would look
-    /// like small work with a high latency. This matters only if a sync is not negligible in the service time.
+    /// like small work with a high latency. But if a sync is negligible in the service time, the other pieces were
+    /// only on the links. Counting them would hide a rise in the latency of those links.
     fn served_bytes(&self, service_time: Seconds, count: usize) -> usize {
         let includes_sync = service_time < NEGLIGIBLE_RATIO as f64 * self.sync_time;
         let shared_sync =

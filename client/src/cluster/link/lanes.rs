@@ -163,7 +163,8 @@ fn next_read_estimate(estimate_bytes: usize, answer_bytes: usize) -> usize {
 /// age of the oldest request > round trip + PING_AFTER
 /// ```
 ///
-/// Below that age, there is no queue that a ping could tell from jitter.
+/// Below that age, there is no queue that a ping could tell from jitter. Earlier pings would also empty the window
+/// in each round trip, and so lift the bound on a burst.
 fn needs_ping(oldest_age: Duration, round_trip: Duration) -> bool {
     oldest_age > round_trip + PING_AFTER
 }
@@ -197,7 +198,8 @@ fn yields_to_others(lane_index: usize, window: &Window, time: Duration) -> bool 
 /// ```
 ///
 /// A request that has waited can afford less of a queue. So a flood yields to other clients on its link. The lower
-/// bound keeps the window from collapsing when all held requests are close to their deadlines.
+/// bound keeps the window from collapsing when all held requests are close to their deadlines. It also limits the
+/// initial burst, which grows as the timeout shrinks.
 fn timeout_while_yielding(time_left: Duration, timeout: Duration) -> Duration {
     time_left.clamp(timeout / 2, timeout)
 }

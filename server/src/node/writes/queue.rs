@@ -28,7 +28,8 @@ use crate::replica::{Replica, Time, time_limit};
 /// iterations can be slow in an overload.
 const FIRST_BATCH_PARTS: usize = 4;
 
-/// A write that waits behind no other write may take this many times the log's recent latency.
+/// A write that waits behind no other write may take this many times the log's recent latency. Without a
+/// margin, the jitter of a long route would count as a queue, and lower this leader's rank.
 const SINGLE_WRITE_MARGIN: f64 = 4.0 / 3.0;
 
 /// The deadline of a write that its client has given up. Its refusal is no sign of overload.
