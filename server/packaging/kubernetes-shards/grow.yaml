@@ -27,7 +27,7 @@ spec:
       containers:
         - &quorate
           name: rebalance
-          image: quorate:0.1.6
+          image: quorate:0.1.7
           command: [/usr/bin/quorate, shards]
           args: [rebalance]
           env:
