@@ -15,6 +15,7 @@
 //! - `inspect`, `copy`, `pack`: read or copy the log of a running node from another process, without changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
+//! - `zero_fill`: writes zeros ahead in a new file, so that a batch is also one write of the device.
 //! - `newest`: a file that names the newest segment, so that recovery notices if that segment is missing.
 //! - `spare`: keeps the files of old segments for new ones.
 //! - `roll`, `size`: begin new segments. `removal`, `background`: remove old ones.
@@ -166,6 +167,7 @@ mod spare;
 mod survey;
 mod thread;
 mod worker;
+mod zero_fill;
 
 #[cfg(test)]
 mod crash_tests;
@@ -203,6 +205,7 @@ use direct::AlignedBuffer;
 use format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, batch_bytes, checksum_append};
 use layout::{Layout, PADDING};
 use segment::{SeekPoint, Segment, SharedSegments, Tail, collect_seek_points};
+use zero_fill::ZeroFill;
 
 /// The default size of a segment in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
@@ -322,6 +325,7 @@ pub struct Log {
     background: BackgroundThread,
     /// Dropped segments whose files will be used again.
     spares: Vec<Segment>,
+    zero_fill: ZeroFill,
     /// The last entry of the newest checkpoint when the log was opened.
     base: Index,
     /// The first error of a job in the background.
@@ -609,7 +613,7 @@ impl Log {
         let bytes = header.batch_bytes(self.active.layout);
         self.batch_buffer.resize(self.active.layout.content_offset(bytes) as usize, PADDING);
         let chain = header.encode(&mut self.batch_buffer);
-        let zero_bytes = self.active.zero_fill_bytes(count, bytes);
+        let zero_bytes = self.zero_fill.bytes_after(&self.active, kind, bytes);
         let result = self.write_buffer(zero_bytes, must_sync && !is_on(Mutant::AckBeforeSync));
         self.active.is_torn = result.is_err();
         self.stop_on_failure(result)?;

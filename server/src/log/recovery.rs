@@ -27,6 +27,7 @@ use super::roll::{NewFile, NewSegment};
 use super::scan::{Scan, TornTail};
 use super::segment::{Segment, SegmentTable, SharedSegments};
 use super::size::smallest_segment_bytes;
+use super::zero_fill::ZeroFill;
 use super::{ActiveSegment, Log, LogError, LogSettings, ROLL_FILE_NAME, Survey};
 use crate::disk::Disk;
 use crate::mutant::{Mutant, is_on};
@@ -164,6 +165,7 @@ impl Log {
             is_stopped: false,
             background: BackgroundThread::default(),
             spares: Vec::new(),
+            zero_fill: ZeroFill::default(),
             base,
             background_error: Arc::default(),
             batch_buffer: Vec::new(),

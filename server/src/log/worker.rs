@@ -248,6 +248,7 @@ impl LogWorker {
         let now = clock();
         let sync_time = now - start;
         let entries = last - first + 1;
+        self.log.zero_fill.record(entries, bytes, sync_time);
         let bytes = bytes as u64;
         let counters = &self.counters;
         counters.syncs.fetch_add(1, Ordering::Relaxed);

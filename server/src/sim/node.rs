@@ -185,7 +185,9 @@ impl SimNode {
     /// The node does not hear of the result yet. Returns false if the log had no work.
     pub(super) fn work_log(&mut self) -> bool {
         self.history.step_begins(self.process.effects.disk.recorded());
-        let done = self.process.log.step(Instant::now);
+        // The log writes zeros according to the times of its syncs, so its clock stands still to keep runs equal.
+        let now = Instant::now();
+        let done = self.process.log.step(|| now);
         // A task that waits for room counts as still under way, because a truncation may already have removed
         // some segments.
         if let Ok(event) = &done

@@ -110,12 +110,12 @@ fn only_the_first_small_batch_in_new_space_carries_zeros() {
         let mut log = open_simulated(&disk, true);
         log.sector_buffer.bytes(SETTINGS.segment_bytes as usize).fill(1);
         disk.record();
-        [1..=5, 6..=6, 7..=7].into_iter().for_each(|indexes| append(&mut log, 1, indexes));
+        [1..=60, 61..=66, 67..=67].into_iter().for_each(|indexes| append(&mut log, 1, indexes));
         let ends = disk.take_recorded().into_iter().filter_map(|change| match change {
             Change::Write { offset, bytes, .. } => Some(offset + bytes.len() as u64),
             _ => None,
         });
-        assert_eq!(Vec::from_iter(ends), [8192, SETTINGS.segment_bytes, 16_384]);
-        assert_eq!(durable_contents(&disk), indexes(1, 1..=7));
+        assert_eq!(Vec::from_iter(ends), [24_576, SETTINGS.segment_bytes, 32_768]);
+        assert_eq!(durable_contents(&disk), indexes(1, 1..=67));
     });
 }
