@@ -38,7 +38,8 @@ const DISK_IDLE_MAX: Duration = Duration::from_millis(10);
 const HELD_BYTES_MAX: usize = 32 << 10;
 
 /// The bounds of the pause in which the leader does not wait for all writes, after such a wait has failed. The pause
-/// grows fourfold with each failed wait, and halves with each successful one.
+/// grows fourfold with each failed wait, and halves with each successful one. It passes only while the disk is busy.
+/// Otherwise, under a light load, it would be over each time that two writes overlap, and the leader would wait in vain.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -202,7 +203,9 @@ impl Gathering {
             if let LogCommand::Append { last, .. } = command {
                 self.released = *last;
                 self.released_at = now;
-                self.stored_at = None;
+                if let Some(idle_since) = self.stored_at.take().filter(|at| *at < self.paused_until) {
+                    self.paused_until += now - idle_since;
+                }
                 self.expected = self.unanswered;
                 self.held_bytes = 0;
             }
