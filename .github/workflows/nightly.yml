@@ -22,6 +22,7 @@ jobs:
           - endurance
           - exhaustive
           - many_power_cuts
+          - disks
           - features
           - peers
           - first_screen
