@@ -280,7 +280,7 @@ struct ActiveSegment {
     is_torn: bool,
     /// The file for direct writes. It is opened for the first batch, and is `None` inside if it cannot be used.
     direct_file: Option<Option<Arc<dyn DiskFile>>>,
-    /// The offset up to which the file's blocks are known to have been written before.
+    /// The offset up to which the file needs no more [zeros](zero_fill), as its blocks were written before.
     written_end: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Batches that are written past the page cache.
 
 use super::*;
-use crate::disk::simulated::Change;
+use crate::disk::simulated::{Change, Replay};
 use crate::mutant::shows;
 
 /// Opens a log on a simulated disk, with or without direct writes.
@@ -118,4 +118,44 @@ fn only_the_first_small_batch_in_new_space_carries_zeros() {
         assert_eq!(Vec::from_iter(ends), [24_576, SETTINGS.segment_bytes, 32_768]);
         assert_eq!(durable_contents(&disk), indexes(1, 1..=67));
     });
+}
+
+/// A log whose next batch carries half a MiB of zeros, which end within the file.
+fn before_a_large_piece(disk: &SimDisk) -> Log {
+    disk.allow_direct_writes();
+    let settings = LogSettings { salt_seed: Some(1), segment_bytes: 1 << 20, ..SETTINGS };
+    let (mut log, _) = Log::open(Arc::new(disk.clone()), "/log".into(), settings, 0).unwrap();
+    for first in (1..=120).step_by(8) {
+        append(&mut log, 1, first..=first + 7);
+        log.zero_fill.record(8, entries(1, first..=first + 7).len(), Duration::from_millis(1));
+    }
+    log
+}
+
+#[test]
+fn a_crash_within_a_large_piece_of_zeros_keeps_all_earlier_batches() {
+    for failure in [None, Some(Failure::ShortThenFull)] {
+        let disk = SimDisk::default();
+        let mut log = before_a_large_piece(&disk);
+        let before = disk.images();
+        disk.record();
+        disk.fail(failure.map(|failure| Fault { call: Call::Write, number: 1, failure, for_ever: false }));
+        let appended = log.append([entries(1, 121..=150)], 121, 150, 0);
+        disk.fail(None);
+        if let Err(error) = appended {
+            assert!(error.is_no_room(), "{error}");
+            append(&mut log, 1, 121..=150);
+        }
+        assert_eq!(log.active.written_end, (64 + 512) << 10);
+        assert_eq!(durable_contents(&disk), indexes(1, 1..=150));
+
+        let changes = disk.take_recorded();
+        let mut replay = Replay::new(before, &changes);
+        for (done, seed) in (0..changes.len()).flat_map(|done| (0..8).map(move |seed| (done, seed))) {
+            let crashed = SimDisk::with(replay.after(done).crashed(Kept::Random(seed)));
+            let found = contents(&open_simulated(&crashed, true).reader());
+            let is_whole = [120, 150].iter().any(|last| found == indexes(1, 1..=*last));
+            assert!(is_whole, "{failure:?}, {done} changes, seed {seed}: {} entries", found.len());
+        }
+    }
 }

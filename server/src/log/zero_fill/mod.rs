@@ -7,7 +7,8 @@
 //!
 //! Which effect is larger depends on the disk and on the load. So the log measures both ways, and uses the faster one.
 //! A *round* is a series of batches that are written in one way: those that use one piece, or a few without zeros.
-//! The way that is not in use gets another round when its result is outdated.
+//! The way that is not in use gets another round when its results are outdated. A reused file needs no zeros, so its
+//! batches only prolong the current round.
 //!
 //! Nothing here matters for safety. The file is blank after its last batch, with or without these zeros.
 
@@ -18,23 +19,29 @@ use super::ActiveSegment;
 use super::format::{BATCH_HEADER_BYTES, BatchKind};
 use super::layout::BLOCK_BYTES;
 
-/// A piece lasts for this many batches of one entry. Larger pieces would raise the p99 latency of a single writer.
-const PIECE_BATCHES: u64 = 16;
-
-const PIECE_BYTES_MIN: u64 = PIECE_BATCHES * BLOCK_BYTES;
+/// A piece has this size for each entry in a batch. The sync that carries a piece is the p99 latency of a single writer,
+/// so that piece stays small. Many writers gain more if pieces are rare.
+const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 /// The longest time that a piece may take, even on a disk whose syncs spend all their time on bytes.
 const PIECE_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// A load that needs no larger piece than this is light, and always gets zeros. Its disk has time to spare, so only the
-/// time of the usual sync matters, and not the mean.
-const LIGHT_PIECE_BYTES_MAX: u64 = 4 * PIECE_BYTES_MIN;
+/// A piece is written only if it lasts for this many batches. So large values get no zeros.
+const PIECE_BATCHES_MIN: u64 = 4;
 
-/// A round without zeros has this many batches. A piece is written only if it lasts for half as many.
+/// A load with no larger batches is light, and always gets zeros. Its disk has time to spare, so only the time of the
+/// usual sync matters, and not the mean.
+const LIGHT_BATCH_ENTRIES_MAX: u64 = 4;
+const LIGHT_BATCH_BYTES_MAX: u64 = PIECE_BYTES_MIN / PIECE_BATCHES_MIN;
+
+/// The length of a round without zeros.
 const ROUND_BATCHES: u64 = 8;
 
-/// A result is outdated when the log has written this many pieces' worth of bytes. So the slower way gets at most one
+/// The bandwidth of an ordinary cloud volume. A throttle may let bursts pass, so one round cannot prove more than this.
+const BYTES_PER_SECOND_MAX: f64 = 125e6;
+
+/// A result is outdated when the log has written this many pieces' worth of bytes. So the slower way gets about one
 /// byte in 64.
 const RESULT_LIFETIME_PIECES: u64 = 64;
 
@@ -44,8 +51,8 @@ const RESULT_SIZE_FACTOR: u64 = 4;
 /// Decides how many zeros follow a batch.
 #[derive(Default)]
 pub(super) struct ZeroFill {
-    /// The size of the current round's piece; 0 in a round without zeros.
-    piece_bytes: u64,
+    /// The size of the current round's piece; `None` in a round without zeros.
+    piece_bytes: Option<u64>,
     round: Round,
     with_zeros: Results,
     without_zeros: Results,
@@ -57,15 +64,14 @@ impl ZeroFill {
     /// The number of zeros that follow the next batch of `segment`, which has `batch_bytes`.
     pub(super) fn bytes_after(&mut self, segment: &ActiveSegment, kind: BatchKind, batch_bytes: u64) -> u64 {
         let end = segment.tail.offset + batch_bytes;
-        // No client waits for a mark, so a mark writes the next zeros before a batch of entries has to.
-        let wanted_end = if kind == BatchKind::Entries { end } else { end + PIECE_BYTES_MIN / 4 };
+        // A mark is written when the log is idle, so it takes the next zeros before a batch of entries has to.
+        let wanted_end = if kind == BatchKind::Entries { end } else { end + LIGHT_BATCH_BYTES_MAX };
         if wanted_end <= segment.written_end {
             return 0;
         }
-        let Some(more_bytes) = self.next_piece_bytes(batch_bytes).checked_sub(PIECE_BYTES_MIN) else {
-            return 0;
-        };
-        let piece_end = wanted_end.next_multiple_of(PIECE_BYTES_MIN) + more_bytes;
+        self.choose_piece(batch_bytes);
+        let Some(piece_bytes) = self.piece_bytes else { return 0 };
+        let piece_end = wanted_end.next_multiple_of(PIECE_BYTES_MIN) + (piece_bytes - PIECE_BYTES_MIN);
         // The zeros end within the file, because a write that extends the file cannot be direct.
         piece_end.min(segment.tail.size / BLOCK_BYTES * BLOCK_BYTES).saturating_sub(end)
     }
@@ -84,45 +90,40 @@ impl ZeroFill {
         round.shortest_time = round.shortest_time.min(time);
     }
 
-    /// The piece for a batch that reaches blocks which were never written; 0 for none.
-    fn next_piece_bytes(&mut self, batch_bytes: u64) -> u64 {
+    /// Decides for a batch that reaches new blocks. That ends a round with zeros.
+    fn choose_piece(&mut self, batch_bytes: u64) {
         if self.round.batches == 0 {
-            // Only this batch tells anything about the load.
-            let is_light = PIECE_BATCHES * batch_bytes <= LIGHT_PIECE_BYTES_MAX;
-            self.piece_bytes = if is_light { PIECE_BYTES_MIN } else { 0 };
-        } else if self.piece_bytes > 0 || self.round.batches >= ROUND_BATCHES {
+            // After a start or a pause, only this batch tells anything about the load.
+            self.piece_bytes = (batch_bytes <= LIGHT_BATCH_BYTES_MAX).then_some(PIECE_BYTES_MIN);
+        } else if self.piece_bytes.is_some() || self.round.batches >= ROUND_BATCHES {
             let round = mem::take(&mut self.round);
             self.keep_result(&round);
-            self.piece_bytes = if self.wants_zeros(&round) { round.piece_bytes() } else { 0 };
+            self.piece_bytes = self.wants_zeros(&round).then(|| round.suitable_piece_bytes());
         }
-        self.piece_bytes
     }
 
     fn keep_result(&mut self, round: &Round) {
         self.written_bytes += round.bytes;
-        // Other work on the machine only ever slows a sync down, so the shortest one says most about the disk.
-        let result = RoundResult {
-            sync_time: round.shortest_time,
+        let result = |sync_time| RoundResult {
+            sync_time,
             batch_bytes: round.batch_bytes(),
-            outdated_at: self.written_bytes + RESULT_LIFETIME_PIECES * round.piece_bytes(),
+            outdated_at: self.written_bytes + RESULT_LIFETIME_PIECES * round.suitable_piece_bytes(),
         };
-        // A piece that was planned for a much lighter load says nothing about this one.
-        let was_piece_suitable = 2 * self.piece_bytes >= round.piece_bytes();
-        if self.piece_bytes == 0 {
-            self.without_zeros.push(result);
-        } else if was_piece_suitable {
-            let share_of_piece = round.first_time.div_f64(round.batches as f64);
-            self.with_zeros.push(RoundResult { sync_time: result.sync_time + share_of_piece, ..result });
+        match self.piece_bytes {
+            None => self.without_zeros.push(result(round.shortest_time)),
+            // A piece that was chosen for a much lighter load says nothing about this one.
+            Some(bytes) if 2 * bytes < round.suitable_piece_bytes() => {}
+            Some(_) => self.with_zeros.push(result(round.sync_time_with_zeros())),
         }
     }
 
     /// Whether the next round gets zeros, if its load is like that of `last_round`.
     fn wants_zeros(&self, last_round: &Round) -> bool {
-        if last_round.wanted_piece_bytes() <= LIGHT_PIECE_BYTES_MAX {
+        if last_round.is_light() {
             return true;
         }
         let batch_bytes = last_round.batch_bytes();
-        if last_round.piece_bytes() < ROUND_BATCHES / 2 * batch_bytes {
+        if last_round.suitable_piece_bytes() < PIECE_BATCHES_MIN * batch_bytes {
             return false;
         }
         let sync_time = |results: &Results| results.sync_time(batch_bytes, self.written_bytes);
@@ -142,6 +143,7 @@ struct Round {
     entries: u64,
     bytes: u64,
     total_time: Duration,
+    /// Other work on the machine only ever slows a sync down, so the shortest one says most about the disk.
     shortest_time: Duration,
     /// The time of the first batch. In a round with zeros, this is the batch that carries them.
     first_time: Duration,
@@ -152,22 +154,28 @@ impl Round {
         self.bytes / self.batches
     }
 
-    /// The piece that suits this load. Each entry counts as at least a block, as it would if it were written alone.
-    /// So the cost of beginning a piece falls as more clients wait for each sync.
-    fn wanted_piece_bytes(&self) -> u64 {
-        PIECE_BATCHES * self.bytes.max(self.entries * BLOCK_BYTES) / self.batches
+    fn is_light(&self) -> bool {
+        self.entries / self.batches <= LIGHT_BATCH_ENTRIES_MAX && self.batch_bytes() <= LIGHT_BATCH_BYTES_MAX
     }
 
-    /// The wanted piece, within its limits of size and time.
-    fn piece_bytes(&self) -> u64 {
+    /// The time of a sync, including its share of the piece.
+    fn sync_time_with_zeros(&self) -> Duration {
+        let measured = self.shortest_time + self.first_time.div_f64(self.batches as f64);
+        let throttled = Duration::from_secs_f64(2.0 * self.batch_bytes() as f64 / BYTES_PER_SECOND_MAX);
+        measured.max(throttled)
+    }
+
+    /// The size of a piece for this load.
+    fn suitable_piece_bytes(&self) -> u64 {
+        let wanted_bytes = PIECE_BYTES_MIN * (self.entries / self.batches);
         // The conversion saturates if the round took no time.
         let affordable_bytes = (self.bytes as f64 * PIECE_TIME_MAX.div_duration_f64(self.total_time)) as u64;
-        let bytes = self.wanted_piece_bytes().min(affordable_bytes).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        let bytes = wanted_bytes.min(affordable_bytes).clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
         bytes / BLOCK_BYTES * BLOCK_BYTES
     }
 }
 
-/// The time of a sync in one round, including its share of the zeros.
+/// The time of a sync in one round.
 #[derive(Clone, Copy)]
 struct RoundResult {
     sync_time: Duration,

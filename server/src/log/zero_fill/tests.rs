@@ -130,9 +130,11 @@ fn with_a_journal_few_syncs_reach_new_blocks_from_the_start() {
 #[test]
 fn a_disk_that_zeros_would_slow_down_gets_hardly_any() {
     let no_journal = Device { journal_writes: 0, ..EXT4 };
+    // Before a throttle stalls it, such a volume seems to have ample bandwidth.
+    let bursting = Device { latency: Duration::from_micros(500), bytes_per_second: 2_000_000_000, ..EXT4 };
     for (device, load) in [
-        (EXT4, LARGE_VALUES),
-        (XFS, LARGE_VALUES),
+        (bursting, Load(48..=64, 2000)),
+        (XFS, Load(32..=64, 4000)),
         (FAST, PIPELINED),
         (THROTTLED, SIXTY_FOUR),
         (no_journal, PIPELINED),
@@ -156,7 +158,16 @@ fn a_single_writer_gets_small_pieces_on_any_disk() {
     for device in [EXT4, XFS, FAST, THROTTLED] {
         let totals = Model::new(device).run(&SINGLE, 1000);
         assert_eq!((totals.slow_percent(), totals.largest_zero_bytes), (6, PIECE_BYTES_MIN - BLOCK_BYTES));
+        for value_bytes in [14_000, 32 << 10, 128 << 10] {
+            let totals = Model::new(device).run(&Load(1..=1, value_bytes), 1000);
+            assert!(totals.largest_zero_bytes < PIECE_BYTES_MIN, "{device:?}, {value_bytes}: {totals:?}");
+        }
     }
+}
+
+#[test]
+fn large_values_get_no_zeros() {
+    assert_eq!(Model::new(EXT4).run(&LARGE_VALUES, 1000).zero_bytes, 0);
 }
 
 #[test]
