@@ -38,8 +38,7 @@ const DISK_IDLE_MAX: Duration = Duration::from_millis(10);
 const HELD_BYTES_MAX: usize = 32 << 10;
 
 /// The bounds of the pause in which the leader does not wait for all writes, after such a wait has failed. The pause
-/// grows fourfold with each failed wait, and halves with each successful one. It passes only while the disk is busy.
-/// Otherwise, under a light load, it would be over each time that two writes overlap, and the leader would wait in vain.
+/// grows fourfold with each failed wait, and halves with each successful one.
 const PAUSE_MIN: Duration = Duration::from_millis(4);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -169,7 +168,17 @@ impl Gathering {
     /// Stops waiting for all expected writes for a while, because the last such wait has failed.
     fn suspend_waiting(&mut self, now: Time) {
         self.pause = (4 * self.pause).clamp(PAUSE_MIN, PAUSE_MAX);
-        self.paused_until = now + self.pause;
+        // The disk was idle during the wait, and `extend_pause` adds that time.
+        self.paused_until = self.stored_at.unwrap_or(now) + self.pause;
+    }
+
+    /// Lets the pause pass only while the disk is busy. Under a light load, it would otherwise be over each time that two
+    /// writes overlap, and the leader would wait in vain again. After a long idle time, the load may be another one.
+    fn extend_pause(&mut self, idle_since: Time, now: Time) {
+        let idle_time = now.saturating_sub(idle_since);
+        if idle_since < self.paused_until && idle_time < PAUSE_MAX {
+            self.paused_until += idle_time;
+        }
     }
 
     /// Stops holding entries back, because an urgent message or log command is queued after them.
@@ -199,16 +208,18 @@ impl Gathering {
             return None;
         }
 
-        for command in &self.held {
-            if let LogCommand::Append { last, .. } = command {
-                self.released = *last;
-                self.released_at = now;
-                if let Some(idle_since) = self.stored_at.take().filter(|at| *at < self.paused_until) {
-                    self.paused_until += now - idle_since;
-                }
-                self.expected = self.unanswered;
-                self.held_bytes = 0;
+        let last_appended = self.held.iter().rev().find_map(|command| match command {
+            LogCommand::Append { last, .. } => Some(*last),
+            _ => None,
+        });
+        if let Some(last) = last_appended {
+            if let Some(idle_since) = self.stored_at.take() {
+                self.extend_pause(idle_since, now);
             }
+            self.released = last;
+            self.released_at = now;
+            self.expected = self.unanswered;
+            self.held_bytes = 0;
         }
         Some(self.held.drain(..))
     }

@@ -185,15 +185,18 @@ fn a_wait_has_not_paid_if_its_last_write_came_after_the_deadline() {
 }
 
 #[test]
-fn the_pause_after_a_failed_wait_does_not_pass_while_the_disk_is_idle() {
-    for (busy, waits_again) in [(PAUSE_MIN / 2, false), (PAUSE_MIN, true)] {
+fn the_pause_after_a_failed_wait_passes_only_while_the_disk_is_busy_or_idle_for_long() {
+    for (later, busy, waits_again) in [
+        (PAUSE_MAX / 2, PAUSE_MIN / 2, false),
+        (PAUSE_MAX / 2, PAUSE_MIN - STEP, true),
+        (2 * PAUSE_MAX, STEP, true),
+    ] {
         let mut gathering = holding();
         gathering.decide(2 * STEP, Some(Backlog { stored: 1, unanswered: 1, new: 1 }));
         gathering.decide(5 * STEP, Some(Backlog { stored: 1, unanswered: 1, new: 1 }));
         assert_eq!(gathering.release(5 * STEP).unwrap().count(), 1);
         gathering.decide(6 * STEP, Some(Backlog { stored: 2, unanswered: 0, new: 0 }));
 
-        let later = 100 * PAUSE_MAX;
         gathering.push(append(3, b"entry"));
         assert_eq!(gathering.release(later).unwrap().count(), 1);
         gathering.decide(later + busy, Some(Backlog { stored: 2, unanswered: 2, new: 1 }));
