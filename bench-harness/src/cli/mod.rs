@@ -6,6 +6,7 @@ pub mod output;
 pub mod pages;
 mod session;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -20,12 +21,12 @@ use crate::analysis::compare::{Comparison, EqualRuns};
 use crate::analysis::{builds, fail_if, merge};
 use crate::model::failure::Failure;
 use crate::model::plan::{Plan, System, check_open_files};
-use crate::model::report::{Environment, Report};
+use crate::model::report::{Disk, Environment, Report};
 use crate::model::slo::Slo;
 use crate::model::units::show_bytes;
 use crate::run::interrupt::Interrupt;
 use crate::systems::access::Access;
-use crate::systems::directories::{CreatedDirectories, check_space};
+use crate::systems::directories::{CreatedDirectories, DataDirs};
 use crate::systems::quorate::cluster::Program;
 use crate::systems::quorate::connected::{self, ClusterInfo};
 use crate::systems::quorate::node;
@@ -150,6 +151,7 @@ fn run_or_print(plan: Plan, dry_run: bool, output_options: &OutputOptions) -> Re
 
 fn print_plan(plan: &Plan, output_options: &OutputOptions) -> Result<(), Failure> {
     fail_if::check_plan(&output_options.fail_if, plan)?;
+    output_options.data_dirs(plan)?;
     print(plan.json())
 }
 
@@ -242,14 +244,15 @@ fn run(
     access: &Access,
 ) -> Result<Report, Failure> {
     fail_if::check_plan(&output_options.fail_if, &plan)?;
+    let data_dirs = output_options.data_dirs(&plan)?;
     check_open_files(&plan, raise_open_files()).map_err(Failure::WrongUse)?;
     systems::check(&plan, access)?;
     smol::block_on(read_cluster_settings(&mut plan, access))?;
     let interrupt = Interrupt::listen()?;
-    let (environment, _data) = inspect_machine(output_options, &plan)?;
+    let (environment, _data) = inspect_machine(&data_dirs, &plan)?;
     let output = Output::prepare(output_options.output.as_deref())?;
     let mut report = Report::new(environment, plan);
-    measure_and_report(&mut report, &output, output_options, goal, access, &interrupt)?;
+    measure_and_report(&mut report, &output, &data_dirs, output_options, goal, access, &interrupt)?;
     Ok(report)
 }
 
@@ -308,7 +311,8 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     smol::block_on(read_cluster_settings(&mut report.plan.clone(), &access))?;
     let interrupt = Interrupt::listen()?;
     let output = Output::prepare(Some(directory))?;
-    let (now, _data) = inspect_machine(output_options, &report.plan)?;
+    let data_dirs = output_options.data_dirs(&report.plan)?;
+    let (now, _data) = inspect_machine(&data_dirs, &report.plan)?;
     if (&now.commit, &now.profile, &now.cpu)
         != (&report.environment.commit, &report.environment.profile, &report.environment.cpu)
     {
@@ -318,20 +322,19 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     }
     let goal = unfinished_search(&report);
     report.reopen();
-    measure_and_report(&mut report, &output, output_options, goal, &access, &interrupt)
+    measure_and_report(&mut report, &output, &data_dirs, output_options, goal, &access, &interrupt)
 }
 
 fn measure_and_report(
     report: &mut Report,
     output: &Output,
+    data_dirs: &DataDirs,
     output_options: &OutputOptions,
     goal: Option<Slo>,
     access: &Access,
     interrupt: &Interrupt,
 ) -> Result<(), Failure> {
-    let data_dir = output_options.data_dir();
-    let session =
-        Session { data_dir: &data_dir, output, report, interrupt, live: output_options.live, access };
+    let session = Session { data_dirs, output, report, interrupt, live: output_options.live, access };
     let end = match goal {
         Some(goal) => smol::block_on(session.search(goal)),
         None => smol::block_on(session.measure()),
@@ -363,19 +366,12 @@ fn measure_and_report(
     end.map(warn)
 }
 
-/// Gathers facts about the machine, and warns if the nodes' data directory is on a file system in memory.
+/// Gathers facts about the machine, and warns if a data directory is on a file system in memory.
 /// Also returns the directories that it created for the data. Dropping that value removes the empty ones.
-fn inspect_machine(
-    output_options: &OutputOptions,
-    plan: &Plan,
-) -> Result<(Environment, CreatedDirectories), Failure> {
-    let data_dir = output_options.data_dir();
-    let made = CreatedDirectories::up_to(&data_dir).map_err(|error| {
-        let directory = data_dir.display();
-        Failure::WrongUse(format!("--data-dir {directory} cannot be created ({error}): choose another"))
-    })?;
-    check_space(&data_dir, plan.nodes_max()).map_err(Failure::WrongUse)?;
-    let environment = Environment::gather(&data_dir)?;
+fn inspect_machine(data_dirs: &DataDirs, plan: &Plan) -> Result<(Environment, CreatedDirectories), Failure> {
+    let made = data_dirs.create().map_err(Failure::WrongUse)?;
+    data_dirs.check_space(plan.nodes_max()).map_err(Failure::WrongUse)?;
+    let environment = Environment::gather(data_dirs)?;
     let filled = plan.most_at_once(|case| match case.system {
         System::Connected(_) => 0,
         _ => u64::from(case.is_filled()) * case.store_bytes() * u64::from(case.replicas),
@@ -387,12 +383,8 @@ fn inspect_machine(
             show_bytes(environment.memory_bytes)
         )));
     }
-    let starts_nodes = plan.nodes_max() > 0;
-    if starts_nodes && environment.data_is_in_memory() {
-        let (directory, kind) = (&environment.data_dir, &environment.file_system);
-        warn([format!(
-            "{directory} is in memory ({kind}), where a sync costs nothing: choose a --data-dir on a disk"
-        )]);
+    if plan.nodes_max() > 0 {
+        warn(environment.disks().iter().filter_map(Disk::memory_warning).collect::<BTreeSet<_>>());
     }
     Ok((environment, made))
 }

@@ -1,6 +1,5 @@
 //! Has all cases of a plan measured, and saves the report whenever some are done.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::output::Output;
@@ -15,15 +14,15 @@ use crate::run::progress::Progress;
 use crate::run::slo::{RunLength, Search};
 use crate::run::{self, RunContext};
 use crate::systems::access::Access;
-use crate::systems::directories::{WorkDir, is_full};
+use crate::systems::directories::{DataDirs, WorkDirs};
 
 /// About how long a cluster takes to start and to be verified.
 const CLUSTER_OVERHEAD: Duration = Duration::from_secs(1);
 
 /// A report in progress, with everything that is needed to continue it.
 pub(super) struct Session<'a> {
-    /// The directory in which every run gets a directory of its own.
-    pub(super) data_dir: &'a Path,
+    /// The directories in which every run gets directories of its own.
+    pub(super) data_dirs: &'a DataDirs,
     /// The directory of the report.
     pub(super) output: &'a Output,
     /// The results so far.
@@ -116,7 +115,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Measures cases that share a cluster, in a new directory. If that fails or loses writes, the directory is kept
+    /// Measures cases that share a cluster, in new directories. If that fails or loses writes, they are kept
     /// for analysis.
     async fn measure_together(
         &mut self,
@@ -124,14 +123,15 @@ impl Session<'_> {
         case_names: &[String],
         left: Option<Duration>,
     ) -> Result<(), Failure> {
-        let (work_dir, plan) = (WorkDir::new(self.data_dir)?, &self.report.plan);
+        let plan = &self.report.plan;
         let case = &plan.cases[steps[0].case];
+        let work_dirs = WorkDirs::new(self.data_dirs, case.started_nodes())?;
         let progress =
             Progress::new(case_names[steps[0].case].clone(), run::load_time(plan, steps), left, self.live);
         let context = RunContext {
             plan,
             seed: plan.seed_of_repeat(steps[0].repeat),
-            directory: work_dir.path(),
+            data_dirs: &work_dirs.data_dirs(),
             environment: &self.report.environment,
             interrupt: self.interrupt,
             case_names,
@@ -140,20 +140,19 @@ impl Session<'_> {
         };
         let (runs, end) = run::run(steps, &context).await;
         drop(progress);
+        let full = self.data_dirs.full().filter(|_| plan.nodes_max() > 0);
         // Lost writes are reported in preference to any other failure.
-        let end = match (describe_loss(&runs), end) {
-            (Some(loss), _) => Err(Failure::Lost(format!("{loss}{}", keep_work_dir(work_dir, case)))),
-            (None, Err(Failure::Run(_))) if plan.nodes_max() > 0 && is_full(self.data_dir) => {
-                Err(Failure::WrongUse(format!(
-                    "{case}: the disk of --data-dir {} is full: free some space, or choose another \
+        let end = match (describe_loss(&runs), end, full) {
+            (Some(loss), ..) => Err(Failure::Lost(format!("{loss}{}", keep_work_dirs(work_dirs, case)))),
+            (None, Err(Failure::Run(_)), Some(full)) => Err(Failure::WrongUse(format!(
+                "{case}: the disk of --data-dir {} is full: free some space, or choose another \
                      --data-dir or a shorter --duration",
-                    self.data_dir.display()
-                )))
+                full.display()
+            ))),
+            (None, Err(Failure::Run(error)), None) => {
+                Err(anyhow::anyhow!("{case}: {error:#}{}", keep_work_dirs(work_dirs, case)).into())
             }
-            (None, Err(Failure::Run(error))) => {
-                Err(anyhow::anyhow!("{case}: {error:#}{}", keep_work_dir(work_dir, case)).into())
-            }
-            (None, end) => end,
+            (None, end, _) => end,
         };
         self.report.runs.extend(runs);
         self.output.save(self.report)?;
@@ -220,10 +219,10 @@ fn describe_loss(runs: &[Run]) -> Option<String> {
 }
 
 /// Keeps the data of the nodes that the harness has started, and returns a line that says where.
-fn keep_work_dir(work_dir: WorkDir, case: &Case) -> String {
+fn keep_work_dirs(work_dirs: WorkDirs, case: &Case) -> String {
     match case.system {
         System::Connected(_) => String::new(),
-        _ => format!(".\nThe nodes' data and logs are kept in {}", work_dir.keep().display()),
+        _ => format!(".\nThe nodes' data and logs are kept in {}", work_dirs.keep()),
     }
 }
 
@@ -239,9 +238,9 @@ mod tests {
         let mut lossy = run(2);
         let first = Some("node 3, key 5: gone".to_owned());
         lossy.verified = Some(Verified { keys: 99_512, lost: 1, first, ..Verified::default() });
-        let work_dir = WorkDir::new(parent.path()).unwrap();
-        let path = work_dir.path().to_owned();
-        let what = describe_loss(&[lossy]).unwrap() + &keep_work_dir(work_dir, &case(2));
+        let work_dirs = WorkDirs::new(&DataDirs::shared(parent.path()), 3).unwrap();
+        let path = work_dirs.data_dirs().first().to_owned();
+        let what = describe_loss(&[lossy]).unwrap() + &keep_work_dirs(work_dirs, &case(2));
         assert!(what.contains("1 of 99512 keys") && what.contains("node 3, key 5: gone"), "{what}");
         assert!(path.is_dir() && what.ends_with(&path.display().to_string()), "{what}");
     }

@@ -10,8 +10,8 @@
 //! measured, the latency in a run can be slightly below the floor.
 //!
 //! The floor leaves out the processor time of client and server, and waiting for other writes. It includes
-//! only those wake-ups of threads that are part of a round trip. It also ignores that all nodes on one
-//! machine share its disk.
+//! only those wake-ups of threads that are part of a round trip. It also ignores that nodes may share a
+//! disk, or have one that is slower than the others.
 
 use quorate_protocol::Durability;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use crate::model::report::Environment;
 pub struct FloorInputs {
     /// 10th percentile of round trips between two threads of this machine.
     pub loopback_rtt_us: u64,
-    /// 10th percentile of syncs in the directory of the nodes' data.
+    /// 10th percentile of syncs on the fastest disk of the nodes.
     pub sync_us: u64,
     /// For each follower, the one-way delay that the plan adds between the follower and the leader. The order
     /// does not matter.
@@ -55,8 +55,8 @@ impl FloorInputs {
     /// Takes the times of a round trip and a sync from `environment`. `follower_delay_us` has the planned
     /// delay between the leader and each follower.
     pub fn new(environment: &Environment, follower_delay_us: Vec<u64>) -> Self {
-        let (loopback_rtt_us, sync_us) = (environment.loopback.p10_us, environment.fsync.p10_us);
-        Self { loopback_rtt_us, sync_us, follower_delay_us }
+        let sync_us = environment.disks().iter().map(|disk| disk.fsync.p10_us).min().unwrap_or_default();
+        Self { loopback_rtt_us: environment.loopback.p10_us, sync_us, follower_delay_us }
     }
 }
 

@@ -19,7 +19,6 @@ mod stops;
 mod surge;
 mod tally;
 
-use std::path::Path;
 use std::time::Duration;
 
 use crate::model::failure::Failure;
@@ -27,6 +26,7 @@ use crate::model::plan::{Plan, Step};
 use crate::model::report::{Environment, Run};
 
 use crate::systems::access::Access;
+use crate::systems::directories::DataDirs;
 
 use interrupt::Interrupt;
 use progress::Progress;
@@ -38,8 +38,8 @@ pub struct RunContext<'a> {
     pub plan: &'a Plan,
     /// The seed of this repeat.
     pub seed: u64,
-    /// The directory for the nodes' data.
-    pub directory: &'a Path,
+    /// The directories for the nodes' data.
+    pub data_dirs: &'a DataDirs,
     /// The machine and the software of the measurement, with measured properties such as the time of a sync.
     pub environment: &'a Environment,
     /// Tells whether the harness was asked to stop.

@@ -49,7 +49,7 @@ impl Stage {
     ) -> Result<Self, Failure> {
         let plan = context.plan;
         let lifetime = super::load_time(plan, steps) * if steps.len() > 1 { ROTATION_SLOWDOWN } else { 1 };
-        let system = systems::start(case, context.directory, context.seed, lifetime, context.access).await?;
+        let system = systems::start(case, context.data_dirs, context.seed, lifetime, context.access).await?;
         Ok(Self {
             generator: system.generator(&case.load)?,
             surge_clients: VecDeque::new(),

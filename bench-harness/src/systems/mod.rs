@@ -14,7 +14,6 @@ pub mod quorate;
 pub mod resources;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
@@ -27,6 +26,7 @@ use crate::model::failure::Failure;
 use crate::model::plan::{Capacity, Case, Load, Plan, System};
 use crate::model::report::{Copies, Environment, Run, Verified};
 use access::Access;
+use directories::DataDirs;
 use generator::Generator;
 use models::Sites;
 use peers::PeerCluster;
@@ -120,26 +120,26 @@ pub trait RunningSystem {
     fn end(self: Box<Self>) -> Pending<'static, ()>;
 }
 
-/// Starts the system of a case, or connects to it. Its data and logs go to `directory`. Its loads take about
+/// Starts the system of a case, or connects to it. Its data and logs go to `data_dirs`. Its loads take about
 /// `load_time`.
 pub async fn start(
     case: &Case,
-    directory: &Path,
+    data_dirs: &DataDirs,
     seed: u64,
     load_time: Duration,
     access: &Access,
 ) -> Result<Box<dyn RunningSystem>, Failure> {
     Ok(match &case.system {
         System::Quorate if case.shards.is_some() => {
-            Box::new(Sharded::start(case, directory, seed, access).await?)
+            Box::new(Sharded::start(case, data_dirs, seed, access).await?)
         }
         System::Quorate | System::Build(_) => {
-            Box::new(Started::start(case, 1, directory, seed, access).await?)
+            Box::new(Started::start(case, 1, data_dirs, seed, access).await?)
         }
         System::Connected(servers) => Box::new(Connected::connect(servers, case, load_time, access).await?),
-        System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, directory).await?),
+        System::Peer(kind) => Box::new(PeerCluster::of_case(*kind, case, data_dirs).await?),
         System::ReplicationModel(replication) => {
-            Box::new(Sites::start(*replication, case, directory, seed).await?)
+            Box::new(Sites::start(*replication, case, data_dirs, seed).await?)
         }
     })
 }

@@ -3,8 +3,8 @@
 use crate::analysis::answer;
 use crate::analysis::rows::Row;
 use crate::model::figures::{READ_P99, WRITE_P99};
-use crate::model::report::{Report, Run};
-use crate::model::units::percent;
+use crate::model::report::{Disk, Report, Run};
+use crate::model::units::{named_nodes, percent};
 
 /// The machine was busy if other programs or its host took more than this fraction of its processor time.
 const BUSY_SHARE: f64 = 0.1;
@@ -42,14 +42,27 @@ fn of_setup(report: &Report) -> Vec<String> {
              comparison, run ./install --profile dist."
         ));
     }
-    // Nodes that the harness did not start may have their data on other disks.
-    if report.plan.nodes_max() > 0 && environment.data_is_in_memory() {
-        caveats.push(format!(
-            "The nodes' data was in memory ({}), where a sync costs nothing: choose a --data-dir on a disk.",
-            environment.file_system
-        ));
-    }
+    caveats.extend(in_memory(report));
     caveats
+}
+
+/// The disks of the nodes. Empty if the harness did not start them, as they may have their data elsewhere.
+fn disks(report: &Report) -> Vec<Disk> {
+    if report.plan.nodes_max() > 0 { report.environment.disks() } else { Vec::new() }
+}
+
+fn in_memory(report: &Report) -> Option<String> {
+    let disks = disks(report);
+    let file_system = &disks.iter().find(|disk| disk.is_in_memory())?.file_system;
+    let nodes: Vec<_> =
+        (1..=u8::MAX).zip(&disks).filter(|(_, disk)| disk.is_in_memory()).map(|(node, _)| node).collect();
+    let data = match nodes.len() == disks.len() {
+        true => "The nodes' data".to_owned(),
+        false => format!("The data of {}", named_nodes(&nodes)),
+    };
+    Some(format!(
+        "{data} was in memory ({file_system}), where a sync costs nothing: choose a --data-dir on a disk."
+    ))
 }
 
 /// The signs of a noisy machine, the most serious first.
@@ -70,7 +83,7 @@ fn of_noise(report: &Report, rows: &[Row<'_>]) -> [Option<String>; 4] {
         stolen.reduce(f64::max).map(percent).map(|share| {
             format!("The VM's host took {share} % of the CPU time, which raises p99: use dedicated CPUs.")
         }),
-        (report.plan.nodes_max() > 0 && !report.environment.fsync.settled).then(|| {
+        disks(report).iter().any(|disk| !disk.fsync.settled).then(|| {
             "The disk was not at rest before the first run: measure again when it is idle.".to_owned()
         }),
         (late > 0)

@@ -1,7 +1,7 @@
 //! On which machine a report was measured, and how to repeat it.
 
 use super::document::{Block, Document};
-use crate::model::report::Report;
+use crate::model::report::{Disk, Report};
 use crate::model::units::{counted, format_duration, show_bytes, show_us};
 
 pub(super) fn write(document: &mut Document, report: &Report) {
@@ -12,11 +12,6 @@ pub(super) fn write(document: &mut Document, report: &Report) {
 
 fn write_environment(document: &mut Document, report: &Report) {
     let here = &report.environment;
-    let yes_or_no = |answer: Option<bool>| match answer {
-        None => "unknown",
-        Some(true) => "yes",
-        Some(false) => "no",
-    };
     let cores = counted(here.cores as u64, "core");
     let processors = format!("{cores} ({}, governor: {})", here.cpu, here.cpu_governor);
     let machine = [
@@ -27,26 +22,6 @@ fn write_environment(document: &mut Document, report: &Report) {
         ("CPUs", processors),
         ("memory", show_bytes(here.memory_bytes)),
         ("machine", format!("{}; virtual: {}", here.machine, yes_or_no(here.virtual_machine))),
-    ];
-    let disk = [
-        (
-            "data in",
-            format!(
-                "{} ({} on {}, {})",
-                here.data_dir, here.file_system, here.mount_device, here.mount_options
-            ),
-        ),
-        (
-            "a sync",
-            format!(
-                "{} median, {} to {} (10th to 99th percentile of {}); disk at rest: {}",
-                show_us(here.fsync.p50_us),
-                show_us(here.fsync.p10_us),
-                show_us(here.fsync.p99_us),
-                here.fsync.syncs,
-                yes_or_no(Some(here.fsync.settled))
-            ),
-        ),
     ];
     let delays = [
         (
@@ -68,9 +43,36 @@ fn write_environment(document: &mut Document, report: &Report) {
     ];
     // If the harness did not start the nodes, their data may be on other disks. So the lines about the disk
     // are left out.
-    let is_elsewhere = report.plan.nodes_max() == 0;
-    let lines = machine.into_iter().chain(disk.into_iter().filter(|_| !is_elsewhere)).chain(delays);
-    document.list(lines.map(|(condition, value)| format!("{condition}: {value}")));
+    let disks = if report.plan.nodes_max() == 0 { Vec::new() } else { here.disks() };
+    let line = |(condition, value): (&str, String)| format!("{condition}: {value}");
+    let of_disks =
+        (1..).zip(&disks).flat_map(|(node, disk)| disk_lines(disk, (disks.len() > 1).then_some(node)));
+    document.list(machine.map(line).into_iter().chain(of_disks).chain(delays.map(line)));
+}
+
+/// `node` is None for a disk that all nodes share.
+fn disk_lines(disk: &Disk, node: Option<usize>) -> [String; 2] {
+    let Disk { data_dir, file_system, mount_device, mount_options, fsync } = disk;
+    let whose = node.map(|node| format!(" of node {node}")).unwrap_or_default();
+    [
+        format!("data{whose} in: {data_dir} ({file_system} on {mount_device}, {mount_options})"),
+        format!(
+            "a sync{whose}: {} median, {} to {} (10th to 99th percentile of {}); disk at rest: {}",
+            show_us(fsync.p50_us),
+            show_us(fsync.p10_us),
+            show_us(fsync.p99_us),
+            fsync.syncs,
+            yes_or_no(Some(fsync.settled))
+        ),
+    ]
+}
+
+fn yes_or_no(answer: Option<bool>) -> &'static str {
+    match answer {
+        None => "unknown",
+        Some(true) => "yes",
+        Some(false) => "no",
+    }
 }
 
 fn write_plan(document: &mut Document, report: &Report) {

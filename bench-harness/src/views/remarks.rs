@@ -6,7 +6,7 @@ use super::troubles;
 use crate::analysis::rows::Row;
 use crate::model::grouping::group_by;
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
-use crate::model::units::{counted, named_nodes, show_bytes, show_count, show_seconds, show_us, us};
+use crate::model::units::{counted, named_nodes, show_bytes, show_count, show_seconds, us};
 
 /// If a fault stopped writes for more than this many seconds, the remark on the fault says for how long.
 const STOPPED_MIN_S: f64 = 0.05;
@@ -33,7 +33,7 @@ pub(super) fn conditions(report: &Report) -> String {
         "All servers and the load shared one machine with {} and {} per sync. Measured on {} with Quorate {}, \
          commit {:.8}{}.",
         counted(here.cores as u64, "core"),
-        show_us(here.fsync.p50_us),
+        here.sync_time(),
         here.time.split('T').next().unwrap_or_default(),
         here.version,
         here.commit,
@@ -324,6 +324,23 @@ mod tests {
         report.runs[0].effects[1].without_writes_s = None;
         let said = of_rows(&rows(&report)).join("\n");
         assert!(said.contains("node 1 restarted at 5 s (no writes until the run ended)"), "{said}");
+    }
+
+    #[test]
+    fn the_conditions_cover_the_disk_of_every_node() {
+        let mut report = report();
+        report.environment = crate::model::report::sample::environment_with_disks(&[
+            ("ext4", 120),
+            ("tmpfs", 1),
+            ("xfs", 900),
+        ]);
+        report.environment.node_disks[2].fsync.settled = false;
+        let said = warnings(&report).join("\n");
+        assert!(
+            said.contains("The data of node 2 was in memory (tmpfs)") && said.contains("not at rest"),
+            "{said}"
+        );
+        assert!(conditions(&report).contains("1 µs to 900 µs per sync"), "{}", conditions(&report));
     }
 
     #[test]

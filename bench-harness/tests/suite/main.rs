@@ -8,6 +8,7 @@ mod catch_up;
 mod command_line;
 mod compare;
 mod connected;
+mod data_dirs;
 mod disk_loss;
 mod elections;
 mod fail_if;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::support::{PROGRAM, WAIT_MAX, saved, text, wait_for};
 use bench_harness::model::plan::PeerKind;
 use bench_harness::systems::RunningSystem;
+use bench_harness::systems::directories::DataDirs;
 use bench_harness::systems::peers::{PeerCluster, Settings, Unavailable};
 use bench_harness::systems::resources::{Resources, Snapshot};
 use quorate_client::load::{self, Connection, Control, Failed, Target, Workload};
@@ -38,7 +39,7 @@ fn start(kind: PeerKind, durability: Durability, directory: &Path) -> PeerCluste
         launcher: PROGRAM.into(),
         quorums: Quorums::new(3, 2).unwrap(),
         durability,
-        directory: directory.to_owned(),
+        data_dirs: DataDirs::shared(directory),
     };
     smol::block_on(PeerCluster::start(&settings)).unwrap_or_else(|error| panic!("{error:#}"))
 }

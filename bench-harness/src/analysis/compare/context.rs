@@ -1,5 +1,7 @@
 //! Lists the differences between two reports in machine, software and other conditions of the measurement.
 
+use std::collections::BTreeSet;
+
 use super::Remark;
 use crate::model::report::Environment;
 use crate::model::report::{Report, State};
@@ -28,7 +30,7 @@ enum Weight {
     Machine,
 }
 
-const FACTS: [Fact; 14] = [
+const FACTS: [Fact; 15] = [
     ("version", Weight::Note, |here| here.version.clone()),
     ("commit", Weight::Note, commit),
     ("compiler", Weight::Note, |here| here.rustc.clone()),
@@ -44,14 +46,17 @@ const FACTS: [Fact; 14] = [
     }),
     ("system", Weight::Note, |here| format!("{} {}", here.os, here.kernel)),
     ("CPU clock", Weight::Warning, |here| here.cpu_governor.clone()),
-    ("file system", Weight::Warning, |here| here.file_system.clone()),
-    ("device of the data", Weight::Note, |here| here.mount_device.clone()),
-    ("mount options", Weight::Note, |here| here.mount_options.clone()),
-    ("directory of the data", Weight::Note, |here| here.data_dir.clone()),
+    ("file system", Weight::Warning, |here| here.of_disks(|disk| disk.file_system.clone())),
+    ("number of devices", Weight::Warning, |here| {
+        let devices: BTreeSet<_> = here.disks().into_iter().map(|disk| disk.mount_device).collect();
+        devices.len().to_string()
+    }),
+    ("device of the data", Weight::Note, |here| here.of_disks(|disk| disk.mount_device.clone())),
+    ("mount options", Weight::Note, |here| here.of_disks(|disk| disk.mount_options.clone())),
+    ("directory of the data", Weight::Note, |here| here.of_disks(|disk| disk.data_dir.clone())),
 ];
 
-const PROBES: [Probe; 3] = [
-    ("median sync", |here| here.fsync.p50_us),
+const PROBES: [Probe; 2] = [
     ("median round trip", |here| here.loopback.p50_us),
     ("median lateness of a short sleep", |here| here.timer.p50_us),
 ];
@@ -85,10 +90,13 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
         let text = "DIFFERENT MACHINES: a change may come from the machines, not from the code".to_owned();
         remarks.insert(0, Remark::warning(text));
     }
+    if syncs_differ(before, after) {
+        let [before, after] = [before, after].map(|here| here.of_disks(|disk| show_us(disk.fsync.p50_us)));
+        remarks.push(Remark::note(difference_text("median sync", &before, &after)));
+    }
     for (name, probe) in PROBES {
         let (before, after) = (probe(before), probe(after));
-        let (low, high) = (before.min(after) as f64, before.max(after) as f64);
-        if high > low * PROBE_RATIO_REMARKED {
+        if times_differ(before, after) {
             remarks.push(Remark::note(difference_text(name, &show_us(before), &show_us(after))));
         }
     }
@@ -97,6 +105,19 @@ fn environment(before: &Environment, after: &Environment) -> Vec<Remark> {
             .push(Remark::warning("both reports are of debug builds, whose results mean little".to_owned()));
     }
     remarks
+}
+
+/// Compares the disks node by node. A disk that all nodes share is compared with each disk of the other report.
+fn syncs_differ(before: &Environment, after: &Environment) -> bool {
+    let [before, after] = [before, after].map(Environment::disks);
+    let pairs = before.iter().cycle().zip(after.iter().cycle());
+    pairs
+        .take(before.len().max(after.len()))
+        .any(|(before, after)| times_differ(before.fsync.p50_us, after.fsync.p50_us))
+}
+
+fn times_differ(one_us: u64, other_us: u64) -> bool {
+    one_us.max(other_us) as f64 > one_us.min(other_us) as f64 * PROBE_RATIO_REMARKED
 }
 
 fn difference_text(name: &str, before: &str, after: &str) -> String {
@@ -160,6 +181,28 @@ mod tests {
             texts(&sample::whole(), &after),
             ["WARNING: file system: ext4 in A, xfs in B", "median sync: 120 µs in A, 240 µs in B"]
         );
+    }
+
+    #[test]
+    fn disks_are_compared_node_by_node() {
+        let [mut before, mut after] = [sample::whole(), sample::whole()];
+        before.environment = sample::environment_with_disks(&[("ext4", 120); 3]);
+        after.environment = sample::environment_with_disks(&[("ext4", 120), ("ext4", 120), ("xfs", 900)]);
+        assert_eq!(
+            texts(&before, &after),
+            [
+                "WARNING: file system: ext4 in A, ext4, ext4 and xfs in B",
+                "median sync: 120 µs in A, 120 µs, 120 µs and 900 µs in B"
+            ]
+        );
+    }
+
+    #[test]
+    fn nodes_that_share_a_device_in_only_one_report_are_a_warning() {
+        let mut after = sample::whole();
+        after.environment = sample::environment_with_disks(&[("ext4", 120); 2]);
+        after.environment.node_disks[1].mount_device = "/dev/vdb".to_owned();
+        assert_eq!(texts(&sample::whole(), &after)[0], "WARNING: number of devices: 1 in A, 2 in B");
     }
 
     #[test]

@@ -12,8 +12,7 @@ use quorate_protocol::Durability;
 use super::model::latencies;
 use crate::model::failure::Failure;
 use crate::model::plan::{Arrivals, Case, LinkSettings, NodeLink, System};
-use crate::model::report::Environment;
-use crate::model::report::{Distribution, Report, Run};
+use crate::model::report::{Disk, Distribution, Environment, FsyncProbe, Report, Run};
 use crate::model::statistics::median;
 use crate::model::units::{counted, format_duration, listed, show_us};
 
@@ -31,6 +30,11 @@ pub(crate) struct Times(Vec<(f64, u64)>);
 impl Times {
     pub(crate) fn constant(us: u64) -> Self {
         Self(vec![(0.5, us)])
+    }
+
+    fn of_syncs(probe: &FsyncProbe) -> Self {
+        let FsyncProbe { p10_us, p50_us, p90_us, p99_us, max_us, .. } = *probe;
+        Self(vec![(0.1, p10_us), (0.5, p50_us), (0.9, p90_us), (0.99, p99_us), (1.0, max_us)])
     }
 
     /// Merges distributions, which must be in microseconds.
@@ -69,8 +73,9 @@ impl Times {
 pub(crate) struct Costs {
     /// Time that a request takes from the client to the leader, plus the time that the answer takes back.
     pub(crate) client: Times,
-    /// Time from appending an entry at the leader until the entry is durable there.
-    pub(crate) sync: Times,
+    /// Time from appending an entry at the leader until the entry is durable there: one for each leader, node 1
+    /// first, or one for all.
+    syncs: Vec<Times>,
     /// Time from sending an entry to a follower until the follower's acknowledgement arrives. It is the sum
     /// of the listed times, such as one for the network and one for the follower's sync.
     ///
@@ -87,6 +92,11 @@ pub(crate) struct Costs {
 }
 
 impl Costs {
+    /// Time from appending an entry at this leader until the entry is durable there.
+    pub(crate) fn sync(&self, leader: u8) -> &Times {
+        self.syncs.get(usize::from(leader) - 1).unwrap_or(&self.syncs[0])
+    }
+
     /// Time from sending an entry to a follower until the follower's acknowledgement arrives. It is the sum
     /// of the returned times. None if the follower was not measured with this leader.
     pub(crate) fn follower(&self, leader: u8, follower: u8) -> Option<&[Times]> {
@@ -97,7 +107,14 @@ impl Costs {
     /// The costs if all nodes have the same times for syncs and messages.
     pub(crate) fn alike(round_trip: Times, sync: Times, remarks: Vec<String>) -> Self {
         let followers = BTreeMap::from([(None, vec![round_trip.clone(), sync.clone()])]);
-        Self { client: round_trip, sync, followers, are_slow_together: false, replicas: None, remarks }
+        Self {
+            client: round_trip,
+            syncs: vec![sync],
+            followers,
+            are_slow_together: false,
+            replicas: None,
+            remarks,
+        }
     }
 
     /// The costs if every sync takes this time, and messages take no time.
@@ -112,32 +129,31 @@ impl Costs {
 
     /// The times of syncs and messages that were just measured on this machine, as costs of a write.
     pub(crate) fn of_probes(environment: &Environment) -> Self {
-        let Environment { fsync, loopback, data_dir, file_system, .. } = environment;
+        let (disks, loopback) = (environment.disks(), environment.loopback);
+        let sync_in_words = |Disk { data_dir, fsync, .. }: &Disk| {
+            format!("a sync in {data_dir} takes {} (p99 {}), ", show_us(fsync.p50_us), show_us(fsync.p99_us))
+        };
         let mut remarks = vec![format!(
-            "Measured now on this machine: a sync in {data_dir} takes {} (p99 {}), and a message to another node and \
-             back {}, to which --link adds. For other disks, give --sync.",
-            show_us(fsync.p50_us),
-            show_us(fsync.p99_us),
+            "Measured now on this machine: {}and a message to another node and back {}, to which --link adds. For \
+             other disks, give --sync.",
+            disks.iter().map(sync_in_words).collect::<String>(),
             show_us(loopback.p50_us),
         )];
-        if environment.data_is_in_memory() {
-            remarks.push(format!(
-                "{data_dir} is in memory ({file_system}), where a sync costs nothing: choose a --data-dir on a disk."
-            ));
-        }
-        if !fsync.settled {
+        remarks.extend(disks.iter().filter_map(Disk::memory_warning).map(|warning| warning + "."));
+        if disks.iter().any(|disk| !disk.fsync.settled) {
             remarks.push("The disk was busy with other work: syncs may take much more or less.".to_owned());
         }
         remarks.push(LEFT_OUT.to_owned());
         let round_trip = Times(vec![(0.1, loopback.p10_us), (0.5, loopback.p50_us), (0.99, loopback.p99_us)]);
-        let sync = Times(vec![
-            (0.1, fsync.p10_us),
-            (0.5, fsync.p50_us),
-            (0.9, fsync.p90_us),
-            (0.99, fsync.p99_us),
-            (1.0, fsync.max_us),
-        ]);
-        Self::alike(round_trip, sync, remarks)
+        let syncs: Vec<_> = disks.iter().map(|disk| Times::of_syncs(&disk.fsync)).collect();
+        let mut costs = Self::alike(round_trip.clone(), syncs[0].clone(), remarks);
+        // A follower with its own disk takes that disk's time, whichever node leads.
+        for (follower, sync) in (1..).zip(&syncs) {
+            for leader in 1..=syncs.len() as u8 {
+                costs.followers.insert(Some((leader, follower)), vec![round_trip.clone(), sync.clone()]);
+            }
+        }
+        Self { syncs, ..costs }
     }
 
     /// Takes the costs from the syncs and the lag in a report. `links` are the delays that the user adds.
@@ -208,7 +224,7 @@ impl Costs {
         });
         let mut replication = Self {
             client: Times::constant(0),
-            sync: Times::of(&syncs)?,
+            syncs: vec![Times::of(&syncs)?],
             followers: followers.collect::<anyhow::Result<_>>()?,
             are_slow_together,
             replicas: Some(first.replicas),
@@ -275,7 +291,7 @@ mod tests {
     fn the_probes_say_what_they_measured_and_warn_of_a_directory_in_memory() {
         let mut environment = environment();
         let costs = Costs::of_probes(&environment);
-        assert_eq!((costs.sync.at(0.5), costs.client.at(0.5)), (120, 50));
+        assert_eq!((costs.sync(1).at(0.5), costs.client.at(0.5)), (120, 50));
         assert!(costs.remarks[0].contains("a sync in /data takes 120 µs (p99 800 µs)"), "{costs:?}");
         assert_eq!(costs.remarks.len(), 2);
         environment.file_system = "tmpfs".to_owned();
@@ -283,10 +299,22 @@ mod tests {
     }
 
     #[test]
+    fn each_node_syncs_as_fast_as_its_own_disk() {
+        let disks = [("ext4", 100), ("ext4", 2_000), ("xfs", 9_000)];
+        let mut environment = crate::model::report::sample::environment_with_disks(&disks);
+        (environment.loopback.p10_us, environment.loopback.p50_us, environment.loopback.p99_us) = (0, 0, 0);
+        let costs = Costs::of_probes(&environment);
+        let medians_us =
+            |leader| Vec::from_iter(latencies(leader, 3, &[], &costs).unwrap().iter().map(|[p50, _]| *p50));
+        assert_eq!([medians_us(1), medians_us(3)], [[100, 2_000, 9_000], [9_000; 3]]);
+        assert!(costs.remarks[0].contains("a sync in /data/3 takes 9.00 ms"), "{costs:?}");
+    }
+
+    #[test]
     fn followers_on_one_machine_have_the_lag_of_all_and_others_their_own() {
         let mut report = sample::whole();
         let costs = Costs::of_runs(&report, &[]).unwrap();
-        let (sync, lag) = (costs.sync.at(0.5), costs.follower(5, 4).unwrap()[0].at(0.5));
+        let (sync, lag) = (costs.sync(5).at(0.5), costs.follower(5, 4).unwrap()[0].at(0.5));
         assert!((450..550).contains(&sync) && (650..800).contains(&lag), "{sync} {lag}");
         assert_eq!(costs.replicas, Some(3));
         let links: [NodeLink; 1] = ["3=5ms".parse().unwrap()];

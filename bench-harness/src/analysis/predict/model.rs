@@ -109,7 +109,7 @@ pub(crate) fn latencies(
     let mut latencies = vec![Vec::new(); usize::from(replicas)];
     for _ in 0..WRITES {
         let client_us = costs.client.draw(&mut random);
-        let leader_us = costs.sync.draw(&mut random);
+        let leader_us = costs.sync(leader).draw(&mut random);
         let shared = costs.are_slow_together.then(|| random.f64());
         let mut followers_us: Vec<u64> =
             paths.iter().map(|(link, parts)| follower_us(link, parts, shared, &mut random)).collect();

@@ -149,9 +149,10 @@ pub struct Builds {
     #[arg(long, value_name = "DIR", help_heading = "Builds")]
     pub output: Option<PathBuf>,
 
-    /// Where the nodes keep their data [default: the system's temporary directory]
+    /// Where the nodes keep their data; give it once for all nodes, or once for each node [default: the
+    /// system's temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Builds")]
-    pub data_dir: Option<PathBuf>,
+    pub data_dir: Vec<PathBuf>,
 
     /// An emulated cloud volume for each node: "cloud" for 3000iops,125MB/s,1ms, or your own limits in that form
     #[arg(long, value_name = "LIMITS", help_heading = "Cluster")]

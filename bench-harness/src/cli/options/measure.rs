@@ -18,6 +18,7 @@ use crate::model::plan::{
 use crate::model::slo::Slo;
 use crate::model::units::{format_bytes, parse_bytes, parse_duration, show_bytes};
 use crate::systems::access::Access;
+use crate::systems::directories::DataDirs;
 
 /// The default number and length of the runs if a plan has several cases. `compare` needs five runs for a verdict.
 const RUNS: (u32, Duration) = (5, Duration::from_secs(3));
@@ -179,10 +180,10 @@ pub struct OutputOptions {
     #[arg(long, value_name = "DIR", help_heading = "Output")]
     pub output: Option<PathBuf>,
 
-    /// Where the nodes keep their data during a run; choose a directory on the disk to be measured
-    /// [default: the system's temporary directory]
+    /// Where the nodes keep their data during a run; choose a directory on the disk to be measured. Give it
+    /// once for all nodes, or once for each node, in their order [default: the system's temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Output")]
-    pub data_dir: Option<PathBuf>,
+    pub data_dir: Vec<PathBuf>,
 
     /// Format of the results printed at the end
     #[arg(long, value_enum, default_value_t = Format::Table, help_heading = "Output")]
@@ -203,9 +204,9 @@ pub struct OutputOptions {
 }
 
 impl OutputOptions {
-    /// The directory in which the nodes keep their data.
-    pub fn data_dir(&self) -> PathBuf {
-        self.data_dir.clone().unwrap_or_else(std::env::temp_dir)
+    /// The directories in which the nodes of this plan keep their data.
+    pub fn data_dirs(&self, plan: &Plan) -> Result<DataDirs, Failure> {
+        DataDirs::new(&self.data_dir, plan.nodes_max()).map_err(Failure::WrongUse)
     }
 }
 

@@ -13,6 +13,7 @@ use crate::model::failure::Failure;
 use crate::model::plan::NodeLink;
 use crate::model::report::Environment;
 use crate::model::units::parse_duration;
+use crate::systems::directories::DataDirs;
 
 /// Number of replicas to predict for, if neither the command line nor a benchmark report says how many.
 const REPLICAS: u8 = 3;
@@ -49,10 +50,10 @@ pub struct Predict {
     #[arg(long, value_name = "REPORT", conflicts_with = "data_dir")]
     pub from: Option<PathBuf>,
 
-    /// Where to measure how long a sync takes; choose a directory on a disk like that of the nodes
-    /// [default: the system's temporary directory]
+    /// Where to measure how long a sync takes; choose a directory on a disk like that of the nodes, or give it
+    /// once for each node [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
+    pub data_dir: Vec<PathBuf>,
 
     /// What is printed
     #[arg(long, value_enum, default_value_t = PredictFormat::Table)]
@@ -86,9 +87,11 @@ impl Predict {
         let clusters = self.clusters(replicas).map_err(Failure::WrongUse)?;
         let costs = match known {
             Some(costs) => costs,
-            None => Costs::of_probes(&Environment::gather(
-                &self.data_dir.clone().unwrap_or_else(std::env::temp_dir),
-            )?),
+            None => {
+                let nodes = clusters.iter().flatten().map(|quorums| quorums.replicas()).max().unwrap_or(0);
+                let data_dirs = DataDirs::new(&self.data_dir, nodes.into()).map_err(Failure::WrongUse)?;
+                Costs::of_probes(&Environment::gather(&data_dirs)?)
+            }
         };
         Prediction::of(&clusters, self.leader, &self.link, costs).map_err(Failure::WrongUse)
     }

@@ -306,6 +306,14 @@ impl Case {
         }
     }
 
+    /// The number of nodes that the harness starts, in all shards.
+    pub fn started_nodes(&self) -> u64 {
+        match self.system {
+            System::Connected(_) => 0,
+            _ => u64::from(self.replicas) * u64::from(self.started_shards()),
+        }
+    }
+
     /// Returns the command-line options that this case needs for its servers.
     pub fn server_options(&self) -> Vec<String> {
         let busy_poll = self.busy_poll.map(|time| format!("--busy-poll-us={}", time.as_micros()));

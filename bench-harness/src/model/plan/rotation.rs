@@ -117,10 +117,7 @@ impl Plan {
 
     /// The most nodes that the harness runs at the same time. 0 if it starts none.
     pub fn nodes_max(&self) -> u64 {
-        self.most_at_once(|case| match case.system {
-            System::Connected(_) => 0,
-            _ => u64::from(case.replicas) * u64::from(case.started_shards()),
-        })
+        self.most_at_once(Case::started_nodes)
     }
 }
 

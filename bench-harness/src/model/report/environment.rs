@@ -4,6 +4,8 @@
 use quorate_server::machine::is_in_memory;
 use serde::{Deserialize, Serialize};
 
+use crate::model::units::{listed, show_us};
+
 /// The conditions under which a report was made.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Environment {
@@ -43,7 +45,8 @@ pub struct Environment {
     pub virtual_machine: Option<bool>,
     /// Maker and name of the machine, as its firmware gives them.
     pub machine: String,
-    /// The directory in which the nodes keep their data.
+    /// The directory in which the nodes keep their data. If there are `node_disks`, this field and the next four
+    /// describe the disk of node 1.
     pub data_dir: String,
     /// Type of the file system that holds the nodes' data.
     pub file_system: String,
@@ -55,6 +58,9 @@ pub struct Environment {
     pub mount_options: String,
     /// Cost of a sync in the directory of the nodes' data.
     pub fsync: FsyncProbe,
+    /// The disk of each node, node 1 first. Empty if one directory was given for all nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub node_disks: Vec<Disk>,
     /// Cost of a round trip between two threads of this machine.
     pub loopback: LoopbackProbe,
     /// How late a sleeping thread wakes up.
@@ -62,9 +68,60 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Whether the nodes' data is in memory, where a sync costs nothing.
-    pub fn data_is_in_memory(&self) -> bool {
+    /// The disk of each node, or the one disk that all nodes share.
+    pub fn disks(&self) -> Vec<Disk> {
+        if !self.node_disks.is_empty() {
+            return self.node_disks.clone();
+        }
+        let Self { data_dir, file_system, mount_device, mount_options, fsync, .. } = self.clone();
+        vec![Disk { data_dir, file_system, mount_device, mount_options, fsync }]
+    }
+
+    /// A fact about the disks: `ext4` if it is the same for all nodes, or else `ext4, xfs and ext4`, in their order.
+    pub fn of_disks(&self, fact: impl Fn(&Disk) -> String) -> String {
+        let mut facts: Vec<_> = self.disks().iter().map(fact).collect();
+        if facts.iter().all(|fact| *fact == facts[0]) {
+            facts.truncate(1);
+        }
+        listed(&facts)
+    }
+
+    /// The median time of a sync in words: `120 µs`, or `120 µs to 2.00 ms` from the fastest to the slowest disk.
+    pub fn sync_time(&self) -> String {
+        let mut medians_us: Vec<_> = self.disks().iter().map(|disk| disk.fsync.p50_us).collect();
+        medians_us.sort_unstable();
+        let [fastest, slowest] = [medians_us[0], medians_us[medians_us.len() - 1]].map(show_us);
+        if fastest == slowest { fastest } else { format!("{fastest} to {slowest}") }
+    }
+}
+
+/// A directory for the data of nodes, and the file system that holds it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Disk {
+    /// The directory.
+    pub data_dir: String,
+    /// Type of the file system.
+    pub file_system: String,
+    /// Its device. File systems without a device, such as tmpfs, give a name of their own instead.
+    pub mount_device: String,
+    /// Options of the mount: first those of the mount point, then those of its file system.
+    pub mount_options: String,
+    /// Cost of a sync in the directory.
+    pub fsync: FsyncProbe,
+}
+
+impl Disk {
+    /// Whether the data is in memory, where a sync costs nothing.
+    pub fn is_in_memory(&self) -> bool {
         is_in_memory(&self.file_system)
+    }
+
+    /// Advice for the user if the data is in memory.
+    pub(crate) fn memory_warning(&self) -> Option<String> {
+        let Self { data_dir, file_system, .. } = self;
+        self.is_in_memory().then(|| {
+            format!("{data_dir} is in memory ({file_system}), where a sync costs nothing: choose a --data-dir on a disk")
+        })
     }
 }
 

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use backlog::Growth;
 pub use distribution::{Distribution, tenths};
 pub use effect::{FaultEffect, Stop};
-pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+pub use environment::{Disk, Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 pub use percentile::Percentile;
 pub use replication_model::{ModelMetrics, SiteCalls};
 pub use shards::{Rebalance, Shard};

@@ -352,9 +352,22 @@ pub(crate) fn environment() -> Environment {
             max_us: 1_200,
             settled: true,
         },
+        node_disks: Vec::new(),
         loopback: LoopbackProbe { round_trips: 2_000, p10_us: 40, p50_us: 50, p99_us: 90 },
         timer: TimerProbe { sleeps: 200, p50_us: 60, p99_us: 120 },
     }
+}
+
+/// Like [`environment`], but each node has its own disk, with this file system and this time of a sync.
+pub(crate) fn environment_with_disks(disks: &[(&str, u64)]) -> Environment {
+    let shared = environment().disks().remove(0);
+    let disk = |(node, &(file_system, us)): (u8, &(&str, u64))| super::Disk {
+        data_dir: format!("/data/{node}"),
+        file_system: file_system.to_owned(),
+        fsync: FsyncProbe { p10_us: us, p50_us: us, p90_us: us, p99_us: us, max_us: us, ..shared.fsync },
+        ..shared.clone()
+    };
+    Environment { node_disks: (1..).zip(disks).map(disk).collect(), ..environment() }
 }
 
 /// A report in which the quorums from 1 on have nine runs in `place`, with about these median latencies. The

@@ -1,8 +1,8 @@
 //! Finds out the conditions under which a report is made.
 //!
 //! If the machine does not reveal a fact, the report has "unknown", null or 0 in its place. Gathering the
-//! facts takes less than a second, and at most five on a slow or busy machine. It fails only if nodes could
-//! not run either: if the data directory cannot be written to, or if local connections fail.
+//! facts takes less than a second, and at most five on a slow or busy machine. Each further data directory
+//! adds up to two. It fails only if nodes could not run either: if a data directory cannot be written to, or if local connections fail.
 //!
 //! The resources that a run used are in [`crate::systems::resources`]. The plan has the details of load and faults.
 
@@ -17,8 +17,9 @@ use std::time::SystemTime;
 use anyhow::Context;
 use quorate_server::machine::Mount;
 
+use super::directories::DataDirs;
 use crate::model::failure::Failure;
-use crate::model::report::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+use crate::model::report::{Disk, Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 
 pub use utc::utc;
 
@@ -27,17 +28,12 @@ const UNKNOWN: &str = "unknown";
 
 impl Environment {
     /// Gathers facts about the machine, and measures how long a sync, a round trip and a short sleep take.
-    /// Fails if nothing can be written to `data_dir`, or if loopback connections do not work.
-    pub fn gather(data_dir: &Path) -> Result<Self, Failure> {
+    /// Fails if nothing can be written to one of `data_dirs`, or if loopback connections do not work.
+    pub fn gather(data_dirs: &DataDirs) -> Result<Self, Failure> {
         let system = rustix::system::uname();
-        let data_dir = fs::canonicalize(data_dir).unwrap_or_else(|_| data_dir.to_owned());
         let cpuinfo = read("/proc/cpuinfo");
-        let unknown = || UNKNOWN.to_owned();
-        let mount = Mount::at(&data_dir).unwrap_or_else(|| Mount {
-            file_system: unknown(),
-            device: unknown(),
-            options: unknown(),
-        });
+        let disks = inspect_disks(data_dirs)?;
+        let Disk { data_dir, file_system, mount_device, mount_options, fsync } = disks[0].clone();
         Ok(Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             commit: env!("QUORATE_COMMIT").to_owned(),
@@ -58,20 +54,49 @@ impl Environment {
                 read("/sys/class/dmi/id/sys_vendor").trim(),
                 read("/sys/class/dmi/id/product_name").trim()
             )),
-            file_system: mount.file_system,
-            mount_device: mount.device,
-            mount_options: mount.options,
-            fsync: FsyncProbe::measure(&data_dir).map_err(|error| {
-                Failure::WrongUse(format!("--data-dir {}: {error:#}", data_dir.display()))
-            })?,
+            data_dir,
+            file_system,
+            mount_device,
+            mount_options,
+            fsync,
+            node_disks: if disks.len() > 1 { disks } else { Vec::new() },
             loopback: LoopbackProbe::measure().context(
                 "no connection can be made over 127.0.0.1, which the nodes use: \
                  bring up the loopback interface of this machine",
             )?,
             timer: TimerProbe::measure(),
-            data_dir: data_dir.display().to_string(),
         })
     }
+}
+
+/// Inspects the disks one after the other, as they may share a device. A directory that several nodes have is
+/// inspected once.
+fn inspect_disks(data_dirs: &DataDirs) -> Result<Vec<Disk>, Failure> {
+    let mut disks: Vec<Disk> = Vec::new();
+    for path in data_dirs.paths() {
+        let path = fs::canonicalize(path).unwrap_or_else(|_| path.clone());
+        let known = disks.iter().find(|disk| Path::new(&disk.data_dir) == path).cloned();
+        disks.push(known.map_or_else(|| inspect_disk(&path), Ok)?);
+    }
+    Ok(disks)
+}
+
+fn inspect_disk(data_dir: &Path) -> Result<Disk, Failure> {
+    let unknown = || UNKNOWN.to_owned();
+    let mount = Mount::at(data_dir).unwrap_or_else(|| Mount {
+        file_system: unknown(),
+        device: unknown(),
+        options: unknown(),
+    });
+    let fsync = FsyncProbe::measure(data_dir)
+        .map_err(|error| Failure::WrongUse(format!("--data-dir {}: {error:#}", data_dir.display())))?;
+    Ok(Disk {
+        data_dir: data_dir.display().to_string(),
+        file_system: mount.file_system,
+        mount_device: mount.device,
+        mount_options: mount.options,
+        fsync,
+    })
 }
 
 /// Reads a file that the kernel provides. Empty if it cannot be read.
@@ -93,7 +118,7 @@ mod tests {
     #[test]
     fn this_machine_tells_about_itself() {
         let directory = tempfile::tempdir().unwrap();
-        let here = Environment::gather(directory.path()).unwrap();
+        let here = Environment::gather(&DataDirs::shared(directory.path())).unwrap();
         let is_hash = |text: &str| text.len() >= 40 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         assert!(here.commit == UNKNOWN || is_hash(&here.commit), "{}", here.commit);
         assert_eq!(here.dirty.is_some(), here.commit != UNKNOWN);
@@ -105,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_data_directory_that_takes_nothing_is_wrong_use() {
-        let nowhere = Environment::gather(Path::new("/proc/self/no/such"));
+        let nowhere = Environment::gather(&DataDirs::shared("/proc/self/no/such"));
         let Err(Failure::WrongUse(advice)) = nowhere else { panic!("{nowhere:?}") };
         assert!(advice.starts_with("--data-dir /proc/self/no/such: nothing can be written"), "{advice}");
     }

@@ -10,7 +10,6 @@ mod history;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::Ipv4Addr;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -19,6 +18,7 @@ use quorate_client::load::{KeyPrefix, Record};
 use quorate_client::{Client, Error, ErrorKind, NodeId, Quorums, prefix};
 use smol::{Task, Timer};
 
+use super::directories::DataDirs;
 use super::generator::Generator;
 use super::quorate::cluster::{Cluster, Links, Program, Settings};
 use super::quorate::proxy::Proxy;
@@ -61,7 +61,7 @@ impl Sites {
     pub(super) async fn start(
         replication: Replication,
         case: &Case,
-        directory: &Path,
+        data_dirs: &DataDirs,
         seed: u64,
     ) -> anyhow::Result<Self> {
         let is_one = replication.name == ReplicationModel::Leader;
@@ -69,15 +69,18 @@ impl Sites {
         let mut nodes = Vec::new();
         let mut addresses = Vec::new();
         for site in 1..=if is_one { 1 } else { SITES } {
-            clusters.push(Cluster::start(Settings {
+            let data_dirs =
+                if is_one { data_dirs.clone() } else { data_dirs.part(&format!("place-{site}"), site, 1) };
+            let settings = Settings {
                 program: Program::harness(launcher::harness()?).with_front(true),
                 quorums: if is_one { case.quorums()? } else { Quorums::new(1, 1)? },
                 durability: case.durability,
                 leader: None,
                 name: "bench".to_owned(),
-                directory: if is_one { directory.into() } else { directory.join(format!("place-{site}")) },
+                directory: data_dirs.first().to_owned(),
                 links: if is_one { Links::Proxied { seed } } else { Links::Direct },
-            })?);
+            };
+            clusters.push(Cluster::start_in(data_dirs, settings)?);
         }
         for cluster in &mut clusters {
             cluster.close_front();

@@ -56,7 +56,7 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
     let process_settings =
         ProcessSettings { launcher: settings.launcher.clone(), end: Signal::KILL, user: None };
     let replicas = settings.quorums.replicas();
-    let mut servers = Servers::prepare(process_settings, replicas, &settings.directory)?;
+    let mut servers = Servers::prepare(process_settings, replicas, &settings.data_dirs)?;
     for number in 1..=replicas {
         let arguments = arguments(&servers, number, replicas);
         servers.start(number, installed.program(), &arguments)?;

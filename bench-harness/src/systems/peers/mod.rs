@@ -37,13 +37,14 @@ mod stream;
 mod target;
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
 use quorate_client::load::KeyPrefix;
 use quorate_protocol::{Durability, Quorums};
 
+use super::directories::DataDirs;
 use super::generator::Generator;
 use super::quorate::cluster::Cluster;
 use super::{Pending, RunningSystem};
@@ -159,8 +160,8 @@ pub struct Settings {
     pub quorums: Quorums,
     /// Whether writes must be synced before they are acknowledged.
     pub durability: Durability,
-    /// An empty directory for data and logs.
-    pub directory: PathBuf,
+    /// Empty directories for data and logs.
+    pub data_dirs: DataDirs,
 }
 
 /// Says which failures an acknowledged write survives, provided that a quorum of servers holds it and no
@@ -197,10 +198,10 @@ struct StartedPeer {
 
 impl PeerCluster {
     /// Starts a store with the settings of a case.
-    pub(super) async fn of_case(kind: PeerKind, case: &Case, directory: &Path) -> anyhow::Result<Self> {
+    pub(super) async fn of_case(kind: PeerKind, case: &Case, data_dirs: &DataDirs) -> anyhow::Result<Self> {
         let (launcher, quorums) = (super::launcher::harness()?, case.quorums()?);
-        let directory = directory.to_owned();
-        Self::start(&Settings { kind, launcher, quorums, durability: case.durability, directory }).await
+        let data_dirs = data_dirs.clone();
+        Self::start(&Settings { kind, launcher, quorums, durability: case.durability, data_dirs }).await
     }
 
     /// Starts a store and waits until all its servers take part in replication. If this future is dropped
@@ -258,8 +259,11 @@ impl RunningSystem for PeerCluster {
 
     /// The servers, numbered from 1. Each is followed by its descendants, which have the same number.
     fn processes(&self) -> Vec<(u8, u32)> {
-        let trees = self.node_ids().map(|id| vec![id]).chain(self.servers.process_trees());
-        (1..=u8::MAX).zip(trees).flat_map(|(node, ids)| ids.into_iter().map(move |id| (node, id))).collect()
+        let mut processes: Vec<_> = (1..=u8::MAX).zip(self.node_ids()).collect();
+        // Quorate's proxy is numbered after the nodes behind it.
+        let nodes = processes.len() as u8;
+        processes.extend(self.servers.processes().into_iter().map(|(server, id)| (nodes + server, id)));
+        processes
     }
 
     fn check_running(&mut self) -> anyhow::Result<()> {
@@ -281,6 +285,7 @@ impl RunningSystem for PeerCluster {
     fn describe(&self, run: &mut Run, _: &Environment) {
         run.peer = Some(self.description.clone());
         run.case.load.read_from = ReadFrom::Leader;
+        run.nodes.iter_mut().for_each(|node| node.leader = node.node == self.servers.leader());
         if run.case.system == System::Peer(PeerKind::Postgres) {
             run.nodes.iter_mut().for_each(drop_inflated_disk_bytes);
         }

@@ -70,7 +70,7 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
         user: user(geteuid().is_root())?,
     };
     let replicas = settings.quorums.replicas();
-    let mut servers = Servers::prepare(process_settings, replicas, &settings.directory)?;
+    let mut servers = Servers::prepare(process_settings, replicas, &settings.data_dirs)?;
     let common = common_settings(settings.quorums, settings.durability);
     let address = servers.client_address(1);
 

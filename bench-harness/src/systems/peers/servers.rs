@@ -1,7 +1,7 @@
 //! The server processes of another store, such as Redis, and the programs that prepare their data.
 //!
-//! The servers share a loopback address that no other cluster uses. All data and logs are in one directory,
-//! as with the harness's own nodes:
+//! The servers share a loopback address that no other cluster uses. As with the harness's own nodes, each has
+//! its data in its own one of the [`DataDirs`], and the first of them has all logs:
 //!
 //! ```text
 //! DIRECTORY/node-1/       data of server 1
@@ -30,6 +30,7 @@ use smol::Timer;
 
 use super::installed::etcd_variable;
 use crate::systems::address::Reservation;
+use crate::systems::directories::DataDirs;
 use crate::systems::launcher::{self, User};
 use crate::systems::process::{Process, last_lines};
 
@@ -72,7 +73,9 @@ pub(super) struct ProcessSettings {
 pub(super) struct Servers {
     process_settings: ProcessSettings,
     reservation: Reservation,
-    directory: PathBuf,
+    data_dirs: DataDirs,
+    /// The server that takes the writes.
+    leader: u8,
     running: Vec<Server>,
 }
 
@@ -86,17 +89,16 @@ struct Server {
 
 impl Servers {
     /// Reserves a loopback address with ports for `replicas` servers. Creates a subdirectory for each server
-    /// in `directory`, which must exist. This starts no process.
+    /// in `data_dirs`, which must exist. This starts no process.
     pub(super) fn prepare(
         process_settings: ProcessSettings,
         replicas: u8,
-        directory: &Path,
+        data_dirs: &DataDirs,
     ) -> anyhow::Result<Self> {
         let reservation = Reservation::take(replicas)?;
-        // The path must be absolute, as each program runs in another working directory.
-        let directory = fs::canonicalize(directory)
-            .with_context(|| format!("the directory {} cannot be used", directory.display()))?;
-        let servers = Self { process_settings, reservation, directory, running: Vec::new() };
+        // The paths must be absolute, as each program runs in another working directory.
+        let data_dirs = data_dirs.canonical()?;
+        let servers = Self { process_settings, reservation, data_dirs, leader: 1, running: Vec::new() };
         for number in 1..=replicas {
             servers.make_data_directory(number).with_context(|| {
                 format!("the directory {} cannot be created", servers.data_directory(number).display())
@@ -113,7 +115,7 @@ impl Servers {
             chown(&data, Some(user.uid), Some(user.gid))?;
             // The server's user must be able to pass through this directory to the data directory, but not to
             // list it.
-            fs::set_permissions(&self.directory, fs::Permissions::from_mode(0o711))?;
+            fs::set_permissions(self.data_dirs.of(number), fs::Permissions::from_mode(0o711))?;
         }
         Ok(())
     }
@@ -130,11 +132,11 @@ impl Servers {
 
     /// The directory that holds a server's data.
     pub(super) fn data_directory(&self, number: u8) -> PathBuf {
-        self.directory.join(format!("node-{number}"))
+        self.data_dirs.of(number).join(format!("node-{number}"))
     }
 
     fn log(&self, number: u8) -> PathBuf {
-        self.directory.join(format!("node-{number}.log"))
+        self.data_dirs.first().join(format!("node-{number}.log"))
     }
 
     /// Starts a server.
@@ -220,7 +222,7 @@ impl Servers {
             };
             let Err(reason) = probe().or(late).await else { return Ok(()) };
             if Instant::now() >= deadline {
-                let logs = self.directory.display();
+                let logs = self.data_dirs.first().display();
                 bail!("the servers were not ready within {time_max:?}: {reason}; their logs are in {logs}");
             }
             Timer::after(READY_POLL).await;
@@ -237,20 +239,31 @@ impl Servers {
         }
     }
 
-    /// Lists the server with this client address first, as reports take the first server for the leader.
+    /// Notes that the server with this client address takes the writes, instead of server 1.
     pub(super) fn set_leader(&mut self, address: SocketAddr) {
-        self.running.sort_by_key(|server| self.reservation.client(server.number) != address);
+        let mut numbers = self.running.iter().map(|server| server.number);
+        self.leader = numbers.find(|number| self.client_address(*number) == address).unwrap_or(self.leader);
     }
 
-    /// The process ids of the servers. The first one takes the writes.
+    /// The number of the server that takes the writes.
+    pub(super) fn leader(&self) -> u8 {
+        self.leader
+    }
+
+    /// The process ids of the servers.
     pub(super) fn ids(&self) -> Vec<u32> {
         self.running.iter().map(|server| server.process.id()).collect()
     }
 
-    /// For each server, its process id and those of its descendants. A parent comes before its children.
-    pub(super) fn process_trees(&self) -> Vec<Vec<u32>> {
+    /// The process ids of the servers and of their descendants, each with the number of its server. A parent comes
+    /// before its children.
+    pub(super) fn processes(&self) -> Vec<(u8, u32)> {
         let parents = parents();
-        self.ids().into_iter().map(|server| with_descendants(server, &parents)).collect()
+        let of_server = |Server { number, process, .. }: &Server| {
+            let number = *number;
+            with_descendants(process.id(), &parents).into_iter().map(move |id| (number, id))
+        };
+        self.running.iter().flat_map(of_server).collect()
     }
 
     fn ended_words(&self, number: u8, status: ExitStatus) -> String {
@@ -269,7 +282,7 @@ impl Servers {
 
     /// Ends all servers. Fails if a process still runs afterwards, and names it.
     pub(super) fn end(&mut self) -> anyhow::Result<()> {
-        let mut left = self.process_trees().concat();
+        let mut left: Vec<_> = self.processes().into_iter().map(|(_, process)| process).collect();
         for server in &mut self.running {
             // If the signal cannot be sent, the server is killed below.
             let _ = server.process.signal(self.process_settings.end);

@@ -3,7 +3,6 @@
 //! The nodes are numbered through all shards. Lag is not measured, as each shard has a leader of its own.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::pin::Pin;
 use std::time::Instant;
 
@@ -19,6 +18,7 @@ use crate::model::plan::{Capacity, Case, Load};
 use crate::model::report::{Environment, Rebalance, Run, Shard, Verified};
 use crate::model::units::rounded;
 use crate::systems::access::Access;
+use crate::systems::directories::DataDirs;
 use crate::systems::generator::Generator;
 use crate::systems::{Pending, RunningSystem};
 
@@ -43,14 +43,14 @@ struct Moment {
 impl Sharded {
     pub(in crate::systems) async fn start(
         case: &Case,
-        directory: &Path,
+        data_dirs: &DataDirs,
         seed: u64,
         access: &Access,
     ) -> anyhow::Result<Self> {
         let mut started = Vec::new();
         for shard in 1..=case.started_shards() {
-            let directory = directory.join(format!("shard-{shard}"));
-            let outcome = Started::start(case, shard, &directory, seed, access).await;
+            let data_dirs = data_dirs.part(&format!("shard-{shard}"), number(case, shard, 1), case.replicas);
+            let outcome = Started::start(case, shard, &data_dirs, seed, access).await;
             started.push(outcome.with_context(|| format!("shard {shard}"))?);
         }
         // Moves are forced, so that a shard gets its slots even if the load makes it slow.

@@ -1,7 +1,6 @@
 //! A cluster that the harness starts and stops.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,7 @@ use crate::model::floor::{FloorInputs, LatencyFloor, follower_delays_us};
 use crate::model::plan::{Capacity, Case, Load, System};
 use crate::model::report::{Environment, Run, Verified};
 use crate::systems::access::Access;
+use crate::systems::directories::DataDirs;
 use crate::systems::generator::Generator;
 use crate::systems::{Pending, RESTART_TIME_MAX, RunningSystem, launcher};
 
@@ -37,7 +37,7 @@ impl Started {
     pub(in crate::systems) async fn start(
         case: &Case,
         shard: u8,
-        directory: &Path,
+        data_dirs: &DataDirs,
         seed: u64,
         access: &Access,
     ) -> anyhow::Result<Self> {
@@ -47,7 +47,7 @@ impl Started {
         };
         // Other builds may not know this option.
         let program = program.with_options((shard > 1).then(|| format!("--shard={shard}")));
-        let mut cluster = Cluster::start(Settings {
+        let settings = Settings {
             program: program
                 .with_options(case.server_options())
                 .with_tls(case.tls)
@@ -56,9 +56,10 @@ impl Started {
             durability: case.durability,
             leader: case.leadership.leader,
             name: "bench".to_owned(),
-            directory: directory.to_owned(),
+            directory: data_dirs.first().to_owned(),
             links: if case.needs_proxy() { Links::Proxied { seed } } else { Links::Direct },
-        })?;
+        };
+        let mut cluster = Cluster::start_in(data_dirs.clone(), settings)?;
         let leader = cluster.wait_ready(READY_TIME_MAX).await?;
         let mut nodes = Nodes::new(cluster.members(), leader, case.quorum, Keys::default())?;
         nodes.served = cluster.advertised();

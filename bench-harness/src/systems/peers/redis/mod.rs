@@ -112,7 +112,7 @@ pub(super) async fn start(settings: &Settings, installed: &InstalledPeer) -> any
     let process_settings =
         ProcessSettings { launcher: settings.launcher.clone(), end: Signal::KILL, user: None };
     let replicas = settings.quorums.replicas();
-    let mut servers = Servers::prepare(process_settings, replicas, &settings.directory)?;
+    let mut servers = Servers::prepare(process_settings, replicas, &settings.data_dirs)?;
     let primary = servers.client_address(1);
     for number in 1..=replicas {
         let mut arguments = own_arguments(&servers, number);
@@ -255,7 +255,7 @@ mod tests {
                 launcher: Default::default(),
                 quorums: Quorums::new(3, quorum).unwrap(),
                 durability,
-                directory: Default::default(),
+                data_dirs: crate::systems::directories::DataDirs::shared(""),
             };
             Confirmation::new(&settings, version)
         };

@@ -6,6 +6,7 @@ use anyhow::Context;
 use rustix::process::Signal;
 
 use super::{Confirmation, Primary, ask};
+use crate::systems::directories::DataDirs;
 use crate::systems::peers::installed::InstalledPeer;
 use crate::systems::peers::servers::{ProcessSettings, READY_TIME_MAX, Servers};
 use crate::systems::peers::target::Store;
@@ -17,23 +18,27 @@ pub(in crate::systems::peers) async fn start(
     settings: &Settings,
     installed: &InstalledPeer,
 ) -> anyhow::Result<(StartedPeer, Cluster)> {
-    let Settings { launcher, quorums, durability, directory, .. } = settings.clone();
+    let Settings { launcher, quorums, durability, data_dirs, .. } = settings.clone();
     let program = Program::harness(&launcher);
     let name = "bench".to_owned();
-    let own = directory.join("face");
+    let own = data_dirs.first().join("face");
     let nodes = cluster::Settings {
         program,
         quorums,
         durability,
         leader: None,
         name,
-        directory,
+        directory: data_dirs.first().to_owned(),
         links: Links::Direct,
     };
-    let mut cluster = Cluster::start(nodes)?;
+    let mut cluster = Cluster::start_in(data_dirs, nodes)?;
     cluster.wait_ready(READY_TIME_MAX).await?;
     fs::create_dir(&own).with_context(|| format!("the directory {} cannot be created", own.display()))?;
-    let mut servers = Servers::prepare(ProcessSettings { launcher, end: Signal::KILL, user: None }, 1, &own)?;
+    let mut servers = Servers::prepare(
+        ProcessSettings { launcher, end: Signal::KILL, user: None },
+        1,
+        &DataDirs::shared(own),
+    )?;
     let address = servers.client_address(1);
     let nodes: Vec<_> = cluster.addresses().iter().map(ToString::to_string).collect();
     let arguments =

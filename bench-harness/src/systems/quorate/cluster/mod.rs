@@ -12,6 +12,8 @@
 //! DIRECTORY/tls/          certificates, if the cluster uses TLS
 //! ```
 //!
+//! With [`Cluster::start_in`], `node-1/` and the other data directories can be on different disks.
+//!
 //! The nodes reach each other directly, or through a [proxy](crate::systems::quorate::proxy) that can slow down and cut links.
 //!
 //! Invariants:
@@ -42,6 +44,7 @@ use quorate_protocol::{Durability, Quorums};
 use rustix::process::Signal;
 
 use crate::systems::address::Reservation;
+use crate::systems::directories::DataDirs;
 use crate::systems::process::{self, Process};
 use crate::systems::quorate::members::Members;
 use crate::systems::quorate::proxy::Proxy;
@@ -93,6 +96,7 @@ pub enum Links {
 #[derive(Debug)]
 pub struct Cluster {
     settings: Settings,
+    data_dirs: DataDirs,
     reservation: Reservation,
     nodes: Vec<Node>,
     proxy: Option<Proxy>,
@@ -113,6 +117,12 @@ struct Node {
 impl Cluster {
     /// Starts all nodes. To wait until they take writes, call [`Cluster::wait_ready`].
     pub fn start(settings: Settings) -> anyhow::Result<Self> {
+        Self::start_in(DataDirs::shared(&settings.directory), settings)
+    }
+
+    /// Like [`Cluster::start`], but the nodes keep their data in `data_dirs`. All other files stay in the directory of
+    /// the settings.
+    pub fn start_in(data_dirs: DataDirs, settings: Settings) -> anyhow::Result<Self> {
         let replicas = settings.quorums.replicas();
         if let Some(leader) = settings.leader
             && !(1..=replicas).contains(&leader)
@@ -128,7 +138,7 @@ impl Cluster {
             (1..=replicas).map(|id| Node { id, process: None, has_disk: true, is_paused: false }).collect();
         let proxy = faults::start_proxy(&settings, &reservation)?;
         let front = faults::start_front(&settings, &reservation)?;
-        let mut cluster = Self { settings, reservation, nodes, proxy, front };
+        let mut cluster = Self { settings, data_dirs, reservation, nodes, proxy, front };
         for id in 1..=replicas {
             let directory = cluster.data_directory(id);
             fs::create_dir_all(&directory)
@@ -168,7 +178,7 @@ impl Cluster {
 
     /// The directory that holds a node's data.
     pub fn data_directory(&self, node: u8) -> PathBuf {
-        self.settings.directory.join(format!("node-{node}"))
+        self.data_dirs.of(node).join(format!("node-{node}"))
     }
 
     /// The file that holds a node's output.
