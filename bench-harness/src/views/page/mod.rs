@@ -10,7 +10,6 @@ use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::analysis::{answer, fail_if};
 use crate::model::report::Report;
-use crate::model::units::show_us;
 
 /// Everything, as one HTML page. The answer, its charts and the terminal's table are open, and the rest is folded.
 pub fn page(report: &Report) -> String {
@@ -69,10 +68,8 @@ fn title_and_rest(report: &Report) -> (String, Vec<String>) {
 fn caption(report: &Report) -> String {
     let mut sentences = summary::caption(report, &answer::groups(report));
     if report.plan.nodes_max() > 0 {
-        sentences.push(format!(
-            "All nodes shared one machine, with {} per sync",
-            show_us(report.environment.fsync.p50_us)
-        ));
+        sentences
+            .push(format!("All nodes shared one machine, with {} per sync", report.environment.sync_time()));
     }
     sentences.join(". ") + "."
 }
