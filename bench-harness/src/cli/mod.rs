@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
@@ -21,7 +21,7 @@ use crate::analysis::compare::{Comparison, EqualRuns};
 use crate::analysis::{builds, fail_if, merge};
 use crate::model::failure::Failure;
 use crate::model::plan::{Plan, System, check_open_files};
-use crate::model::report::{Disk, Environment, Report};
+use crate::model::report::{Disk, Environment, Report, State};
 use crate::model::slo::Slo;
 use crate::model::units::show_bytes;
 use crate::run::interrupt::Interrupt;
@@ -306,16 +306,30 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     let output_options = &options.output_options;
     let mut report = Report::load(directory)?;
     report.plan.check().map_err(Failure::WrongUse)?;
+    // The plan of a search has the rates that were tried, of which the conditions judge only one.
+    if report.goal.is_none() {
+        fail_if::check_plan(&output_options.fail_if, &report.plan)?;
+    }
+    check_open_files(&report.plan, raise_open_files()).map_err(Failure::WrongUse)?;
     let access = options.access(uses_running_cluster(&report.plan))?;
     systems::check(&report.plan, &access)?;
     smol::block_on(read_cluster_settings(&mut report.plan.clone(), &access))?;
     let interrupt = Interrupt::listen()?;
     let output = Output::prepare(Some(directory))?;
-    let data_dirs = output_options.data_dirs(&report.plan)?;
+    let starts_nodes = report.state != State::Complete && report.plan.nodes_max() > 0;
+    let paths = match &output_options.data_dir[..] {
+        [] if starts_nodes => {
+            report.environment.disks().into_iter().map(|disk| PathBuf::from(disk.data_dir)).collect()
+        }
+        given => given.to_vec(),
+    };
+    let data_dirs = DataDirs::new(&paths, report.plan.nodes_max()).map_err(Failure::WrongUse)?;
     let (now, _data) = inspect_machine(&data_dirs, &report.plan)?;
-    if (&now.commit, &now.profile, &now.cpu)
-        != (&report.environment.commit, &report.environment.profile, &report.environment.cpu)
-    {
+    let then = &report.environment;
+    if starts_nodes {
+        check_same_disks(then, &now)?;
+    }
+    if (&now.commit, &now.profile, &now.cpu) != (&then.commit, &then.profile, &then.cpu) {
         warn([
             "the report was begun with another build or machine: its old and new runs may not be comparable",
         ]);
@@ -323,6 +337,27 @@ fn resume(directory: &Path, options: &Measure) -> Result<(), Failure> {
     let goal = unfinished_search(&report);
     report.reopen();
     measure_and_report(&mut report, &output, &data_dirs, output_options, goal, &access, &interrupt)
+}
+
+/// A report names its disks once, for all its runs. So it is continued only in the same directories, and only if these
+/// are on the same types of file system: the directory of a disk that is no longer mounted is on another disk.
+fn check_same_disks(then: &Environment, now: &Environment) -> Result<(), Failure> {
+    let places =
+        |here: &Environment| here.of_disks(|disk| format!("{} ({})", disk.data_dir, disk.file_system));
+    if places(then) != places(now) {
+        return Err(Failure::WrongUse(format!(
+            "the report was begun with its data in {}, not in {}: resume it with the same disks, or measure again with \
+             --plan and its plan.json",
+            places(then),
+            places(now)
+        )));
+    }
+    // A restart of the machine may give the same disk another name, so this is no reason to refuse.
+    let [then, now] = [then, now].map(|here| here.of_disks(|disk| disk.mount_device.clone()));
+    warn((then != now).then(|| {
+        format!("the report was begun on {then}, not on {now}: its old and new runs may not be comparable")
+    }));
+    Ok(())
 }
 
 fn measure_and_report(
@@ -361,7 +396,8 @@ fn measure_and_report(
     // A plan cannot start another build.
     if let (Err(Failure::Interrupted), None, Some(directory)) = (&end, &access.build, output.page().parent())
     {
-        message::say("To go on", format!("bench-harness --resume {}", directory.display()));
+        let resume = [PROGRAM.to_owned(), options::with_value("--resume", &directory.to_string_lossy())];
+        message::say("To go on", [&resume[..], &output_options.for_resume].concat().join(" "));
     }
     end.map(warn)
 }

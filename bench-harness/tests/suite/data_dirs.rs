@@ -1,15 +1,16 @@
-//! Runs in which each node has a `--data-dir` of its own.
+//! Runs in which each node has a `--data-dir` of its own, and which directories a resumed report uses.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use bench_harness::model::plan::{PeerKind, Plan, ReplicationModel, System};
+use bench_harness::model::report::{Report, State};
 use quorate_protocol::Durability;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::support::{PROGRAM, said, saved, signal, wait_for_progress};
+use crate::support::{PROGRAM, said, saved, signal, text, wait_for_progress};
 
 /// The directories `disk-1`, `disk-2` and so on. Each has a file of the user, where a node might put its data.
 struct Disks {
@@ -165,4 +166,80 @@ fn the_report_names_the_disk_of_each_node_and_destroyed_disks_keep_the_files_of_
             format!("data of node {node} in: {} ({} on ", disks.path(node).display(), disk.file_system);
         assert!(page.contains(&line), "{line}");
     }
+}
+
+/// Interrupts a measurement of two cases, and returns the command that the harness prints to go on.
+fn interrupt(disks: &Disks, arguments: &str) -> String {
+    let load = "--leader 1 --quorum 1,2 --in-order --duration 2s --warmup 0s --clients 2 --keys 100";
+    let mut child = disks.harness(&format!("{load} --output my_report {arguments}")).spawn().unwrap();
+    wait_for_progress(&mut child, "measuring");
+    signal(&child, Signal::INT);
+    let errors = text(&child.wait_with_output().unwrap().stderr);
+    errors.lines().find_map(|line| line.strip_prefix("To go on: ")).expect(&errors).to_owned()
+}
+
+/// A shell that runs `line` with a harness that has no temporary directory to fall back on.
+fn shell(disks: &Disks, line: &str) -> Command {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", line]).current_dir(&disks.directory);
+    shell.env("PATH", Path::new(PROGRAM).parent().unwrap()).env("TMPDIR", "/dev/null/none");
+    shell
+}
+
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn the_printed_command_resumes_on_the_same_disks_and_with_the_same_conditions() {
+    for count in [1, 3] {
+        let disks = Disks::new(count);
+        let line = interrupt(&disks, "--fail-if median>1us");
+        let output = shell(&disks, &line).output().unwrap();
+        assert_eq!(output.status.code(), Some(3), "{line}: {}", said(&output));
+        disks.assert_unchanged();
+    }
+}
+
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn a_report_is_resumed_in_its_own_directories_and_in_no_others() {
+    for count in [1, 3] {
+        let disks = Disks::new(count);
+        interrupt(&disks, "");
+        let file = disks.directory.path().join("my report/report.json");
+        let resume = |arguments| {
+            shell(&disks, &format!("bench-harness --resume 'my report' {arguments}")).output().unwrap()
+        };
+        let assert_refused = |arguments| {
+            let (before, output) = (fs::read(&file).unwrap(), resume(arguments));
+            assert_eq!(output.status.code(), Some(2), "{arguments}: {}", said(&output));
+            assert!(said(&output).contains("the report was begun with its data in"), "{}", said(&output));
+            assert!(fs::read(&file).unwrap() == before && !disks.directory.path().join("other").exists());
+        };
+        assert_refused("--data-dir other");
+        assert_refused("--data-dir disk-1 --data-dir disk-1 --data-dir other");
+
+        let json = fs::read_to_string(&file).unwrap();
+        fs::write(&file, json.replace(r#""file_system": ""#, r#""file_system": "unmounted-"#)).unwrap();
+        assert_refused("");
+        fs::write(&file, json).unwrap();
+
+        let output = resume("");
+        assert!(output.status.success(), "{}", said(&output));
+        assert_eq!(Report::load(&file).unwrap().state, State::Complete);
+        disks.assert_unchanged();
+    }
+}
+
+#[test]
+fn a_condition_that_a_report_cannot_measure_is_refused_before_it_is_resumed() {
+    let disks = Disks::new(1);
+    let mut report = Report::load("tests/stored/0.1.5".as_ref()).unwrap();
+    report.runs.clear();
+    report.state = State::Interrupted;
+    fs::write(disks.directory.path().join("report.json"), serde_json::to_string(&report).unwrap()).unwrap();
+    let output = disks.harness("--resume . --fail-if recovery>1s").output().unwrap();
+    assert!(
+        output.status.code() == Some(2) && said(&output).contains("cannot be measured"),
+        "{}",
+        said(&output)
+    );
 }

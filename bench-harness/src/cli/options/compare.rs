@@ -107,7 +107,15 @@ impl Compare {
             CompareFormat::Json => Format::Json,
         };
         let (output, data_dir) = (self.builds.output.clone(), self.builds.data_dir.clone());
-        OutputOptions { output, data_dir, format, verbose: false, live: false, fail_if: Vec::new() }
+        OutputOptions {
+            output,
+            data_dir,
+            format,
+            verbose: false,
+            live: false,
+            fail_if: Vec::new(),
+            for_resume: Vec::new(),
+        }
     }
 }
 

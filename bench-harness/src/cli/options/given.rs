@@ -1,6 +1,9 @@
 //! Finds command-line options that have no effect because of other options. The harness refuses options that
 //! --plan or --resume would ignore, and warns about others.
 
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
 use super::load::LoadOptions;
 use super::measure::{Measure, Tls};
 use crate::model::plan::Scenario;
@@ -39,6 +42,41 @@ const RESUME: OverridingOption = OverridingOption {
     says: "continues a report with the plan stored in it",
     compatible: &["--resume"],
 };
+
+/// The typed options that --resume takes, as words for a shell. A report stores none of them, so a command that
+/// continues it has to repeat them.
+pub(super) fn arguments_for_resume(command: &clap::Command, matches: &ArgMatches) -> Vec<String> {
+    // `--tls on` is a part of the plan, unlike the directory with the certificates of a running cluster.
+    let switches_tls = matches!(matches.try_get_one::<Tls>("tls"), Ok(Some(Tls::Switches(_))));
+    let mut words = Vec::new();
+    for argument in command.get_arguments() {
+        let (id, option) =
+            (argument.get_id().as_str(), format!("--{}", argument.get_long().unwrap_or_default()));
+        let is_taken = ALWAYS_COMPATIBLE.contains(&option.as_str()) && !(option == "--tls" && switches_tls);
+        if !is_taken || matches.value_source(id) != Some(ValueSource::CommandLine) {
+            continue;
+        }
+        if !argument.get_action().takes_values() {
+            words.push(option);
+            continue;
+        }
+        for value in matches.get_raw(id).into_iter().flatten() {
+            words.push(with_value(&option, &value.to_string_lossy()));
+        }
+    }
+    words
+}
+
+/// An option with its value, quoted for a shell if necessary.
+pub(in crate::cli) fn with_value(option: &str, value: &str) -> String {
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_./:,@%+=".contains(character);
+    // As a word of its own, a value that begins with a dash would be taken for an option.
+    let separator = if value.starts_with('-') { '=' } else { ' ' };
+    if !value.is_empty() && value.chars().all(is_plain) {
+        return format!("{option}{separator}{value}");
+    }
+    format!("{option}{separator}'{}'", value.replace('\'', r"'\''"))
+}
 
 impl Measure {
     /// Returns --resume or --plan if one of them was given. Each of them determines all that is measured.
@@ -144,6 +182,25 @@ mod tests {
         assert_eq!(told("--arrivals constant --rate 5 --read-from followers --reads 5%"), [""; 0]);
         assert_eq!(told("--backlog 1MiB --scenario catch-up"), [""; 0]);
         assert_eq!(told("--probes 0 --target redis").len(), 1);
+    }
+
+    #[test]
+    fn the_command_to_resume_repeats_every_option_that_the_report_does_not_store() {
+        for (line, repeated) in [
+            ("--quorum 1,2 --tls on --output o", ""),
+            ("--fail-if p99>5ms --rate 5 --fail-if failed>1%", "--fail-if 'p99>5ms' --fail-if 'failed>1%'"),
+            ("--connect h:1 --tls certs --token-file it's", r"--tls certs --token-file 'it'\''s'"),
+            ("--connect h:1 --quorum 2 --change-quorum", "--change-quorum"),
+            ("quorums --connect h:1 --tls certs --format json", "--tls certs --format json"),
+            ("scale --data-dir a --data-dir=-b --verbose", "--data-dir a --data-dir=-b --verbose"),
+            ("models --live", "--live"),
+            ("versus --fail-if p50>1s", "--fail-if 'p50>1s'"),
+            ("--resume r --fail-if p50>1s", "--fail-if 'p50>1s'"),
+        ] {
+            let mut options = options_of(line).unwrap();
+            assert_eq!(options.output_options().unwrap().for_resume.join(" "), repeated);
+            options_of(&format!("--resume r {}", repeated.replace('\'', ""))).unwrap();
+        }
     }
 
     #[test]

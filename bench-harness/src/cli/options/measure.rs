@@ -163,7 +163,8 @@ pub struct Measure {
     #[arg(long, help_heading = "Plan")]
     pub dry_run: bool,
 
-    /// Continue the report in this directory: run what is still missing of its plan, or of its search (--slo)
+    /// Continue the report in this directory: run what is still missing of its plan, or of its search (--slo),
+    /// in the same data directories
     #[arg(long, value_name = "DIR", help_heading = "Plan")]
     pub resume: Option<PathBuf>,
 
@@ -201,6 +202,10 @@ pub struct OutputOptions {
     /// 'failed>1%' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
+
+    /// What a command with --resume has to repeat of this command line, as words for a shell.
+    #[arg(skip)]
+    pub for_resume: Vec<String>,
 }
 
 impl OutputOptions {

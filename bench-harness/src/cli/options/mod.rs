@@ -31,6 +31,7 @@ use super::pages::Pages;
 use crate::model::failure::Failure;
 
 pub use compare::{Compare, CompareFormat};
+pub(super) use given::with_value;
 pub use measure::{Measure, OutputOptions};
 pub use models::Models;
 pub use predict::{Predict, PredictFormat};
@@ -278,6 +279,20 @@ impl Options {
             Err(error) => Err(Failure::WrongUse(one_line(&error, command))),
         }
     }
+
+    /// None if the command makes no report that can be resumed.
+    fn output_options(&mut self) -> Option<&mut OutputOptions> {
+        match &mut self.command {
+            None => Some(&mut self.measure.output_options),
+            Some(Command::Quorums(quorums)) => Some(&mut quorums.output_options),
+            Some(Command::Scale(scale)) => Some(&mut scale.output_options),
+            Some(Command::Models(models)) => Some(&mut models.output_options),
+            Some(Command::Versus(versus)) => Some(&mut versus.output_options),
+            Some(Command::Predict(_) | Command::Compare(_) | Command::Report(_) | Command::Reference(_)) => {
+                None
+            }
+        }
+    }
 }
 
 /// The parsed options, and the names of those that the user typed. [`Options`] alone does not show whether a
@@ -297,7 +312,11 @@ impl FromArgMatches for GivenOptions {
             argument.get_long().filter(|_| is_given).map(|name| format!("--{name}"))
         };
         let given = command.get_arguments().filter_map(long).collect();
-        Ok(Self { options: Options::from_arg_matches(matches)?, given })
+        let mut options = Options::from_arg_matches(matches)?;
+        if let Some(output_options) = options.output_options() {
+            output_options.for_resume = given::arguments_for_resume(command, own);
+        }
+        Ok(Self { options, given })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
