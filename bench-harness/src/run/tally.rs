@@ -14,7 +14,7 @@ use super::progress::LoadState;
 use super::sampler::Sampler;
 use super::surge::Surge;
 use super::{catch_up, effects, stops};
-use crate::model::plan::{Action, Case, Step, System};
+use crate::model::plan::{Action, Arrivals, Case, Step, System};
 use crate::model::report::{Calls, Distribution, Event, Follower, Generator, Node, Run, Second, tenths};
 use crate::systems::generator::{Journal, Notes};
 use crate::systems::quorate::lag;
@@ -98,6 +98,7 @@ impl<'a> Tally<'a> {
         let has_writes = self.case.load.reads < 1.0;
         let stall = stops.iter().map(|stop| stops::length(stop, load.elapsed)).max().filter(|_| has_writes);
         let has_surge = self.injected.iter().any(|fault| matches!(fault.action, Action::Surge(_)));
+        let rate_time = rate_time(self.case.load.arrivals, load);
         Ok(Run {
             case_number: self.step.case,
             repeat: self.step.repeat,
@@ -105,8 +106,8 @@ impl<'a> Tally<'a> {
             began_unix_ms: self.began.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
             duration_s: (load.taken.as_secs_f64() * 1e3).round() / 1e3,
             interrupted: true,
-            writes: summarize_calls(&load.writes, load.taken),
-            reads: (self.case.load.reads > 0.0).then(|| summarize_calls(&load.reads, load.taken)),
+            writes: summarize_calls(&load.writes, rate_time),
+            reads: (self.case.load.reads > 0.0).then(|| summarize_calls(&load.reads, rate_time)),
             generator: summarize_generator(load),
             seconds: summarize_seconds(load, journal.as_deref().filter(|_| has_surge)),
             followers,
@@ -200,13 +201,37 @@ pub(super) fn check_acknowledged(run: &Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn summarize_calls(calls: &load::Calls, taken: Duration) -> Calls {
+/// The time by which the acknowledged calls are divided to give their rate.
+fn rate_time(arrivals: Arrivals, load: &load::Report) -> Duration {
+    // A client that sends a call only when another has ended spends the whole latency on each, the last one included.
+    if arrivals == Arrivals::Closed || load.generator.waited_for_slot > load.issued / 2 {
+        return load.taken;
+    }
+    let answered = [&load.writes, &load.reads].into_iter().filter(|calls| calls.acknowledged > 0);
+    let delay_ns = answered.map(|calls| calls.latency_ns.min()).max().unwrap_or(0);
+    let calls = load.writes.acknowledged + load.reads.acknowledged;
+    without_delay(load.elapsed, load.taken, Duration::from_nanos(delay_ns), calls)
+}
+
+/// The time that a system needed for `calls` calls that came on a schedule for `elapsed`, and of which the last was
+/// answered at `taken`. Even the fastest answer took `delay`. That shifts all answers, and lowers no rate. Only the
+/// rest of the time after the end was needed for a backlog.
+fn without_delay(elapsed: Duration, taken: Duration, delay: Duration, calls: u64) -> Duration {
+    if taken <= elapsed + delay {
+        return elapsed;
+    }
+    // The delay includes the work for one call, which counts. Otherwise a system would seem to exceed its capacity.
+    let one_call = taken.div_f64(calls.max(1) as f64);
+    taken - delay.saturating_sub(one_call)
+}
+
+fn summarize_calls(calls: &load::Calls, rate_time: Duration) -> Calls {
     Calls {
         acknowledged: calls.acknowledged,
         refused: calls.refused,
         unknown: calls.unknown,
         reasons: calls.reasons.clone(),
-        per_second: tenths(calls.acknowledged as f64 / taken.as_secs_f64()),
+        per_second: tenths(calls.acknowledged as f64 / rate_time.as_secs_f64()),
         latency_us: Distribution::of_ns(&calls.latency_ns),
         service_us: Distribution::of_ns(&calls.service_ns),
     }
@@ -236,4 +261,29 @@ fn summarize_seconds(load: &load::Report, journal: Option<&Journal>) -> Vec<Seco
         Second { writes, reads, refused, unknown, p50_us, p99_us, max_us, answered }
     };
     (0..).zip(&load.seconds).map(second).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The rate of `calls` calls that were due within 2 s.
+    fn rate(calls: u64, last_answer_ms: u64, delay_ms: u64) -> f64 {
+        let [elapsed, taken, delay] = [2_000, last_answer_ms, delay_ms].map(Duration::from_millis);
+        tenths(calls as f64 / without_delay(elapsed, taken, delay, calls).as_secs_f64())
+    }
+
+    #[test]
+    fn a_delay_that_all_answers_have_lowers_no_rate() {
+        assert_eq!(
+            [rate(400, 2_000, 1), rate(400, 2_198, 201), rate(400, 2_203, 201)],
+            [200.0, 200.0, 199.3]
+        );
+    }
+
+    #[test]
+    fn a_system_with_a_backlog_has_no_higher_rate_than_its_capacity() {
+        // Each call takes 25 ms of work, without and with a round trip of 200 ms.
+        assert_eq!([rate(160, 4_000, 25), rate(160, 4_200, 225)], [40.0, 40.0]);
+    }
 }

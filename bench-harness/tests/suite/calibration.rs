@@ -91,3 +91,16 @@ fn calls_that_were_refused_are_counted_and_infinitely_slow() {
     );
     assert!(code == 3 && runs[0].writes.refused > 0 && said.contains("calls failed (main reason"), "{said}");
 }
+
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn a_long_link_lowers_the_rate_only_if_the_clients_wait_for_its_answers() {
+    let load =
+        "--replicas 2 --link 2=300ms --rate 100 --arrivals constant --clients 1 --duration 1s --timeout 60s";
+    let (_, said, runs) = measure(&format!("{load} --in-flight 100"));
+    let counted_s = runs[0].writes.acknowledged as f64 / runs[0].writes.per_second;
+    // No answer comes sooner than after a round trip of 600 ms, however fast the machine is.
+    assert!(counted_s < runs[0].duration_s - 0.4, "{said}");
+    let (_, said, runs) = measure(&format!("{load} --in-flight 25"));
+    assert!(runs[0].writes.per_second <= 25.0 / 0.6 + 0.1, "{said}");
+}

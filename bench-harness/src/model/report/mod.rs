@@ -214,7 +214,7 @@ pub struct Calls {
     pub unknown: u64,
     /// Why calls were refused or have an unknown outcome, with the number of calls for each reason.
     pub reasons: BTreeMap<String, u64>,
-    /// Acknowledged calls per second of the measured time.
+    /// Acknowledged calls per second of the measured time, and of the time that a backlog needed after its end.
     pub per_second: f64,
     /// Latency in microseconds: the time from when a call was due to its answer. Refused calls are not
     /// included.
