@@ -83,12 +83,12 @@ jobs:
         if: ${{ !cancelled() }}
         run: .ci/bench-summary target/criterion >>"$GITHUB_STEP_SUMMARY"
 
+      # HEAD is the pull request merged into its first parent. The event's `base.sha` can be older than that parent,
+      # so that other people's commits would count against the pull request.
       - name: Criterion compared with the base of the pull request
         if: github.event_name == 'pull_request'
-        env:
-          BASE: ${{ github.event.pull_request.base.sha }}
         run: |
-          .ci/compare-benches "$BASE" >target/benchmarks.txt
+          .ci/compare-benches HEAD^1 >target/benchmarks.txt
           { echo '```'; cat target/benchmarks.txt; echo '```'; } >>"$GITHUB_STEP_SUMMARY"
 
       - name: A cluster at every quorum
@@ -118,12 +118,10 @@ jobs:
       - name: The programs of the pull request and of its base
         if: ${{ !cancelled() && github.event_name == 'pull_request' }}
         timeout-minutes: 20
-        env:
-          BASE: ${{ github.event.pull_request.base.sha }}
         run: |
           cargo build --release --locked -p bench-harness
           cp target/release/bench-harness "$RUNNER_TEMP/pull-request"
-          git checkout --quiet --detach "$BASE"
+          git checkout --quiet --detach HEAD^1
           trap 'git checkout --quiet --detach "$GITHUB_SHA"' EXIT
           cargo build --release --locked -p bench-harness
           cp target/release/bench-harness "$RUNNER_TEMP/base"
