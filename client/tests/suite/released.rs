@@ -386,12 +386,12 @@ fn a_load_is_described_as_before() {
     }
 }
 
-/// The flags of each command up to release 0.1.5, beside those that every command takes.
+/// The flags of each command up to release 0.1.6, beside those that every command takes.
 const FLAGS: [(&str, &str); 25] = [
     ("", "read version"),
     ("set", "acks if-absent if-present if-revision if-value keep-ttl progress ttl"),
     ("get", "position raw read token"),
-    ("delete", "acks if-absent if-present if-revision if-value prefix"),
+    ("delete", "acks dry-run if-absent if-present if-revision if-value prefix"),
     ("ttl", ""),
     ("increment", "ttl"),
     ("cas", "acks revision"),

@@ -16,8 +16,15 @@ use tempfile::TempDir;
 
 /// Each release, and the revision of the key `counter` in the cluster of three nodes whose data this release
 /// has written.
-const RELEASES: [(&str, u64); 6] =
-    [("0.1.0", 83), ("0.1.1", 83), ("0.1.2", 83), ("0.1.3", 464), ("0.1.4", 464), ("0.1.5", 474)];
+const RELEASES: [(&str, u64); 7] = [
+    ("0.1.0", 83),
+    ("0.1.1", 83),
+    ("0.1.2", 83),
+    ("0.1.3", 464),
+    ("0.1.4", 464),
+    ("0.1.5", 474),
+    ("0.1.6", 474),
+];
 
 /// Keys with their values.
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -360,7 +367,7 @@ const FLAGS: [(&str, &str); 8] = [
     ("dump", "batches checkpoint from full to"),
     ("export", "before database escaped slots"),
     ("backup", "every history keep once"),
-    ("restore", "in-place without-users"),
+    ("restore", "dry-run in-place without-users"),
     ("recover", "as-single confirm despite-damage in-place output"),
 ];
 
