@@ -18,6 +18,7 @@ use crate::model::plan::{
 use crate::model::slo::Slo;
 use crate::model::units::{format_bytes, parse_bytes, parse_duration, show_bytes};
 use crate::systems::access::Access;
+use crate::systems::directories::DataDirs;
 
 /// The default number and length of the runs if a plan has several cases. `compare` needs five runs for a verdict.
 const RUNS: (u32, Duration) = (5, Duration::from_secs(3));
@@ -162,7 +163,8 @@ pub struct Measure {
     #[arg(long, help_heading = "Plan")]
     pub dry_run: bool,
 
-    /// Continue the report in this directory: run what is still missing of its plan, or of its search (--slo)
+    /// Continue the report in this directory: run what is still missing of its plan, or of its search (--slo),
+    /// in the same data directories
     #[arg(long, value_name = "DIR", help_heading = "Plan")]
     pub resume: Option<PathBuf>,
 
@@ -179,10 +181,10 @@ pub struct OutputOptions {
     #[arg(long, value_name = "DIR", help_heading = "Output")]
     pub output: Option<PathBuf>,
 
-    /// Where the nodes keep their data during a run; choose a directory on the disk to be measured
-    /// [default: the system's temporary directory]
+    /// Where the nodes keep their data during a run; choose a directory on the disk to be measured. Give it
+    /// once for all nodes, or once for each node, in their order [default: the system's temporary directory]
     #[arg(long, value_name = "DIR", help_heading = "Output")]
-    pub data_dir: Option<PathBuf>,
+    pub data_dir: Vec<PathBuf>,
 
     /// Format of the results printed at the end
     #[arg(long, value_enum, default_value_t = Format::Table, help_heading = "Output")]
@@ -200,12 +202,16 @@ pub struct OutputOptions {
     /// 'failed>1%' or 'recovery>5s'; give it once for each condition
     #[arg(long, value_name = "CONDITION", help_heading = "Output")]
     pub fail_if: Vec<Condition>,
+
+    /// What a command with --resume has to repeat of this command line, as words for a shell.
+    #[arg(skip)]
+    pub for_resume: Vec<String>,
 }
 
 impl OutputOptions {
-    /// The directory in which the nodes keep their data.
-    pub fn data_dir(&self) -> PathBuf {
-        self.data_dir.clone().unwrap_or_else(std::env::temp_dir)
+    /// The directories in which the nodes of this plan keep their data.
+    pub fn data_dirs(&self, plan: &Plan) -> Result<DataDirs, Failure> {
+        DataDirs::new(&self.data_dir, plan.nodes_max()).map_err(Failure::WrongUse)
     }
 }
 

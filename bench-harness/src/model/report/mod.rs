@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use backlog::Growth;
 pub use distribution::{Distribution, tenths};
 pub use effect::{FaultEffect, Stop};
-pub use environment::{Environment, FsyncProbe, LoopbackProbe, TimerProbe};
+pub use environment::{Disk, Environment, FsyncProbe, LoopbackProbe, TimerProbe};
 pub use percentile::Percentile;
 pub use replication_model::{ModelMetrics, SiteCalls};
 pub use shards::{Rebalance, Shard};
@@ -214,7 +214,7 @@ pub struct Calls {
     pub unknown: u64,
     /// Why calls were refused or have an unknown outcome, with the number of calls for each reason.
     pub reasons: BTreeMap<String, u64>,
-    /// Acknowledged calls per second of the measured time.
+    /// Acknowledged calls per second of the measured time, and of the time that a backlog needed after its end.
     pub per_second: f64,
     /// Latency in microseconds: the time from when a call was due to its answer. Refused calls are not
     /// included.
