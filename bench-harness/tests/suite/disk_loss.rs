@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use bench_harness::model::report::State;
+use bench_harness::model::report::{Run, State};
 use quorate_client::Client;
 use quorate_client::load::{KeyPrefix, key, key_number};
 use quorate_server::disk::RealDisk;
@@ -15,47 +15,73 @@ use crate::support::{
     wait_for_progress,
 };
 
-/// Each write has a key of its own.
+/// Each write has a key of its own, unless there are few keys.
 const LOAD: &str =
     "--clients 1 --in-flight 2000 --key-distribution sequential --arrivals constant --warmup 0s --timeout 1s";
 
-/// Counts the keys of the load in the bytes of a node's log, without any code of the harness.
-fn keys_in_log(data: &Path) -> usize {
+/// With an emulated link, the harness makes node 1 the leader.
+const NODE_1_LEADS: &str = "--link 3=0s";
+
+/// Counts the writes of the load in the bytes of a node's log, without any code of the harness.
+fn writes_in_log(data: &Path) -> u64 {
     let copy = tempfile::tempdir().unwrap();
     backup(&RealDisk, data, copy.path()).unwrap();
-    let mut keys = BTreeSet::new();
+    let key_bytes = key(&KeyPrefix::DEFAULT, 0).len();
+    // A write that was sent again is in the log twice. The start of the value, after the key, tells writes apart.
+    let mut writes = BTreeSet::new();
     for segment in fs::read_dir(copy.path().join("log")).unwrap() {
         let bytes = fs::read(segment.unwrap().path()).unwrap();
-        let candidates = bytes.windows(key(&KeyPrefix::DEFAULT, 0).len());
-        keys.extend(candidates.filter_map(|candidate| key_number(&KeyPrefix::DEFAULT, candidate)));
+        let has_key = |bytes: &&[u8]| key_number(&KeyPrefix::DEFAULT, &bytes[..key_bytes]).is_some();
+        writes.extend(bytes.windows(key_bytes + 16).filter(has_key).map(<[u8]>::to_vec));
     }
-    keys.len()
+    writes.len() as u64
+}
+
+/// Measures until the end. Returns the run, and the most writes that a node held when the first disk was destroyed.
+fn with_fullest_of(survivors: &[u8], directory: &Path, arguments: &str) -> (Run, u64) {
+    let mut child = harness(directory, arguments).spawn().unwrap();
+    wait_for_progress(&mut child, "measuring");
+    let work = fs::read_dir(directory.join("data")).unwrap().next().unwrap().unwrap().path();
+    let data = |node: &u8| work.join(format!("node-{node}"));
+    wait_for("a disk is destroyed", || [1, 2, 3].into_iter().find(|node| !data(node).join("log").exists()));
+    let held = survivors.iter().map(|node| writes_in_log(&data(node))).max().unwrap();
+
+    let output = child.wait_with_output().unwrap();
+    assert!(output.status.success(), "{}", said(&output));
+    assert!(said(&output).contains("cut off from all others"), "{}", said(&output));
+    (saved(directory).runs.remove(0), held)
 }
 
 #[test]
 #[ignore = "slow: measures real nodes"]
 fn one_copy_loses_exactly_the_acknowledged_writes_that_no_follower_holds() {
-    let directory = tempfile::tempdir().unwrap();
-    let arguments = format!("--quorum 1 --scenario leader-disk-loss --rate 1k --duration 6s {LOAD}");
-    let mut child = harness(directory.path(), &arguments).spawn().unwrap();
-    wait_for_progress(&mut child, "measuring");
-    let work = fs::read_dir(directory.path().join("data")).unwrap().next().unwrap().unwrap().path();
-    let nodes = [1, 2, 3].map(|node| work.join(format!("node-{node}")));
-    let lost_disk = wait_for("a disk is destroyed", || nodes.iter().find(|data| !data.join("log").exists()));
-    let survivors = nodes.iter().filter(|data| *data != lost_disk);
-    let held = survivors.map(|data| keys_in_log(data)).max().unwrap() as u64;
+    // With few keys, each of them loses many writes.
+    for keys in [100_000, 10] {
+        let directory = tempfile::tempdir().unwrap();
+        let arguments = format!(
+            "--quorum 1 --scenario leader-disk-loss --rate 1k --duration 6s --keys {keys} {NODE_1_LEADS} {LOAD}"
+        );
+        let (run, held) = with_fullest_of(&[2, 3], directory.path(), &arguments);
+        let lost = run.disk_loss().unwrap().lost_writes;
+        assert!(lost > 0);
+        assert_eq!(lost, run.writes.acknowledged - held, "{keys} keys");
+        assert_eq!(answer(directory.path())["quorums"][0]["lost_writes"], lost);
+    }
+}
 
-    let output = child.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", said(&output));
-    let run = saved(directory.path()).runs.remove(0);
-    let lost = run.disk_loss().unwrap().lost_writes;
-    println!(
-        "{} writes were acknowledged, a follower held {held}, and {lost} are lost",
-        run.writes.acknowledged
+#[test]
+#[ignore = "slow: measures real nodes"]
+fn a_write_that_a_former_leader_holds_at_another_index_is_not_lost() {
+    let directory = tempfile::tempdir().unwrap();
+    let arguments = format!(
+        "--quorum 2 --fault 500ms_isolate_1 --fault 4s_destroy-disk_2 --fault 4s_destroy-disk_3 {NODE_1_LEADS} \
+         --rate 300 --clients 4 --in-flight 500 --key-distribution sequential --duration 4010ms --warmup 0s --timeout 5s"
     );
-    assert!(lost > 0 && lost == run.writes.acknowledged - held);
-    assert_eq!(answer(directory.path())["quorums"][0]["lost_writes"], lost);
-    assert!(said(&output).contains("leader cut off from all others"), "{}", said(&output));
+    let (run, held) = with_fullest_of(&[1], directory.path(), &arguments);
+    // Some of the writes that node 1 holds may never have been acknowledged.
+    let absent = run.writes.acknowledged - held;
+    let lost = run.disk_loss().unwrap().lost_writes;
+    assert!((absent..=absent + run.failed()).contains(&lost), "{lost}, {absent}, {}", run.failed());
 }
 
 #[test]

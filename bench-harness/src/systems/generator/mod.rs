@@ -15,7 +15,7 @@ use smol::channel::{self, Receiver, Sender};
 use crate::model::plan::{Arrivals, Distribution, Load, Spacing};
 pub(crate) use journal::Journal;
 use noted::Noted;
-pub(crate) use noted::{ACKNOWLEDGED_MAX, Acknowledged, Notes};
+pub(crate) use noted::{ACKNOWLEDGED_MAX, Acknowledged, AcknowledgedWrite, Notes};
 
 /// The clients of one system. Dropping this value stops their load.
 #[derive(Debug)]

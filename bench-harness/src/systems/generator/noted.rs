@@ -1,6 +1,7 @@
 //! A target whose calls are noted in a [`Journal`]. That costs time, so loads without faults do not use it.
 
 use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hasher};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
@@ -14,8 +15,30 @@ use super::Journal;
 /// How many acknowledged writes a load remembers. A lost disk takes the latest writes, so older ones are not needed.
 pub(crate) const ACKNOWLEDGED_MAX: usize = 1 << 24;
 
-/// The number of the key and the revision of each acknowledged write, the oldest first.
-pub(crate) type Acknowledged = VecDeque<(u64, Index)>;
+/// The acknowledged writes, the oldest first.
+pub(crate) type Acknowledged = VecDeque<AcknowledgedWrite>;
+
+/// Writes are ordered by their key, and then by their revision.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct AcknowledgedWrite {
+    /// The number of the key.
+    pub(crate) key: u64,
+    pub(crate) revision: Index,
+    /// No two writes of a load have the same value.
+    pub(crate) value_hash: u64,
+}
+
+impl AcknowledgedWrite {
+    pub(crate) fn new(key: u64, revision: Index, value: &[u8]) -> Self {
+        Self { key, revision, value_hash: Self::hash_of(value) }
+    }
+
+    pub(crate) fn hash_of(value: &[u8]) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(value);
+        hasher.finish()
+    }
+}
 
 /// Where a load notes its calls. Clones share the journal.
 #[derive(Clone, Debug)]
@@ -40,13 +63,13 @@ impl Notes {
         self.acknowledged.as_ref().map(|(_, writes)| std::mem::take(&mut *locked(writes))).unwrap_or_default()
     }
 
-    fn acknowledge(&self, key: &[u8], revision: Index) {
+    fn acknowledge(&self, key: &[u8], revision: Index, value: &[u8]) {
         let Some((prefix, writes)) = &self.acknowledged else { return };
         let mut writes = locked(writes);
         if writes.len() == ACKNOWLEDGED_MAX {
             writes.pop_front();
         }
-        writes.extend(key_number(prefix, key).map(|number| (number, revision)));
+        writes.extend(key_number(prefix, key).map(|number| AcknowledgedWrite::new(number, revision, value)));
     }
 
     /// Returns notes for an additional load that shares this journal. That load prepends `write_prefix` to the keys
@@ -88,7 +111,7 @@ impl<C: Connection> Connection for Noted<C> {
         self.1.journal().begin_call(true, Instant::now());
         let result = self.0.write_due(&[&self.1.write_prefix, key].concat(), value, due).await;
         if let Ok(Some(revision)) = result {
-            self.1.acknowledge(key, revision);
+            self.1.acknowledge(key, revision, value);
         }
         self.1.journal().end_call(
             true,
