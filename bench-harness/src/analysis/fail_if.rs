@@ -1,22 +1,31 @@
 //! Conditions under which a measurement counts as failed, such as `p99>5ms`, so that scripts need not read
 //! the report.
 //!
-//! Each case is checked by itself: the median of its repeats is compared with the limit. There are two
-//! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats. And if
-//! calls never resumed or recovered in one run, the case exceeds every limit on that time.
+//! Each case is checked by itself: the median of its repeats is compared with the limit. There are three
+//! exceptions, in which a median would hide one bad run. Failed calls are added up over all repeats, and lost writes
+//! are those of the worst one. And if calls never resumed or recovered in one run, the case exceeds every limit on
+//! that time.
+//!
+//! The table has the tails of all runs together, and the worst effect of a fault. A condition such as `table:p99>5ms`
+//! judges that figure instead. The verdict of any other condition shows it if it is worse, or has the other result.
 //!
 //! A search for the highest rate (--slo) also tries rates that are too high. So only the rate that the search
 //! finds is checked.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
 use super::names;
+use super::rows::Row;
 use crate::model::failure::Failure;
-use crate::model::figures::{Limit, WRITE_P99_9};
+use crate::model::figures::{Limit, STOPPED, WRITE_P99_9};
 use crate::model::grouping::group_by;
-use crate::model::plan::{Arrivals, Case, Plan};
+use crate::model::plan::{Arrivals, Case, Outage, Plan};
 use crate::model::report::{ConditionVerdict, Report, Run};
+
+/// Begins a condition that judges the figure of the table.
+const TABLE_PREFIX: &str = "table:";
 
 /// A condition under which a measurement counts as failed.
 #[derive(Clone, Debug)]
@@ -24,6 +33,8 @@ pub struct Condition {
     /// The figure and its limit.
     pub limit: Limit,
     bound: Bound,
+    /// Whether the figure of the table is judged, instead of the median run.
+    is_of_table: bool,
     /// The condition as it was typed.
     text: String,
 }
@@ -69,10 +80,7 @@ pub fn check(conditions: &[Condition], report: &mut Report) -> Result<Vec<String
         let runs: Vec<_> = report.repeats_of(number).collect();
         for condition in conditions.iter().filter(|condition| condition.applies_to(case, &report.plan)) {
             let limit = &condition.limit;
-            let known =
-                |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
-            let values: Option<Vec<_>> = runs.iter().copied().map(known).collect();
-            let Some(value) = values.and_then(|values| limit.figure.of_repeats(&values)) else {
+            let Some(value) = condition.value(&runs) else {
                 return Err(Failure::WrongUse(format!(
                     "--fail-if {condition}: {} is not known for \"{name}\", as {}",
                     limit.words[0],
@@ -101,20 +109,23 @@ pub fn verdicts(report: &Report) -> Vec<String> {
     let sentence = |verdicts: Vec<&ConditionVerdict>| {
         let condition: Condition = verdicts[0].condition.parse().ok()?;
         let value = |verdict: &ConditionVerdict| verdict.value.unwrap_or(f64::INFINITY);
-        let worst = verdicts.iter().max_by(|one, other| match condition.bound {
-            Bound::Above => value(one).total_cmp(&value(other)),
-            Bound::Below => value(other).total_cmp(&value(one)),
-        })?;
+        let worst = verdicts.iter().max_by(|one, other| condition.compare(value(one), value(other)))?;
         let mut details = vec![condition.limit.show(value(worst))];
         // The table has the tail of all calls, which can be another number.
-        if condition.limit.figure.is_tail() && report.repeats_of(worst.case_number).count() > 1 {
+        let has_repeats = report.repeats_of(worst.case_number).count() > 1;
+        if condition.limit.figure.is_tail() && has_repeats && !condition.is_of_table {
             details.push("in the median run".to_owned());
+        }
+        // The table has a line for every n.
+        if let Some(case) = report.plan.cases.get(worst.case_number).filter(|case| case.receipts) {
+            details.push(format!("at the cluster's n = {}", case.quorum));
         }
         if verdicts.len() > 1 {
             details.push(format!("(worst: {})", names::of_cases(&report.plan).get(worst.case_number)?));
         }
         let verdict = if worst.failed { "FAILED" } else { "passed" };
-        Some(format!("--fail-if '{condition}' {verdict}: {}.", details.join(" ")))
+        let remark = condition.table_remark(value(worst), report).unwrap_or_default();
+        Some(format!("--fail-if '{condition}' {verdict}: {}.{remark}", details.join(" ")))
     };
     let by_condition = group_by(&report.conditions, |one, other| one.condition == other.condition);
     by_condition.into_iter().filter_map(sentence).collect()
@@ -150,7 +161,56 @@ fn name(case: &Case, cases: &[Case]) -> String {
 }
 
 impl Condition {
+    /// The value that is judged in the runs of one case. None if it is not known.
+    fn value(&self, runs: &[&Run]) -> Option<f64> {
+        let limit = &self.limit;
+        let known = |run| limit.measured(run).filter(|value| value.is_infinite() || !limit.lacks_calls(run));
+        let values: Option<Vec<_>> = runs.iter().copied().map(known).collect();
+        let of_repeats = limit.figure.of_repeats(&values?)?;
+        // The table's percentiles leave out calls that failed, and followers that are down. Those must not pass.
+        if !self.is_of_table || of_repeats.is_infinite() {
+            return Some(of_repeats);
+        }
+        Row::of(runs.to_vec()).in_summary(&limit.figure)
+    }
+
+    /// Orders values from the best to the worst.
+    fn compare(&self, one: f64, other: f64) -> Ordering {
+        match self.bound {
+            Bound::Above => one.total_cmp(&other),
+            Bound::Below => other.total_cmp(&one),
+        }
+    }
+
+    /// A sentence with the worst figure of the table, if that is worse than the `judged` value or has the other result.
+    fn table_remark(&self, judged: f64, report: &Report) -> Option<String> {
+        if self.is_of_table {
+            return None;
+        }
+        let of_table = Self { is_of_table: true, text: format!("{TABLE_PREFIX}{self}"), ..self.clone() };
+        let mut cases = cases(report).ok()?;
+        cases.retain(|(_, case)| of_table.applies_to(case, &report.plan));
+        let values = cases.iter().filter_map(|(number, _)| {
+            Some((*number, of_table.value(&Vec::from_iter(report.repeats_of(*number)))?))
+        });
+        let (number, value) = values.max_by(|one, other| self.compare(one.1, other.1))?;
+        let shown = self.limit.show(value);
+        let looks_worse = self.compare(value, judged).is_gt() && shown != self.limit.show(judged);
+        if !looks_worse && self.is_true(value) == self.is_true(judged) {
+            return None;
+        }
+        let name = match cases.len() {
+            1 => String::new(),
+            _ => format!(" ({})", names::of_cases(&report.plan).get(number)?),
+        };
+        Some(format!(" In the table: {shown}{name}, which '{of_table}' tests."))
+    }
+
     fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
+        // The table of failures has the downtime of these runs.
+        if self.is_of_table && self.limit.figure == STOPPED && case.outage == Some(Outage::LeaderDown) {
+            return true;
+        }
         // Scripts for release 0.1.3 limit the p99.9 of a topology whose `--rate` has too few writes for it.
         let is_too_short =
             |case: &Case| !case.place.is_empty() && !case.receipts && !self.has_enough_calls(case);
@@ -176,7 +236,11 @@ impl Condition {
             beyond.max_by(|one, other| excess(one).total_cmp(&excess(other))).map(|value| limit.show(value))
         };
         if let Some(value) = worst(Limit::measured) {
-            let judged = if limit.figure.counts_failures() { "total" } else { "median" };
+            let judged = match limit.figure.counts_failures() {
+                true => "total",
+                false if self.is_of_table => "table's figure",
+                false => "median",
+            };
             return Some(format!("one run had {value}, but the {judged} of {} runs counts", runs.len()));
         }
         let lag = worst(Limit::lag_before_election)?;
@@ -199,7 +263,9 @@ impl FromStr for Condition {
         let (name, limit) = text.split_once(['>', '<']).filter(|_| !text.contains('=')).ok_or_else(|| {
             format!("{text:?} is not a condition: write a metric, > or <, and a limit in quotes, such as 'p99>5ms'")
         })?;
-        Ok(Self { limit: Limit::parse(name, limit)?, bound, text: text.trim().to_owned() })
+        let of_table = name.trim_start().strip_prefix(TABLE_PREFIX);
+        let limit = Limit::parse(of_table.unwrap_or(name), limit)?;
+        Ok(Self { limit, bound, is_of_table: of_table.is_some(), text: text.trim().to_owned() })
     }
 }
 

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use super::costs::{Cost, are_apart};
 use super::names::settings_and_loads;
-use crate::model::figures::{Figure, Limit, Tails, WRITE_P50};
+use crate::model::figures::{CATCH_UP, Figure, Limit, STOPPED, Tails, WRITE_P50};
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case};
 use crate::model::report::{Report, Run};
@@ -133,6 +133,30 @@ impl<'a> Row<'a> {
     /// Returns a figure as tables and charts show it. A tail is that of the calls of all runs.
     pub(crate) fn figure(&self, figure: &Figure) -> Option<f64> {
         if figure.is_tail() { self.tails.at(figure) } else { self.of_repeats(figure) }
+    }
+
+    /// Like [`figure`](Self::figure), but with the downtime and the catch-up of the worst run, as a summary shows them.
+    pub(crate) fn in_summary(&self, figure: &Figure) -> Option<f64> {
+        match [STOPPED, CATCH_UP].contains(figure) {
+            true => figure.of_runs(&self.runs).into_iter().reduce(f64::max),
+            false => self.figure(figure),
+        }
+    }
+
+    /// The longest downtime of any run, up to the end of that run.
+    pub(crate) fn downtime_s(&self) -> Option<f64> {
+        self.values(Run::stop_max_s).into_iter().reduce(f64::max)
+    }
+
+    /// Whether calls had stopped at the end of any run.
+    pub(crate) fn ends_stopped(&self) -> bool {
+        self.runs.iter().any(|run| run.ends_stopped())
+    }
+
+    /// The longest catch-up of any run. Infinite if a run ended first, and None if no follower had to catch up.
+    pub(crate) fn catch_up_s(&self) -> Option<f64> {
+        let catch_ups = self.runs.iter().flat_map(|run| &run.catch_ups);
+        catch_ups.map(|catch_up| catch_up.drained_s.unwrap_or(f64::INFINITY)).reduce(f64::max)
     }
 
     /// Combines the values of the runs in which a figure is known, usually to their median.

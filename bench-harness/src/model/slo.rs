@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::figures::{Better, Figure, Limit, Series};
+use super::figures::{Better, Figure, LOST_WRITES, Limit, Series};
 use super::plan::{Load, Plan};
 use super::units::text;
 
@@ -47,6 +47,10 @@ impl Slo {
             return Err(format!(
                 "--slo {self}: only emulated quorums takes a rate as a goal: use --fail-if for it"
             ));
+        }
+        // A goal judges no outage, so every quorum would meet this one, whatever the table of failures shows.
+        if limits.iter().any(|limit| limit.figure == LOST_WRITES) {
+            return Err(format!("--slo {self}: lost writes are no goal: use --fail-if for them"));
         }
         match limits.iter().find(|limit| {
             !plan.cases.iter().any(|case| limit.applies_to(case, plan) && limit.is_measured_in(case))

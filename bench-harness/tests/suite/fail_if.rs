@@ -6,7 +6,10 @@ use std::time::Duration;
 use bench_harness::analysis::fail_if::{check, check_plan};
 use bench_harness::model::figures::{LAG_P99, WRITE_P99};
 use bench_harness::model::plan::{Arrivals, Spacing};
-use bench_harness::model::report::{LagSample, LeaderSeen, Report};
+use bench_harness::model::report::{Distribution, LagSample, LeaderSeen, Report, Run, Stop};
+use bench_harness::model::slo::Slo;
+use bench_harness::views::{brief, page, terminal};
+use hdrhistogram::Histogram;
 
 /// Three equal runs of one second at this rate, each with so many writes. No write or lag takes over 10 ms.
 fn report(per_second: f64, writes: u64) -> Report {
@@ -75,4 +78,112 @@ fn a_run_that_was_interrupted_or_lacks_most_planned_values_has_no_percentile() {
     let mut run = report(1_000.0, 972).runs.remove(0);
     run.interrupted = true;
     assert_eq!(WRITE_P99.known(&run), None);
+}
+
+fn stored(name: &str) -> Report {
+    Report::load(format!("{}/tests/stored/kinds/{name}.json", env!("CARGO_MANIFEST_DIR")).as_ref()).unwrap()
+}
+
+/// The last line of standard output, after the condition. The page must have it, too.
+fn verdict(condition: &str, report: &Report) -> String {
+    let (conditions, mut report) = ([condition.parse().unwrap()], report.clone());
+    check_plan(&conditions, &report.plan).unwrap();
+    let has_failed = check(&conditions, &mut report).is_err();
+    let screen = terminal::render(&brief(&report, false), usize::MAX);
+    let verdict = screen.rsplit_once(&format!("--fail-if '{condition}' ")).expect(&screen).1.trim_end();
+    assert_eq!(has_failed, verdict.starts_with("FAILED"), "{verdict}");
+    let page = page(&report).replace('\u{a0}', " ").replace("&#39;", "'").replace("&gt;", ">");
+    assert!(page.contains(verdict), "{verdict}");
+    verdict.to_owned()
+}
+
+/// All writes take 1 ms at n = 1, and 2 ms at n = 2. But in one of five runs of n = 1, a tenth of them take 1.2 s.
+fn with_one_stall() -> Report {
+    let mut report = stored("quorum-all");
+    for run in &mut report.runs {
+        let mut times_us = Histogram::new(3).unwrap();
+        times_us.record_n(if run.case.quorum == 2 { 2_000 } else { 1_000 }, 1_800).unwrap();
+        if (run.case.quorum, run.repeat) == (1, 1) {
+            times_us.record_n(1_200_000, 200).unwrap();
+        }
+        run.writes.latency_us = Distribution::of(&times_us);
+    }
+    report
+}
+
+#[test]
+fn a_verdict_shows_the_figure_of_the_table_if_that_is_worse() {
+    let report = with_one_stall();
+    for metric in ["p99", "max"] {
+        assert_eq!(
+            verdict(&format!("{metric}>700ms"), &report),
+            format!(
+                "passed: 2.00 ms in the median run (worst: n = 2). \
+                 In the table: 1.20 s (n = 1), which 'table:{metric}>700ms' tests."
+            )
+        );
+    }
+    assert_eq!(verdict("median>700ms", &report), "passed: 2.00 ms (worst: n = 2).");
+}
+
+#[test]
+fn a_condition_on_the_table_judges_the_tail_of_all_runs() {
+    let mut report = with_one_stall();
+    assert_eq!(verdict("table:p99>700ms", &report), "FAILED: 1.20 s (worst: n = 1).");
+    assert_eq!(verdict("table:p99>2s", &report), "passed: 1.20 s (worst: n = 1).");
+    report.runs[0].writes.refused = 1_000;
+    assert!(verdict("table:p99>2s", &report).starts_with("FAILED: too many calls failed"));
+}
+
+#[test]
+fn the_table_has_the_downtime_and_the_catch_up_of_the_worst_run() {
+    let mut report = stored("catch-up");
+    report.runs = [1, 2, 3].map(|repeat| Run { repeat, ..report.runs[0].clone() }).into();
+    report.runs[1].stops = Some(vec![Stop { t_s: 2.0, duration_s: 1.2, ended: true }]);
+    report.runs[2].catch_ups[0].drained_s = Some(1.2);
+    for (metric, median) in [("downtime", "14.0 ms"), ("catch-up", "400 ms")] {
+        assert_eq!(
+            verdict(&format!("{metric}>1s"), &report),
+            format!("passed: {median}. In the table: 1.20 s, which 'table:{metric}>1s' tests.")
+        );
+        assert_eq!(verdict(&format!("table:{metric}>1s"), &report), "FAILED: 1.20 s.");
+    }
+}
+
+#[test]
+fn a_limit_on_the_downtime_says_what_the_table_of_failures_has() {
+    let report = stored("outages");
+    let said = verdict("downtime>1m", &report);
+    assert!(
+        said.starts_with("passed") && said.contains("In the table: no writes until the run ended"),
+        "{said}"
+    );
+    assert!(verdict("table:downtime>1m", &report).starts_with("FAILED"));
+}
+
+#[test]
+fn a_verdict_on_a_running_cluster_names_the_quorum_that_it_judges() {
+    let said = verdict("median>1s", &stored("connect"));
+    assert!(said.ends_with(" at the cluster's n = 2."), "{said}");
+}
+
+#[test]
+fn lost_writes_are_those_of_the_worst_run_with_a_lost_disk() {
+    let mut report = stored("outages");
+    let lossy = report.runs.iter().find(|run| run.disk_loss().is_some_and(|loss| loss.lost_writes > 0));
+    let mut lucky = lossy.unwrap().clone();
+    lucky.verified.as_mut().unwrap().disk_loss.as_mut().unwrap().lost_writes = 1;
+    report.runs.extend([2, 3].map(|repeat| Run { repeat, ..lucky.clone() }));
+    assert_eq!(verdict("lost-writes>0", &report), "FAILED: 972 (worst: n = 1, leader's disk lost).");
+    assert!(verdict("lost_writes>972", &report).starts_with("passed"));
+    assert_eq!(verdict("lost-writes>0", &stored("catch-up")), "passed: 0.");
+}
+
+#[test]
+fn a_limit_on_lost_writes_is_refused_where_it_would_judge_nothing() {
+    for name in ["versus", "styles"] {
+        assert!(check_plan(&["lost-writes>0".parse().unwrap()], &stored(name).plan).is_err(), "{name}");
+    }
+    let goal: Slo = "lost-writes=0".parse().unwrap();
+    assert!(goal.check(&stored("outages").plan).unwrap_err().contains("--fail-if"));
 }

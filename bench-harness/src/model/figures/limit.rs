@@ -5,10 +5,10 @@
 use quorate_protocol::Durability;
 
 use super::{
-    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, READS_PER_S, RECOVERY, STOPPED, SYNCS, Series, Source,
-    Unit, greatest,
+    CATCH_UP, ENDLESS, FAILOVER, Figure, GOODPUT, LOST_WRITES, READS_PER_S, RECOVERY, STOPPED, SYNCS, Series,
+    Source, Unit, greatest,
 };
-use crate::model::plan::{Arrivals, Case, Fault, Load, Plan};
+use crate::model::plan::{Arrivals, Case, Fault, Load, Plan, System};
 use crate::model::report::{Calls, Follower, Percentile, Run};
 use crate::model::units::{format_duration, parse_bytes, parse_duration, parse_number, parse_percent};
 
@@ -58,6 +58,9 @@ impl Limit {
     /// Whether this case of the plan is judged. As in the table of `quorums`, an emulated topology has one case for
     /// times, one at full load for rates, and others for faults.
     pub fn applies_to(&self, case: &Case, plan: &Plan) -> bool {
+        if self.figure == LOST_WRITES {
+            return true;
+        }
         if case.outage.is_some() {
             return false;
         }
@@ -86,6 +89,9 @@ impl Limit {
             Source::Percentile(Series::Lag, _) => has_followers,
             Source::Percentile(Series::Visible, _) => has_followers && case.probes_per_second > 0,
             _ if self.figure == SYNCS => case.durability == Durability::Fsync,
+            _ if self.figure == LOST_WRITES => {
+                !matches!(case.system, System::Peer(_) | System::ReplicationModel(_))
+            }
             _ if self.is_of_faults() => self.figure == STOPPED || self.has_its_fault(case),
             _ => self.calls_needed(&case.load).is_finite(),
         }
@@ -122,6 +128,9 @@ impl Limit {
             }
             _ if self.figure == CATCH_UP => "no follower catches up: choose --scenario catch-up",
             _ if self.figure == SYNCS => "the nodes do not sync",
+            _ if self.figure == LOST_WRITES => {
+                "the harness counts them only where it reads the replicas of Quorate"
+            }
             _ => "no complete run has measured it",
         }
     }

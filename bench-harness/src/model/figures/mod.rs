@@ -66,6 +66,10 @@ pub const UNKNOWN: Figure =
     Figure::failures("unknown", "outcome unknown", |run| run.all_calls().map(|calls| calls.unknown).sum());
 pub const UNSENT: Figure = Figure::failures("unsent", "not sent", Run::unsent);
 pub const FAILED: Figure = Figure::failures("failed", "failed", Run::failed);
+/// A key that has lost writes against the promise of its quorum counts once, so the figure is then a lower bound.
+pub const LOST_WRITES: Figure = Figure::new("lost_writes", "lost writes", Unit::FailedCalls, |run| {
+    Some((run.verified.as_ref()?.lost + run.disk_loss().map_or(0, |loss| loss.lost_writes)) as f64)
+});
 pub const DISK_BYTES: Figure =
     Figure::new("leader_disk_bytes_per_write", "disk bytes per write", Unit::Bytes, |run| {
         working_leader(run)?.disk_bytes_per_write
@@ -263,6 +267,7 @@ impl Figure {
     /// The value of a case, from those of its repeats: their median, unless that would hide one bad run.
     pub fn of_repeats(&self, values: &[f64]) -> Option<f64> {
         match self.unit {
+            _ if *self == LOST_WRITES => values.iter().copied().reduce(f64::max),
             Unit::FailedCalls if !values.is_empty() => Some(values.iter().sum()),
             Unit::Share if !values.is_empty() => Some(values.iter().sum::<f64>() / values.len() as f64),
             _ if values.contains(&ENDLESS) => Some(ENDLESS),

@@ -8,7 +8,7 @@ use super::{Figure, Series, Unit};
 use crate::model::units::{listed, text};
 
 /// The short names, apart from those of percentiles.
-const SHORT_NAMES: [(&str, Figure); 17] = [
+const SHORT_NAMES: [(&str, Figure); 18] = [
     ("writes/s", super::WRITES_PER_S),
     ("reads/s", super::READS_PER_S),
     ("lag", super::LAG_P99),
@@ -18,6 +18,7 @@ const SHORT_NAMES: [(&str, Figure); 17] = [
     ("goodput", super::GOODPUT),
     ("recovery", super::RECOVERY),
     ("catch-up", super::CATCH_UP),
+    ("lost-writes", super::LOST_WRITES),
     ("cpu", super::CPU_TIME),
     ("disk", super::DISK_BYTES),
     ("syncs", super::SYNCS),
