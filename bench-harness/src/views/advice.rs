@@ -14,7 +14,7 @@ use crate::analysis::rows::Row;
 use crate::analysis::waits::Wait;
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, System};
-use crate::model::report::{Follower, PeerDescription, Report, Run};
+use crate::model::report::{Follower, PeerDescription, Report, Run, State};
 use crate::model::statistics::Spread;
 use crate::model::units::{counted, listed, us, without_writes};
 
@@ -89,7 +89,10 @@ fn safest<'r>(report: &Report, rows: &'r [AnswerRow]) -> Option<&'r AnswerRow> {
     let is_one_choice = Question::of(report) == Question::Quorums
         || (Question::of(report) == Question::Receipts && has_one_size);
     let decides = is_one_choice && report.plan.slo.is_none() && rows.iter().all(AnswerRow::fits);
-    rows.iter().min_by_key(|row| (Reverse(row.merit()), row.replicas)).filter(|_| decides)
+    if !decides || report.state != State::Complete {
+        return None;
+    }
+    rows.iter().min_by_key(|row| (Reverse(row.merit()), row.replicas))
 }
 
 /// Which quorums of a section meet the goal or sustain the load, and which of them to take.
@@ -103,6 +106,7 @@ fn verdict(report: &Report, section: &[AnswerRow]) -> String {
     let Some(best) = section.iter().find(|row| row.recommended) else {
         return match section {
             [.., last] if last.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again: the cluster lost its leader meanwhile.".to_owned(),
+            _ if report.state != State::Complete => "no n is recommended, as the report is incomplete.".to_owned(),
             [only] if only.fits() => format!("the cluster {verb}s {what} at n = {}.", only.quorum),
             [only] => format!("the cluster does not {verb} {what} at n = {}.", only.quorum),
             [first, ..] if first.sustained.is_none() && Question::of(report) == Question::Receipts => "measure again with a lower --rate: the cluster is too slow at its own n to show a smaller one.".to_owned(),

@@ -10,7 +10,7 @@ use crate::model::figures::{
     GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERED, RECOVERY, WRITE_P50, WRITES_PER_S,
 };
 use crate::model::plan::{Arrivals, PeerKind, System};
-use crate::model::report::{Report, Run};
+use crate::model::report::{Report, Run, State};
 use crate::model::statistics::Spread;
 use crate::model::units::{listed, show_seconds};
 use crate::run::slo;
@@ -46,11 +46,19 @@ pub(super) fn sentences(report: &Report) -> Vec<String> {
         }
         Question::Builds => vec![builds::sentence(report, &groups)],
         Question::Scale => scale::sentences(&lines(report)),
+        // The best model for a need may be one that was not measured.
+        Question::Models if report.state != State::Complete => Vec::new(),
         Question::Models => models::conclusion(&columns(report)),
     };
     let slowness =
         groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| slowness(group, line)));
     slowness.chain(repairs(&groups)).chain(answer).collect()
+}
+
+/// Whether the main table shows what faults did.
+pub(super) fn is_about_faults(report: &Report) -> bool {
+    matches!(Question::of(report), Question::Speed | Question::Quorums)
+        && report.runs.iter().all(|run| !run.case.faults.is_empty())
 }
 
 /// The main figures in words, for a reader who has no table beside them.
@@ -60,9 +68,7 @@ pub(super) fn main_figures(report: &Report) -> Vec<String> {
         format!("With the fault at {}: {}.", line.name, faults::measured_effects(&line.row))
     };
     match Question::of(report) {
-        Question::Speed | Question::Quorums if report.runs.iter().all(|run| !run.case.faults.is_empty()) => {
-            advice::lines(&groups).map(effect).collect()
-        }
+        _ if is_about_faults(report) => advice::lines(&groups).map(effect).collect(),
         Question::Speed => groups.iter().filter_map(speed).collect(),
         Question::Quorums | Question::Receipts => advice::latency(report).into_iter().collect(),
         _ => Vec::new(),

@@ -29,13 +29,16 @@ fn action_in_words(run: &Run, t_s: f64, what: &str) -> String {
 
 /// The case of a row without the planned faults that happened in none of its runs.
 pub(in crate::views) fn as_it_ran(row: &Row<'_>) -> Case {
-    // A plan may name a node by its role, but an event has its number.
-    let of_any_node = |action: &Action| action.of_nodes(|_| FaultTarget::Leader);
     let actions = row.runs.iter().flat_map(|run| &run.events).filter_map(|event| event.action());
     let happened: Vec<_> = actions.map(|action| of_any_node(&action)).collect();
     let mut case = row.case.clone();
     case.faults.retain(|fault| happened.contains(&of_any_node(&fault.action)));
     case
+}
+
+/// Makes a planned action comparable with an event. A plan may name a node by its role, but an event has its number.
+fn of_any_node(action: &Action) -> Action {
+    action.of_nodes(|_| FaultTarget::Leader)
 }
 
 /// The faults of the cases in a chart. A fault that only some of them had names these cases.
@@ -71,7 +74,15 @@ fn of_run(run: &Run) -> impl Iterator<Item = (String, Range<f64>)> {
                 .find(|later| later.action().is_some_and(|later| is_ended_by(&fault, &later)))
                 .map_or(run.duration_s, |end| end.t_s),
         };
-        Some((action_in_words(run, event.t_s, &event.what), event.t_s..end_s))
+        // Another node may lead in each run, so only the words of the plan let the cases share a label.
+        let planned = run.case.faults.get(position).map(|fault| &fault.action);
+        let words = match planned.zip(event.action()) {
+            Some((planned, action)) if of_any_node(planned) == of_any_node(&action) => {
+                planned.in_words(FaultTarget::in_words)
+            }
+            _ => action_in_words(run, event.t_s, &event.what),
+        };
+        Some((words, event.t_s..end_s))
     })
 }
 

@@ -17,9 +17,21 @@ pub fn page(report: &Report) -> String {
     let (mut document, rows) = (Document::default(), rows(report));
     let (title, rest) = title_and_rest(report);
     document.add(Block::Warnings(remarks::alarms(report)));
-    rest.into_iter().for_each(|text| document.add(Block::Lead(text)));
-    document.list(fail_if::verdicts(report));
-    document.note([vec![caption(report)], caveats(report, usize::MAX)].concat().join(" "));
+    let conditions_note = [vec![caption(report)], caveats(report, usize::MAX)].concat().join(" ");
+    let answer = |document: &mut Document| {
+        rest.into_iter().for_each(|text| document.add(Block::Lead(text)));
+        document.list(fail_if::verdicts(report));
+    };
+    // The effects of faults are too many figures for sentences, and no chart has them all.
+    let opens_with_table = headline::is_about_faults(report);
+    if opens_with_table {
+        document.note(conditions_note);
+        summary::table(&mut document, report);
+        answer(&mut document);
+    } else {
+        answer(&mut document);
+        document.note(conditions_note);
+    }
     faults::cost_beside_benefit(&mut document, report);
     let opening = charts::opening(report);
     let mut topics = charts::by_topic(report);
@@ -27,7 +39,9 @@ pub fn page(report: &Report) -> String {
         figures.retain(|figure| !opening.contains(figure));
     }
     document.add(Block::Charts(opening));
-    summary::table(&mut document, report);
+    if !opens_with_table {
+        summary::table(&mut document, report);
+    }
     summary::notes(report).into_iter().for_each(|note| document.note(note));
 
     document.fold("All cases", |part| details::write(part, report, &rows));
@@ -49,12 +63,18 @@ pub fn headline_chart_svg(report: &Report) -> String {
 /// Divides the answer. The title has the first sentence of each of its main parts.
 fn title_and_rest(report: &Report) -> (String, Vec<String>) {
     let question = Question::of(report);
-    let figures = headline::main_figures(report);
+    let mut figures = headline::main_figures(report);
+    // A title with the figures of one of several rows would seem to speak for all.
+    let has_several = figures.len() > 1;
+    if has_several && headline::is_about_faults(report) {
+        figures.clear();
+    }
     let mut parts = [headline::sentences(report), figures.clone()].concat();
     let main_parts = match question {
         Question::Quorums | Question::Receipts => [Some(advice::choice(report)), figures.first().cloned()],
         // Each need has its own best model, and a title would favour one.
         Question::Models => [None, None],
+        _ if has_several => [None, None],
         _ => [figures.first().or(parts.first()).cloned(), None],
     };
     let mut title = Vec::new();

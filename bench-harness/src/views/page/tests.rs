@@ -210,6 +210,11 @@ function check({{ contentDocument: page }}) {{
     first: page.querySelector('h1').getBoundingClientRect().bottom,
     clipped: [...page.querySelectorAll('.scroll:not(.wide)')]
       .filter(table => table.scrollWidth > table.clientWidth).map(table => table.innerText).join(' '),
+    broken: [...page.querySelectorAll('tbody th')].filter(name => {{
+      const text = page.createRange();
+      text.selectNodeContents(name);
+      return /^n = \\d$/.test(name.textContent) && text.getClientRects().length > 1;
+    }}).length,
     pictures: pictures.length,
     letters: Math.min(...letters),
     outside: outside.map(text => text.textContent).join(' '),
@@ -298,6 +303,7 @@ fn on_a_phone_and_a_laptop_nothing_is_too_wide_or_too_small() {
         for (seen, (_, height)) in seen.iter().zip(SCREENS) {
             assert_eq!(seen["width"], seen["screen"], "the page is as wide as the screen: {seen}");
             assert_eq!(seen["clipped"], "", "only wide tables scroll: {seen}");
+            assert_eq!(seen["broken"], 0, "the name of a quorum has one line: {seen}");
             assert_eq!(seen["pictures"], count_of(&page, "role=\"img\""), "{seen}");
             assert!(seen["letters"].as_f64().unwrap() >= LETTERS_MIN, "{seen}");
             assert_eq!(seen["outside"], "", "letters outside of their picture: {seen}");
