@@ -31,7 +31,7 @@ def figures(reports: Mapping[str, Report]) -> dict[str, str]:
 def claims(reports: Mapping[str, Report]) -> dict[str, bool]:
     """What the prose says without a figure, and whether the reports agree."""
     one, two, three = (quorums.outages(reports)[quorum] for quorum in quorums.QUORUMS)
-    disk = "leader's disk lost"
+    disk = "lost writes: leader's disk"
     return {
         "n = 2 is recommended": "Use n = 2 of 3" in reports["quorums"].markdown,
         "n = 1 loses writes with the leader's disk": number(one[disk]) > 0,

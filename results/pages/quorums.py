@@ -14,11 +14,11 @@ def topology(report: Report, place: str) -> Section:
 
 
 def outages(reports: Mapping[str, Report]) -> Section:
-    """The last table of `bench-harness quorums`: what failures do at each n."""
-    for report in reports.values():
-        if "\nFailures with" in report.summary:
-            return report.table("^Failures with")[""]
-    raise ReportError("no report has the table of failures at each n")
+    """The last table of `bench-harness quorums`, from the newest report that has it: what failures do at each n."""
+    with_table = [report for report in reports.values() if "\nFailures with" in report.summary]
+    if not with_table:
+        raise ReportError("no report has the table of failures at each n")
+    return max(with_table, key=lambda report: report.data["environment"]["time"]).table("^Failures with")[""]
 
 
 def load(report: Report) -> str:

@@ -11,6 +11,9 @@ ROOT = Path(__file__).resolve().parents[2]
 STORED = ROOT / "results/reference"
 README, RESULTS = ROOT / "README.md", ROOT / "docs/results.md"
 
+# docs/results.md takes nothing from these runs, so they may be of another commit than those that it describes.
+ONLY_FOR_README = ("readme", "failures")
+
 
 def reports() -> dict[str, Report]:
     return {
@@ -19,16 +22,20 @@ def reports() -> dict[str, Report]:
     }
 
 
+def behind_results(reports: Mapping[str, Report]) -> dict[str, Report]:
+    return {name: report for name, report in reports.items() if name not in ONLY_FOR_README}
+
+
 def pages(reports: Mapping[str, Report]) -> dict[Path, str]:
     """The text that each page should have."""
     return {
         README: markdown.filled(README, headline=readme.headline(reports["versus"]), outages=readme.outages(reports)),
-        RESULTS: markdown.filled(RESULTS, results=results.page(reports)),
+        RESULTS: markdown.filled(RESULTS, results=results.page(behind_results(reports))),
     }
 
 
 def mismatches(reports: Mapping[str, Report]) -> list[str]:
-    prose = opening.mismatches(RESULTS.read_text(encoding="utf-8"), reports)
+    prose = opening.mismatches(RESULTS.read_text(encoding="utf-8"), behind_results(reports))
     return [f"the opening of docs/results.md: {mismatch}" for mismatch in prose] + [
         f"a generated part of {page.name} is out of date: run `results/check --write`"
         for page, text in pages(reports).items()

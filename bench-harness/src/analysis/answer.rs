@@ -24,7 +24,7 @@ use crate::model::figures::{
 };
 use crate::model::grouping::group_by;
 use crate::model::plan::{Arrivals, Case, Plan, System};
-use crate::model::report::Report;
+use crate::model::report::{Report, State};
 use crate::model::slo::Slo;
 use crate::model::statistics::median;
 use crate::model::units::{rounded, three_digits};
@@ -86,7 +86,7 @@ pub(crate) struct AnswerRow {
     /// The same, apart from limits on what a fault does.
     #[serde(skip)]
     pub(crate) keeps_goal_without_faults: Option<bool>,
-    /// Whether this is the quorum to take in its section.
+    /// Whether this is the quorum to take in its section. False in an incomplete report, which may lack a better one.
     pub(crate) recommended: bool,
     /// The node that led.
     pub(crate) leader: Option<u8>,
@@ -123,6 +123,22 @@ pub(crate) struct AnswerRow {
     pub(crate) leader_down_s: Option<f64>,
     /// The most acknowledged writes that a run lost with its disks. None if no disk was destroyed.
     pub(crate) lost_writes: Option<u64>,
+    /// The same with the disks of the leader and its nearest follower. None if that outage was not measured.
+    pub(crate) two_disks_lost_writes: Option<u64>,
+    /// The median write under the new leader in the worst run, in microseconds. None if writes did not go on.
+    pub(crate) leader_down_p50_us: Option<f64>,
+    /// Whether writes stopped without the nearest follower. None if that outage was not measured.
+    pub(crate) follower_down_writes_stop: Option<bool>,
+    /// Whether writes stopped without the leader. None if that outage was not measured.
+    pub(crate) leader_down_writes_stop: Option<bool>,
+    /// The longest downtime of any run in seconds, whatever the fault. None if the load had no faults.
+    pub(crate) downtime_s: Option<f64>,
+    /// False if a run ended before calls succeeded again.
+    pub(crate) downtime_ended: Option<bool>,
+    /// The longest catch-up of any run in seconds. None unless `caught_up` is true.
+    pub(crate) catch_up_s: Option<f64>,
+    /// Whether the followers caught up in each run. None if none had to.
+    pub(crate) caught_up: Option<bool>,
 }
 
 impl AnswerRow {
@@ -281,7 +297,7 @@ pub(crate) fn rows(report: &Report) -> Vec<AnswerRow> {
         rows.chunk_by_mut(|one, next| one.section == next.section).filter(|section| section.len() > 1)
     {
         if let Some(best) = section.iter_mut().filter(|row| row.fits()).max_by_key(|row| row.merit()) {
-            best.recommended = true;
+            best.recommended = report.state == State::Complete;
         }
         for at in 0..section.len() {
             // Without its fastest follower, a write waits for the copy that the next quorum waits for now.
@@ -370,6 +386,8 @@ impl<'a> Quorum<'a> {
         let (quorum, row) = (self.settings.quorum, self.with_usual_load(usual));
         let base = AnswerRow::new(&self.settings, quorum, self.section.clone(), row);
         let healthy = row.filter(|row| row.case.faults.is_empty());
+        let with_faults = row.filter(|row| !row.case.faults.is_empty());
+        let catch_up_s = with_faults.and_then(Row::catch_up_s);
         let sustained = healthy.map(|row| !row.often(|run| !run.keeps_up() || !waits::keep_up(quorum, run)));
         let goal = plan.slo.as_ref().filter(|_| row.is_some());
         let keeps = |goal: &Slo| sustained != Some(false) && goal.is_met(|limit| self.worst(limit, plan));
@@ -388,6 +406,14 @@ impl<'a> Quorum<'a> {
             follower_down_p50_us: outages.follower_down_p50_us().filter(|us| us.is_finite()).map(rounded),
             leader_down_s: outages.leader_down_s().filter(|seconds| seconds.is_finite()),
             lost_writes: outages.leader_disk_lost.or(row).and_then(Row::lost_writes),
+            two_disks_lost_writes: outages.two_disks_lost.and_then(Row::lost_writes),
+            leader_down_p50_us: outages.leader_down_p50_us().map(rounded),
+            follower_down_writes_stop: outages.follower_down.map(Row::ends_stopped),
+            leader_down_writes_stop: outages.leader_down.map(Row::ends_stopped),
+            downtime_s: with_faults.and_then(Row::downtime_s).map(rounded),
+            downtime_ended: with_faults.map(|row| !row.ends_stopped()),
+            catch_up_s: catch_up_s.filter(|seconds| seconds.is_finite()).map(rounded),
+            caught_up: catch_up_s.map(f64::is_finite),
             highest_per_second: self.highest(usual).and_then(|row| row.figure(&WRITES_PER_S)).map(rounded),
             stops,
             writes_stopped_s: stop.map(|stop| stop.seconds),
@@ -572,7 +598,7 @@ mod tests {
         let read: serde_json::Value = serde_json::from_str(&json).unwrap();
         let page = include_str!("../../../docs/report-format.md");
         let row = read["answer"]["quorums"][1].as_object().unwrap();
-        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (38, &2.into(), &"fsync".into()));
+        assert_eq!((row.len(), &row["quorum"], &row["durability"]), (46, &2.into(), &"fsync".into()));
         for name in row.keys() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

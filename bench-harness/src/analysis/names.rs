@@ -47,6 +47,7 @@ pub(crate) fn of_cases(plan: &Plan) -> Vec<String> {
     let name = |(case, settings): (&Case, String)| {
         let quorum = if case.receipts { "every n".to_owned() } else { format!("n = {}", case.quorum) };
         let details = match (case.outage, case.faults.first()) {
+            (Some(_), _) if case.destroyed_disks() == 2 => "two disks lost".to_owned(),
             (Some(outage), _) => outage.to_string(),
             _ if case.place.is_empty() => settings,
             (None, Some(fault)) => {

@@ -3,28 +3,35 @@
 use super::rows::Row;
 use crate::model::figures::{STOPPED, WRITE_P50};
 use crate::model::plan::{Case, Outage};
+use crate::model::report::Run;
+use crate::model::statistics::median;
 
 /// The runs of one quorum in the outages. A field is None if that outage was not measured.
 pub(crate) struct Outages<'r, 'a> {
     pub(crate) follower_down: Option<&'r Row<'a>>,
     pub(crate) leader_down: Option<&'r Row<'a>>,
     pub(crate) leader_disk_lost: Option<&'r Row<'a>>,
+    pub(crate) two_disks_lost: Option<&'r Row<'a>>,
 }
 
 impl<'r, 'a> Outages<'r, 'a> {
     /// Finds the outages that belong to the quorum and the topology of a case.
     pub(crate) fn of(usual: &Case, rows: &'r [Row<'a>]) -> Self {
-        let find = |outage| {
-            let key = (Some(outage), usual.quorum, &usual.place);
-            // An interrupted run may end before its fault, or before the failover.
-            rows.iter().find(|row| {
-                (row.case.outage, row.case.quorum, &row.case.place) == key && !row.runs[0].interrupted
+        let find = |outage, disks| {
+            rows.iter().find(|Row { case, runs, .. }| {
+                let is_this_outage = case.outage == Some(outage) && case.destroyed_disks() == disks;
+                // An interrupted run may end before its fault, or before the failover.
+                is_this_outage
+                    && case.quorum == usual.quorum
+                    && case.place == usual.place
+                    && !runs[0].interrupted
             })
         };
         Self {
-            follower_down: find(Outage::FollowerDown),
-            leader_down: find(Outage::LeaderDown),
-            leader_disk_lost: find(Outage::LeaderDiskLost),
+            follower_down: find(Outage::FollowerDown, 0),
+            leader_down: find(Outage::LeaderDown, 0),
+            leader_disk_lost: find(Outage::LeaderDiskLost, 1),
+            two_disks_lost: find(Outage::LeaderDiskLost, 2),
         }
     }
 
@@ -32,12 +39,33 @@ impl<'r, 'a> Outages<'r, 'a> {
     pub(crate) fn follower_down_p50_us(&self) -> Option<f64> {
         let row = self.follower_down?;
         // The writes that still wait at the end succeed once the follower is back, so they have a latency, too.
-        let has_stopped = row.runs.iter().any(|run| run.ends_stopped());
-        if has_stopped { Some(f64::INFINITY) } else { row.median(|run| WRITE_P50.of_at_least(1, run)) }
+        if row.ends_stopped() { Some(f64::INFINITY) } else { row.median(|run| WRITE_P50.of_at_least(1, run)) }
     }
 
     /// The longest downtime after the leader was killed. Infinite if writes did not go on in some run.
     pub(crate) fn leader_down_s(&self) -> Option<f64> {
-        STOPPED.of_runs(&self.leader_down?.runs).into_iter().reduce(f64::max)
+        self.leader_down?.in_summary(&STOPPED)
     }
+
+    /// The median write under the new leader. It depends on which node was elected, so the worst run counts. None
+    /// unless each run shows it.
+    pub(crate) fn leader_down_p50_us(&self) -> Option<f64> {
+        let mut of_runs = self.leader_down?.runs.iter().map(|run| p50_after_failover_us(run));
+        of_runs.try_fold(0.0, |worst, us| Some(us?.max(worst)))
+    }
+}
+
+/// The median write in the seconds that began after the longest stop. None if there is no such second.
+fn p50_after_failover_us(run: &Run) -> Option<f64> {
+    if run.ends_stopped() {
+        return None;
+    }
+    let longest = run.stops.iter().flatten().max_by(|one, other| one.duration_s.total_cmp(&other.duration_s));
+    let resumed_s = longest.map_or(run.effects.first()?.t_s, |stop| stop.t_s + stop.duration_s);
+    if run.case.load.reads > 0.0 {
+        // A second has one median for reads and writes. That of all writes is close if few of them met the stop.
+        return if resumed_s < run.duration_s / 3.0 { WRITE_P50.of_at_least(1, run) } else { None };
+    }
+    let later = run.seconds.iter().skip(resumed_s.ceil() as usize).filter(|second| second.writes > 0);
+    median(&Vec::from_iter(later.map(|second| second.p50_us as f64)))
 }

@@ -18,7 +18,7 @@ use crate::model::units::rounded;
 type Column<T> = (&'static str, fn(&T) -> String);
 
 /// The columns of the summary table. Each has the name of its field in the JSON file.
-const QUORUM: [Column<AnswerRow>; 38] = [
+const QUORUM: [Column<AnswerRow>; 46] = [
     ("quorum", |row| row.quorum.to_string()),
     ("replicas", |row| row.replicas.to_string()),
     ("durability", |row| row.durability.clone()),
@@ -57,6 +57,14 @@ const QUORUM: [Column<AnswerRow>; 38] = [
     ("follower_down_p50_us", |row| optional(row.follower_down_p50_us)),
     ("leader_down_s", |row| optional(row.leader_down_s)),
     ("lost_writes", |row| optional(row.lost_writes)),
+    ("two_disks_lost_writes", |row| optional(row.two_disks_lost_writes)),
+    ("leader_down_p50_us", |row| optional(row.leader_down_p50_us)),
+    ("follower_down_writes_stop", |row| optional(row.follower_down_writes_stop)),
+    ("leader_down_writes_stop", |row| optional(row.leader_down_writes_stop)),
+    ("downtime_s", |row| optional(row.downtime_s)),
+    ("downtime_ended", |row| optional(row.downtime_ended)),
+    ("catch_up_s", |row| optional(row.catch_up_s)),
+    ("caught_up", |row| optional(row.caught_up)),
 ];
 
 const CASE: [Column<Run>; 4] = [

@@ -5,10 +5,12 @@ use super::overview::{Column, cell};
 use crate::analysis::answer;
 use crate::analysis::outages::Outages;
 use crate::analysis::rows::{Row, rows};
-use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, READ_P99, WRITE_P50, WRITE_P99};
-use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Outage};
-use crate::model::report::{Report, Run};
-use crate::model::units::{show_count, show_seconds, show_share, us, without_writes};
+use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, LOST_WRITES, READ_P99, WRITE_P50, WRITE_P99};
+use crate::model::plan::{CUT_BEFORE_DISK_LOSS, Case, Outage};
+use crate::model::report::Report;
+use crate::model::units::{NOT_MEASURED, show_count, show_seconds, show_share, us, without_writes};
+
+const WRITES_STOP: &str = "writes stop";
 
 enum Cell {
     /// A formatted number with its unit.
@@ -63,28 +65,26 @@ pub(super) fn tail(row: &Row<'_>, figure: &Figure) -> Option<String> {
 }
 
 fn downtime(row: &Row<'_>) -> Option<String> {
-    let longest = without_writes(row.values(Run::stop_max_s).into_iter().reduce(f64::max)?);
-    Some(if row.runs.iter().any(|run| run.ends_stopped()) { format!("over {longest}") } else { longest })
+    let longest = without_writes(row.downtime_s()?);
+    Some(if row.ends_stopped() { format!("over {longest}") } else { longest })
 }
 
 /// None if the harness sees no followers.
 fn catch_up(row: &Row<'_>) -> Option<Cell> {
     row.figure(&LAG_MAX)?;
-    let times: Option<Vec<_>> =
-        row.runs.iter().flat_map(|run| &run.catch_ups).map(|catch_up| catch_up.drained_s).collect();
     let has_ended = row.runs.iter().all(|run| run.effects.last().is_none_or(|effect| effect.is_end()));
-    Some(match times.map(|times| times.into_iter().reduce(f64::max)) {
-        None => Cell::Remark("unfinished".to_owned()),
-        Some(Some(seconds)) => Cell::Number(CATCH_UP.show(seconds)),
-        Some(None) if has_ended => Cell::Remark("not needed".to_owned()),
-        Some(None) => Cell::Remark("fault ongoing".to_owned()),
+    Some(match row.catch_up_s() {
+        Some(f64::INFINITY) => Cell::Remark("unfinished".to_owned()),
+        Some(seconds) => Cell::Number(CATCH_UP.show(seconds)),
+        None if has_ended => Cell::Remark("not needed".to_owned()),
+        None => Cell::Remark("fault ongoing".to_owned()),
     })
 }
 
 fn lost_writes(row: &Row<'_>) -> Cell {
     let lacks_writes = row.runs.iter().flat_map(|run| &run.verified).any(|verified| verified.lost > 0);
     match row.lost_writes() {
-        _ if lacks_writes => Cell::Number(row.verified()),
+        _ if lacks_writes => Cell::Number(format!("{} LOST", row.shown(&LOST_WRITES))),
         _ if row.runs.iter().any(|run| run.has_lost()) => Cell::Remark(row.verified()),
         _ if row.runs.iter().any(|run| run.verified.is_none()) => Cell::Remark("not checked".to_owned()),
         lost => Cell::Number(show_count(lost.unwrap_or(0))),
@@ -99,24 +99,43 @@ pub(super) fn cost_beside_benefit(document: &mut Document, report: &Report) {
     };
     let groups = answer::groups(report);
     let usual = groups.iter().flat_map(|group| &group.lines).filter(|line| line.row.case.place == *place);
+    let has_two_disks =
+        report.plan.cases.iter().any(|case| case.outage.is_some() && case.destroyed_disks() == 2);
     let lines = usual.map(|line| {
-        let case = line.row.case;
-        let outages = Outages::of(case, &rows);
+        let outages = Outages::of(line.row.case, &rows);
         let follower_down = outages.follower_down_p50_us().map(|median| match median {
-            f64::INFINITY => "writes stop".to_owned(),
+            f64::INFINITY => WRITES_STOP.to_owned(),
             _ => us(Some(median)),
         });
-        let leader_down = match outages.leader_down_s() {
-            Some(f64::INFINITY) if case.node_losses(case.quorum) == 0 => Some("writes stop".to_owned()),
-            _ => outages.leader_down.and_then(downtime).map(|time| format!("pause of {time}")),
-        };
-        let disk_lost =
-            outages.leader_disk_lost.map(|row| format!("{} writes lost", lost_writes(row).into_text()));
-        [Some(line.name.clone()), cell(&line.row, &WRITE_P50), follower_down, leader_down, disk_lost]
-            .map(|cell| cell.unwrap_or("not measured".to_owned()))
+        let lost = |row| lost_writes(row).into_text();
+        [
+            Some(line.name.clone()),
+            cell(&line.row, &WRITE_P50),
+            follower_down,
+            leader_down(line.row.case, &outages),
+            outages.leader_disk_lost.map(lost),
+            // This mark makes the table leave out a column that the plan lacks.
+            if has_two_disks { outages.two_disks_lost.map(lost) } else { Some(NOT_MEASURED.to_owned()) },
+        ]
+        .map(|cell| cell.unwrap_or("not measured".to_owned()))
     });
     let cut = show_seconds(CUT_BEFORE_DISK_LOSS.as_secs_f64());
-    let caption = format!("Failures with {place} (the leader is cut off {cut} before its disk is lost)");
-    let [follower, leader, disk] = Outage::ALL.map(|outage| outage.to_string());
-    document.table(&caption, ["", "usual write", &follower, &leader, &disk], lines);
+    let caption = format!("Failures with {place} (nodes are cut off {cut} before their disks are lost)");
+    let [follower, leader] = [Outage::FollowerDown, Outage::LeaderDown].map(|outage| outage.to_string());
+    let header =
+        ["", "usual write", &follower, &leader, "lost writes: leader's disk", "lost writes: two disks"];
+    document.table(&caption, header, lines);
+}
+
+/// The pause after the leader's death, and the median write from then on: `800 ms, then 72.2 ms`.
+fn leader_down(usual: &Case, outages: &Outages<'_, '_>) -> Option<String> {
+    let row = outages.leader_down?;
+    if row.ends_stopped() && usual.node_losses(usual.quorum) == 0 {
+        return Some(WRITES_STOP.to_owned());
+    }
+    let pause = downtime(row)?;
+    Some(match outages.leader_down_p50_us() {
+        Some(median) => format!("{pause}, then {}", us(Some(median))),
+        None => format!("pause of {pause}"),
+    })
 }

@@ -26,7 +26,7 @@ pub(super) fn table(document: &mut Document, report: &Report) {
     let has_faults = lines.iter().any(|line| !line.row.case.faults.is_empty());
     if has_faults {
         several_cases(document, &groups, |_, line| faults::columns(&line.row, !is_single));
-        if lines.iter().flat_map(|line| &line.row.runs).any(|run| run.ends_stopped()) {
+        if lines.iter().any(|line| line.row.ends_stopped()) {
             document.add(Block::Legend("Over: writes had not resumed when the load ended.".to_owned()));
         }
     }

@@ -114,3 +114,28 @@ fn runs_are_brief_and_probes_rare_only_if_no_figure_needs_more() {
         assert_eq!((plan.repeats, plan.calls_per_probe.is_some()), (repeats, has_rare_probes), "{options}");
     }
 }
+
+#[test]
+fn the_help_of_quorums_gives_its_duration_once() {
+    assert_eq!(help("quorums --help").matches("minutes").count(), 1);
+}
+
+#[test]
+fn quorums_cuts_off_all_but_the_leader_and_its_nearest_follower_and_destroys_their_disks() {
+    for (options, quorums, faults) in [
+        ("--replicas 3", 3, "240ms isolate 3, 1240ms destroy-disk 1, 1240ms destroy-disk 2"),
+        (
+            "--replicas 5 --topology far=9ms/2ms",
+            5,
+            "136ms isolate 2, 136ms isolate 4, 136ms isolate 5, 1136ms destroy-disk 1, 1136ms destroy-disk 3",
+        ),
+        ("--replicas 2 --topology zones", 0, ""),
+    ] {
+        let output = Command::new(PROGRAM).args(["quorums", "--dry-run"]).args(options.split(' ')).output();
+        let plan: Plan = serde_json::from_slice(&output.unwrap().stdout).unwrap();
+        let cases = plan.cases.iter().filter(|case| case.destroyed_disks() == 2);
+        let planned =
+            cases.map(|case| Vec::from_iter(case.faults.iter().map(ToString::to_string)).join(", "));
+        assert_eq!(Vec::from_iter(planned), vec![faults; quorums], "{options}");
+    }
+}

@@ -46,6 +46,8 @@ fn in_a_place_each_quorum_waits_for_its_own_followers_on_one_cluster() {
     );
     assert!(text(&output.stdout).contains("far (emulated 10ms and 40ms each way; round trip "));
     assert!(rows[2]["keeps_goal"] == false, "{rows}");
+    let loses = [0, 1, 2].map(|row| rows[row]["two_disks_lost_writes"].as_u64().unwrap() > 0);
+    assert_eq!(loses, [true, true, false], "{rows}");
 }
 
 #[test]

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use bench_harness::model::figures::{RECOVERED, RECOVERY};
-use bench_harness::model::report::{Distribution, Report, Run, Stop};
-use bench_harness::views::{brief, page, report_json, terminal};
+use bench_harness::model::plan::Outage;
+use bench_harness::model::report::{Distribution, Report, Run, State, Stop};
+use bench_harness::views::{brief, csv, page, report_json, terminal};
 use hdrhistogram::Histogram;
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
@@ -101,30 +102,179 @@ fn each_kind_of_report_fits_its_screen() {
     }
 }
 
-#[test]
-fn quorums_ends_with_the_same_table_of_failures_as_the_page() {
-    let report = stored("outages");
-    let (text, page) = (screen(&report), page(&report));
-    let table = text.split_once("Failures with three regions").expect(&text).1;
-    for name in ["n = 1", "n = 2", "n = 3"] {
-        let row = cells(table, name);
-        assert!(row.iter().all(|cell| page.contains(&format!(">{cell}<"))), "{row:?}");
+/// The stored outages of release 0.1.6, and runs in which two disks are lost.
+fn outages() -> Report {
+    let mut report = stored("outages");
+    for mut run in report.runs.clone() {
+        if run.case.outage == Some(Outage::LeaderDiskLost) {
+            run.case.faults.push("1100ms destroy-disk 2".parse().unwrap());
+            let loss = run.verified.as_mut().unwrap().disk_loss.as_mut().unwrap();
+            loss.lost_writes = if run.case.quorum < 3 { 1_010 } else { 0 };
+            report.plan.cases.push(run.case.clone());
+            report.runs.push(Run { case_number: report.plan.cases.len() - 1, ..run });
+        }
     }
-    assert_eq!(cells(table, "n = 1")[3], "writes stop");
-    assert!(cells(table, "n = 2")[3].starts_with("pause of"), "{table}");
-    assert_eq!(cells(table, "n = 3")[2..], ["writes stop", "writes stop", "0 writes lost"]);
+    report
+}
+
+/// The cells of a quorum in the table of failures, after its name and its usual write.
+fn failures(report: &Report, name: &str) -> Vec<String> {
+    let text = screen(report);
+    let table = text.split_once("Failures with three regions").expect(&text).1;
+    cells(table, name)[2..].iter().map(|cell| (*cell).to_owned()).collect()
+}
+
+/// The run in which n = 2 fails over.
+fn failover(report: &mut Report) -> &mut Run {
+    let is_it = |run: &&mut Run| run.case.outage == Some(Outage::LeaderDown) && run.case.quorum == 2;
+    report.runs.iter_mut().find(is_it).unwrap()
+}
+
+/// A column of quorums.csv.
+fn column(report: &Report, name: &str) -> Vec<String> {
+    let text = csv::quorums(report);
+    let mut lines = text.lines().map(|line| line.split(','));
+    let position = lines.next().unwrap().position(|title| title == name).expect(name);
+    lines.map(|mut fields| fields.nth(position).unwrap().to_owned()).collect()
+}
+
+/// Three quorums, in each of which another node led until it was cut off and lost its disk.
+fn leader_disk_loss() -> Report {
+    let mut report = stored("outages");
+    report.runs.retain(|run| run.case.outage == Some(Outage::LeaderDiskLost));
+    for (number, run) in report.runs.iter_mut().enumerate() {
+        (run.case_number, run.case.outage, run.case.place) = (number, None, String::new());
+        let texts = run.events.iter_mut().map(|event| &mut event.what);
+        for what in texts.chain(run.effects.iter_mut().map(|effect| &mut effect.what)) {
+            *what = what.replace('1', &run.case.quorum.to_string());
+        }
+    }
+    report.plan.cases = report.runs.iter().map(|run| run.case.clone()).collect();
+    report
 }
 
 #[test]
-fn four_topologies_and_the_failures_fit_30_lines_on_a_busy_machine() {
+fn quorums_ends_with_the_same_table_of_failures_as_the_page() {
+    let report = outages();
+    let page = page(&report);
+    for name in ["n = 1", "n = 2", "n = 3"] {
+        let row = failures(&report, name);
+        assert!(row.iter().all(|cell| page.contains(&format!(">{cell}<"))), "{row:?}");
+    }
+    assert_eq!(failures(&report, "n = 1")[1], "writes stop");
+    assert_eq!(failures(&report, "n = 3")[..3], ["writes stop", "writes stop", "0"]);
+}
+
+#[test]
+fn a_failover_shows_its_pause_and_the_latency_that_lasts() {
+    let mut report = stored("outages");
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms");
+    assert_eq!(column(&report, "leader_down_p50_us"), ["", "72191", ""]);
+    failover(&mut report).seconds[1].p50_us = 300_000;
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms", "a backlog does not last");
+    failover(&mut report).stops.as_mut().unwrap()[0].duration_s = 4.5;
+    assert_eq!(failures(&report, "n = 2")[1], "pause of 4.50 s", "no whole second followed");
+}
+
+#[test]
+fn the_latency_after_a_failover_is_that_of_the_worst_run() {
+    let mut report = stored("outages");
+    let mut near = failover(&mut report).clone();
+    near.seconds.iter_mut().for_each(|second| second.p50_us = 11_000);
+    report.runs.extend([2, 3].map(|repeat| Run { repeat, ..near.clone() }));
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 72.2 ms");
+}
+
+#[test]
+fn quick_reads_do_not_hide_the_latency_of_writes_after_a_failover() {
+    let mut report = stored("outages");
+    let run = failover(&mut report);
+    run.case.load.reads = 0.9;
+    run.seconds.iter_mut().for_each(|second| second.p50_us = 300);
+    run.writes.latency_us.p50 = 73_000.0;
+    assert_eq!(failures(&report, "n = 2")[1], "653 ms, then 73.0 ms");
+}
+
+#[test]
+fn two_lost_disks_have_a_column_if_they_were_measured() {
+    let report = outages();
+    let lost = ["n = 1", "n = 2", "n = 3"].map(|name| failures(&report, name).split_off(2));
+    assert_eq!(lost, [["972", "1,010"], ["0", "1,010"], ["0", "0"]]);
+    assert_eq!(column(&report, "lost_writes"), ["972", "0", "0"]);
+    assert_eq!(column(&report, "two_disks_lost_writes"), ["1010", "1010", "0"]);
+    assert_eq!(failures(&stored("outages"), "n = 1")[2..], ["972"]);
+}
+
+#[test]
+fn four_topologies_and_the_failures_fit_32_lines_with_the_command_on_a_busy_machine() {
     let mut report = stored("quorums");
-    for run in stored("outages").runs.into_iter().filter(|run| run.case.outage.is_some()) {
+    for run in outages().runs.into_iter().filter(|run| run.case.outage.is_some()) {
         report.plan.cases.push(run.case.clone());
         report.runs.push(Run { case_number: report.plan.cases.len() - 1, ..run });
     }
-    let text = screen(&busy(report)) + "Report: results/…/report.html\n";
-    assert!(text.contains("writes lost") && text.lines().count() <= 30, "{text}");
+    let text = format!("$ bench-harness quorums\n{}Report: results/…/report.html\n", screen(&busy(report)));
+    assert!(text.contains("two disks") && text.lines().count() <= 32, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= terminal::WIDTH), "{text}");
+}
+
+#[test]
+fn the_csv_file_tells_writes_that_stop_from_what_was_not_measured() {
+    let report = stored("outages");
+    assert_eq!(column(&report, "follower_down_writes_stop"), ["false", "false", "true"]);
+    assert_eq!(column(&report, "leader_down_writes_stop"), ["true", "false", "true"]);
+    assert_eq!(column(&stored("quorum-all"), "leader_down_writes_stop"), [""; 3]);
+}
+
+#[test]
+fn the_csv_file_has_the_downtime_and_the_catch_up_of_the_table() {
+    let report = leader_disk_loss();
+    assert_eq!(cells(&screen(&report), "n = 2")[1], "811 ms");
+    assert_eq!(column(&report, "downtime_s"), ["0.199", "0.811", "1.2"]);
+    assert_eq!(column(&report, "downtime_ended"), ["false", "true", "false"]);
+    assert_eq!(column(&stored("quorum-all"), "downtime_s"), [""; 3]);
+
+    let mut report = stored("catch-up");
+    let catch_up = |report: &Report| ["catch_up_s", "caught_up"].map(|name| column(report, name).remove(0));
+    assert_eq!(catch_up(&report), ["0.4", "true"]);
+    report.runs[0].catch_ups[0].drained_s = None;
+    assert_eq!(catch_up(&report), ["", "false"]);
+}
+
+#[test]
+fn only_a_complete_report_gives_advice() {
+    for (name, advice) in [("quorum-all", "Use n ="), ("connect", "Use n ="), ("styles", "For the fastest")] {
+        let mut report = stored(name);
+        assert!(screen(&report).contains(advice));
+        for state in [State::Running, State::Interrupted, State::Failed] {
+            report.state = state;
+            for text in [screen(&report), page(&report), report_json(&report)] {
+                assert!(
+                    !text.contains(advice) && !text.contains("\"recommended\": true"),
+                    "{name}, {state:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_page_of_faults_opens_with_its_table_and_its_title_favours_no_row() {
+    let page = page(&leader_disk_loss());
+    let (title, rest) = page.split_once("<h1>").unwrap().1.split_once("</h1>").unwrap();
+    assert!(title.starts_with("Use n = 2") && !title.contains("n = 1"), "{title}");
+    let before_table = rest.split_once("<table>").unwrap().0;
+    assert!(!before_table.contains("class=\"lead\"") && !before_table.contains("<svg"), "{before_table}");
+    assert!(!page.contains("With the fault at"));
+}
+
+#[test]
+fn a_chart_has_one_label_for_each_planned_fault_whichever_nodes_it_hit() {
+    let page = page(&leader_disk_loss());
+    let chart = page.split_once("<svg").unwrap().1.split_once("</svg>").unwrap().0;
+    assert_eq!(chart.matches("class=\"fault\"").count(), 2, "{chart}");
+    assert!(
+        chart.contains(">leader cut off from all others<") && chart.contains(">disk of leader destroyed<")
+    );
 }
 
 #[test]

@@ -103,6 +103,10 @@ Examples:
       the maximum throughput at which p99 stays below 5 ms
   bench-harness --rate 2000 --fail-if 'p99>5ms'
       exit code 3 if p99 is above 5 ms
+  bench-harness --rate 2000 --repeats 5 --fail-if 'table:p99>5ms'
+      the same for the table's p99 of all runs, instead of the median run's
+  bench-harness --scenario leader-disk-loss --fail-if 'lost-writes>0'
+      exit code 3 if a lost disk takes acknowledged writes with it
   bench-harness --connect 10.0.0.1:7401
       the full load on a cluster that runs already
   bench-harness --volume cloud
@@ -161,7 +165,7 @@ pub struct Options {
 pub enum Command {
     /// Say which quorum to take
     ///
-    /// This takes 20 s on your own cluster, or three minutes in emulated topologies.
+    /// This takes 20 s on your own cluster, or about two minutes in emulated topologies.
     Quorums(QuorumSweep),
     /// Measure how Quorate scales with shards and replicas
     ///

@@ -170,8 +170,8 @@ the maximum throughput. In the first topology, a leader is also killed at each \
 quorum, and paused at those that can replace it.
 
 The last table shows what each quorum buys in the topology with the longest delay. For that, a follower is killed, the \
-leader is killed, and the leader loses its disk after it was cut off for 1 s. With 3 replicas all this takes about two \
-minutes.";
+leader is killed, the leader loses its disk, and the leader and its nearest follower lose both of theirs. Nodes are cut \
+off from the others for 1 s before they lose their disks.";
 
 impl QuorumSweep {
     /// Makes the plan. `shards` are those of the running cluster, if it has any.
@@ -288,6 +288,7 @@ impl QuorumSweep {
         let outages = Outage::ALL
             .into_iter()
             .flat_map(|outage| at_each_quorum(farthest.clone()).map(move |usual| outage.case(&usual)))
+            .chain(at_each_quorum(farthest.clone()).filter_map(|usual| Outage::two_disks_case(&usual)))
             .filter(|case| CAN_RESTORE || case.destroyed_disks() == 0);
         Ok(places
             .iter()
@@ -384,10 +385,10 @@ mod tests {
     }
 
     #[test]
-    fn each_quorum_meets_each_outage_in_the_farthest_topology_and_no_limit_judges_that() {
+    fn each_quorum_meets_each_outage_in_the_farthest_topology_and_no_limit_on_calls_judges_that() {
         let plan = plan_of("quorums --topology machine,far=9ms/2ms,zones");
         let outages: Vec<_> = plan.cases.iter().filter(|case| case.outage.is_some()).collect();
-        assert_eq!(Vec::from_iter(outages.iter().map(|case| case.quorum)), [1, 2, 3].repeat(3));
+        assert_eq!(Vec::from_iter(outages.iter().map(|case| case.quorum)), [1, 2, 3].repeat(4));
         assert_eq!(outages[0].faults[0].to_string(), "0s kill 3");
         assert!(outages[4].load.duration > outages[3].load.duration, "only n = 2 waits for elections");
         for limit in [Limit::parse("failed", "0").unwrap(), Limit::parse("downtime", "1s").unwrap()] {
@@ -403,7 +404,7 @@ mod tests {
         );
         let own = groups("quorums --replicas 4 --quorum 2,2 --topology far=1ms/9ms,machine");
         assert_eq!(own[0], "2 x 8 clients: far, link 2 = 1ms, link 3 = 9ms, link 4 = 1ms, 0 disks, 0 faults");
-        assert_eq!(own.len(), 16);
+        assert_eq!(own.len(), 18);
         assert_eq!(groups("quorums --fail-if p99>5ms"), groups("quorums --topology machine"));
         assert!(groups("quorums --durability os").iter().all(|group| group.contains("0 disks")));
     }

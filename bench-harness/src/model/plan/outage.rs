@@ -1,4 +1,4 @@
-//! Outages: the three failures with which `quorums` measures what each quorum buys.
+//! Outages: the failures with which `quorums` measures what each quorum buys.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,11 +9,17 @@ use super::scenario::{CUT_BEFORE_DISK_LOSS, leader_disk_loss};
 use super::{Action, Case, Fault, FaultTarget, Load};
 use crate::model::floor::link_between;
 
+/// The node that leads in a topology.
+const LEADER: u8 = 1;
+
 /// When the leader fails.
 const FAILURE_AT: Duration = Duration::from_millis(100);
 
 /// How long a follower is down, beside two round trips. Writes count as stopped after a second.
 const FOLLOWER_DOWN_TIME: Duration = Duration::from_millis(1_100);
+
+/// Lost writes are counted after the load, so the load need not outlast the disks for long.
+const LOAD_AFTER_DISK_LOSS: Duration = Duration::from_millis(200);
 
 /// The time that an election gets, beside its messages. It is more than the longest election timeout.
 const ELECTION_TIME: Duration = Duration::from_millis(700);
@@ -32,7 +38,7 @@ pub enum Outage {
     FollowerDown,
     /// The leader is killed.
     LeaderDown,
-    /// The leader is cut off, and then loses its disk.
+    /// The leader is cut off, and then loses its disk: alone, or together with its nearest follower.
     LeaderDiskLost,
 }
 
@@ -42,12 +48,9 @@ impl Outage {
 
     /// The case that measures this outage with the cluster and the rate of `usual`.
     pub fn case(self, usual: &Case) -> Case {
-        let election = ELECTION_TIME + ELECTION_MESSAGES * usual.link_delay_max();
         let (faults, duration) = match self {
             Self::FollowerDown => {
-                let nearest =
-                    (2..=usual.replicas).min_by_key(|node| link_between(&usual.links, 1, *node).delay);
-                let target = nearest.map_or(FaultTarget::Follower, FaultTarget::Node);
+                let target = nearest_follower(usual).map_or(FaultTarget::Follower, FaultTarget::Node);
                 (
                     vec![Fault::at(Duration::ZERO, Action::Kill(target))],
                     FOLLOWER_DOWN_TIME + 4 * usual.link_delay_max(),
@@ -58,16 +61,51 @@ impl Outage {
                 let elections = if usual.node_losses(usual.quorum) > 0 { ELECTIONS_MAX } else { 2 };
                 (
                     vec![Fault::at(FAILURE_AT, Action::Kill(FaultTarget::Leader))],
-                    FAILURE_AT + elections * election,
+                    FAILURE_AT + elections * election_time(usual),
                 )
             }
-            // The loss is counted after the load, so the load need not outlast the disk for long.
-            Self::LeaderDiskLost => (leader_disk_loss(FAILURE_AT), CUT_BEFORE_DISK_LOSS + 3 * FAILURE_AT),
+            Self::LeaderDiskLost => {
+                (leader_disk_loss(FAILURE_AT), FAILURE_AT + CUT_BEFORE_DISK_LOSS + LOAD_AFTER_DISK_LOSS)
+            }
         };
+        self.with_faults(usual, faults, duration)
+    }
+
+    /// The case in which the leader and its nearest follower lose their disks. None if no disk would be left.
+    ///
+    /// This is the worst pair, as it has the first two copies of each write. Until the loss, the two reach each other
+    /// and no other node. So a quorum that they can fill loses the writes of that time, and not only those few that
+    /// happen to be under way.
+    pub(crate) fn two_disks_case(usual: &Case) -> Option<Case> {
+        if usual.replicas <= 2 {
+            return None;
+        }
+        let pair = [LEADER, nearest_follower(usual)?];
+        // A quorum that waits for the farthest node must have acknowledged writes, too, or it has none to lose.
+        let cut_at = FAILURE_AT + 4 * usual.link_delay_max();
+        let lost_at = cut_at + CUT_BEFORE_DISK_LOSS;
+        let others = (1..=usual.replicas).filter(|node| !pair.contains(node));
+        let cuts = others.map(|node| Fault::at(cut_at, Action::Isolate(FaultTarget::Node(node))));
+        let losses = pair.map(|node| Fault::at(lost_at, Action::DestroyDisk(FaultTarget::Node(node))));
+        let faults = cuts.chain(losses).collect();
+        Some(Self::LeaderDiskLost.with_faults(usual, faults, lost_at + LOAD_AFTER_DISK_LOSS))
+    }
+
+    fn with_faults(self, usual: &Case, faults: Vec<Fault>, duration: Duration) -> Case {
         // Where writes stop, the run ends only when its last call has timed out.
-        let load = Load { duration, warmup: Duration::ZERO, deadline: election, ..usual.load.clone() };
+        let deadline = election_time(usual);
+        let load = Load { duration, warmup: Duration::ZERO, deadline, ..usual.load.clone() };
         Case { outage: Some(self), faults, load, ..usual.clone() }
     }
+}
+
+fn election_time(case: &Case) -> Duration {
+    ELECTION_TIME + ELECTION_MESSAGES * case.link_delay_max()
+}
+
+fn nearest_follower(case: &Case) -> Option<u8> {
+    let followers = (1..=case.replicas).filter(|node| *node != LEADER);
+    followers.min_by_key(|node| link_between(&case.links, LEADER, *node).delay)
 }
 
 impl fmt::Display for Outage {
