@@ -241,6 +241,13 @@ fn the_csv_file_has_the_downtime_and_the_catch_up_of_the_table() {
 }
 
 #[test]
+fn a_loss_that_fails_the_run_does_not_hide_the_permitted_one() {
+    let mut report = leader_disk_loss();
+    report.runs[0].verified.as_mut().unwrap().lost = 2;
+    assert!(cells(&screen(&report), "n = 1").contains(&"974 LOST"));
+}
+
+#[test]
 fn only_a_complete_report_gives_advice() {
     for (name, advice) in [("quorum-all", "Use n ="), ("connect", "Use n ="), ("styles", "For the fastest")] {
         let mut report = stored(name);
