@@ -140,7 +140,8 @@ fn each_site_of_a_replication_model_has_its_own_directory() {
         let disks = Disks::new(3);
         let printed = disks.harness("models --duration 60s --dry-run").output().unwrap();
         let all: Plan = serde_json::from_slice(&printed.stdout).unwrap();
-        let is_model = |system: &System| matches!(system, System::ReplicationModel(its) if its.name == model);
+        let is_model =
+            |system: &System| matches!(system, System::ReplicationModel(measured) if measured.name == model);
         let case = all.cases.into_iter().find(|case| is_model(&case.system)).unwrap();
         fs::write(disks.directory.path().join("plan.json"), Plan::new(1, vec![case]).json()).unwrap();
         assert_eq!(disks.data_while_measuring("--plan plan.json"), expected);

@@ -94,6 +94,7 @@ fn no_write_is_lost_while_one_of_its_copies_is_left() {
         ("--quorum 1 --fault 1s_destroy-disk_follower", false),
         ("--quorum 2 --leader 1 --link 2=200ms --fault 1s_destroy-disk_leader", true),
         ("--quorum 3 --fault 1s_destroy-disk_1 --fault 1s_destroy-disk_2", true),
+        ("--quorum 2 --leader 1 --fault 1s_destroy-disk_2 --fault 1s_destroy-disk_3", true),
     ];
     side_by_side(cases, |(faults, needs_restore)| {
         let directory = tempfile::tempdir().unwrap();

@@ -99,8 +99,8 @@ impl Cluster {
                     && self.members().find_leader(survivors, ANSWER_TIME_MAX).await?.is_some()
             }
         };
-        // The new node counts towards the quorum of its own admission.
-        Ok(gets_leader && count + 1 >= quorums.quorum())
+        // The leader must confirm that it still leads. The new node counts only towards the quorum of its own admission.
+        Ok(gets_leader && count >= quorums.read_quorum() && count + 1 >= quorums.quorum())
     }
 
     async fn replace_disk(&mut self, node: u8) -> anyhow::Result<()> {
