@@ -57,9 +57,9 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(3)),
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(4)),
     (Mutant::LatePageMerged, Some(12)),
-    (Mutant::NoFloor, Some(11)),
+    (Mutant::NoFloor, Some(116)),
     (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
     (Mutant::NoWriterInOrder, Some(13)),

@@ -68,14 +68,14 @@ const MUTANTS: [(Mutant, Option<u64>); 15] = [
     (Mutant::OwnershipBeforeSession, Some(18)),
     (Mutant::OffsetNotRaised, Some(0)),
     (Mutant::PageLoadedOutOfOrder, Some(10)),
-    (Mutant::OldMoveExpected, Some(32)),
+    (Mutant::OldMoveExpected, Some(318)),
     (Mutant::TargetAbortsFirst, Some(0)),
     (Mutant::MoveBeforeSweep, Some(0)),
     (Mutant::MapGrantsSlots, Some(0)),
-    (Mutant::ExpiryDuringHold, Some(121)),
+    (Mutant::ExpiryDuringHold, Some(134)),
     (Mutant::NoProbe, Some(18)),
     (Mutant::HiddenKeysShown, Some(1)),
-    (Mutant::WatchResumesAtNow, Some(3)),
+    (Mutant::WatchResumesAtNow, Some(4)),
 ];
 
 #[test]
