@@ -183,9 +183,10 @@ impl Builder {
         self
     }
 
-    /// How long the client waits for a connection to one server before it dials that server again. Default: 1 s. After a
-    /// fifth of this time, the client also dials the next server. A connection that succeeds later is still used, so a
-    /// distant server needs only a long enough [`deadline`](Self::deadline).
+    /// The longest time that the client waits for a connection to one server before it dials that server again. Default:
+    /// 1 s. After a fifth of this time, the client also dials the next server, and the silent one a second time. The
+    /// pauses then double up to this time. A connection that succeeds later is still used, so a distant server needs only
+    /// a long enough [`deadline`](Self::deadline).
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.settings.connect_timeout = timeout;
         self

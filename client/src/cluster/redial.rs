@@ -54,9 +54,11 @@ struct Cause {
 
 /// What another node must offer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Requirement {
+pub(super) enum Requirement {
     /// The present node does not lead, and has named this leader.
     Leader(Option<NodeId>),
+    /// The named leader is silent at another address. It has probably stalled, so the search is not urgent.
+    SilentLeader(NodeId),
     /// The present node lags behind.
     OtherNode,
     /// The present node serves nothing. Its successor may have the same number.
@@ -64,6 +66,14 @@ enum Requirement {
 }
 
 impl Requirement {
+    pub(super) fn after(refusal: &Refusal) -> Self {
+        match refusal {
+            Refusal::NotLeader { leader } => Self::Leader(leader.as_ref().map(|leader| leader.node)),
+            Refusal::Behind { .. } => Self::OtherNode,
+            _ => Self::AnyNode,
+        }
+    }
+
     fn is_met_by(self, welcome: &Welcome, current_node: Option<NodeId>) -> bool {
         let leader = welcome.leader.as_ref().map(|leader| leader.node);
         match self {
@@ -71,6 +81,7 @@ impl Requirement {
             Self::Leader(named_leader) => {
                 leader == Some(welcome.node) || ![None, named_leader, current_node].contains(&leader)
             }
+            Self::SilentLeader(node) => Self::Leader(Some(node)).is_met_by(welcome, current_node),
             Self::OtherNode => current_node != Some(welcome.node),
             // A leader is ready after a moment, and its followers would only send the calls back.
             Self::AnyNode => {
@@ -101,13 +112,8 @@ impl Redial {
     }
 }
 
-/// Begins or prolongs the search for a node that does not give this refusal.
-pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, refusal: &Refusal) {
-    let requirement = match refusal {
-        Refusal::NotLeader { leader } => Requirement::Leader(leader.as_ref().map(|leader| leader.node)),
-        Refusal::Behind { .. } => Requirement::OtherNode,
-        _ => Requirement::AnyNode,
-    };
+/// Begins or prolongs the search for a node that meets the requirement.
+pub(super) fn request(shared: &Arc<Shared>, link: &Arc<Link>, requirement: Requirement) {
     let now = runtime::now();
     let mut state = lock(&link.redial.state);
     // The leader serves reads, too. If the requirements took turns, the search would never slow down.
@@ -160,14 +166,13 @@ async fn search(shared: Arc<Shared>, link: Arc<Link>) {
         };
         // The balancer may have chosen a silent or a distant node, so earlier handshakes go on beside the later ones.
         let result = if runtime::now() < dialled_at + pause {
-            let end_of_pause = pin!(within(Timer::at(dialled_at + pause), state_changed));
-            let Some(result) = within(end_of_pause, connector.next_result()).await else { continue };
-            Some(result)
+            within(pin!(within(Timer::at(dialled_at + pause), state_changed)), connector.next_result()).await
         } else {
             dialled_at = runtime::now();
-            within(Timer::after(link.attempt_delay()), connector.connect()).await
+            within(state_changed, connector.connect(link.attempt_delay().max(pause))).await
         };
-        let connected = result.and_then(Result::ok);
+        let Some(connected) = result.map(Result::ok) else { continue };
+        dialled_at = dialled_at.max(connector.dialled_at);
         // A failure counts as a node of its own, because the balancer may have chosen one that is down.
         let node = connected.as_ref().map(|connected| connected.welcome.node);
         if std::mem::replace(&mut last_node, node) != node {

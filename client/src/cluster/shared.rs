@@ -420,7 +420,7 @@ impl Shared {
         let Some(decision) = decision else { return false };
         // The refusal may have come on a brief connection, and then the next try dials anyway.
         if decision.should_redial && link.is_connected() {
-            redial::request(self, link, refusal);
+            redial::request(self, link, redial::Requirement::after(refusal));
         } else {
             link.redial.cancel();
         }

@@ -10,8 +10,8 @@ use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{Connector, Link, PING_TIMEOUT};
-use crate::cluster::redial;
+use crate::cluster::link::{ConnectError, Connector, Link, PING_TIMEOUT};
+use crate::cluster::redial::{self, Requirement};
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
 use crate::model::reply::Answer;
@@ -20,6 +20,12 @@ use crate::runtime::{self, Timer};
 /// The pause between two requests that look for the leader is an eighth of the silence so far, within these bounds.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The shortest pause before a dial. A server that has just woken up gets as long to answer on the old connection.
+const DIAL_PAUSE: Duration = PING_TIMEOUT.checked_div(3).unwrap();
+
+/// A network that carries no dial for this long is down. One that only loses packets hardly ever loses so many.
+const OUTAGE_MIN: Duration = Duration::from_secs(2);
 
 /// Spawns the tasks that ask other servers who leads, and try a new connection to the silent server. The tasks end when
 /// that server sends data again, or its connection ends.
@@ -44,14 +50,12 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
             // The probe has only waited until it can be sent, so no pause is needed.
             Ok(Answer::Proceed(_)) => continue,
             Ok(Answer::Reply(_)) => _ = shared.update_server(&other_link, Route::mark_leader),
-            Ok(Answer::Refused(refusal @ Refusal::NotLeader { leader: Some(leader) })) => {
+            Ok(Answer::Refused(Refusal::NotLeader { leader: Some(leader) })) => {
                 shared.update_server(&silent_link, |route, index| route.note_leader_hint(index, leader));
                 // Only the path to the leader may have failed, and a load balancer has another path.
-                let may_bypass = shared.update_server(&other_link, |route, index| {
-                    route.may_bypass(index, silent_link.server_index)
-                });
-                if may_bypass == Some(true) {
-                    redial::request(&shared, &other_link, refusal);
+                let may_bypass = |route: &mut Route, index| route.may_bypass(index, silent_link.server_index);
+                if shared.update_server(&other_link, may_bypass) == Some(true) {
+                    redial::request(&shared, &other_link, Requirement::SilentLeader(leader.node));
                 }
             }
             _ => {}
@@ -65,18 +69,26 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
     }
 }
 
-/// Finds out whether only the connection is dead, as after a firewall has forgotten it.
-async fn try_new_connection(silent_link: Arc<Link>, receive_count: u64) {
-    let mut connector = Connector::new(silent_link.address.clone(), &silent_link.settings, &|| {});
-    let mut has_answered = false;
-    loop {
-        // A server that has just woken up gets this time to answer on the old connection, too.
-        Timer::after(PING_TIMEOUT / 3).await;
-        if !silent_link.is_silent_since(receive_count) {
-            return;
-        } else if has_answered {
-            return silent_link.note_answer_elsewhere();
+/// Finds out whether only the connection is dead. A firewall may have forgotten it, or an outage has left it waiting for
+/// TCP's retransmission timer, which doubles up to minutes.
+async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
+    let mut connector = Connector::new(link.address.clone(), &link.settings, &|| {});
+    Timer::after(DIAL_PAUSE).await;
+    let (started_at, mut was_reached) = (runtime::now(), false);
+    while link.is_silent_since(receive_count) {
+        let pause = Timer::after(DIAL_PAUSE);
+        match connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await.map(|new| new.round_trip) {
+            Ok(round_trip) => {
+                // The machine of a paused server accepts dials, and a full link also delays the welcome.
+                let is_prompt = round_trip < link.attempt_delay();
+                let was_cut_off = !was_reached && is_prompt && runtime::elapsed(started_at) >= OUTAGE_MIN;
+                Timer::after(DIAL_PAUSE).await;
+                if link.is_silent_since(receive_count) {
+                    return link.note_answer_elsewhere(was_cut_off);
+                }
+            }
+            Err(error) => was_reached |= !matches!(error, ConnectError::Io(_)),
         }
-        has_answered = connector.welcome().await.is_ok();
+        pause.await;
     }
 }

@@ -27,6 +27,7 @@ mod command_line_watch;
 mod commands;
 mod conditions;
 mod counters;
+mod dials;
 mod events;
 mod exactly_once;
 mod examples;

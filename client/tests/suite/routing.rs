@@ -54,15 +54,12 @@ fn each_kind_of_call_passes_two_silent_addresses_in_under_half_a_second() {
 
 #[test]
 fn the_next_address_is_dialled_only_after_the_delay_and_the_first_answer_wins() {
-    for (delay, further_connections) in [(ms(0), 0), (ms(190), 0), (ms(300), 1), (ms(700), 1)] {
+    for (delay, dials) in [(ms(0), [1, 0]), (ms(190), [1, 0]), (ms(300), [2, 1]), (ms(700), [3, 3])] {
         let sim = Simulation::start();
         let (first, second) = (distant(sim, delay), sim.silent());
         let began = sim.now();
         sim.run(Client::connect([first.address(), second.address()]).unwrap().set("a", "1")).unwrap();
-        assert_eq!(
-            (sim.now() - began, first.connections(), second.connections()),
-            (delay, 1, further_connections)
-        );
+        assert_eq!((sim.now() - began, [first.connections(), second.connections()]), (delay, dials));
     }
 }
 

@@ -100,7 +100,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
         let connect = async {
             let mut connected = match late_result {
                 Some(result) => result?,
-                None => connector.connect().await?,
+                None => connector.connect(link.attempt_delay()).await?,
             };
             connector.cancel_handshakes();
             // The first welcome binds the client to a cluster. While another one may be available, the client must not

@@ -2,11 +2,11 @@
 //!
 //! A distant server looks like a silent one at first. So the client connects as in Happy Eyeballs (RFC 8305): **while
 //! no server has answered, the next address is dialled after a short [delay](attempt_delay), and the earlier handshakes
-//! go on.** This holds for the servers of a cluster, and for the addresses of one name. After `connect_timeout`, the
-//! same address may be dialled again. The first handshake that succeeds becomes the connection.
+//! go on.** The next address may be the same one, as a load balancer may choose another node, and TCP repeats a lost
+//! packet ever more slowly. [`Connector::time_until_dial`] is the rule for all connections.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, ErrorKind::TimedOut};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) struct Connected {
     pub(super) tls: Option<TlsChannel>,
     pub(crate) welcome: Welcome,
     /// How long the server has taken to answer the hello, but at most `connect_timeout`.
-    pub(super) round_trip: Duration,
+    pub(crate) round_trip: Duration,
 }
 
 #[derive(Debug, Error)]
@@ -136,9 +136,13 @@ struct Handshake<'a> {
 pub(crate) struct Connector<'a> {
     name: ServerName,
     settings: &'a Settings,
-    /// Called when an address accepts a connection, even if no answer follows.
+    /// Called when an address first accepts a connection of an attempt, even if no answer follows.
     on_accept: &'a (dyn Fn() + Sync),
-    attempt_count: usize,
+    /// Chooses the next of the name's addresses.
+    dial_count: usize,
+    pub(crate) dialled_at: Instant,
+    /// When the first dial since the last result began.
+    silent_since: Option<Instant>,
     /// The unfinished handshakes, oldest first.
     handshakes: Vec<Handshake<'a>>,
 }
@@ -146,28 +150,21 @@ pub(crate) struct Connector<'a> {
 impl<'a> Connector<'a> {
     pub(crate) fn new(server: Arc<str>, settings: &'a Settings, on_accept: &'a (dyn Fn() + Sync)) -> Self {
         let name = ServerName { server, lookup: None };
-        Self { name, settings, on_accept, attempt_count: 0, handshakes: Vec::new() }
+        let (dialled_at, handshakes) = (runtime::now(), Vec::new());
+        Self { name, settings, on_accept, dial_count: 0, dialled_at, silent_since: None, handshakes }
     }
 
     /// Begins with any address of the name, because the first one has probably led to the present node.
     pub(crate) fn with_random_first_address(self) -> Self {
-        Self { attempt_count: (runtime::random_fraction() * f64::from(u16::MAX)) as usize, ..self }
+        Self { dial_count: (runtime::random_fraction() * f64::from(u16::MAX)) as usize, ..self }
     }
 
     /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
-    /// A name may have several addresses, with a different replica at each. Each attempt begins with another one.
-    pub(crate) async fn connect(&mut self) -> Result<Connected, ConnectError> {
+    /// `delay` is the time that a healthy server may need for its welcome.
+    pub(crate) async fn connect(&mut self, delay: Duration) -> Result<Connected, ConnectError> {
         let lookup = async { Ok(self.name.addresses().await?) };
-        let mut addresses = within(self.settings.connect_timeout, lookup).await?;
-        let first_address_index = self.attempt_count % addresses.len();
-        addresses.rotate_left(first_address_index);
-        self.attempt_count += 1;
-        self.connect_to_any(&addresses).await
-    }
-
-    /// Makes one attempt only to get the server's answer to the handshake, and closes the connection.
-    pub(crate) async fn welcome(&mut self) -> Result<Welcome, ConnectError> {
-        Ok(self.connect().await?.welcome)
+        let addresses = within(self.settings.connect_timeout, lookup).await?;
+        self.connect_to_any(&addresses, delay).await
     }
 
     /// Waits for the result of a handshake that has begun. If there is none, this never ends.
@@ -180,33 +177,39 @@ impl<'a> Connector<'a> {
         self.handshakes.clear();
     }
 
-    /// Begins a handshake with one address after the other.
-    async fn connect_to_any(&mut self, addresses: &[SocketAddr]) -> Result<Connected, ConnectError> {
+    /// Each pause is as long as the silence so far, but at least `delay`. So the pauses double, until each address is
+    /// dialled once in `timeout`. After a result there is no pause, as only the caller knows how urgent another dial is.
+    fn time_until_dial(&self, delay: Duration, timeout: Duration, address_count: u32) -> Duration {
+        let Some(silent_since) = self.silent_since else { return Duration::ZERO };
+        let pause = delay.max((self.dialled_at - silent_since) / address_count).min(timeout / address_count);
+        pause.saturating_sub(runtime::elapsed(self.dialled_at))
+    }
+
+    /// Dials the addresses in turn, until one succeeds, as many have failed as there are, or the time is over.
+    async fn connect_to_any(
+        &mut self,
+        addresses: &[SocketAddr],
+        delay: Duration,
+    ) -> Result<Connected, ConnectError> {
         let is_tcp_accepted = Arc::new(AtomicBool::new(false));
-        let mut time_left = self.settings.connect_timeout;
-        // Every address must get its turn within the timeout. The last one gets all the time that is left.
-        let delay = attempt_delay(self.settings).min(time_left / addresses.len() as u32);
-        // There is at least one address, so this placeholder is never returned.
-        let mut result = Err(ConnectError::NotQuorate);
-        for (address, addresses_left) in addresses.iter().zip((0..addresses.len()).rev()) {
-            let wait_max = if addresses_left == 0 { time_left } else { delay };
-            time_left -= wait_max;
-            self.begin_handshake(*address, is_tcp_accepted.clone());
-            result = within(wait_max, self.next_result()).await;
-            if result.is_ok() {
-                break;
+        // Without any time, there would be no dial.
+        let timeout = self.settings.connect_timeout.max(Duration::from_millis(1));
+        let (started_at, mut failures_left) = (runtime::now(), addresses.len());
+        loop {
+            let pause = self.time_until_dial(delay, timeout, addresses.len() as u32);
+            let address = addresses[self.dial_count % addresses.len()];
+            let time_left = timeout.saturating_sub(runtime::elapsed(started_at));
+            match deadline::within(Timer::after(pause.min(time_left)), self.next_result()).await {
+                Some(Err(_)) if failures_left > 1 => failures_left -= 1,
+                Some(result) => return result,
+                None if pause >= time_left => break,
+                None => self.begin_handshake(address, is_tcp_accepted.clone()),
             }
-            self.handshakes.iter_mut().for_each(|handshake| handshake.is_overdue = true);
         }
+        self.handshakes.iter_mut().for_each(|handshake| handshake.is_overdue = true);
         // A timeout after TCP has connected points to the program at that address, and not to the network.
-        match result {
-            Err(ConnectError::Io(error))
-                if error.kind() == io::ErrorKind::TimedOut && is_tcp_accepted.load(Ordering::Relaxed) =>
-            {
-                Err(ConnectError::Silent)
-            }
-            result => result,
-        }
+        let is_silent = is_tcp_accepted.load(Ordering::Relaxed);
+        Err(if is_silent { ConnectError::Silent } else { io::Error::from(TimedOut).into() })
     }
 
     fn begin_handshake(&mut self, address: SocketAddr, is_tcp_accepted: Arc<AtomicBool>) {
@@ -215,10 +218,13 @@ impl<'a> Connector<'a> {
         if same_address_indexes.len() >= HANDSHAKES_PER_ADDRESS_MAX {
             self.handshakes.remove(same_address_indexes[1]);
         }
+        (self.dial_count, self.dialled_at) = (self.dial_count + 1, runtime::now());
+        self.silent_since.get_or_insert(self.dialled_at);
         let Self { settings, on_accept, .. } = *self;
         let on_accept = move || {
-            is_tcp_accepted.store(true, Ordering::Relaxed);
-            on_accept();
+            if !is_tcp_accepted.swap(true, Ordering::Relaxed) {
+                on_accept();
+            }
         };
         let time_max = HANDSHAKE_TIME_MAX.max(settings.connect_timeout);
         let result = Box::pin(within(time_max, handshake_with(address, settings, on_accept)));
@@ -231,7 +237,9 @@ impl<'a> Connector<'a> {
             let Poll::Ready(result) = self.handshakes[index].result.as_mut().poll(cx) else { continue };
             let handshake = self.handshakes.remove(index);
             // An overdue attempt has already counted as failed, and the server may be back by now.
-            if !(handshake.is_overdue && matches!(result, Err(ConnectError::Io(_)))) {
+            let is_result = !(handshake.is_overdue && matches!(result, Err(ConnectError::Io(_))));
+            self.silent_since.take_if(|_| is_result || self.handshakes.is_empty());
+            if is_result {
                 return Poll::Ready(result);
             }
         }
@@ -239,7 +247,7 @@ impl<'a> Connector<'a> {
     }
 }
 
-/// Like [`Connector::welcome`], but waits for a distant server until `timeout` has passed.
+/// Dials only to get the server's welcome, and closes the connection. A distant server may take all of `timeout`.
 pub(crate) async fn ask_for_welcome(
     server: &Arc<str>,
     settings: &Settings,
@@ -247,7 +255,7 @@ pub(crate) async fn ask_for_welcome(
 ) -> Result<Welcome, ConnectError> {
     let timer = Timer::after(timeout);
     let mut connector = Connector::new(server.clone(), settings, &|| {});
-    let mut result = connector.connect().await;
+    let mut result = connector.connect(settings.connect_timeout).await;
     if result.is_err() && !connector.handshakes.is_empty() {
         result = deadline::within(timer, connector.next_result()).await.unwrap_or(result);
     }
@@ -292,8 +300,7 @@ async fn within<T>(
     timeout: Duration,
     work: impl Future<Output = Result<T, ConnectError>>,
 ) -> Result<T, ConnectError> {
-    let result = deadline::within(Timer::after(timeout), work).await;
-    result.unwrap_or_else(|| Err(io::Error::from(io::ErrorKind::TimedOut).into()))
+    deadline::within(Timer::after(timeout), work).await.unwrap_or(Err(io::Error::from(TimedOut).into()))
 }
 
 async fn handshake_with(
@@ -368,6 +375,8 @@ mod tests {
     use crate::model::credentials::{AccessToken, TlsFiles};
     use crate::runtime::simulation::Simulation;
 
+    const DELAY: Duration = Duration::from_millis(200);
+
     /// Starts a server that accepts each client after a delay.
     fn welcoming(sim: &'static Simulation, takes: Duration) -> SocketAddr {
         sim.listen(async move |endpoint| {
@@ -394,7 +403,7 @@ mod tests {
         let nobody = SocketAddr::from(([127, 0, 0, 1], 0));
         let addresses = [hung, nobody, welcoming(sim, Duration::ZERO)];
         let settings = Settings::default();
-        let connected = sim.run(connector(&settings, None).connect_to_any(&addresses));
+        let connected = sim.run(connector(&settings, None).connect_to_any(&addresses, DELAY));
         assert_eq!(connected.unwrap().welcome.node.get(), 3);
     }
 
@@ -404,7 +413,7 @@ mod tests {
         let timeout = Duration::from_secs(3);
         let hung = welcoming(sim, Duration::MAX);
         let addresses = [welcoming(sim, timeout * 3 / 5), hung];
-        sim.run(connector(&settings(timeout), None).connect_to_any(&addresses)).unwrap();
+        sim.run(connector(&settings(timeout), None).connect_to_any(&addresses, DELAY)).unwrap();
     }
 
     #[test]
@@ -414,18 +423,6 @@ mod tests {
         let server = welcoming(sim, 100 * timeout);
         let connected = sim.run(handshake_with(server, &settings(timeout), || {}));
         assert_eq!(connected.unwrap().round_trip, timeout);
-    }
-
-    #[test]
-    fn attempts_at_a_silent_address_end_and_leave_few_handshakes_open() {
-        let sim = Simulation::start();
-        let hung = welcoming(sim, Duration::MAX);
-        let settings = settings(Duration::from_millis(1));
-        let mut connector = connector(&settings, None);
-        for _ in 0..2 * HANDSHAKES_PER_ADDRESS_MAX {
-            assert!(sim.run(connector.connect_to_any(&[hung])).is_err());
-        }
-        assert_eq!(connector.handshakes.len(), HANDSHAKES_PER_ADDRESS_MAX);
     }
 
     #[test]
@@ -452,10 +449,10 @@ mod tests {
         let lookup = async move { (Ok(vec![receiver.recv().await.expect("it is found")]), runtime::now()) };
         let [brief, patient] = [Duration::from_millis(10), Duration::from_secs(20)].map(settings);
         let mut connector = connector(&brief, Some(Box::pin(lookup)));
-        assert!(sim.run(connector.connect()).is_err());
+        assert!(sim.run(connector.connect(DELAY)).is_err());
         sender.try_send(welcoming(sim, Duration::ZERO)).unwrap();
         connector.settings = &patient;
-        sim.run(connector.connect()).unwrap();
+        sim.run(connector.connect(DELAY)).unwrap();
     }
 
     #[test]
@@ -479,6 +476,6 @@ mod tests {
             Timer::after(takes).await;
             (Ok(vec![server]), runtime::now())
         };
-        sim.run(connector(&settings(timeout), Some(Box::pin(lookup))).connect()).unwrap();
+        sim.run(connector(&settings(timeout), Some(Box::pin(lookup))).connect(DELAY)).unwrap();
     }
 }

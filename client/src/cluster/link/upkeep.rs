@@ -52,9 +52,14 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Notes that the server has accepted a new connection while it is silent on the current one.
-    pub(crate) fn note_answer_elsewhere(&self) {
-        lock(&self.state).liveness.note_answer_elsewhere();
+    /// Notes that the server has accepted a new connection while it is silent on the current one. If the network was
+    /// down before that, no bytes are on their way, so they do not explain the silence.
+    pub(crate) fn note_answer_elsewhere(&self, was_cut_off: bool) {
+        let state = &mut *lock(&self.state);
+        state.liveness.note_answer_elsewhere();
+        if was_cut_off {
+            state.slots.answered_offset = state.queued_bytes;
+        }
     }
 
     /// When a part of a long request or answer has last arrived, or [`note_progress`](Self::note_progress) was called.

@@ -128,8 +128,13 @@ impl Connection {
 
     /// Welcomes the client as one of the nodes behind a load balancer. Node 9 leads, at an address that refuses.
     pub(crate) async fn welcome_as(&self, id: u8) -> &Self {
+        self.welcome_naming(id, OUT_OF_REACH).await
+    }
+
+    /// Welcomes the client as a node that knows the leader at this address.
+    pub(crate) async fn welcome_naming(&self, id: u8, leader: &str) -> &Self {
         let _hello = self.frame().await;
-        let leader = Some(node_address(OUT_OF_REACH));
+        let leader = Some(node_address(leader));
         self.endpoint.send(&Reply::Welcome(Welcome { leader, ..welcome(node(id), 1 << 16) }));
         self
     }
