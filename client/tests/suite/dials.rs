@@ -54,15 +54,17 @@ impl Blackout {
         Timer::at(sent_at)
     }
 
-    /// Starts three servers behind this network.
+    /// Starts a leader and two followers behind this network.
     fn servers(&'static self) -> [Rc<Server>; 3] {
-        let answer = |request: &Request<'_>| match request.operation {
-            Operation::Watch { .. } => {
-                Some(Outcome::Changes { through: Default::default(), changes: Vec::new() })
-            }
-            _ => success(request),
-        };
-        [(); 3].map(|()| {
+        [true, false, false].map(|is_leader| {
+            let answer = move |request: &Request<'_>| match request.operation {
+                Operation::Watch { .. } => {
+                    Some(Outcome::Changes { through: Default::default(), changes: Vec::new() })
+                }
+                _ if is_leader => success(request),
+                // The ports of a simulation count from 1.
+                _ => Some(not_leader(Some("127.0.0.1:1"))),
+            };
             self.sim.script(async move |connection| {
                 or(connection.welcome().await.serve(answer), Timer::at(self.time.start)).await;
                 _ = poll_fn(|cx| connection.endpoint.poll_readable(cx)).await;
