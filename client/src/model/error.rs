@@ -251,8 +251,8 @@ impl Error {
     pub(crate) fn out_of_reach(answered: NodeId, leader: NodeId, why: &LinkError) -> Self {
         let text = format!(
             "node {answered} has answered, but the leader, node {leader}, {OUT_OF_REACH}: {why}; if that node runs, \
-             correct its --advertise, or name an address that leads to it; a load balancer must check /leader, as in \
-             \"Behind a load balancer\" in the manual's client.md"
+             correct its --advertise, or name an address that leads to it; a load balancer must check /leader: see \
+             docs/client.md#behind-a-load-balancer"
         );
         Self::Unreachable(text.into())
     }
