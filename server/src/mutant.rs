@@ -177,6 +177,10 @@ pub(crate) enum Mutant {
     MajorityOfClocksIgnored,
     /// A node takes an answer about a clock as if it had been given on arrival.
     DelayTakenForSkew,
+    /// A node keeps a silent connection until TCP repeats its packets, or gives up.
+    SilentLinkKept,
+    /// A node makes one attempt at a time to connect, and so waits until TCP repeats it.
+    SilentAddressAwaited,
     /// A follower takes its leader for gone although only their connections have ended.
     ClosedTakenForGone,
     /// A follower waits for its election timeout although the leader's process has ended.

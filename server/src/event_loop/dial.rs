@@ -1,7 +1,7 @@
 //! Connects to another replica, and logs the reason if that fails.
 //!
 //! Every attempt looks up the replica's name again, because addresses change. It then tries all addresses in
-//! turn, starting with the one that answered the last time.
+//! turn, starting with the one that answered the last time. If the lookup is slow, that address is tried meanwhile.
 //!
 //! If the replica does not answer at its known address, this node also tries the address that the replica
 //! gave when it connected to this node. The replica may have moved while this node was down, and may lead
@@ -31,7 +31,8 @@ use quorate_tls::TlsError;
 
 use super::EventLoop;
 use crate::net::HELLO_TIMEOUT;
-use crate::net::address::{Resolver, connect, joined};
+use crate::net::address::{Remote, Resolver, joined};
+use crate::net::redial::connect;
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
 use crate::node::{LinkFault, LinkState};
@@ -40,6 +41,9 @@ use crate::replica::Time;
 /// Longest time for looking up a host name. A system may need more than ten seconds if the first of its name
 /// servers does not answer.
 pub(crate) const NAME_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// After this time, a lookup has probably lost its packet. The system's resolver repeats that only after 5 s.
+const SLOW_LOOKUP: Duration = Duration::from_millis(500);
 
 /// Each address of a replica gets at least this time to answer, even if the replica has many addresses.
 const ADDRESS_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -198,7 +202,7 @@ impl PeerDialer {
 
     /// Tries all addresses that `address` stands for, each once, until one works.
     async fn dial_at(&mut self, address: &str, event_loop: &Rc<EventLoop>) -> Result<Link, DialError> {
-        let mut addresses = self.resolve(address, event_loop).await?;
+        let mut addresses = self.find_addresses(address, event_loop).await?;
         self.own_addresses.warn_if_out_of_reach(self.node, &addresses);
         if let Some(at) = addresses.iter().position(|address| Some(*address) == self.answered) {
             addresses[..=at].rotate_right(1);
@@ -214,6 +218,26 @@ impl PeerDialer {
         let link = link.await.map_err(DialError::Addresses)?;
         self.answered = Some(link.remote);
         Ok(Link { address: address.to_owned(), ..link })
+    }
+
+    /// Looks up a `HOST:PORT`. If that is slow, and the address that answered last accepts connections, takes that one.
+    async fn find_addresses(
+        &mut self,
+        address: &str,
+        event_loop: &EventLoop,
+    ) -> Result<Vec<SocketAddr>, DialError> {
+        let looked_up = async { Some(self.resolve(address, event_loop).await) };
+        let last_address_accepts = async {
+            event_loop.reactor.sleep(SLOW_LOOKUP).await;
+            let Some(last) = self.answered else { return future::pending().await };
+            match connect(&Remote { address: last, reactor: &event_loop.reactor }).await {
+                Ok(_) => None,
+                Err(_) => future::pending().await,
+            }
+        };
+        let result = future::or(looked_up, last_address_accepts).await;
+        // Another node may have that address by now. If this dial fails, the next one therefore waits for its lookup.
+        result.unwrap_or_else(|| Ok(Vec::from_iter(self.answered.take())))
     }
 
     /// Looks up a `HOST:PORT` in another thread, because the look-up may block.
@@ -287,7 +311,7 @@ async fn open_link_in_version(
     tls: Option<&TlsSettings>,
     version: u16,
 ) -> Result<Link, AddressError> {
-    let socket = connect(remote).await?;
+    let socket = connect(&Remote { address: remote, reactor: &event_loop.reactor }).await?;
     let session = tls.map(TlsSettings::connect).transpose().map_err(StreamError::from)?;
     let stream = Stream::new(&event_loop.reactor, socket)?.secured(session.map(Into::into));
     let stream = Rc::new(stream);

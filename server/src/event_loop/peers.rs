@@ -7,7 +7,6 @@
 //! state.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use futures_lite::future;
 use quorate_protocol::handshake::{HAS_USERS, HelloError, HelloRefusal, ReplicaHello, Reply, Role};
@@ -16,25 +15,20 @@ use quorate_protocol::{Member, REPLICA_VERSION, frame, limits};
 use super::EventLoop;
 use super::clients::{refuse, refuse_unread};
 use super::dial::{Link, PeerDialer, WarningLimiter};
+use crate::net::address::Remote;
 use crate::net::guard::Port;
+use crate::net::redial::{Pauses, wait_until_stuck};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::node::{Event, LinkFault, LinkState};
-
-/// First and longest pause between two attempts to reach a replica. The pause doubles each time.
-const REDIAL_PAUSE_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-/// The first pause after the loss of a long-lived connection. The next attempt shows whether the replica's process has
-/// ended, and an election may wait for that. A dying process may still accept that attempt, and then reset it, so the
-/// following pauses grow from this one.
-const REDIAL_PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
 
 /// Keeps this node connected to another replica, and reconnects whenever the connection ends. Never returns.
 pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer) {
     let node = dialer.node;
-    let mut pause = REDIAL_PAUSE_RANGE.0;
+    let mut pauses = Pauses::new();
     let mut warnings = WarningLimiter::default();
     loop {
         let replica_connected = event_loop.replica_connected.listen();
+        let dialled = event_loop.now();
         match dialer.dial(&event_loop).await {
             Ok(Link { address, remote, stream, receiver, incarnation, version }) => {
                 tracing::info!(%node, address = %remote, "connected to a node");
@@ -43,23 +37,15 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                 event_loop.note_version(node, version);
                 event_loop.add_peer(Member { node, incarnation }, stream.clone(), version);
                 event_loop.note_link(node, LinkState::Up { address: address.clone(), incarnation });
-                let error = future::or(
-                    wait_for_close(&event_loop, &stream, receiver),
-                    stream.keep_writing(|| event_loop.now()),
-                )
-                .await;
+                let error = use_until_end(&event_loop, &stream, receiver).await;
                 event_loop.remove_peer(node);
                 let why = format!("the connection has ended: {error}");
                 event_loop.note_link(node, LinkState::Down { address, fault: LinkFault::NotReached, why });
-                if event_loop.now().saturating_sub(connected) >= REDIAL_PAUSE_RANGE.1 {
-                    // After a short connection, the pauses continue to grow.
-                    pause = REDIAL_PAUSE_AFTER_LOSS;
-                }
                 tracing::warn!(
                     %node, address = %remote,
                     "lost the link to a node, connecting again: {error}"
                 );
-                event_loop.reactor.sleep(pause).await;
+                event_loop.reactor.sleep(pauses.after_loss(event_loop.now().saturating_sub(connected))).await;
             }
             Err(error) => {
                 event_loop.note_link(node, error.link_state(&dialer.address));
@@ -69,16 +55,24 @@ pub(crate) async fn keep_link(event_loop: Rc<EventLoop>, mut dialer: PeerDialer)
                         "cannot connect to a node, trying again: {error}"
                     );
                 }
-                // The pause ends early if a replica connects to this node: it may have restarted, and writes may be
-                // waiting for it. But this node always waits for the first part of the pause. Otherwise nodes with
-                // wrong addresses could make each other reconnect in a tight loop.
-                let first = pause.min(REDIAL_PAUSE_RANGE.0);
-                event_loop.reactor.sleep(first).await;
-                future::or(replica_connected, event_loop.reactor.sleep(pause - first)).await;
+                let pause = pauses.after_failure(event_loop.now().saturating_sub(dialled));
+                event_loop.reactor.sleep(pause.required).await;
+                future::or(replica_connected, event_loop.reactor.sleep(pause.optional)).await;
             }
         }
-        pause = (pause * 2).min(REDIAL_PAUSE_RANGE.1);
     }
+}
+
+/// Sends on a connection that this node has opened, until it ends or a new one would do better.
+async fn use_until_end(event_loop: &EventLoop, stream: &Stream, receiver: Receiver) -> StreamError {
+    let ended =
+        future::or(wait_for_close(event_loop, stream, receiver), stream.keep_writing(|| event_loop.now()));
+    let stuck = async {
+        let remote = Remote { address: stream.remote, reactor: &event_loop.reactor };
+        wait_until_stuck(&remote, || stream.unacknowledged_for()).await;
+        StreamError::Stuck
+    };
+    future::or(ended, stuck).await
 }
 
 /// Waits for the end of a connection that this node has opened. The other replica must not send anything on

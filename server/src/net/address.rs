@@ -8,8 +8,12 @@ use std::fmt;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_net::TcpStream;
+
+use super::reactor::Reactor;
+use super::redial::Destination;
 
 /// At most this number of addresses are used for one host name.
 const ADDRESSES_MAX: usize = 16;
@@ -66,6 +70,24 @@ pub(crate) fn joined(several: &[impl ToString]) -> String {
 /// Opens a connection to another node.
 pub(crate) async fn connect(remote: SocketAddr) -> io::Result<TcpStream> {
     TcpStream::connect(remote).await.and_then(reject_self_connection)
+}
+
+/// The address of another node, as the event loop dials it.
+pub(crate) struct Remote<'a> {
+    pub(crate) address: SocketAddr,
+    pub(crate) reactor: &'a Reactor,
+}
+
+impl Destination for Remote<'_> {
+    type Connection = TcpStream;
+
+    async fn attempt(&self) -> io::Result<TcpStream> {
+        connect(self.address).await
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        self.reactor.sleep(duration).await;
+    }
 }
 
 /// Refuses a connection that leads back to its own socket. The kernel chooses the local port. If no process

@@ -2,6 +2,8 @@
 //!
 //! - `address`: host names and their addresses.
 //! - `port`: reserves ports for a cluster on this machine.
+//! - `redial`: when a node dials another one, and when it replaces a silent connection.
+//! - `tcp_info`: asks the kernel whether a connection is silent.
 //! - `stream`: the bytes of one connection in both directions, with their limits.
 //! - `reactor`: reports which sockets are ready.
 //! - `guard`: limits connections in number, time and memory.
@@ -23,7 +25,9 @@ mod busy_poll;
 pub(crate) mod guard;
 pub(crate) mod port;
 pub(crate) mod reactor;
+pub(crate) mod redial;
 pub(crate) mod stream;
+mod tcp_info;
 pub(crate) mod tls;
 
 use std::io;

@@ -310,6 +310,10 @@ impl Socket {
         self.stream.peer_addr()
     }
 
+    pub(crate) fn unacknowledged_for(&self) -> Duration {
+        super::tcp_info::unacknowledged_for(&self.stream)
+    }
+
     /// Waits until the socket may have data to receive.
     pub(crate) async fn readable(&self) {
         poll_fn(|context| self.poll(context, &self.readiness.is_readable, &self.readiness.reader)).await;

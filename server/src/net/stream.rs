@@ -5,6 +5,7 @@ use std::io;
 use std::net::{self, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_net::TcpStream;
 use event_listener::Event;
@@ -81,6 +82,8 @@ impl Output {
 pub(crate) enum StreamError {
     #[error("the connection was closed")]
     Closed,
+    #[error("packets were lost for seconds, and a new connection is quicker than TCP's next try")]
+    Stuck,
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
@@ -379,6 +382,11 @@ impl Stream {
     /// reading.
     pub(crate) fn output_moved(&self) -> Option<Time> {
         self.output_moved.get()
+    }
+
+    /// For how long the other machine has acknowledged nothing, although TCP has asked repeatedly.
+    pub(crate) fn unacknowledged_for(&self) -> Duration {
+        self.socket.unacknowledged_for()
     }
 }
 

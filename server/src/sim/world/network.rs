@@ -19,6 +19,7 @@ pub(crate) type Host = usize;
 const PACKET_TIME: Moment = 2 * MILLISECOND;
 const PACKET_BYTES_MIN: usize = 1000;
 
+/// Linux repeats a packet after this time at the earliest, and doubles the time with each further try.
 pub(super) const RETRANSMISSION_TIMEOUT: Moment = 200 * MILLISECOND;
 
 /// The behaviour of all links. The shares of 1000 apply only while there are faults.
@@ -33,6 +34,9 @@ pub(crate) struct NetworkPlan {
     pub(crate) timeout: Moment,
     /// Whether a link that is cut both ways refuses connections, as a firewall may. A node then seems gone.
     pub(crate) cuts_refuse: bool,
+    /// Whether a cut drops packets, so that connections wait for TCP's next try. Otherwise it only holds them back, and
+    /// nodes meet again in the middle of what they were doing.
+    pub(crate) cuts_drop: bool,
     /// What the kernel of a client takes from it at once.
     pub(crate) send_buffer_bytes: usize,
     /// Packets that take much longer.
@@ -54,6 +58,7 @@ impl Default for NetworkPlan {
             distance: 0,
             timeout: 20 * SECOND,
             cuts_refuse: false,
+            cuts_drop: true,
             send_buffer_bytes: SEND_BUFFER_BYTES,
             slow_in_1000: 0,
             disturbed_in_1000: 0,
@@ -72,6 +77,7 @@ impl NetworkPlan {
             distance: 0,
             timeout: one_of(&[300, 2000, 20_000]) * MILLISECOND,
             cuts_refuse: one_in(2),
+            cuts_drop: one_in(2),
             send_buffer_bytes: one_of(&[100, 1000, SEND_BUFFER_BYTES]),
             slow_in_1000: one_of(&[0, 0, 5, 30]),
             disturbed_in_1000: one_of(&[0, 5, 25, 60]),
@@ -170,7 +176,7 @@ impl Network {
     /// Takes back one cut of each link.
     pub(crate) fn mend(&mut self, links: &[(Host, Host)]) {
         links.iter().for_each(|&(from, to)| self.link(from, to).cuts -= 1);
-        self.connections.resume();
+        self.resume();
     }
 
     /// Ends all faults and limits of links.
@@ -180,7 +186,7 @@ impl Network {
         for interface in &mut self.interfaces {
             *interface = Interface { site: interface.site, is_off: interface.is_off, ..Interface::default() };
         }
-        self.connections.resume();
+        self.resume();
     }
 
     pub(super) fn is_cut(&mut self, from: Host, to: Host) -> bool {
@@ -198,18 +204,23 @@ impl Network {
         limits.iter().filter_map(|limit| limit.bytes_per_second).min()
     }
 
-    /// Reserves the bandwidth for the next packet of these bytes. Returns its size, and when it has left.
+    /// Reserves the bandwidth for the next packet of these bytes. Returns its size, and when it has passed.
     pub(super) fn reserve(&mut self, from: Host, to: Host, bytes: usize) -> (usize, Moment) {
-        let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
-        let repeated = now() + retransmission_time(loss_percent);
-        let Some(rate) = self.bottleneck(from, to) else { return (bytes, repeated) };
+        let Some(rate) = self.bottleneck(from, to) else { return (bytes, now()) };
         let bytes = bytes.min(PACKET_BYTES_MIN.max((rate * PACKET_TIME / SECOND) as usize));
         let passed = [
             self.interfaces[from].outgoing.reserve(bytes),
             self.link(from, to).bandwidth.reserve(bytes),
             self.interfaces[to].incoming.reserve(bytes),
         ];
-        (bytes, passed.into_iter().fold(repeated, Moment::max))
+        (bytes, passed.into_iter().fold(now(), Moment::max))
+    }
+
+    /// Draws for how long a packet stalls its connection. TCP repeats a lost one at once, and then after its timeouts.
+    pub(super) fn retransmission_time(&self, from: Host, to: Host) -> Moment {
+        let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
+        let losses = (0..6).take_while(|_| loss_percent > 0 && below(100) < loss_percent).count();
+        RETRANSMISSION_TIMEOUT * ((1 << losses.saturating_sub(1)) - 1)
     }
 
     /// Draws the time that a packet is under way.
@@ -226,10 +237,4 @@ impl Network {
         }
         latency
     }
-}
-
-/// For how long a packet stalls its connection. TCP repeats a lost one at once, and then after timeouts that double.
-fn retransmission_time(loss_percent: u64) -> Moment {
-    let losses = (0..6).take_while(|_| loss_percent > 0 && below(100) < loss_percent).count();
-    RETRANSMISSION_TIMEOUT * ((1 << losses.saturating_sub(1)) - 1)
 }

@@ -2,10 +2,12 @@
 //! connected, and sends only on these connections.
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
+use futures_lite::future;
 use quorate_protocol::handshake::{HelloRefusal, ReplicaIdentity};
 use quorate_protocol::peer::{POSTSCRIPT_VERSION, PeerMessage};
 use quorate_protocol::{Member, NodeId, NodeSet, parse};
@@ -14,21 +16,19 @@ use serde::{Deserialize, Serialize};
 use super::event_loop::{Arrived, running};
 use super::machine::replica_address;
 use super::network::{Host, network};
-use super::seed::{MILLISECOND, Moment, SECOND, below, count, count_if, micros, now, one_of};
+use super::seed::{MILLISECOND, below, count, count_if, micros, now, one_of};
 use super::stream::Stream;
 use super::tasks::{Task, sleep, spawn, within};
 use super::text::shown_peer_message;
 use super::{Notice, Scenario, World, with};
 use crate::net::HELLO_TIMEOUT;
+use crate::net::redial::{Destination, Pauses, connect, wait_until_stuck};
 use crate::node::{Event, LinkFault, LinkState};
 use crate::sim::effects::encoded;
 use crate::sim::process::Process;
 
-/// The pause between two attempts to connect doubles from the first of these to the second.
-const REDIAL_MIN: Moment = 50 * MILLISECOND;
-const REDIAL_MAX: Moment = SECOND;
-
-pub(super) const COUNTED: [&str; 4] = [COPIES, REORDERINGS, STRAY_HELLOS, THIN_CHECKPOINTS];
+pub(super) const COUNTED: [&str; 5] = [COPIES, REORDERINGS, STRAY_HELLOS, THIN_CHECKPOINTS, STUCK_LINKS];
+pub(crate) const STUCK_LINKS: &str = "silent connections that a node replaces";
 const COPIES: &str = "late copies of messages";
 const REORDERINGS: &str = "messages that overtake others";
 const STRAY_HELLOS: &str = "hellos at another node than the wanted one";
@@ -62,38 +62,59 @@ impl Greeting {
 
 type Meet = fn(&mut Process, &ReplicaIdentity) -> Result<(), HelloRefusal>;
 
+/// The address of another node, as the machine `from` dials it.
+struct Remote {
+    from: Host,
+    address: SocketAddr,
+}
+
+impl Destination for Remote {
+    type Connection = Stream;
+
+    async fn attempt(&self) -> io::Result<Stream> {
+        Stream::connect(self.from, self.address).await
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        sleep(micros(duration)).await;
+    }
+}
+
 async fn keep_link<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) {
     let down = |fault| {
         let state = LinkState::Down { address: address.to_string(), fault, why: format!("{fault:?}") };
         with(|world: &mut World<S>| world.arrives(host, Arrived::Link(to, Some(state))));
     };
-    let mut pause = REDIAL_MIN;
+    let since = |moment| Duration::from_micros(now() - moment);
+    let mut pauses = Pauses::new();
     loop {
         let has_accepted = with(|world: &mut World<S>| world.life(host).peers.has_accepted.listen());
+        let dialled_at = now();
         let dialed = within(micros(HELLO_TIMEOUT), dial::<S>(host, to, address)).await;
         match dialed.unwrap_or(Err(LinkFault::NotReached)) {
             Ok(stream) => {
-                let connected = now();
-                stream.receive().await;
+                let connected_at = now();
+                let stuck = async {
+                    wait_until_stuck(&Remote { from: host, address }, || stream.unacknowledged_for()).await;
+                    count(STUCK_LINKS);
+                };
+                future::or(async { _ = stream.receive().await }, stuck).await;
                 with(|world: &mut World<S>| world.hang_up(host, to));
                 down(LinkFault::NotReached);
-                if now() - connected >= REDIAL_MAX {
-                    pause = MILLISECOND;
-                }
-                sleep(pause).await;
+                sleep(micros(pauses.after_loss(since(connected_at)))).await;
             }
             Err(fault) => {
                 down(fault);
-                sleep(pause.min(REDIAL_MIN)).await;
-                within(pause.saturating_sub(REDIAL_MIN), has_accepted).await;
+                let pause = pauses.after_failure(since(dialled_at));
+                sleep(micros(pause.required)).await;
+                within(micros(pause.optional), has_accepted).await;
             }
         }
-        pause = (2 * pause).min(REDIAL_MAX);
     }
 }
 
 async fn dial<S: Scenario>(host: Host, to: NodeId, address: SocketAddr) -> Result<Rc<Stream>, LinkFault> {
-    let stream = Stream::connect(host, address).await.map_err(|error| match error.kind() {
+    let stream = connect(&Remote { from: host, address }).await.map_err(|error| match error.kind() {
         ErrorKind::ConnectionRefused => LinkFault::NotListening,
         _ => LinkFault::NotReached,
     })?;

@@ -1,21 +1,32 @@
 //! Connections, as in TCP. Each direction keeps the order of its bytes, and loses none until the connection breaks.
+//!
+//! A packet that does not get through is repeated after pauses that double. So a connection stays silent for up to as
+//! long after a cut as the cut has lasted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use quorate_client::runtime::Socket;
 use quorate_protocol::frame;
 
 use super::network::{Host, Network, RETRANSMISSION_TIMEOUT, network};
-use super::seed::{MILLISECOND, Moment, below, count, hash, now, one_in, one_of};
+use super::seed::{MILLISECOND, Moment, SECOND, below, count, hash, now, one_in, one_of};
 use super::tasks::{schedule, sleep};
 
 /// What the kernel usually takes from a sender. It still sends that after the stream was closed.
 pub(super) const SEND_BUFFER_BYTES: usize = 256 << 10;
+
+/// Linux repeats the first packet of a connection after this time, and doubles that, too. From 6.5 on, the first
+/// few pauses are equal.
+const SYN_TIMEOUT: Moment = SECOND;
+
+const RETRANSMISSION_TIMEOUT_MAX: Moment = 120 * SECOND;
 
 pub(super) const COUNTED: [&str; 2] = [REFUSED, TIMED_OUT];
 const REFUSED: &str = "refused connections";
@@ -45,6 +56,8 @@ struct Pipe {
     /// No packet leaves before this time.
     busy_until: Moment,
     is_scheduled: bool,
+    /// The time in which the last packet is lost again and again, on a link that is not cut.
+    lost: Range<Moment>,
     last_arrival: Moment,
     received: VecDeque<u8>,
     /// Whether nothing more is received.
@@ -77,13 +90,6 @@ impl Pipe {
 }
 
 impl Connections {
-    /// Lets the held pipes try again.
-    pub(super) fn resume(&self) {
-        for &index in self.held.keys() {
-            schedule(0, move || network(|network| network.transmit(index)));
-        }
-    }
-
     /// Breaks a connection. Each end notices that some time later, and may still get what was under way.
     fn reset(&mut self, index: usize) {
         for index in [index, index ^ 1] {
@@ -103,6 +109,15 @@ impl Connections {
 }
 
 impl Network {
+    /// Lets the pipes that wait for the end of a cut try again, unless they have to wait for TCP's timer.
+    pub(super) fn resume(&self) {
+        if !self.plan.cuts_drop {
+            for &index in self.connections.held.keys() {
+                schedule(0, move || network(|network| network.transmit(index)));
+            }
+        }
+    }
+
     /// Breaks the connections that one machine has opened to another.
     pub(crate) fn break_connections(&mut self, from: Host, to: Host) {
         for index in (0..self.connections.pipes.len()).step_by(2) {
@@ -121,7 +136,7 @@ impl Network {
 
     pub(super) fn switch_on(&mut self, host: Host) {
         self.interfaces[host].is_off = false;
-        self.connections.resume();
+        self.resume();
     }
 
     /// Sends packets for as long as the link takes them. An empty packet ends the pipe.
@@ -146,13 +161,16 @@ impl Network {
                 return self.hold(index);
             }
             self.connections.held.remove(&index);
-            let (bytes, leaves) = self.reserve(from, to, waiting);
+            let repeated = now() + self.retransmission_time(from, to);
+            let (bytes, passed) = self.reserve(from, to, waiting);
+            let leaves = passed.max(repeated);
             let arrives = leaves + self.latency(from, to);
             let pipe = &mut self.connections.pipes[index];
             let mut packet = vec![0; bytes];
             pipe.unsent.read_exact(&mut packet).unwrap();
             pipe.is_end_sent = packet.is_empty();
             pipe.busy_until = leaves;
+            pipe.lost = now()..repeated;
             pipe.last_arrival = pipe.last_arrival.max(arrives);
             pipe.wake_writer();
             schedule(pipe.last_arrival - now(), move || network(|network| network.deliver(index, &packet)));
@@ -160,11 +178,17 @@ impl Network {
     }
 
     fn hold(&mut self, index: usize) {
-        if self.connections.held.contains_key(&index) {
+        let is_new = !self.connections.held.contains_key(&index);
+        let since = *self.connections.held.entry(index).or_insert(now());
+        if self.plan.cuts_drop {
+            // Each pause is as long as all earlier ones and the first together.
+            let pause = (now() - since + RETRANSMISSION_TIMEOUT).min(RETRANSMISSION_TIMEOUT_MAX);
+            self.connections.pipes[index].busy_until = now() + pause;
+            self.transmit(index);
+        }
+        if !is_new {
             return;
         }
-        let since = now();
-        self.connections.held.insert(index, since);
         schedule(self.plan.timeout, move || {
             network(|Network { connections, .. }| {
                 if connections.held.get(&index) == Some(&since) {
@@ -193,6 +217,7 @@ pub(super) struct Stream(usize);
 impl Stream {
     /// Opens a connection. This does not end while the address is silent.
     pub(super) async fn connect(from: Host, address: SocketAddr) -> io::Result<Self> {
+        let mut syn_timeout = SYN_TIMEOUT;
         loop {
             let Some(to) = network(|network| network.addresses.get(&address).copied()) else {
                 return Err(ErrorKind::HostUnreachable.into());
@@ -206,7 +231,9 @@ impl Stream {
             }) {
                 return Err(ErrorKind::ConnectionRefused.into());
             }
-            sleep(RETRANSMISSION_TIMEOUT).await;
+            let cuts_drop = network(|network| network.plan.cuts_drop);
+            sleep(if cuts_drop { syn_timeout } else { RETRANSMISSION_TIMEOUT }).await;
+            syn_timeout = (2 * syn_timeout).min(RETRANSMISSION_TIMEOUT_MAX);
         }
     }
 
@@ -232,6 +259,13 @@ impl Stream {
     /// The number of bytes that wait for the link.
     pub(super) fn unsent(&self) -> usize {
         self.outgoing(|pipe| pipe.unsent.len())
+    }
+
+    /// For how long the packets of this end have been lost.
+    pub(super) fn unacknowledged_for(&self) -> Duration {
+        let held_since = network(|network| network.connections.held.get(&self.0).copied());
+        let lost_since = self.outgoing(|pipe| pipe.lost.contains(&now()).then_some(pipe.lost.start));
+        Duration::from_micros(held_since.or(lost_since).map_or(0, |since| now() - since))
     }
 
     /// Sends a frame, however much is waiting.

@@ -1,9 +1,10 @@
-//! Plans that check what `docs/guarantees.md` promises about overload and slow machines. Nodes and clients have their
+//! Plans that check what `docs/guarantees.md` promises about overload, slow machines and outages. Nodes and clients have their
 //! default timings, and the oracle checks each step as in any other run.
 //!
 //! - `ordinary`: a load that fits does not fail. `overload`: goodput during an overload, and the recovery from it.
 //! - `leaders`: who leads if links and disks are slow. `hour`: the size of the files after many single writes.
 //! - `routing`: clients find the leader through a load balancer, and past silent addresses.
+//! - `blackouts`: calls succeed again as soon as the network is back.
 //! - `application`: makes the calls, and records how they end. `bottleneck`: what limits the capacity.
 //!
 //! # Omissions
@@ -11,6 +12,7 @@
 //! Processors never limit the capacity. Connections take turns on a link, so the queues of others are only a delay.
 
 mod application;
+mod blackouts;
 mod bottleneck;
 mod hour;
 mod leaders;

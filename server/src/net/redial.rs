@@ -1,0 +1,170 @@
+//! When a node dials another one. The event loop and the simulator share these rules.
+//!
+//! TCP doubles its pause each time that a packet stays unanswered. After 7 s without a network, a connection would stay
+//! silent for another 6 s, and an attempt to connect behaves alike. So a node does not rely on these timers:
+//!
+//! - While an address is silent, the node begins a new attempt four times a second.
+//! - While a connection is silent, the node makes such attempts beside it. It gives the connection up only once an
+//!   attempt has succeeded. So a connection stays if it is merely slow, as a new one would be no faster.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_lite::future;
+
+use super::HELLO_TIMEOUT;
+use crate::mutant::{Mutant, is_on};
+
+/// The time between two attempts at a silent address, and between two looks at a connection.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
+
+/// This many attempts go on at once. The first one is always among them, so that any distance works.
+const ATTEMPTS_MAX: usize = 4;
+
+/// A connection is silent if nothing was acknowledged for this long. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
+/// which mends shorter outages soon enough. Its next try would come after 3 s.
+const SILENCE_MIN: Duration = Duration::from_secs(2);
+
+/// The first and the longest time between two dials that fail.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The first pause after the loss of a long-lived connection. The next dial shows whether the replica's process has
+/// ended, and an election may wait for that. A dying process may still accept that dial, and then reset it, so the
+/// following pauses grow from this one.
+const PAUSE_AFTER_LOSS: Duration = Duration::from_millis(1);
+
+/// An address on the real or the simulated network.
+pub(crate) trait Destination {
+    type Connection;
+
+    /// Makes one attempt to connect, which does not end while the address is silent.
+    async fn attempt(&self) -> io::Result<Self::Connection>;
+
+    async fn sleep(&self, duration: Duration);
+}
+
+/// Connects as soon as the network lets it. The first attempt that ends decides, so a refusal is reported at once.
+pub(crate) async fn connect<D: Destination>(destination: &D) -> io::Result<D::Connection> {
+    let mut attempts = Vec::new();
+    loop {
+        if attempts.len() == ATTEMPTS_MAX {
+            drop(attempts.remove(1));
+        }
+        if attempts.is_empty() || !is_on(Mutant::SilentAddressAwaited) {
+            attempts.push(Box::pin(destination.attempt()));
+        }
+        let first_result = poll_fn(|context| poll_any(&mut attempts, context));
+        if let Some(result) = within(destination, ATTEMPT_INTERVAL, first_result).await {
+            return result;
+        }
+    }
+}
+
+/// Waits until a connection is silent although its address accepts a new one. `unacknowledged_for` returns the length
+/// of the present silence.
+///
+/// The new connection is closed without a hello, which would make the other node close the old one.
+pub(crate) async fn wait_until_stuck(
+    destination: &impl Destination,
+    unacknowledged_for: impl Fn() -> Duration,
+) {
+    let is_silent = || unacknowledged_for() >= SILENCE_MIN && !is_on(Mutant::SilentLinkKept);
+    loop {
+        destination.sleep(ATTEMPT_INTERVAL).await;
+        if !is_silent() {
+            continue;
+        }
+        let result = within(destination, HELLO_TIMEOUT, connect(destination)).await;
+        // On a full link, the attempt has queued behind the connection's packets, and these are acknowledged by now.
+        if matches!(result, Some(Ok(_))) && is_silent() {
+            return;
+        }
+    }
+}
+
+/// The pauses between the dials of one link. They double while dials fail, or connections end at once.
+pub(crate) struct Pauses {
+    next: Duration,
+}
+
+impl Pauses {
+    pub(crate) fn new() -> Self {
+        Self { next: PAUSE_MIN }
+    }
+
+    /// The pause after the end of a connection that has lasted this long.
+    pub(crate) fn after_loss(&mut self, lifetime: Duration) -> Duration {
+        if lifetime >= PAUSE_MAX {
+            self.next = PAUSE_AFTER_LOSS;
+        }
+        self.take()
+    }
+
+    /// The pause after a dial that has failed. The dial's own time counts, so a silent address is dialled without a gap.
+    pub(crate) fn after_failure(&mut self, dial_time: Duration) -> Pause {
+        let pause = self.take();
+        let required = pause.min(PAUSE_MIN);
+        Pause { required, optional: pause.saturating_sub(required + dial_time) }
+    }
+
+    fn take(&mut self) -> Duration {
+        let pause = self.next;
+        self.next = (2 * pause).min(PAUSE_MAX);
+        pause
+    }
+}
+
+/// The pause after a failed dial, in two parts.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Pause {
+    /// Without this part, nodes with wrong addresses could make each other reconnect in a tight loop.
+    pub(crate) required: Duration,
+    /// This part ends early if a replica connects to this node. It may have restarted, and writes may wait for it.
+    pub(crate) optional: Duration,
+}
+
+fn poll_any<F: Future>(futures: &mut [Pin<Box<F>>], context: &mut Context<'_>) -> Poll<F::Output> {
+    let mut polls = futures.iter_mut().map(|future| future.as_mut().poll(context));
+    polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+}
+
+async fn within<T>(clock: &impl Destination, duration: Duration, work: impl Future<Output = T>) -> Option<T> {
+    let late = async {
+        clock.sleep(duration).await;
+        None
+    };
+    future::or(async { Some(work.await) }, late).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_refuses_is_dialled_once_a_second_in_the_end() {
+        let mut pauses = Pauses::new();
+        let total_ms = |pause: Pause| (pause.required + pause.optional).as_millis();
+        let pauses_ms = [(); 7].map(|()| total_ms(pauses.after_failure(Duration::ZERO)));
+        assert_eq!(pauses_ms, [50, 100, 200, 400, 800, 1000, 1000]);
+    }
+
+    #[test]
+    fn a_dial_that_has_timed_out_is_followed_only_by_the_shortest_pause() {
+        let mut pauses = Pauses { next: PAUSE_MAX };
+        assert_eq!(
+            pauses.after_failure(HELLO_TIMEOUT),
+            Pause { required: PAUSE_MIN, optional: Duration::ZERO }
+        );
+    }
+
+    #[test]
+    fn only_a_lasting_connection_restarts_the_pauses() {
+        let mut pauses = Pauses { next: PAUSE_MAX };
+        assert_eq!(pauses.after_loss(PAUSE_MAX / 2), PAUSE_MAX);
+        assert_eq!(pauses.after_loss(PAUSE_MAX), PAUSE_AFTER_LOSS);
+    }
+}
