@@ -228,11 +228,12 @@ impl PeerDialer {
     ) -> Result<Vec<SocketAddr>, DialError> {
         let looked_up = async { Some(self.resolve(address, event_loop).await) };
         let last_address_accepts = async {
-            event_loop.reactor.sleep(SLOW_LOOKUP).await;
             let Some(last) = self.answered else { return future::pending().await };
-            match connect(&Remote { address: last, reactor: &event_loop.reactor }).await {
-                Ok(_) => None,
-                Err(_) => future::pending().await,
+            loop {
+                event_loop.reactor.sleep(SLOW_LOOKUP).await;
+                if connect(&Remote { address: last, reactor: &event_loop.reactor }).await.is_ok() {
+                    return None;
+                }
             }
         };
         let result = future::or(looked_up, last_address_accepts).await;

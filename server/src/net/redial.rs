@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: usize = 4;
 
 /// A connection is silent if nothing was acknowledged for this long. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
 /// which mends shorter outages soon enough. Its next try would come after 3 s.
-const SILENCE_MIN: Duration = Duration::from_secs(2);
+pub(super) const SILENCE_MIN: Duration = Duration::from_secs(2);
 
 /// The first and the longest time between two dials that fail.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -38,3 +38,53 @@ pub(super) fn unacknowledged_for(socket: &impl AsFd) -> Duration {
 pub(super) fn unacknowledged_for(_: &impl AsFd) -> Duration {
     Duration::ZERO
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::Write;
+    use std::net::{TcpListener, TcpStream};
+    use std::thread::sleep;
+
+    use socket2::{SockFilter, SockRef};
+
+    use super::*;
+    use crate::net::redial::SILENCE_MIN;
+
+    const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+    fn connected() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        (sender, listener.accept().unwrap().0)
+    }
+
+    fn wait_until(what: &str, holds: impl Fn() -> bool) {
+        assert!((0..3000).inspect(|_| sleep(LOOK_INTERVAL)).any(|_| holds()), "never happens: {what}");
+    }
+
+    #[test]
+    fn a_connection_is_silent_while_its_packets_are_dropped() {
+        let (mut sender, receiver) = connected();
+        let keep_no_byte = SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, 0);
+        SockRef::from(&receiver).attach_filter(&[keep_no_byte]).unwrap();
+        assert_eq!(unacknowledged_for(&sender), Duration::ZERO);
+
+        sender.write_all(b"lost").unwrap();
+        wait_until("a silence", || unacknowledged_for(&sender) > Duration::ZERO);
+        SockRef::from(&receiver).detach_filter().unwrap();
+        wait_until("the end of the silence", || unacknowledged_for(&sender) == Duration::ZERO);
+    }
+
+    #[test]
+    #[ignore = "slow: waits until TCP probes less often than a silence lasts"]
+    fn a_connection_to_a_paused_receiver_is_not_silent() {
+        let (mut sender, _receiver) = connected();
+        sender.set_nonblocking(true).unwrap();
+        for _ in 0..4 * SILENCE_MIN.as_millis() / LOOK_INTERVAL.as_millis() {
+            while sender.write(&[0; 1 << 16]).is_ok() {}
+            assert!(unacknowledged_for(&sender) < SILENCE_MIN);
+            sleep(LOOK_INTERVAL);
+        }
+    }
+}

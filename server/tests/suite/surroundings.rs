@@ -6,7 +6,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -104,6 +104,35 @@ fn replicas_meet_at_any_address_of_a_name_and_listen_elsewhere_than_others_conne
     wait_for("a write that both replicas hold", || {
         [1, 2].into_iter().find_map(|id| smol::block_on(client(here.client(id)).set("key", "value")).ok())
     });
+}
+
+#[test]
+fn a_replica_connects_again_while_its_name_server_is_silent() {
+    let (here, directory) = (Addresses::take(), tempfile::tempdir().unwrap());
+    let name_server = Arc::new(Mutex::new(()));
+    let start = |id: u8| {
+        let mut settings = settings(id, 2, here.client(id), directory.path());
+        let (other, name_server) = (3 - id, name_server.clone());
+        let address = here.peer(other);
+        settings.peers = [(NodeId::try_from(other).unwrap(), format!("node-{other}:7501"))].into();
+        settings.listen_peers = Some(here.peer(id).to_string());
+        settings.resolver = Resolver::new(move |_| {
+            if id == 1 {
+                drop(name_server.lock());
+            }
+            Ok(vec![address])
+        });
+        Replica::start(settings, here.client(id), Some(&format!("node-{id}:7501")))
+    };
+    let write =
+        || [1, 2].into_iter().find_map(|id| smol::block_on(client(here.client(id)).set("key", "value")).ok());
+    let (_first, second) = (start(1), start(2));
+    wait_for("a write that both replicas hold", write);
+
+    let _silence = name_server.lock().unwrap();
+    drop(second);
+    let _second = start(2);
+    wait_for("a write after the restart", write);
 }
 
 #[test]
