@@ -1,7 +1,7 @@
 //! Connects to another replica, and logs the reason if that fails.
 //!
 //! Every attempt looks up the replica's name again, because addresses change. It then tries all addresses in
-//! turn, starting with the one that answered the last time. If the lookup is slow, that address is tried meanwhile.
+//! turn, starting with the one that answered the last time. That one also serves if the lookup is slow or fails.
 //!
 //! If the replica does not answer at its known address, this node also tries the address that the replica
 //! gave when it connected to this node. The replica may have moved while this node was down, and may lead
@@ -32,7 +32,7 @@ use quorate_tls::TlsError;
 use super::EventLoop;
 use crate::net::HELLO_TIMEOUT;
 use crate::net::address::{Remote, Resolver, joined};
-use crate::net::redial::connect;
+use crate::net::redial::{connect, within};
 use crate::net::stream::{Receiver, Stream, StreamError};
 use crate::net::tls::TlsSettings;
 use crate::node::{LinkFault, LinkState};
@@ -58,7 +58,8 @@ pub(crate) struct PeerDialer {
     resolver: Resolver,
     tls: Option<TlsSettings>,
     own_addresses: Rc<OwnAddresses>,
-    answered: Option<SocketAddr>,
+    /// The `HOST:PORT` at which the replica has answered last, and the address that this stood for.
+    answered: Option<(String, SocketAddr)>,
 }
 
 /// A new connection to another replica, with the replica's address and identity.
@@ -204,7 +205,8 @@ impl PeerDialer {
     async fn dial_at(&mut self, address: &str, event_loop: &Rc<EventLoop>) -> Result<Link, DialError> {
         let mut addresses = self.find_addresses(address, event_loop).await?;
         self.own_addresses.warn_if_out_of_reach(self.node, &addresses);
-        if let Some(at) = addresses.iter().position(|address| Some(*address) == self.answered) {
+        let last = self.last_address_of(address);
+        if let Some(at) = addresses.iter().position(|address| Some(*address) == last) {
             addresses[..=at].rotate_right(1);
         }
         let deadline = (HELLO_TIMEOUT / addresses.len() as u32).max(ADDRESS_TIMEOUT_MIN);
@@ -216,29 +218,46 @@ impl PeerDialer {
             future::or(open_link(event_loop, self.node, address, self.tls.as_ref()), late).await
         });
         let link = link.await.map_err(DialError::Addresses)?;
-        self.answered = Some(link.remote);
+        self.answered = Some((address.to_owned(), link.remote));
         Ok(Link { address: address.to_owned(), ..link })
     }
 
-    /// Looks up a `HOST:PORT`. If that is slow, and the address that answered last accepts connections, takes that one.
+    /// Looks up a `HOST:PORT`. If that is slow or fails, the name's last address serves, if it accepts connections.
     async fn find_addresses(
         &mut self,
         address: &str,
         event_loop: &EventLoop,
     ) -> Result<Vec<SocketAddr>, DialError> {
-        let looked_up = async { Some(self.resolve(address, event_loop).await) };
+        let Some(last) = self.last_address_of(address) else {
+            return self.resolve(address, event_loop).await;
+        };
+        let remote = Remote { address: last, reactor: &event_loop.reactor };
+        let accepts = async || matches!(within(&remote, SLOW_LOOKUP, connect(&remote)).await, Some(Ok(_)));
+        let looked_up = async {
+            match self.resolve(address, event_loop).await {
+                Err(_) if accepts().await => None,
+                result => Some(result),
+            }
+        };
         let last_address_accepts = async {
-            let Some(last) = self.answered else { return future::pending().await };
             loop {
                 event_loop.reactor.sleep(SLOW_LOOKUP).await;
-                if connect(&Remote { address: last, reactor: &event_loop.reactor }).await.is_ok() {
+                if accepts().await {
                     return None;
                 }
             }
         };
-        let result = future::or(looked_up, last_address_accepts).await;
-        // Another node may have that address by now. If this dial fails, the next one therefore waits for its lookup.
-        result.unwrap_or_else(|| Ok(Vec::from_iter(self.answered.take())))
+        if let Some(result) = future::or(looked_up, last_address_accepts).await {
+            return result;
+        }
+        // Another node may have that address by now. If this dial fails, the next one therefore depends on its lookup.
+        self.answered = None;
+        Ok(vec![last])
+    }
+
+    fn last_address_of(&self, name: &str) -> Option<SocketAddr> {
+        let (answered_name, address) = self.answered.as_ref()?;
+        (answered_name == name).then_some(*address)
     }
 
     /// Looks up a `HOST:PORT` in another thread, because the look-up may block.

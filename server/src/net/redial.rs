@@ -24,9 +24,17 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 /// This many attempts go on at once. The first one is always among them, so that any distance works.
 const ATTEMPTS_MAX: usize = 4;
 
-/// A connection is silent if nothing was acknowledged for this long. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
+/// A connection is silent if nothing was acknowledged for this long.
+pub(super) const SILENCE_MIN: Duration = Duration::from_secs(1);
+
+/// The silence after which a connection is replaced in a blackout. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
 /// which mends shorter outages soon enough. Its next try would come after 3 s.
-pub(super) const SILENCE_MIN: Duration = Duration::from_secs(2);
+const BLACKOUT_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The same if new connections have got through all along. The link then loses only some packets, which a new
+/// connection would suffer, too. Or it loses the large ones, and TCP tries smaller ones after 3 s. But a firewall may
+/// also have forgotten the connection.
+const LOSS_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The first and the longest time between two dials that fail.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -72,16 +80,22 @@ pub(crate) async fn wait_until_stuck(
     destination: &impl Destination,
     unacknowledged_for: impl Fn() -> Duration,
 ) {
-    let is_silent = || unacknowledged_for() >= SILENCE_MIN && !is_on(Mutant::SilentLinkKept);
+    let accepts_within =
+        async |time| matches!(within(destination, time, connect(destination)).await, Some(Ok(_)));
     loop {
         destination.sleep(ATTEMPT_INTERVAL).await;
-        if !is_silent() {
+        if unacknowledged_for() < SILENCE_MIN || is_on(Mutant::SilentLinkKept) {
             continue;
         }
-        let result = within(destination, HELLO_TIMEOUT, connect(destination)).await;
-        // On a full link, the attempt has queued behind the connection's packets, and these are acknowledged by now.
-        if matches!(result, Some(Ok(_))) && is_silent() {
-            return;
+        let is_blackout = !accepts_within(2 * ATTEMPT_INTERVAL).await;
+        let patience = if is_blackout { BLACKOUT_PATIENCE } else { LOSS_PATIENCE };
+        while unacknowledged_for() >= SILENCE_MIN {
+            // On a full link, an attempt queues behind the connection's packets. So these are acknowledged by its end.
+            let is_overdue = || unacknowledged_for() >= patience;
+            if is_overdue() && accepts_within(HELLO_TIMEOUT).await && is_overdue() {
+                return;
+            }
+            destination.sleep(ATTEMPT_INTERVAL).await;
         }
     }
 }
@@ -132,7 +146,12 @@ fn poll_any<F: Future>(futures: &mut [Pin<Box<F>>], context: &mut Context<'_>) -
     polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
 }
 
-async fn within<T>(clock: &impl Destination, duration: Duration, work: impl Future<Output = T>) -> Option<T> {
+/// Runs `work`, and drops it if it takes longer than `duration`.
+pub(crate) async fn within<T>(
+    clock: &impl Destination,
+    duration: Duration,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     let late = async {
         clock.sleep(duration).await;
         None

@@ -81,7 +81,7 @@ mod tests {
     fn a_connection_to_a_paused_receiver_is_not_silent() {
         let (mut sender, _receiver) = connected();
         sender.set_nonblocking(true).unwrap();
-        for _ in 0..4 * SILENCE_MIN.as_millis() / LOOK_INTERVAL.as_millis() {
+        for _ in 0..5 * SILENCE_MIN.as_millis() / LOOK_INTERVAL.as_millis() {
             while sender.write(&[0; 1 << 16]).is_ok() {}
             assert!(unacknowledged_for(&sender) < SILENCE_MIN);
             sleep(LOOK_INTERVAL);

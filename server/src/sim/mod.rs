@@ -35,6 +35,7 @@ mod regions;
 mod script;
 mod sessions;
 mod shards;
+mod silent_links;
 mod vanished;
 mod world;
 

@@ -107,9 +107,10 @@ fn replicas_meet_at_any_address_of_a_name_and_listen_elsewhere_than_others_conne
 }
 
 #[test]
-fn a_replica_connects_again_while_its_name_server_is_silent() {
+fn a_replica_connects_again_while_its_name_server_is_silent_or_fails() {
     let (here, directory) = (Addresses::take(), tempfile::tempdir().unwrap());
-    let name_server = Arc::new(Mutex::new(()));
+    // Whether the name server knows the names. It is silent while this is locked.
+    let name_server = Arc::new(Mutex::new(true));
     let start = |id: u8| {
         let mut settings = settings(id, 2, here.client(id), directory.path());
         let (other, name_server) = (3 - id, name_server.clone());
@@ -117,10 +118,8 @@ fn a_replica_connects_again_while_its_name_server_is_silent() {
         settings.peers = [(NodeId::try_from(other).unwrap(), format!("node-{other}:7501"))].into();
         settings.listen_peers = Some(here.peer(id).to_string());
         settings.resolver = Resolver::new(move |_| {
-            if id == 1 {
-                drop(name_server.lock());
-            }
-            Ok(vec![address])
+            let is_known = id == 2 || *name_server.lock().unwrap();
+            Ok(Vec::from_iter(is_known.then_some(address)))
         });
         Replica::start(settings, here.client(id), Some(&format!("node-{id}:7501")))
     };
@@ -129,10 +128,16 @@ fn a_replica_connects_again_while_its_name_server_is_silent() {
     let (_first, second) = (start(1), start(2));
     wait_for("a write that both replicas hold", write);
 
-    let _silence = name_server.lock().unwrap();
+    let mut knows_names = name_server.lock().unwrap();
+    drop(second);
+    let second = start(2);
+    wait_for("a write while the name server is silent", write);
+
+    *knows_names = false;
+    drop(knows_names);
     drop(second);
     let _second = start(2);
-    wait_for("a write after the restart", write);
+    wait_for("a write while the name server fails", write);
 }
 
 #[test]

@@ -216,10 +216,14 @@ impl Network {
         (bytes, passed.into_iter().fold(now(), Moment::max))
     }
 
+    pub(super) fn loses_packet(&self, from: Host, to: Host) -> bool {
+        let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
+        loss_percent > 0 && below(100) < loss_percent
+    }
+
     /// Draws for how long a packet stalls its connection. TCP repeats a lost one at once, and then after its timeouts.
     pub(super) fn retransmission_time(&self, from: Host, to: Host) -> Moment {
-        let loss_percent = self.interfaces[from].loss_percent.max(self.interfaces[to].loss_percent);
-        let losses = (0..6).take_while(|_| loss_percent > 0 && below(100) < loss_percent).count();
+        let losses = (0..6).take_while(|_| self.loses_packet(from, to)).count();
         RETRANSMISSION_TIMEOUT * ((1 << losses.saturating_sub(1)) - 1)
     }
 

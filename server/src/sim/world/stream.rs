@@ -157,7 +157,8 @@ impl Network {
             }
             let Pipe { from, to, ref unsent, .. } = *pipe;
             let waiting = unsent.len();
-            if !self.carries(from, to) {
+            // A connection also stalls if its acknowledgements are dropped.
+            if !self.carries(from, to) || self.plan.cuts_drop && !self.carries(to, from) {
                 return self.hold(index);
             }
             self.connections.held.remove(&index);
@@ -223,7 +224,9 @@ impl Stream {
                 return Err(ErrorKind::HostUnreachable.into());
             };
             sleep(network(|network| network.latency(from, to) + network.latency(to, from))).await;
-            if network(|network| network.carries(from, to) && network.carries(to, from)) {
+            let passes =
+                |from, to| network(|network| network.carries(from, to) && !network.loses_packet(from, to));
+            if passes(from, to) && passes(to, from) {
                 return Self::open(from, to, address.port());
             }
             if network(|network| {

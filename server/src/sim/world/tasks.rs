@@ -67,7 +67,7 @@ impl Wake for TaskWaker {
 }
 
 /// Runs all tasks until the script ends.
-pub(super) fn run(script: impl Future<Output = ()> + 'static) {
+pub(crate) fn run(script: impl Future<Output = ()> + 'static) {
     let script = spawn(script);
     let mut polls = 0;
     while !script.has_ended() {
@@ -111,7 +111,7 @@ fn remove(number: u64) {
 }
 
 /// Drops all that a run has left, and all that this spawns in turn.
-pub(super) fn end() {
+pub(crate) fn end() {
     while EXECUTOR.with_borrow(|executor| !executor.tasks.is_empty() || !executor.due.is_empty()) {
         drop(EXECUTOR.take());
     }
