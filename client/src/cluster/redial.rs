@@ -144,8 +144,7 @@ pub(crate) async fn next_dial(link: &Link, deadline: Deadline) {
 }
 
 async fn search(shared: Arc<Shared>, link: Arc<Link>) {
-    let mut connector =
-        Connector::new(link.address.clone(), &link.settings, &|| {}).with_random_first_address();
+    let mut connector = Connector::new(&link, &|| {}).with_random_first_address();
     // An address that keeps leading to one node is probably no balancer, so each repetition doubles the pause.
     let mut backoff = Backoff::new(PAUSE_MAX);
     let mut last_node = None;

@@ -3,17 +3,19 @@
 //! The calls stay open, as the server may only be slow. Meanwhile the client asks the other servers who leads, and the
 //! silent one for a new connection. A call sends its request a second time only to a server that can do better.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{ConnectError, Connector, Link, PING_TIMEOUT};
+use crate::cluster::link::{Connector, Link, PING_TIMEOUT};
 use crate::cluster::redial::{self, Requirement};
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
+use crate::model::lock;
 use crate::model::reply::Answer;
 use crate::runtime::{self, Timer};
 
@@ -71,23 +73,34 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
 
 /// Finds out whether only the connection is dead. A firewall may have forgotten it, or an outage has left it waiting for
 /// TCP's retransmission timer, which doubles up to minutes.
+///
+/// The dials go on while the silence lasts, as an outage may also begin in the middle of a long upload.
 async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
-    let mut connector = Connector::new(link.address.clone(), &link.settings, &|| {});
+    // The machine of a paused server accepts dials, so only those that no machine accepts show an outage.
+    let unaccepted_since = Mutex::new(None);
+    let has_outage_ended = AtomicBool::new(false);
+    let on_accept = || {
+        let was_outage =
+            lock(&unaccepted_since).take().is_some_and(|since| runtime::elapsed(since) >= OUTAGE_MIN);
+        has_outage_ended.fetch_or(was_outage, Ordering::Relaxed);
+    };
+    let mut connector = Connector::new(&link, &on_accept);
     Timer::after(DIAL_PAUSE).await;
-    let (started_at, mut was_reached) = (runtime::now(), false);
     while link.is_silent_since(receive_count) {
         let pause = Timer::after(DIAL_PAUSE);
-        match connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await.map(|new| new.round_trip) {
-            Ok(round_trip) => {
-                // The machine of a paused server accepts dials, and a full link also delays the welcome.
-                let is_prompt = round_trip < link.attempt_delay();
-                let was_cut_off = !was_reached && is_prompt && runtime::elapsed(started_at) >= OUTAGE_MIN;
-                Timer::after(DIAL_PAUSE).await;
-                if link.is_silent_since(receive_count) {
-                    return link.note_answer_elsewhere(was_cut_off);
-                }
+        lock(&unaccepted_since).get_or_insert_with(runtime::now);
+        let welcome_time =
+            connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await.map(|new| new.round_trip);
+        if let Ok(welcome_time) = welcome_time {
+            connector.cancel_handshakes();
+            *lock(&unaccepted_since) = None;
+            // A full link delays a dial, too, but then also the welcome.
+            let is_prompt = welcome_time < link.attempt_delay().min(link.settings.connect_timeout);
+            let was_cut_off = has_outage_ended.swap(false, Ordering::Relaxed) && is_prompt;
+            Timer::after(DIAL_PAUSE).await;
+            if link.is_silent_since(receive_count) {
+                link.note_answer_elsewhere(was_cut_off);
             }
-            Err(error) => was_reached |= !matches!(error, ConnectError::Io(_)),
         }
         pause.await;
     }

@@ -10,13 +10,13 @@ use std::task::Waker;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::future::or;
-use quorate_client::Client;
 use quorate_client::internal::{begin_bulk_work, within};
 use quorate_client::runtime::{Boxed, Runtime, Socket, Timer, replace};
+use quorate_client::{Client, Error};
 use quorate_protocol::request::{Operation, Request};
 use quorate_protocol::response::Outcome;
 
-use crate::fake::simulated::{Server, Simulation, is_write, success};
+use crate::fake::simulated::{Connection, Server, Simulation, is_write, success};
 use crate::fake::{not_leader, written};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -188,6 +188,68 @@ fn a_large_request_keeps_its_connection_on_a_slow_or_full_link_and_at_a_paused_s
         assert!(result.is_ok(), "{:?}: {result:?}", (loss, pause, welcome_time));
         assert_eq!(server.count(is_write), 2);
     }
+}
+
+/// Begins a large write whose connection answers only after 8 s. `later` serves the other connections.
+fn write_slowly(
+    blackout: &'static Blackout,
+    round_trip: Duration,
+    later: impl AsyncFn(&Connection) + Copy + 'static,
+) -> Result<(), Error> {
+    let (sim, start) = (blackout.sim, blackout.time.start);
+    let server = sim.script(async move |connection| {
+        if connection.number > 0 {
+            return later(&connection).await;
+        }
+        Timer::after(round_trip).await;
+        connection.welcome().await.answer_next(written(1)).await;
+        Timer::at(start + ms(8000)).await;
+        connection.serve(success).await;
+    });
+    let builder = Client::builder().servers([server.address()]).exactly_once(false);
+    let client = builder.connect().unwrap();
+    sim.run(client.set("a", "1")).unwrap();
+    sim.run(Timer::at(start));
+    sim.run(client.set("a", vec![0; LARGE_BYTES]).deadline(HOUR)).map(drop)
+}
+
+#[test]
+fn a_large_request_keeps_its_connection_on_a_distant_link_that_it_fills() {
+    let slow = async |connection: &Connection| {
+        Timer::after(ms(1100)).await;
+        connection.welcome().await.serve(success).await;
+    };
+    write_slowly(Blackout::plan(ms(3000)), ms(600), slow).unwrap();
+}
+
+#[test]
+fn a_large_request_keeps_its_connection_while_a_balancer_closes_new_ones() {
+    let blackout = Blackout::plan(ms(0));
+    let closing = async move |connection: &Connection| {
+        if blackout.now() > blackout.time.start + ms(4000) {
+            connection.welcome().await.serve(success).await;
+        }
+    };
+    write_slowly(blackout, ms(0), closing).unwrap();
+}
+
+#[test]
+fn a_blackout_in_the_middle_of_a_large_request_is_noticed() {
+    let blackout = Blackout::plan(ms(4000));
+    let (sim, start) = (blackout.sim, blackout.time.start);
+    let server = sim.script(async |connection| match connection.number {
+        0 => {
+            connection.welcome().await.answer_next(written(1)).await;
+            std::future::pending().await
+        }
+        _ => connection.welcome().await.serve(success).await,
+    });
+    let client = Client::builder().servers([server.address()]).exactly_once(false).connect().unwrap();
+    sim.run(client.set("a", "1")).unwrap();
+    // The first dial beside the silent connection succeeds just before the blackout.
+    assert!(sim.now() + ms(900) < start);
+    let write = async { _ = client.set("a", vec![0; LARGE_BYTES]).deadline(HOUR).await };
+    assert!(blackout.is_soon_followed_by(write));
 }
 
 #[test]

@@ -83,7 +83,7 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
             link.note_tcp_accepted()
         }
     };
-    let mut connector = Connector::new(link.address.clone(), &link.settings, &on_accept);
+    let mut connector = Connector::new(&link, &on_accept);
     loop {
         // A handshake of an earlier attempt may still end while no call waits. Its result saves a new attempt.
         let mut late_result = None;

@@ -9,8 +9,8 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind::TimedOut};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -22,10 +22,11 @@ use quorate_protocol::{VERSION, extension, frame, limits, parse};
 use quorate_tls::TlsError;
 use thiserror::Error;
 
-use super::encode_extension;
 use super::tls::TlsChannel;
+use super::{Link, encode_extension};
 use crate::cluster::deadline;
 use crate::model::error::NOT_ENCRYPTED;
+use crate::model::lock;
 use crate::model::settings::Settings;
 use crate::runtime::{self, Stream, Timer};
 
@@ -93,9 +94,26 @@ struct ServerName {
     /// `HOST:PORT`.
     server: Arc<str>,
     lookup: Option<DnsLookup>,
+    /// The result of the last lookup, which all connectors of a link share.
+    last_addresses: Arc<Mutex<Vec<SocketAddr>>>,
 }
 
 impl ServerName {
+    /// Resolves the name within `timeout`, or else returns its last addresses. After an outage of the network, the
+    /// system's resolver may take another 5 s to repeat its question.
+    async fn addresses_within(&mut self, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
+        let is_overdue = self.lookup.is_some() && !lock(&self.last_addresses).is_empty();
+        let timer = Timer::after(if is_overdue { Duration::ZERO } else { timeout });
+        let found = deadline::within(timer, self.addresses()).await;
+        let mut last_addresses = lock(&self.last_addresses);
+        match found {
+            Some(addresses) => *last_addresses = addresses?,
+            None if last_addresses.is_empty() => return Err(TimedOut.into()),
+            None => {}
+        }
+        Ok(last_addresses.clone())
+    }
+
     /// Resolves the server's name. Returns at least one address.
     async fn addresses(&mut self) -> io::Result<Vec<SocketAddr>> {
         // An IP address needs no lookup, and so no blocking thread.
@@ -148,8 +166,14 @@ pub(crate) struct Connector<'a> {
 }
 
 impl<'a> Connector<'a> {
-    pub(crate) fn new(server: Arc<str>, settings: &'a Settings, on_accept: &'a (dyn Fn() + Sync)) -> Self {
-        let name = ServerName { server, lookup: None };
+    pub(crate) fn new(link: &'a Link, on_accept: &'a (dyn Fn() + Sync)) -> Self {
+        let mut connector = Self::without_link(link.address.clone(), &link.settings, on_accept);
+        connector.name.last_addresses = link.last_addresses.clone();
+        connector
+    }
+
+    fn without_link(server: Arc<str>, settings: &'a Settings, on_accept: &'a (dyn Fn() + Sync)) -> Self {
+        let name = ServerName { server, lookup: None, last_addresses: Arc::default() };
         let (dialled_at, handshakes) = (runtime::now(), Vec::new());
         Self { name, settings, on_accept, dial_count: 0, dialled_at, silent_since: None, handshakes }
     }
@@ -162,14 +186,13 @@ impl<'a> Connector<'a> {
     /// Makes one attempt. The DNS lookup may take up to `connect_timeout`, and connecting may then take as long again.
     /// `delay` is the time that a healthy server may need for its welcome.
     pub(crate) async fn connect(&mut self, delay: Duration) -> Result<Connected, ConnectError> {
-        let lookup = async { Ok(self.name.addresses().await?) };
-        let addresses = within(self.settings.connect_timeout, lookup).await?;
+        let addresses = self.name.addresses_within(self.settings.connect_timeout).await?;
         self.connect_to_any(&addresses, delay).await
     }
 
     /// Waits for the result of a handshake that has begun. If there is none, this never ends.
     pub(crate) async fn next_result(&mut self) -> Result<Connected, ConnectError> {
-        poll_fn(|cx| self.poll_handshakes(cx)).await
+        poll_fn(|cx| self.poll_handshakes(cx)).await.1
     }
 
     /// Gives up the unfinished handshakes, because another one has succeeded.
@@ -185,23 +208,28 @@ impl<'a> Connector<'a> {
         pause.saturating_sub(runtime::elapsed(self.dialled_at))
     }
 
-    /// Dials the addresses in turn, until one succeeds, as many have failed as there are, or the time is over.
+    /// Dials the addresses in turn, until one succeeds, all have failed, or the time is over.
     async fn connect_to_any(
         &mut self,
         addresses: &[SocketAddr],
         delay: Duration,
     ) -> Result<Connected, ConnectError> {
         let is_tcp_accepted = Arc::new(AtomicBool::new(false));
-        // Without any time, there would be no dial.
-        let timeout = self.settings.connect_timeout.max(Duration::from_millis(1));
-        let (started_at, mut failures_left) = (runtime::now(), addresses.len());
+        // Without any time, there would be no dial, or no pause between dials.
+        let [timeout, delay] =
+            [self.settings.connect_timeout, delay].map(|time| time.max(Duration::from_millis(1)));
+        let (started_at, mut addresses) = (runtime::now(), addresses.to_vec());
         loop {
             let pause = self.time_until_dial(delay, timeout, addresses.len() as u32);
             let address = addresses[self.dial_count % addresses.len()];
             let time_left = timeout.saturating_sub(runtime::elapsed(started_at));
-            match deadline::within(Timer::after(pause.min(time_left)), self.next_result()).await {
-                Some(Err(_)) if failures_left > 1 => failures_left -= 1,
-                Some(result) => return result,
+            match deadline::within(Timer::after(pause.min(time_left)), poll_fn(|cx| self.poll_handshakes(cx)))
+                .await
+            {
+                Some((failed, Err(_))) if addresses.iter().any(|other| *other != failed) => {
+                    addresses.retain(|other| *other != failed);
+                }
+                Some((_, result)) => return result,
                 None if pause >= time_left => break,
                 None => self.begin_handshake(address, is_tcp_accepted.clone()),
             }
@@ -231,7 +259,10 @@ impl<'a> Connector<'a> {
         self.handshakes.push(Handshake { address, is_overdue: false, result });
     }
 
-    fn poll_handshakes(&mut self, cx: &mut Context<'_>) -> Poll<Result<Connected, ConnectError>> {
+    fn poll_handshakes(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<(SocketAddr, Result<Connected, ConnectError>)> {
         // In reverse order, a removal shifts only handshakes that were polled already.
         for index in (0..self.handshakes.len()).rev() {
             let Poll::Ready(result) = self.handshakes[index].result.as_mut().poll(cx) else { continue };
@@ -240,7 +271,7 @@ impl<'a> Connector<'a> {
             let is_result = !(handshake.is_overdue && matches!(result, Err(ConnectError::Io(_))));
             self.silent_since.take_if(|_| is_result || self.handshakes.is_empty());
             if is_result {
-                return Poll::Ready(result);
+                return Poll::Ready((handshake.address, result));
             }
         }
         Poll::Pending
@@ -254,7 +285,7 @@ pub(crate) async fn ask_for_welcome(
     timeout: Duration,
 ) -> Result<Welcome, ConnectError> {
     let timer = Timer::after(timeout);
-    let mut connector = Connector::new(server.clone(), settings, &|| {});
+    let mut connector = Connector::without_link(server.clone(), settings, &|| {});
     let mut result = connector.connect(settings.connect_timeout).await;
     if result.is_err() && !connector.handshakes.is_empty() {
         result = deadline::within(timer, connector.next_result()).await.unwrap_or(result);
@@ -391,7 +422,7 @@ mod tests {
     }
 
     fn connector(settings: &Settings, lookup: Option<DnsLookup>) -> Connector<'_> {
-        let mut connector = Connector::new("a:1".into(), settings, &|| {});
+        let mut connector = Connector::without_link("a:1".into(), settings, &|| {});
         connector.name.lookup = lookup;
         connector
     }
@@ -453,6 +484,33 @@ mod tests {
         sender.try_send(welcoming(sim, Duration::ZERO)).unwrap();
         connector.settings = &patient;
         sim.run(connector.connect(DELAY)).unwrap();
+    }
+
+    #[test]
+    fn the_last_address_of_a_name_serves_while_its_lookup_hangs() {
+        let sim = Simulation::start();
+        let (server, settings) = (welcoming(sim, Duration::ZERO), Settings::default());
+        let mut connector =
+            connector(&settings, Some(Box::pin(async move { (Ok(vec![server]), runtime::now()) })));
+        sim.run(connector.connect(DELAY)).unwrap();
+        connector.name.lookup = Some(Box::pin(std::future::pending()));
+        let began = sim.now();
+        sim.run(connector.connect(DELAY)).unwrap();
+        assert_eq!(sim.now(), began);
+    }
+
+    #[test]
+    fn an_address_that_refuses_does_not_end_the_wait_for_a_slow_one() {
+        let sim = Simulation::start();
+        let addresses = [SocketAddr::from(([127, 0, 0, 1], 0)), welcoming(sim, 2 * DELAY)];
+        sim.run(connector(&Settings::default(), None).connect_to_any(&addresses, DELAY)).unwrap();
+    }
+
+    #[test]
+    fn an_attempt_at_a_silent_address_ends_even_without_any_timeout() {
+        let sim = Simulation::start();
+        let (hung, settings) = (welcoming(sim, Duration::MAX), settings(Duration::ZERO));
+        assert!(sim.run(connector(&settings, None).connect_to_any(&[hung], Duration::ZERO)).is_err());
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod upkeep;
 mod waiting;
 
 use std::future::Future;
+use std::net::SocketAddr;
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -62,6 +63,8 @@ const RESERVATION_TIME_MAX: Duration = Duration::from_millis(100);
 pub(crate) struct Link {
     /// `HOST:PORT`.
     pub(crate) address: Arc<str>,
+    /// What the last lookup of `address` has found.
+    last_addresses: Arc<Mutex<Vec<SocketAddr>>>,
     /// The server's position in the client's list of servers.
     pub(crate) server_index: usize,
     pub(crate) settings: Arc<Settings>,
@@ -246,6 +249,7 @@ impl Link {
         let state = Mutex::new(ConnectionState::new(settings.in_flight_max, down_reason));
         Self {
             address,
+            last_addresses: Arc::default(),
             server_index,
             settings,
             redial: Redial::default(),
