@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, env, time::Duration};
 
 use quorate_client::blocking::Wait;
-use quorate_client::{Client, Error, ErrorKind, Event, starting_with};
+use quorate_client::{Client, Error, ErrorKind, starting_with};
 
 const SERVICE: &str = "services/web/";
 
@@ -36,22 +36,20 @@ async fn join(client: &Client, address: &str) -> Result<(), Error> {
 }
 
 async fn follow(client: &Client) -> Result<(), Error> {
-    let mut events = client.watch(starting_with(SERVICE)).with_current();
+    let mut batches = client.watch(starting_with(SERVICE)).require_leader().with_current().batches();
     let (mut instances, mut shown) = (BTreeMap::new(), None);
-    while let Some(event) = events.next().await {
-        let event = match event {
-            Ok(event) => event,
+    while let Some(batch) = batches.next().await {
+        match batch {
+            Ok(events) => events.into_iter().for_each(|event| event.apply_to(&mut instances)),
             Err(error) => {
                 outlast(error).await?;
                 continue;
             }
-        };
-        let is_whole = shown.is_some() || matches!(event, Event::Current);
-        event.apply_to(&mut instances);
+        }
         let addresses = instances.keys().map(|key| String::from_utf8_lossy(&key[SERVICE.len()..]));
         let list = addresses.collect::<Vec<_>>().join(" ");
         // A renewal is an event, too, but does not change the list.
-        if is_whole && shown.as_ref() != Some(&list) {
+        if shown.as_ref() != Some(&list) {
             println!("alive: {}", shown.insert(list));
         }
     }

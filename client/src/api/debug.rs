@@ -4,7 +4,7 @@
 use std::fmt::{Debug, Formatter, Result};
 
 use crate::{
-    Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Shards, Watch,
+    Batches, Client, Conditional, Driver, Entries, Events, GetCall, Increment, Progress, Scan, Shards, Watch,
     WriteCall,
 };
 
@@ -45,6 +45,7 @@ by_name! {
     [] Entries;
     [] Shards;
     [] Events;
+    [] Batches;
     [] Progress<'_>;
     [] GetCall<'_>;
     [] Scan<'_>;

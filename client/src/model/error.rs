@@ -32,6 +32,9 @@ const WRONG_TYPE: &str =
 /// How [`Error::HelloRefused`] begins if the client has met another cluster.
 const OTHER_CLUSTER: &str = "the node belongs to another cluster";
 
+/// What a stale watch says in [`Refusal::NotReady`].
+const STALE: &str = "it has no leader or lags behind it, so the watch may lack changes";
+
 pub(super) const NO_TOKEN: &str = "the access token does not have the form NAME.SECRET: give it as 'quorate users add' or 'new-token' has printed it";
 
 /// Why a call has no result. Decide by its [`kind`](Self::kind) and its [`reason`](Self::reason), and show its
@@ -274,6 +277,17 @@ impl Error {
         )))
     }
 
+    /// Returns the error of a watch that has found no node that is current.
+    pub(crate) fn stale() -> Self {
+        Self::Refused(Refusal::NotReady(STALE.into()))
+    }
+
+    /// Whether a watch that [requires a leader](crate::Watch::require_leader) reports that its node is stale. The
+    /// error is [retryable](ErrorKind::Retryable).
+    pub fn is_stale(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::NotReady(why)) if why == STALE)
+    }
+
     /// Whether a shard has refused the call because it does not own its slots.
     #[doc(hidden)]
     pub fn is_moved(&self) -> bool {
@@ -473,6 +487,7 @@ mod tests {
         let replaced = HelloRefusal::OtherFormation(quorate_protocol::ClusterId([2; 16]));
         for (error, expected) in [
             (Error::Deadline, Reason::Unavailable),
+            (Error::stale(), Reason::Unavailable),
             (Error::Unreachable(LinkError::at("moved:1", "it broke").text()), Reason::Unavailable),
             (Refusal::NotReady(reason::no_credentials().to_string()).into(), Reason::Unavailable),
             (Error::bad_answer_to_write(None), Reason::OutcomeUnknown),

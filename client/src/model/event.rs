@@ -32,8 +32,12 @@ pub enum Event {
     },
     /// All keys of the range have been reported, and changes follow. Only
     /// [`with_current`](crate::Watch::with_current) says this: once at its start, and again whenever it has
-    /// recovered from a lost history.
+    /// recovered from a lost history. The keys are no snapshot: for that, take
+    /// [`batches`](crate::Events::batches).
     Current,
+    /// The watch is current again after a retryable error. Only a watch that
+    /// [requires a leader](crate::Watch::require_leader) says this.
+    Resumed,
 }
 
 impl Event {
@@ -42,7 +46,7 @@ impl Event {
         match self {
             Self::Set(entry) => drop(map.insert(entry.key.clone(), entry)),
             Self::Deleted { key, .. } | Self::Expired { key, .. } => drop(map.remove(&key)),
-            Self::Current => {}
+            Self::Current | Self::Resumed => {}
         }
     }
 }

@@ -41,6 +41,12 @@ impl Legs {
         self.at(shard).map(|(_, after)| *after).min_by_key(|after| after.index)
     }
 
+    /// Whether all legs at a shard have the same position. After a move they differ, until the target's stream has
+    /// reached the later one.
+    pub(crate) fn are_level(&self) -> bool {
+        self.0.iter().all(|(_, after)| self.at(shard_of(*after)).all(|(_, other)| other.index == after.index))
+    }
+
     /// Whether a change in the stream of a shard has to be reported.
     pub(crate) fn wants(&self, shard: ShardId, key: &[u8], revision: Index) -> bool {
         let slot = slot_of(key);

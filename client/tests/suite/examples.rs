@@ -147,15 +147,18 @@ fn a_registry_lists_the_instances_that_are_alive_when_the_leader_is_killed() {
 fn a_configuration_is_loaded_again_after_each_change_when_the_leader_is_killed() {
     let mut cluster = cluster();
     let client = connect(&cluster);
-    let set = |json| block_on(client.set("config/shop", json)).unwrap().revision();
-    set(r#"{"workers": 2}"#);
+    let set = |fields: &[(&str, &str)]| {
+        let sets = fields.iter().map(|(name, json)| client.set(format!("config/shop/{name}"), *json));
+        block_on(client.batch_of(sets)).unwrap();
+    };
+    set(&[("workers", "2")]);
     let shop = Running::start(&cluster, "configuration", &[]);
-    assert_eq!([shop.line(), shop.line()], ["0 workers, writable", "2 workers, writable"]);
+    assert_eq!(shop.line(), "2 workers, writable");
     cluster.kill_leader().unwrap();
-    let wrong = set(r#"{"wokrers": 4}"#);
-    set(r#"{"workers": 8, "read_only": true}"#);
-    block_on(client.delete("config/shop")).unwrap();
-    assert!(shop.line().starts_with(&format!("revision {wrong} is ignored")));
+    set(&[("workers", "-4")]);
+    set(&[("workers", "8"), ("read_only", "true")]);
+    block_on(client.delete_prefix("config/shop/")).unwrap();
+    assert!(shop.line().starts_with("the configuration is ignored"));
     assert_eq!([shop.line(), shop.line()], ["8 workers, read only", "0 workers, writable"]);
 }
 
@@ -179,8 +182,8 @@ fn endless_examples_outlive_an_outage_that_is_longer_than_their_timeout() {
         assert!(example.logged.recv_timeout(PATIENCE).unwrap().starts_with("still trying: "));
     }
     cluster.restart(node).unwrap();
-    block_on(connect(&cluster).set("config/shop", r#"{"workers": 2}"#)).unwrap();
-    assert_eq!([shop.line(), shop.line()], ["0 workers, writable", "2 workers, writable"]);
+    block_on(connect(&cluster).set("config/shop/workers", "2")).unwrap();
+    while shop.line() != "2 workers, writable" {}
     Running::start(&cluster, "job_queue", &["add", "1"]).rest();
     assert_eq!([worker.line(), request()], ["began 1", "allowed"]);
     let _second = Running::start(&cluster, "service_registry", &["join", "b:2"]);

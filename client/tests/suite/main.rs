@@ -67,4 +67,6 @@ mod traces;
 #[path = "../../../server/tests/suite/transcript.rs"]
 mod transcript;
 mod typed;
+mod watch_batches;
+mod watch_staleness;
 mod watches;

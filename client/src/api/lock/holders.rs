@@ -89,6 +89,7 @@ impl Stream for Holders {
                 Event::Set(entry) => Some(Holder::of(&entry.value)),
                 Event::Deleted { .. } | Event::Expired { .. } => None,
                 Event::Current => self.told.clone().flatten(),
+                Event::Resumed => continue,
             };
             if self.told.as_ref() != Some(&holder) {
                 self.told = Some(holder.clone());

@@ -34,6 +34,8 @@ pub enum Event<K, V> {
     },
     /// All rows have been reported, and changes follow. Only [`Events::with_current`] says this.
     Current,
+    /// The watch is current again after a retryable error. Only [`Events::require_leader`] says this.
+    Resumed,
 }
 
 /// What becomes of rows of a [`Table`]: an endless [`Stream`], which behaves as the client's
@@ -46,7 +48,7 @@ pub enum Event<K, V> {
 /// use quorate_client::ErrorKind;
 /// use quorate_client::table::Event;
 ///
-/// let mut events = client.table::<u64, String>("jobs").watch().with_current();
+/// let mut events = client.table::<u64, String>("jobs").watch().require_leader().with_current();
 /// while let Some(event) = events.next().await {
 ///     match event {
 ///         Ok(Event::Set(job)) => println!("job {}: {}", job.key, job.value),
@@ -86,6 +88,16 @@ impl<K: Key, V> Events<K, V> {
         Self { events: self.watch().after_position(position).events(), ..self }
     }
 
+    /// Reports when the watch is stale, as [`Watch::require_leader`] does.
+    pub fn require_leader(self) -> Self {
+        Self { events: self.events.requiring_leader(), ..self }
+    }
+
+    /// Returns the events in whole batches, as [`crate::Events::batches`] does.
+    pub fn batches(self) -> Batches<K, V> {
+        Batches { table: self.table, batches: self.events.batches() }
+    }
+
     /// See [`Events::position`](crate::Events::position).
     pub fn position(&self) -> Option<crate::WatchPosition> {
         self.events.position()
@@ -107,17 +119,8 @@ impl<K: Key, V> Events<K, V> {
     }
 
     fn watch(&self) -> Watch {
-        self.table.client.watch(self.range.clone())
-    }
-
-    fn decode(&self, event: crate::Event) -> Result<Event<K, V>, Error> {
-        let table = &self.table;
-        Ok(match event {
-            crate::Event::Set(entry) => Event::Set(table.row(&entry.key, &entry.value, entry.revision)?),
-            crate::Event::Deleted { key, index } => Event::Deleted { key: table.decode_key(&key)?, index },
-            crate::Event::Expired { key, index } => Event::Expired { key: table.decode_key(&key)?, index },
-            crate::Event::Current => Event::Current,
-        })
+        let watch = self.table.client.watch(self.range.clone());
+        if self.events.requires_leader() { watch.require_leader() } else { watch }
     }
 }
 
@@ -125,7 +128,7 @@ impl<K: Key, V> Stream for Events<K, V> {
     type Item = Result<Event<K, V>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        Poll::Ready(ready!(self.events.poll_next(cx)?).map(|event| self.decode(event)))
+        Poll::Ready(ready!(self.events.poll_next(cx)?).map(|event| decode(&self.table, event)))
     }
 }
 
@@ -133,4 +136,61 @@ impl<K, V> fmt::Debug for Events<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Events").field("table", &self.table).finish_non_exhaustive()
     }
+}
+
+/// The events of a table's watch in whole batches: an endless [`Stream`], which behaves as the client's
+/// [`Batches`](crate::Batches) do. [`Events::batches`] creates it.
+///
+/// A change that cannot be decoded is an [`Error::Typed`] within its batch, so that it hides no other change.
+#[must_use = "a watch begins when a batch is asked for"]
+pub struct Batches<K, V> {
+    table: Table<K, V>,
+    batches: crate::Batches,
+}
+
+impl<K: Key, V> Batches<K, V> {
+    /// Begins the watch now, as [`Watch::begin`] does.
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        self.batches.begin().await
+    }
+
+    /// Returns the next batch. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Result<Vec<Result<Event<K, V>, Error>>, Error>> {
+        StreamExt::next(self).await
+    }
+
+    /// See [`Batches::token`](crate::Batches::token).
+    pub fn token(&self) -> Option<SessionToken> {
+        self.batches.token()
+    }
+
+    /// See [`Batches::position`](crate::Batches::position).
+    pub fn position(&self) -> Option<crate::WatchPosition> {
+        self.batches.position()
+    }
+}
+
+impl<K: Key, V> Stream for Batches<K, V> {
+    type Item = Result<Vec<Result<Event<K, V>, Error>>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let batch = self.batches.poll_next(cx);
+        batch.map_ok(|events| events.into_iter().map(|event| decode(&self.table, event)).collect())
+    }
+}
+
+impl<K, V> fmt::Debug for Batches<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batches").field("table", &self.table).finish_non_exhaustive()
+    }
+}
+
+fn decode<K: Key, V>(table: &Table<K, V>, event: crate::Event) -> Result<Event<K, V>, Error> {
+    Ok(match event {
+        crate::Event::Set(entry) => Event::Set(table.row(&entry.key, &entry.value, entry.revision)?),
+        crate::Event::Deleted { key, index } => Event::Deleted { key: table.decode_key(&key)?, index },
+        crate::Event::Expired { key, index } => Event::Expired { key: table.decode_key(&key)?, index },
+        crate::Event::Current => Event::Current,
+        crate::Event::Resumed => Event::Resumed,
+    })
 }

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 use crate::{Client, Condition, Error, WriteCall};
 pub use codec::{Codec, Json, Postcard};
-pub use events::{Event, Events};
+pub use events::{Batches, Event, Events};
 use key::ABOVE;
 pub use key::{AsKey, Key, Prefix};
 pub use rows::Rows;

@@ -33,6 +33,8 @@ pub(super) struct Current {
     pages: Vec<Covered>,
     scan: Entries,
     ready: VecDeque<Event>,
+    /// Whether the watch is known to have passed all of `pages`. It saves a look at each page for each change.
+    has_passed_pages: bool,
 }
 
 /// What a page has covered: the keys after those of the page before it, as they were at what it has `seen`.
@@ -44,7 +46,13 @@ struct Covered {
 
 impl Current {
     pub(super) fn new(subject: &Subject) -> Self {
-        Self { revisions: BTreeMap::new(), pages: Vec::new(), scan: scan(subject), ready: VecDeque::new() }
+        Self {
+            revisions: BTreeMap::new(),
+            pages: Vec::new(),
+            scan: scan(subject),
+            ready: VecDeque::new(),
+            has_passed_pages: false,
+        }
     }
 
     pub(super) fn poll_next(
@@ -66,7 +74,7 @@ impl Current {
                 Some(Ok(change)) => self.report_if_unseen(change),
                 Some(Err(Error::Refused(Refusal::HistoryLost { .. }))) => {
                     *feed = Feeds::new(feed.subject.clone(), Detail::Current, None);
-                    (self.scan, self.pages) = (scan(&feed.subject), Vec::new());
+                    (self.scan, self.pages, self.has_passed_pages) = (scan(&feed.subject), Vec::new(), false);
                 }
                 other => return Poll::Ready(other).map_ok(Event::from),
             }
@@ -90,7 +98,18 @@ impl Current {
         (self.has_read_all() && self.ready.is_empty() && has_passed).then_some(resume_point)
     }
 
-    fn has_read_all(&self) -> bool {
+    /// Whether the events that were returned bring all keys to the position of `feed`, whichever page they were on.
+    pub(super) fn has_reached(&mut self, feed: &Feeds) -> bool {
+        if !self.has_read_all() || !self.ready.is_empty() {
+            return false;
+        }
+        if !self.has_passed_pages {
+            self.has_passed_pages = feed.resume_point().and_then(|point| self.resume_point(point)).is_some();
+        }
+        self.has_passed_pages
+    }
+
+    pub(super) fn has_read_all(&self) -> bool {
         self.pages.last().is_some_and(|page| page.last.is_none())
     }
 

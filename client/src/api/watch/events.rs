@@ -2,14 +2,18 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use futures_lite::{Stream, StreamExt};
 
+use super::batches::Batches;
 use super::current::Current;
 use super::feed::Subject;
 use super::feeds::Feeds;
+use super::staleness::QUIET_MIN;
 use crate::cluster::call::Detail;
+use crate::runtime::{self, Timer};
 use crate::shards::ResumePoint;
 use crate::{Error, Event, SessionToken, WatchPosition};
 
@@ -19,13 +23,15 @@ use crate::{Error, Event, SessionToken, WatchPosition};
 /// moves between replicas and fails as a [`Watch`](crate::Watch) does: after a [retryable](crate::ErrorKind) error
 /// it can be polled again, and after any other it has ended. `with_current` can also fail as a scan does.
 ///
+/// The changes of one write come one by one. To keep a copy of the range, take them as [`batches`](Self::batches).
+///
 /// It works with nodes of all releases.
 ///
 /// ```no_run
 /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
 /// use quorate_client::{ErrorKind, Event, starting_with};
 ///
-/// let mut events = client.watch(starting_with("service/")).with_current();
+/// let mut events = client.watch(starting_with("service/")).require_leader().with_current();
 /// while let Some(event) = events.next().await {
 ///     match event {
 ///         Ok(Event::Set(entry)) => println!("{} is up", entry.key.escape_ascii()),
@@ -43,20 +49,49 @@ pub struct Events {
     feed: Feeds,
     /// None if only changes are reported.
     current: Option<Current>,
+    /// Whether an error was returned that [`Event::Resumed`] has yet to follow.
+    owes_resumed: bool,
+    /// Wakes the task at the time when the watch would count as current again.
+    resumption: Option<(Instant, Timer)>,
 }
 
 impl Events {
     pub(super) fn of_changes(subject: Arc<Subject>, after: Option<ResumePoint>) -> Self {
-        Self { feed: Feeds::new(subject, Detail::Entries, after), current: None }
+        Self::new(None, Feeds::new(subject, Detail::Entries, after))
     }
 
     pub(super) fn with_current(subject: Arc<Subject>) -> Self {
-        Self { current: Some(Current::new(&subject)), feed: Feeds::new(subject, Detail::Current, None) }
+        Self::new(Some(Current::new(&subject)), Feeds::new(subject, Detail::Current, None))
+    }
+
+    fn new(current: Option<Current>, feed: Feeds) -> Self {
+        Self { feed, current, owes_resumed: false, resumption: None }
+    }
+
+    /// Like [`Watch::require_leader`](crate::Watch::require_leader), for a watch that has not begun.
+    pub(crate) fn requiring_leader(self) -> Self {
+        let subject = self.feed.subject.requiring_leader();
+        match self.current {
+            Some(_) => Self::with_current(subject),
+            None => Self::of_changes(subject, self.feed.resume_point()),
+        }
+    }
+
+    pub(crate) fn requires_leader(&self) -> bool {
+        self.feed.subject.requires_leader
+    }
+
+    /// Turns the watch into one that returns its events in whole batches. After each batch, a copy of the range is
+    /// in a state that the cluster had.
+    pub fn batches(self) -> Batches {
+        Batches::new(self)
     }
 
     /// Begins the watch now, as [`Watch::begin`](crate::Watch::begin) does.
     pub async fn begin(&mut self) -> Result<(), Error> {
-        std::future::poll_fn(|cx| self.feed.poll_begin(cx)).await
+        let begun = std::future::poll_fn(|cx| self.feed.poll_begin(cx)).await;
+        self.owes_resumed |= begun.is_err() && self.requires_leader();
+        begun
     }
 
     /// Returns the next event. Dropping the future loses nothing.
@@ -79,15 +114,43 @@ impl Events {
             None => Some(WatchPosition(resume_point)),
         }
     }
+
+    /// Whether the events that were returned lead to a state that each shard had.
+    pub(super) fn is_consistent(&mut self) -> bool {
+        self.current.as_mut().is_none_or(|current| current.has_reached(&self.feed))
+            && self.feed.is_between_entries()
+    }
+
+    /// Ready once the watch is current again after an error. The feed must have no change waiting.
+    fn poll_resumed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        // While the keys are read, the feed is not polled, and so would miss a warning.
+        if !self.owes_resumed || self.current.as_ref().is_some_and(|current| !current.has_read_all()) {
+            return Poll::Pending;
+        }
+        let Some(due) = self.feed.quiet_since().map(|since| since + QUIET_MIN) else { return Poll::Pending };
+        if runtime::now() < due {
+            let resumption = self.resumption.take().filter(|(at, _)| *at == due);
+            let (_, timer) = self.resumption.insert(resumption.unwrap_or_else(|| (due, Timer::at(due))));
+            ready!(Pin::new(timer).poll(cx));
+        }
+        (self.owes_resumed, self.resumption) = (false, None);
+        Poll::Ready(())
+    }
 }
 
 impl Stream for Events {
     type Item = Result<Event, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        match &mut *self {
-            Self { feed, current: Some(current) } => current.poll_next(feed, cx),
-            Self { feed, current: None } => feed.poll_next(cx).map_ok(Event::from),
+        let next = match &mut *self {
+            Self { feed, current: Some(current), .. } => current.poll_next(feed, cx),
+            Self { feed, current: None, .. } => feed.poll_next(cx).map_ok(Event::from),
+        };
+        match &next {
+            Poll::Pending => return self.poll_resumed(cx).map(|()| Some(Ok(Event::Resumed))),
+            Poll::Ready(Some(Err(_))) => self.owes_resumed = self.requires_leader(),
+            Poll::Ready(_) => {}
         }
+        next
     }
 }

@@ -2,18 +2,21 @@
 //!
 //! A replica that knows that it is stale says so with a page that repeats the watch's position. The watch then moves
 //! as soon as a leader answers. Without a leader no replica has more, so it stays. Replicas before release 0.1.4
-//! say nothing, and the watch has to [guess](WatchState::is_stuck).
+//! say nothing, and the watch has to [guess](WatchState::is_stuck). [`Staleness`] tells the application, if that has
+//! asked for it.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use futures_lite::future;
 use quorate_protocol::Index;
 use quorate_protocol::request::{InvalidRequest, OwnedRange, Token};
 use quorate_protocol::shard::Slots;
 
+use super::staleness::{RETRY_INTERVAL, Staleness};
 use crate::cluster::backoff::Backoff;
 use crate::cluster::call::{Call, Detail, Policy, Target};
 use crate::cluster::deadline::within;
@@ -40,9 +43,15 @@ pub(super) struct Subject {
     pub(super) range: OwnedRange,
     /// An error if the range or key is not valid.
     pub(super) is_right: Result<(), InvalidRequest>,
+    pub(super) requires_leader: bool,
 }
 
 impl Subject {
+    pub(super) fn requiring_leader(&self) -> Arc<Self> {
+        let (client, range) = (self.client.clone(), self.range.borrowed().into());
+        Arc::new(Self { client, range, is_right: self.is_right.clone(), requires_leader: true })
+    }
+
     pub(super) fn slots(&self) -> Slots {
         Slots::of_range(&self.range.borrowed())
     }
@@ -62,6 +71,10 @@ pub(super) struct Feed {
     state: Option<WatchState>,
     waiting: Option<PageFuture>,
     has_begun: bool,
+    /// Whether some changes of a log entry were returned, and others are still to be.
+    pub(super) is_within_entry: bool,
+    /// None unless the watch requires a leader. It is not in `state`, as a report must not wait for `waiting`.
+    staleness: Option<Staleness>,
 }
 
 /// Waits for a page of changes, and returns the state that holds them.
@@ -122,6 +135,7 @@ impl Feed {
             Some(AtShard { shared, owned, target }) => (shared, Some(owned), target),
             None => (subject.client.handle.shared.clone(), None, Target::Any),
         };
+        let staleness = subject.requires_leader.then(|| Staleness::new(subject.client.deadline));
         let state = WatchState {
             is_stale: false,
             has_advanced: false,
@@ -139,7 +153,14 @@ impl Feed {
             next_check: Timer::never(),
             committed_in_silence: None,
         };
-        Self { position, state: Some(state), waiting: None, has_begun: false }
+        Self {
+            position,
+            state: Some(state),
+            waiting: None,
+            has_begun: false,
+            is_within_entry: false,
+            staleness,
+        }
     }
 
     /// Ready once a replica has accepted the watch.
@@ -152,15 +173,29 @@ impl Feed {
         self.state.as_ref().is_some_and(|state| !state.changes.is_empty())
     }
 
+    /// Since when replicas have served a watch that requires a leader without a warning.
+    pub(super) fn quiet_since(&self) -> Option<Instant> {
+        self.staleness.as_ref()?.quiet_since()
+    }
+
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Report, Error>> {
         loop {
             if let Some(state) = &mut self.state
                 && let Some(change) = state.changes.pop_front()
             {
                 state.note_change_returned(&change);
+                self.is_within_entry =
+                    state.changes.front().is_some_and(|next| next.index() == change.index());
                 return Poll::Ready(Ok(change));
             }
-            ready!(self.poll_page(cx))?;
+            // Pages come first, because one that is waiting may show that the replica has caught up.
+            let page = self.poll_page(cx)?;
+            if let Some(Poll::Ready(error)) =
+                self.staleness.as_mut().map(|staleness| staleness.poll_report(cx))
+            {
+                return Poll::Ready(Err(error));
+            }
+            ready!(page);
         }
     }
 
@@ -173,6 +208,9 @@ impl Feed {
         }
         let waiting = self.waiting.as_mut().expect("either `state` or `waiting` is set");
         let (state, page) = ready!(waiting.as_mut().poll(cx));
+        if let Some(staleness) = &mut self.staleness {
+            staleness.note(state.parts.is_some(), state.is_stale);
+        }
         (self.state, self.waiting) = (Some(state), None);
         self.has_begun |= page.is_ok();
         Poll::Ready(page)
@@ -210,12 +248,18 @@ impl WatchState {
             } else if !self.is_stale {
                 return future::pending().await;
             }
-            loop {
-                Timer::after(self.pauses.next_pause()).await;
-                if position::has_leader(&self.shared).await {
-                    return None;
+            let retry =
+                if self.subject.requires_leader { Timer::after(RETRY_INTERVAL) } else { Timer::never() };
+            let leader = async {
+                loop {
+                    Timer::after(self.pauses.next_pause()).await;
+                    if position::has_leader(&self.shared).await {
+                        break;
+                    }
                 }
-            }
+            };
+            within(retry, leader).await;
+            None
         };
         let next = future::or(leader_found, async { Some(parts.next().await) });
         match within(&mut self.next_check, next).await {
@@ -287,7 +331,7 @@ impl WatchState {
     /// Begins the watch, or continues it. If the watch is moving away from a replica that has stopped
     /// applying entries, `stuck` is that replica.
     async fn begin(&mut self, stuck: Option<usize>) -> Result<(), Error> {
-        let Subject { client, range, is_right } = &*self.subject;
+        let Subject { client, range, is_right, .. } = &*self.subject;
         is_right.clone()?;
         let (shared, open_call) = (&self.shared, client.handle.shared.calls.enter(client.deadline)?);
         let call = Call::new(shared, open_call.deadline, Policy::Harmless(self.target));

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Instant;
 
 use quorate_protocol::request::Token;
 use quorate_protocol::shard::{Departure, Location, Move, ShardId, Slots, Standing, shard_of, unmark};
@@ -72,6 +73,29 @@ impl Feeds {
 
     pub(super) fn is_over(&self) -> bool {
         self.end.is_some()
+    }
+
+    /// Whether the changes that were returned end at one whole log entry in each shard.
+    pub(super) fn is_between_entries(&self) -> bool {
+        match &self.stage {
+            Stage::Plain(feed) => !feed.is_within_entry,
+            Stage::Finding(..) => false,
+            Stage::Sharded(Sharded { legs, feeds, .. }) => {
+                legs.are_level() && !feeds.values().any(|feed| feed.is_within_entry)
+            }
+        }
+    }
+
+    /// Since when all shards have served a watch that requires a leader without a warning.
+    pub(super) fn quiet_since(&self) -> Option<Instant> {
+        match &self.stage {
+            Stage::Plain(feed) => feed.quiet_since(),
+            Stage::Finding(..) => None,
+            Stage::Sharded(Sharded { legs, feeds, .. }) => {
+                let of_shards = legs.shards().map(|shard| feeds.get(&shard)?.quiet_since());
+                of_shards.collect::<Option<Vec<_>>>()?.into_iter().max()
+            }
+        }
     }
 
     /// Ready once a replica of each shard has accepted the watch.

@@ -1,9 +1,11 @@
 //! [`Watch`]: follows the changes of a range.
 
+mod batches;
 mod current;
 mod events;
 mod feed;
 mod feeds;
+mod staleness;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -14,6 +16,7 @@ use quorate_protocol::request::{Range, RangeEnd, check_key};
 use crate::cluster::call::Detail;
 use crate::shards::ResumePoint;
 use crate::{Change, Client, Error, SessionToken, WatchPosition};
+pub use batches::Batches;
 pub use events::Events;
 use feed::Subject;
 use feeds::Feeds;
@@ -28,6 +31,8 @@ use feeds::Feeds;
 /// replica, when the connection is lost or the replica stops applying entries. It does the same when its
 /// buffer of 4 MiB overflows because the application takes the changes too slowly. The watch makes progress
 /// only while it is polled. It begins at the first [`next`](Self::next), or at [`begin`](Self::begin).
+///
+/// While no replica has a leader, the watch waits without an error, unless it [requires one](Self::require_leader).
 ///
 /// In a sharded cluster the watch follows its keys from shard to shard. Only the changes of one slot keep their order.
 ///
@@ -76,13 +81,13 @@ pub struct Watch(Feeds);
 
 impl Watch {
     pub(crate) fn new(client: Client, range: Range<'_>) -> Self {
-        Self::of(Subject { client, range: range.into(), is_right: range.check() })
+        Self::of(Subject { client, range: range.into(), is_right: range.check(), requires_leader: false })
     }
 
     pub(crate) fn of_key(client: Client, key: &[u8]) -> Self {
         let end = [key, &[0]].concat();
         let range = Range { start: key, end: RangeEnd::Before(&end) };
-        Self::of(Subject { client, range: range.into(), is_right: check_key(key) })
+        Self::of(Subject { client, range: range.into(), is_right: check_key(key), requires_leader: false })
     }
 
     fn of(subject: Subject) -> Self {
@@ -104,6 +109,24 @@ impl Watch {
         Self(Feeds::new(self.0.subject, Detail::Values, Some(position.0)))
     }
 
+    /// Makes the watch report when it is stale, so that you can tell "unchanged" from "cut off". Call this before the
+    /// watch begins. It also holds for [`events`](Self::events) and [`with_current`](Self::with_current).
+    ///
+    /// A node says that it is stale when it is two election timeouts behind, for example because it is cut off from the
+    /// majority. If the watch then finds no current node within the client's timeout, it returns a
+    /// [retryable](crate::ErrorKind) error for which [`Error::is_stale`] holds. The error repeats after each further
+    /// timeout, at most once a second. So an election that is shorter than the timeout reports nothing. In a sharded
+    /// cluster, one stale shard is enough for the error, and the changes of the others still come.
+    ///
+    /// Poll the watch again after the error: it goes on without a gap. After any retryable error, [`Events`] say
+    /// [`Resumed`](crate::Event::Resumed) once a node has served the watch for 1.5 s without being stale, even if
+    /// nothing has changed. Changes may come before that.
+    ///
+    /// Nodes before release 0.1.4 do not say that they are stale.
+    pub fn require_leader(self) -> Self {
+        Self(Feeds::new(self.0.subject.requiring_leader(), Detail::Values, self.0.resume_point()))
+    }
+
     /// Turns the watch into one that says more: the deadline and the kind of each value, and whether a key was
     /// deleted or has expired. It continues after this watch's [`token`](Self::token).
     pub fn events(self) -> Events {
@@ -119,24 +142,8 @@ impl Watch {
     /// what it has reported, and says `Current` again. For this it remembers each key and its revision.
     ///
     /// The keys are read page by page, with the client's [`Consistency`](crate::Consistency), but at least with
-    /// that of a session. The pages are not a snapshot: a change that was made meanwhile may follow `Current`.
-    ///
-    /// ```no_run
-    /// # async fn example(client: quorate_client::Client) -> Result<(), quorate_client::Error> {
-    /// use quorate_client::ErrorKind;
-    ///
-    /// let mut settings = std::collections::BTreeMap::new();
-    /// let mut events = client.watch(quorate_client::starting_with("settings/")).with_current();
-    /// while let Some(event) = events.next().await {
-    ///     match event {
-    ///         Ok(event) => event.apply_to(&mut settings),
-    ///         Err(error) if error.kind() == ErrorKind::Retryable => eprintln!("still trying: {error}"),
-    ///         Err(error) => return Err(error),
-    ///     }
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// that of a session. The pages are not a snapshot: a change that was made meanwhile may follow `Current`. To keep a
+    /// copy that is always a state that the cluster had, take the events as [`batches`](Events::batches).
     pub fn with_current(self) -> Events {
         Events::with_current(self.0.subject)
     }

@@ -4,6 +4,8 @@
 //! last change that was written to standard output. Another watch can continue from there. A program that
 //! reads the output may stop before it has handled all changes. It should then continue with the token of the
 //! last change that it has handled. In JSON output, each line contains such a token.
+//!
+//! A stale watch goes on waiting. It says so on standard error, and also when it is current again.
 
 use std::fs::File;
 use std::future::pending;
@@ -59,6 +61,7 @@ fn start_watch(client: &Client, arguments: &WatchArguments) -> Events {
         Some(key) => client.watch_key(key.as_bytes()),
         None => client.watch(prefix(arguments.prefix.as_bytes())),
     };
+    let watch = watch.require_leader();
     match arguments.after.clone() {
         Some(token) => watch.after_position(token).events(),
         None if arguments.with_current => watch.with_current(),
@@ -77,6 +80,7 @@ async fn show(
     printed: &mut Option<WatchPosition>,
 ) -> Result<(), Failure> {
     let mut left = count.unwrap_or(u64::MAX);
+    let mut is_stale = false;
     while left > 0 {
         let next = match future::poll_once(watch.next()).await {
             Some(next) => next,
@@ -87,8 +91,22 @@ async fn show(
                 watch.next().await
             }
         };
-        let Some(event) = next else { break };
-        let mut event = event.map_err(|error| failure(error, watch.position()))?;
+        let mut event = match next {
+            None => break,
+            Some(Ok(Event::Resumed)) => {
+                is_stale = false;
+                say("the watch is current again");
+                continue;
+            }
+            Some(Ok(event)) => event,
+            Some(Err(error)) if error.is_stale() => {
+                if !std::mem::replace(&mut is_stale, true) {
+                    say("the watch is stale: its node has no leader, or lags behind it");
+                }
+                continue;
+            }
+            Some(Err(error)) => return Err(failure(error, watch.position())),
+        };
         if let Event::Set(Entry { key, .. }) | Event::Deleted { key, .. } | Event::Expired { key, .. } =
             &mut event
         {

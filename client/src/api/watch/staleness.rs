@@ -1,0 +1,61 @@
+//! [`Staleness`]: decides when a watch that requires a leader reports that it is stale.
+//!
+//! A stale replica warns its watches, but no replica says that it is current. So a watch counts as current once a
+//! replica has served it for [`QUIET_MIN`] without a warning. One page proves nothing: a stale replica accepts
+//! watches, too, and one that lags still sends changes.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use crate::Error;
+use crate::runtime::{self, Timer};
+
+/// A stale replica warns a watch within a second of each other page. The rest is a margin for delays.
+pub(super) const QUIET_MIN: Duration = Duration::from_millis(1500);
+
+/// The longest time that a warned watch waits for a leader before it begins again without one. That is how it learns
+/// that its replica is current again, if the client cannot reach the leader and no entry follows.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) struct Staleness {
+    timeout: Duration,
+    is_warned: bool,
+    /// Since when replicas have served the watch without a warning. None while no replica does.
+    quiet_since: Option<Instant>,
+    /// Ends when the next report is due. None until the first warning.
+    report: Option<Timer>,
+}
+
+impl Staleness {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, is_warned: false, quiet_since: None, report: None }
+    }
+
+    pub(super) fn quiet_since(&self) -> Option<Instant> {
+        self.quiet_since
+    }
+
+    /// Notes whether the watch has a replica, and whether the last page was a warning.
+    pub(super) fn note(&mut self, has_replica: bool, is_warned: bool) {
+        self.is_warned = is_warned;
+        if has_replica && !is_warned {
+            self.quiet_since.get_or_insert_with(runtime::now);
+        } else if self.quiet_since.take().is_some_and(|since| runtime::elapsed(since) >= QUIET_MIN) {
+            // The watch was current in between, so the next warning gets the whole timeout again.
+            self.report = None;
+        }
+        if is_warned {
+            self.report.get_or_insert_with(|| Timer::after(self.timeout));
+        }
+    }
+
+    /// Ready one timeout after the first warning, and again after each further timeout, while the watch is stale.
+    pub(super) fn poll_report(&mut self, cx: &mut Context<'_>) -> Poll<Error> {
+        let Some(report) = self.report.as_mut().filter(|_| self.is_warned) else { return Poll::Pending };
+        ready!(Pin::new(&mut *report).poll(cx));
+        // Applications poll again at once, so a very short timeout must not make them spin.
+        *report = Timer::after(self.timeout.max(RETRY_INTERVAL));
+        Poll::Ready(Error::stale())
+    }
+}
