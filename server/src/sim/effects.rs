@@ -94,6 +94,8 @@ pub(crate) struct Recorder {
     pub(super) checkpoint: Option<CheckpointJob>,
     /// Clients that do not read their answers.
     pub(crate) slow: BTreeSet<ClientId>,
+    /// After this number of effects, no client has room for the rest of the iteration.
+    pub(crate) effects_with_room: usize,
     /// The protocol version of each link; the newest if it is not here.
     pub(super) versions: BTreeMap<NodeId, u16>,
     /// When the node next stores something, the power fails after this number of changes to the disk.
@@ -120,6 +122,7 @@ impl Recorder {
             slow: BTreeSet::new(),
             versions: BTreeMap::new(),
             torn_after: None,
+            effects_with_room: usize::MAX,
             looks_for_room: Cell::new(0),
             snapshots_discarded: 0,
             is_certificate_out_of_date: false,
@@ -184,7 +187,7 @@ impl Effects for Recorder {
 
     fn has_room(&self, client: ClientId) -> bool {
         self.looks_for_room.update(|looks| looks + 1);
-        !self.slow.contains(&client)
+        !self.slow.contains(&client) && self.recorded.len() < self.effects_with_room
     }
 
     fn log(&mut self, command: LogCommand) {

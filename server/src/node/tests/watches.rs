@@ -611,6 +611,53 @@ fn a_watch_that_is_furthest_behind_is_served_first_while_every_iteration_has_a_w
     assert_eq!(served.len() as u64, COUNT);
 }
 
+/// The work for each of `count` watches of one prefix, until all have got a value of 1 kB. Each client has
+/// `per_client` of them.
+fn work_of_a_delivery(count: u64, per_client: u64, effects_with_room: usize) -> f64 {
+    let mut world = World::formed(1, 1);
+    (0..count).for_each(|id| world.request(1, 100 + id / per_client, id, watch_prefix("k")));
+    world.answers(1);
+    world.machine(1).effects.effects_with_room = effects_with_room;
+    let work = work(&mut world, |world| {
+        world.request(1, 8, 1, set("k", &"v".repeat(1000)));
+        world.settle();
+        // The clock stands still, so that no watch is sent its position.
+        for _ in 0..count / 100 {
+            world.finish(1);
+        }
+    });
+    let answers = world.answers(1);
+    let mut served: Vec<_> = answers.iter().filter(|answer| answer.client != 8).map(Answer::id).collect();
+    served.sort_unstable();
+    assert!(served.into_iter().eq(0..count), "each watch gets one page");
+    work as f64 / count as f64
+}
+
+#[test]
+#[ignore = "slow: begins 100,000 watches"]
+fn a_delivery_to_30_000_watches_costs_at_most_twice_as_much_for_each_as_one_to_3_000() {
+    let per_client_max = limits::WATCHES_MAX as u64;
+    // In the last case, the output buffers fill up before an iteration has sent all that it may.
+    for (per_client, room) in [(per_client_max, usize::MAX), (1, usize::MAX), (per_client_max, 250)] {
+        let [few, many] = [3_000, 30_000].map(|count| work_of_a_delivery(count, per_client, room));
+        assert!(many <= 2.0 * few, "{few} and {many}, with {per_client} for each client and room for {room}");
+    }
+}
+
+#[test]
+fn each_watch_is_served_in_turn_while_writes_come_faster_than_their_changes_can_be_sent() {
+    const COUNT: u64 = 200;
+    let mut world = World::formed(1, 1);
+    (0..COUNT).for_each(|id| world.request(1, 100 + id % 4, id, watch(None)));
+    world.answers(1);
+    world.machine(1).effects.effects_with_room = 20;
+    for _ in 0..3 {
+        write_many(&mut world, 20);
+        let served: BTreeSet<_> = world.answers(1).iter().map(Answer::id).collect();
+        assert_eq!(served.len() as u64, COUNT);
+    }
+}
+
 /// The pages that a node sends within this number of heartbeats. Ten are an election timeout.
 fn pages_within(world: &mut World, node: u8, heartbeats: usize) -> Vec<(Token, Vec<String>)> {
     for _ in 0..heartbeats {

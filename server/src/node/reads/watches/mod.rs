@@ -29,9 +29,10 @@
 //! ```
 //!
 //! One reader follows the end of the history. A watch that cannot be sent its page leaves that reader, and is
-//! parked at its position. A second reader takes all parked watches whose clients have room, begins at the
-//! earliest of their positions, and brings them back to the first. So when thousands of watches come from a lost
-//! replica, the history is not read once for each.
+//! parked at its position. A second reader begins at the earliest parked watch whose client has room. It takes the
+//! parked watches that it passes, as many as it can serve, and brings them back to the first. So when thousands of
+//! watches come from a lost replica, the history is not read once for each. And when one change concerns more watches
+//! than an iteration can serve, the others wait at no cost.
 //!
 //! # Invariants
 //!

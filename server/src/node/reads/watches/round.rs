@@ -10,7 +10,7 @@ use quorate_protocol::{Index, shard};
 use super::Watches;
 use super::reader::{LOOK_BYTES, Look, Reader, bytes_of};
 use super::table::{Stage, WatchId};
-use crate::node::effects::Effects;
+use crate::node::effects::{ClientId, Effects};
 use crate::replica::{Replica, Time};
 use crate::store::Store;
 
@@ -74,6 +74,15 @@ impl<E: Effects> Round<'_, E> {
         self.reader(stage).map_or(through, |reader| through.max(reader.through()))
     }
 
+    fn earliest_parked(&self) -> Option<(Index, WatchId)> {
+        self.watches.table.first_parked((0, 0)).next()
+    }
+
+    /// The next parked watch whose client has room, with its position.
+    fn next_parked(&self, from: (Index, ClientId)) -> Option<(Index, WatchId)> {
+        self.watches.table.first_parked(from).find(|(_, (client, _))| self.effects.has_room(*client))
+    }
+
     fn move_all(&mut self, from: Stage, to: Stage) {
         for (_, id) in self.watches.table.all_in_stage(from, Index::MAX) {
             let position = self.position(id);
@@ -85,7 +94,6 @@ impl<E: Effects> Round<'_, E> {
     /// that, so this does not wait for room.
     fn end_lost(&mut self) {
         let oldest = self.store.history().oldest();
-        let Some(last_lost) = oldest.checked_sub(1) else { return };
         if self.watches.catching_up.through() < oldest {
             self.move_all(Stage::CatchingUp, Stage::Parked);
         }
@@ -93,7 +101,7 @@ impl<E: Effects> Round<'_, E> {
             self.move_all(Stage::Live, Stage::Parked);
             self.watches.live = Reader::after(self.replica.applied());
         }
-        for (_, id) in self.watches.table.all_in_stage(Stage::Parked, last_lost) {
+        while let Some((_, id)) = self.earliest_parked().filter(|(position, _)| *position < oldest) {
             let (after, _) = self.watches.table.get(id).told;
             self.watches.table.end(id, Refusal::HistoryLost { after, oldest }, self.effects);
         }
@@ -137,20 +145,26 @@ impl<E: Effects> Round<'_, E> {
         table.end(id, refusal, self.effects);
     }
 
-    /// Advances the catch-up reader. If it has no watches, it first takes the parked watches whose clients have room.
+    /// Advances the catch-up reader. If it has no watches, it skips to the next parked watch whose client has room. From
+    /// the end of the history, or if there is no such watch, it returns to the earliest one.
     fn catch_up(&mut self) {
-        let Watches { table, catching_up, live, .. } = &mut *self.watches;
-        if table.clients(Stage::CatchingUp).next().is_none() {
-            let with_room = table.clients(Stage::Parked).filter(|client| self.effects.has_room(*client));
-            let parked = table.in_stage(Stage::Parked, with_room, Index::MAX);
-            let Some((earliest, _)) = parked.iter().min() else { return };
-            *catching_up = Reader::after(*earliest);
-            parked.into_iter().for_each(|(through, id)| table.put(id, (Stage::CatchingUp, through)));
+        if self.watches.table.clients(Stage::CatchingUp).next().is_none() {
+            let ahead = self.next_parked((self.watches.catching_up.through(), 0));
+            let Some((position, _)) = ahead.or_else(|| self.next_parked((0, 0))) else {
+                self.watches.catching_up = Reader::default();
+                return;
+            };
+            self.watches.catching_up = Reader::after(position);
         }
-        let end = live.through();
+        let end = self.watches.live.through();
         self.advance_reader(Stage::CatchingUp, end, LOOK_BYTES);
         if self.watches.catching_up.through() >= end {
             self.move_all(Stage::CatchingUp, Stage::Live);
+            // A watch that is parked at the end lacks nothing, so no look takes it.
+            while let Some((position, id)) = self.next_parked((end, 0)) {
+                self.watches.table.put(id, (Stage::Live, position));
+            }
+            self.watches.catching_up = Reader::default();
         }
     }
 
@@ -166,7 +180,8 @@ impl<E: Effects> Round<'_, E> {
             let look = reader.look(history, end.min(terms.last_of_same_term(reader.through() + 1)));
             read += look.bytes;
             let table = &self.watches.table;
-            let mut ids = if look.has_departures() { table.ids(..) } else { table.concerned(look.keys()) };
+            let mut ids =
+                if look.has_departures() { table.ids(..) } else { table.concerned(stage, look.keys()) };
             if stage == Stage::CatchingUp {
                 // Otherwise the same watches would use up each iteration, or the room of their client.
                 ids.sort_by_cached_key(|id| self.watches.table.get(*id).cursor());
@@ -174,7 +189,28 @@ impl<E: Effects> Round<'_, E> {
             for id in ids {
                 sent += self.send_or_park(id, stage, &look, sent < ITERATION_BYTES);
             }
+            if stage == Stage::CatchingUp {
+                sent += self.take_parked(&look, ITERATION_BYTES.saturating_sub(sent));
+            }
         }
+    }
+
+    /// Gives the catch-up reader the parked watches that its look has passed, the earliest first, and sends them their
+    /// changes. Those beyond `bytes_max`, or beyond the room of their client, are not even visited: otherwise a change
+    /// for many watches would cost each of them work in every iteration. Returns the number of bytes sent.
+    fn take_parked(&mut self, look: &Look<'_>, bytes_max: usize) -> usize {
+        let (mut from, mut sent) = ((look.after, 0), 0);
+        while sent < bytes_max
+            && let Some((position, id)) = self.next_parked(from)
+            && position < look.through
+        {
+            self.watches.table.put(id, (Stage::CatchingUp, position));
+            sent += self.send_or_park(id, Stage::CatchingUp, look, true);
+            // If memory is too short for the page, the watch is parked again, and the next client has its turn.
+            let is_parked = self.watches.table.get(id).cursor().0 == Stage::Parked;
+            from = (position, id.0 + ClientId::from(is_parked));
+        }
+        sent
     }
 
     /// Sends a watch its changes among those that the reader of `stage` has just read. Parks the watch if they

@@ -60,9 +60,19 @@ pub(super) struct Table {
     counts: BTreeMap<ClientId, usize>,
     /// The sum of [`Watch::bytes`].
     bytes: usize,
-    prefixes: Prefixes,
+    /// The watches of each reader, so that a reader does not visit the others.
+    live: Prefixes,
+    catching_up: Prefixes,
     cursors: BTreeSet<(Stage, ClientId, Index, u64)>,
+    /// The earliest position at which each client has a parked watch.
+    earliest_parked: BTreeSet<(Index, ClientId)>,
     alarms: BTreeSet<(Time, WatchId)>,
+}
+
+#[derive(Clone, Copy)]
+enum Update {
+    Insert,
+    Remove,
 }
 
 impl Watch {
@@ -145,20 +155,18 @@ impl Table {
         let id = watch.id();
         *self.counts.entry(id.0).or_default() += 1;
         self.bytes += watch.bytes();
-        self.prefixes.insert(watch.prefix(), id);
-        self.cursors.insert(watch.cursor_key());
         self.watches.insert(id, watch);
+        self.update_maps(id, Update::Insert);
     }
 
     pub(super) fn remove(&mut self, id: WatchId) -> Option<Watch> {
+        self.update_maps(id, Update::Remove);
         let watch = self.watches.remove(&id)?;
         match self.count_of(id.0) {
             1 => self.counts.remove(&id.0),
             count => self.counts.insert(id.0, count - 1),
         };
         self.bytes -= watch.bytes();
-        self.prefixes.remove(watch.prefix(), id);
-        self.cursors.remove(&watch.cursor_key());
         self.alarms.remove(&(watch.alarm, id));
         Some(watch)
     }
@@ -171,12 +179,38 @@ impl Table {
     }
 
     pub(super) fn put(&mut self, id: WatchId, cursor: Cursor) {
-        let watch = self.get(id);
-        let before = watch.cursor_key();
-        watch.cursor = cursor;
-        let after = watch.cursor_key();
-        self.cursors.remove(&before);
-        self.cursors.insert(after);
+        self.update_maps(id, Update::Remove);
+        self.get(id).cursor = cursor;
+        self.update_maps(id, Update::Insert);
+    }
+
+    /// Updates the maps in which the place of a watch depends on its cursor.
+    fn update_maps(&mut self, id: WatchId, update: Update) {
+        let Some(watch) = self.watches.get(&id) else { return };
+        let (stage, client) = (watch.cursor.0, id.0);
+        let earliest = |table: &Self| match stage {
+            Stage::Parked => table.first_parked_of(client).map(|(index, _)| (index, client)),
+            _ => None,
+        };
+        if let Some(before) = earliest(self) {
+            self.earliest_parked.remove(&before);
+        }
+        let prefixes = match stage {
+            Stage::Waiting | Stage::Parked => None,
+            Stage::CatchingUp => Some(&mut self.catching_up),
+            Stage::Live => Some(&mut self.live),
+        };
+        match update {
+            Update::Insert => {
+                self.cursors.insert(watch.cursor_key());
+                prefixes.into_iter().for_each(|prefixes| prefixes.insert(watch.prefix(), id));
+            }
+            Update::Remove => {
+                self.cursors.remove(&watch.cursor_key());
+                prefixes.into_iter().for_each(|prefixes| prefixes.remove(watch.prefix(), id));
+            }
+        }
+        self.earliest_parked.extend(earliest(self));
     }
 
     pub(super) fn set_alarm(&mut self, id: WatchId, at: Time) {
@@ -190,9 +224,19 @@ impl Table {
         self.alarms.first().filter(|(at, _)| *at <= now).map(|(_, id)| *id)
     }
 
-    /// The watches whose ranges may include one of the keys.
-    pub(super) fn concerned<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<WatchId> {
-        self.prefixes.find(keys)
+    /// The watches of the reader of `stage` whose ranges may include one of the keys.
+    pub(super) fn concerned<'a>(&self, stage: Stage, keys: impl Iterator<Item = &'a [u8]>) -> Vec<WatchId> {
+        if stage == Stage::Live { self.live.find(keys) } else { self.catching_up.find(keys) }
+    }
+
+    /// The earliest parked watch of each client, with its position, in the order of positions and then of clients.
+    pub(super) fn first_parked(&self, from: (Index, ClientId)) -> impl Iterator<Item = (Index, WatchId)> {
+        self.earliest_parked.range(from..).filter_map(|(_, client)| self.first_parked_of(*client))
+    }
+
+    fn first_parked_of(&self, client: ClientId) -> Option<(Index, WatchId)> {
+        let parked = (Stage::Parked, client, 0, 0)..=(Stage::Parked, client, Index::MAX, u64::MAX);
+        self.cursors.range(parked).next().map(|(_, _, index, request)| (*index, (client, *request)))
     }
 
     /// The clients that have watches in a stage.
@@ -204,21 +248,11 @@ impl Table {
         std::iter::successors(first_from(0), move |client| first_from(client.checked_add(1)?))
     }
 
-    /// The watches of some clients that are in a stage, with their entries, if these are at most `through`.
-    pub(super) fn in_stage(
-        &self,
-        stage: Stage,
-        clients: impl Iterator<Item = ClientId>,
-        through: Index,
-    ) -> Vec<(Index, WatchId)> {
-        let of = |client| self.cursors.range((stage, client, 0, 0)..=(stage, client, through, u64::MAX));
-        let found = clients.flat_map(of).inspect(|_| count_work());
-        found.map(|(_, client, index, request)| (*index, (*client, *request))).collect()
-    }
-
-    /// The watches of all clients that are in a stage, with their entries, if these are at most `through`.
+    /// The watches that are in a stage, with their entries, if these are at most `through`.
     pub(super) fn all_in_stage(&self, stage: Stage, through: Index) -> Vec<(Index, WatchId)> {
-        self.in_stage(stage, self.clients(stage), through)
+        let of = |client| self.cursors.range((stage, client, 0, 0)..=(stage, client, through, u64::MAX));
+        let found = self.clients(stage).inspect(|_| count_work()).flat_map(of).inspect(|_| count_work());
+        found.map(|(_, client, index, request)| (*index, (*client, *request))).collect()
     }
 }
 
