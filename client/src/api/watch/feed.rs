@@ -74,7 +74,7 @@ pub(super) struct Feed {
     /// Whether some changes of a log entry were returned, and others are still to be.
     pub(super) is_within_entry: bool,
     /// None unless the watch requires a leader. It is not in `state`, as a report must not wait for `waiting`.
-    staleness: Option<Staleness>,
+    staleness: Option<Box<Staleness>>,
 }
 
 /// Waits for a page of changes, and returns the state that holds them.
@@ -135,7 +135,7 @@ impl Feed {
             Some(AtShard { shared, owned, target }) => (shared, Some(owned), target),
             None => (subject.client.handle.shared.clone(), None, Target::Any),
         };
-        let staleness = subject.requires_leader.then(|| Staleness::new(subject.client.deadline));
+        let staleness = subject.requires_leader.then(|| Staleness::new(subject.client.deadline).into());
         let state = WatchState {
             is_stale: false,
             has_advanced: false,
