@@ -10,7 +10,9 @@
 //! The control of overload must not harm a load that fits. [`ordinary`] searches for a [`day`] on which it does, and
 //! [`import`] also judges the speed of bulk work.
 //!
-//! These six judge times, so they run at night, or alone:
+//! [`blackouts`] drops all packets on some links of such hosts, and judges how soon writes succeed afterwards.
+//!
+//! These seven judge times, so they run at night, or alone:
 //!
 //! ```sh
 //! cargo test --test nemesis overload::recovery -- --ignored --nocapture
@@ -22,10 +24,11 @@
 //! No node crashes, and the processors never limit the capacity. The socket buffers of an emulated link hold seconds
 //! of its traffic, which is more than most real links do.
 
+mod blackouts;
 mod commands;
 mod day;
 mod goodput;
-mod hosts;
+pub(crate) mod hosts;
 mod import;
 mod load;
 mod ordinary;

@@ -2,7 +2,6 @@
 
 use std::fmt::{self, Display};
 use std::path::Path;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bench_harness::systems::quorate::members::Members;
@@ -86,8 +85,7 @@ fn one_slow_node_stops_no_cluster() {
             }
         }
     }
-    // Hosts take their thread into another network.
-    super::search(cells, |cell| thread::scope(|scope| scope.spawn(|| passes(cell)).join().unwrap()));
+    super::search(cells, passes);
 }
 
 fn passes(cell: &Cell) -> bool {
@@ -107,15 +105,12 @@ fn in_scene(cell: &Cell, slow: impl Fn(&Scene, u8)) -> bool {
     scene.finish(&calls, &line, passes)
 }
 
-fn on_hosts(cell: &Cell, slow: impl Fn(&Hosts, u8)) -> bool {
-    assert!(
-        Hosts::are_possible(),
-        "this needs root, iproute2 and iptables, or QUORATE_OVERLOAD_ONLY='!kernel'"
-    );
+fn on_hosts(cell: &Cell, slow: impl Fn(&Hosts, u8) + Sync) -> bool {
     let directory = tempfile::tempdir().unwrap();
-    let hosts = Hosts::start(cell.setup, directory.path());
-    let (_, line, passes) = judge(cell, &hosts.members(), directory.path(), |node| slow(&hosts, node));
-    drop(hosts);
+    let (_, line, passes) = Hosts::with(cell.setup.replicas, directory.path(), |hosts| {
+        let members = hosts.start_cluster(&cell.setup.nodes(), cell.setup.quorum);
+        judge(cell, &members, directory.path(), |node| slow(hosts, node))
+    });
     report(&line, passes, directory)
 }
 
