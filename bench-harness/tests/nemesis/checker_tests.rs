@@ -17,23 +17,23 @@ fn call(ticks: std::ops::Range<u64>, action: Action, outcome: Outcome) -> Call {
     Call { key: 0, action, called: ticks.start, returned: ticks.end, outcome }
 }
 
-fn set(ticks: std::ops::Range<u64>, value: Value, index: Index) -> Call {
+pub(crate) fn set(ticks: std::ops::Range<u64>, value: Value, index: Index) -> Call {
     call(ticks, Action::Set(value), Outcome::Applied(at(index)))
 }
 
-fn delete(ticks: std::ops::Range<u64>, index: Index) -> Call {
+pub(crate) fn delete(ticks: std::ops::Range<u64>, index: Index) -> Call {
     call(ticks, Action::Delete, Outcome::Applied(at(index)))
 }
 
-fn open(called: u64, action: Action) -> Call {
+pub(crate) fn open(called: u64, action: Action) -> Call {
     call(called..called + 1, action, Outcome::Open)
 }
 
-fn read(ticks: std::ops::Range<u64>, index: Index, found: Option<(Index, Value)>) -> Call {
+pub(crate) fn read(ticks: std::ops::Range<u64>, index: Index, found: Option<(Index, Value)>) -> Call {
     call(ticks, Action::Get, Outcome::Read { at: at(index), found })
 }
 
-fn compare_and_set(
+pub(crate) fn compare_and_set(
     ticks: std::ops::Range<u64>,
     expected: Option<Index>,
     value: Value,
@@ -42,11 +42,11 @@ fn compare_and_set(
     call(ticks, Action::CompareAndSet { expected, value }, outcome)
 }
 
-fn failed(index: Index, found: Option<Index>) -> Outcome {
+pub(crate) fn failed(index: Index, found: Option<Index>) -> Outcome {
     Outcome::Failed { at: at(index), found }
 }
 
-fn applied(index: Index) -> Outcome {
+pub(crate) fn applied(index: Index) -> Outcome {
     Outcome::Applied(at(index))
 }
 
@@ -202,7 +202,7 @@ impl Call {
 }
 
 /// A history of overlapping calls with the answers of a correct store.
-fn right_history(calls: u64, seed: u64) -> Vec<Call> {
+pub(crate) fn right_history(calls: u64, seed: u64) -> Vec<Call> {
     const KEYS: usize = 8;
     let mut random = fastrand::Rng::with_seed(seed);
     let mut stored: [Option<(Index, Value)>; KEYS] = [None; KEYS];

@@ -1,14 +1,14 @@
 //! Tests of real server processes under a nemesis, which injects faults: SIGKILL, SIGSTOP, cut and slow links
 //! in one or both directions, and hanging disks. Among these faults, the members and the quorum change.
 //!
-//! - The history of all calls must be linearizable (`checker.rs`), whatever happened.
+//! - The history of all calls must be linearizable, whatever happened. `checker.rs` and `porcupine.rs` both judge it.
 //! - Writes must succeed during faults that leave a quorum, and after all faults.
 //! - `/livez` must succeed on each running node, whatever its links and its disk do (`liveness.rs`).
 //! - At the end, all nodes must hold the same data.
 //!
 //! `shards/` has a cluster of several shards, whose slots move. `regions/` has clusters that share keys.
 //! `endurance/` has a nearly full cluster in everyday use, and checks its resources, too.
-//! `overload/` has clusters that are too slow for their load.
+//! `overload/` has clusters that are too slow for their load. In `kernel.rs`, the kernel drops packets.
 //!
 //! By default each cluster gets about one round of faults. These commands run a million calls, or a longer
 //! time with another seed, or with 64 clients that make one call at a time:
@@ -36,9 +36,13 @@ mod faults;
 mod gray;
 mod history;
 mod increments;
+mod kernel;
 mod liveness;
 mod overload;
 mod partitions;
+mod porcupine;
+#[cfg(test)]
+mod porcupine_tests;
 mod regions;
 mod scene;
 mod shards;

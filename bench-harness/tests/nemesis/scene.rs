@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use super::checker::{self, Summary};
 use super::clients::{self, CALL, Clients, Counts, Load};
 use super::history::{Action, Call, Key, Outcome, Recorder};
 use super::liveness::LivenessCheck;
+use super::porcupine;
 use super::support::{WAIT_MAX, wait_for};
 
 /// How long a healthy node may take to answer a status request.
@@ -376,7 +378,11 @@ impl Scene {
 
     /// Heals all faults, then checks that writes succeed, that the history is linearizable, and that all
     /// nodes hold the data that follows from the history. Finally stops the nodes.
-    pub(crate) fn finish(mut self) -> Summary {
+    pub(crate) fn finish(self) -> Summary {
+        self.finish_with_history().0
+    }
+
+    pub(crate) fn finish_with_history(mut self) -> (Summary, Vec<Call>) {
         self.heal_all();
         self.wait_for_progress("after everything was healed");
         let trouble = self.clients.take().and_then(Clients::stop);
@@ -385,29 +391,18 @@ impl Scene {
             self.read_back(key);
         }
         let calls = self.recorder.take();
-        let summary = checker::check(&calls).unwrap_or_else(|violation| {
-            self.keep(&calls);
-            panic!("not linearizable: {violation}")
-        });
+        let summary = judge(&calls, self.directory.path());
         self.check_stores();
         assert_eq!(self.liveness.stop(), None, "a running node does not live");
         let status = wait_for("a leader", || self.status(self.leader()?));
         println!("    {summary:?}; term {}, {} entries", status.view().term, status.view().last);
         self.stop();
-        summary
+        (summary, calls)
     }
 
     /// Tries to write a quarter of a MiB beside the load, whose small values take long to fill a log or a link.
     pub(crate) fn write_much(&self) {
         let _ = smol::block_on(self.probe.set("much", vec![0; 256 << 10]));
-    }
-
-    /// Saves the history beside the nodes' logs.
-    fn keep(&self, calls: &[Call]) {
-        let mut sorted = calls.to_vec();
-        sorted.sort_unstable_by_key(|call| call.called);
-        let lines: String = sorted.iter().map(|call| format!("{call:?}\n")).collect();
-        std::fs::write(self.directory.path().join("history"), lines).unwrap();
     }
 
     /// Adds a final read of a key to the history.
@@ -451,6 +446,23 @@ impl Scene {
     fn stop(&mut self) {
         for node in self.nodes() {
             self.cluster.stop(node).unwrap_or_else(|error| panic!("{error:#}"));
+        }
+    }
+}
+
+/// Checks a history with both checkers. If it does not pass, it is saved in the directory.
+pub(crate) fn judge(calls: &[Call], directory: &Path) -> Summary {
+    match (checker::check(calls), porcupine::check(calls)) {
+        (Ok(summary), Ok(steps)) => {
+            println!("    porcupine's longest search has {steps} steps");
+            summary
+        }
+        (by_positions, by_search) => {
+            let mut sorted = calls.to_vec();
+            sorted.sort_unstable_by_key(|call| call.called);
+            let lines: String = sorted.iter().map(|call| format!("{call:?}\n")).collect();
+            std::fs::write(directory.join("history"), lines).unwrap();
+            panic!("the history does not pass\nchecker: {by_positions:?}\nporcupine: {by_search:?}")
         }
     }
 }

@@ -100,8 +100,10 @@ fn writes_succeed_soon_after_a_blackout_and_locks_survive_a_short_one() {
 fn passes(cell: &Cell) -> bool {
     let directory = tempfile::tempdir().unwrap();
     let Measured { recovery, locks_lost, details } = Hosts::with(3, directory.path(), |hosts| {
-        let measure = if cell.cut == Cut::Region { between_regions } else { in_cluster };
-        let measured = measure(cell, hosts, directory.path());
+        let measured = match cell.cut {
+            Cut::Region => between_regions(cell, hosts, directory.path()),
+            _ => in_cluster(cell, hosts),
+        };
         hosts.check_running();
         measured
     });
@@ -114,7 +116,7 @@ fn passes(cell: &Cell) -> bool {
     report(&format!("{cell}: {figure}{locks}, {details}"), passes, directory)
 }
 
-fn in_cluster(cell: &Cell, hosts: &mut Hosts, logs: &Path) -> Measured {
+fn in_cluster(cell: &Cell, hosts: &mut Hosts) -> Measured {
     let nodes = cell.setup().nodes();
     let members = hosts.start_cluster(&nodes, cell.quorum);
     let load = Load::new(cell.setup(), &members);
@@ -124,7 +126,7 @@ fn in_cluster(cell: &Cell, hosts: &mut Hosts, logs: &Path) -> Measured {
         guard
     };
     let guards: Vec<_> = (0..cell.locks).map(lock).collect();
-    let leader = Commands::new(&members, logs).leader();
+    let leader = hosts.leader(&members);
     let followers: Vec<_> = members.others(leader).collect();
     if cell.cut == Cut::Follower && cell.quorum == 2 {
         hosts.kill_node(followers[1]);

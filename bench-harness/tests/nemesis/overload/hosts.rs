@@ -15,7 +15,7 @@ use bench_harness::systems::quorate::members::Members;
 use quorate_client::Client;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::commands::programs;
+use super::commands::{Commands, programs};
 use crate::endurance::programs::Process;
 use crate::support::{said, side_by_side};
 
@@ -102,6 +102,11 @@ impl Hosts {
         self.nodes.remove(&host);
     }
 
+    /// Waits for a leader that `status` names.
+    pub(crate) fn leader(&self, members: &Members) -> u8 {
+        Commands::new(members, &self.directory).leader()
+    }
+
     /// Checks that no node has ended by itself.
     pub(crate) fn check_running(&mut self) {
         for (host, node) in &mut self.nodes {
@@ -138,12 +143,11 @@ impl Hosts {
     pub(crate) fn drop_packets(&self, from: &[u8], to: &[u8], share: f64) {
         let sources = from.iter().map(|host| address(*host)).collect::<Vec<_>>().join(",");
         let rule = format!("-i e0 -s {sources} -m statistic --mode random --probability {share} -j DROP");
-        to.iter().for_each(|host| self.run(*host, &format!("iptables -w -A INPUT {rule}")));
+        side_by_side(to, |host| self.run(*host, &format!("iptables -w -A INPUT {rule}")));
     }
 
     /// Drops no more packets.
     pub(crate) fn heal(&self) {
-        // Each command waits for the kernel, and the network should return at one moment.
         side_by_side(HUB..=self.count, |host| self.run(host, "iptables -w -F INPUT"));
     }
 

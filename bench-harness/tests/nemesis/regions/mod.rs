@@ -3,7 +3,8 @@
 //! Here each region is one node, and leaderless clients with wrong clocks call them (`callers.rs`) under faults
 //! (`faults.rs`). `leaders.rs` has regions of three nodes.
 //!
-//! - With two rounds, the history of each key must be linearizable (`order.rs`), also while tombstones go.
+//! - With two rounds, the history of each key must be linearizable (`order.rs` and `porcupine.rs`), also while
+//!   tombstones go.
 //! - Each client must get answers while one member is missing, and after each fault.
 //! - At the end all members must hold the same, and no tombstone.
 //!
@@ -28,6 +29,7 @@ use quorate_client::leaderless::{Leaderless, Mode};
 use smol::block_on;
 
 use super::history::{Action, Outcome, Recorder, value_bytes};
+use super::porcupine::{self, Failure};
 use super::seed;
 use super::support::{WAIT_MAX, sample_or_all, setting, wait_for};
 use callers::{Callers, KEYS, call};
@@ -62,7 +64,10 @@ fn calls_with_two_rounds_are_linearizable_under_cuts_kills_and_lost_disks() {
         };
         (0..KEYS).all(agrees).then_some(())
     });
-    let summary = order::check(recorder.take()).unwrap_or_else(|why| panic!("not linearizable: {why}"));
+    let history = recorder.take();
+    let steps = porcupine::check(&history);
+    let summary = order::check(history).unwrap_or_else(|why| panic!("not linearizable: {why}"));
+    println!("porcupine's longest search has {} steps", steps.expect("porcupine finds an order"));
     scene.check_up();
     println!("{clients} clients and seed {}, in {:.0?}: {:?}", seed(), began.elapsed(), nemesis.tally);
     println!(
@@ -100,7 +105,10 @@ fn the_clients_of_the_nemesis_are_not_linearizable_with_one_round() {
     scene.start_replicators();
     let callers = Callers::start(&scene, 12, Mode::OneRound, seed());
     callers.wait_for_calls(500);
-    let violation = order::check(callers.stop().1.take()).expect_err("late clocks have done no harm");
+    let history = callers.stop().1.take();
+    let verdict = porcupine::check(&history);
+    assert!(matches!(verdict, Err(Failure::NotLinearizable(..))), "{verdict:?}");
+    let violation = order::check(history).expect_err("late clocks have done no harm");
     assert!(violation.contains("which had returned"), "{violation}");
 }
 

@@ -299,6 +299,7 @@ impl Scene {
         let calls = self.recorder.take();
         let summary =
             check_sharded(&calls).unwrap_or_else(|violation| panic!("not linearizable: {violation}"));
+        let steps = crate::porcupine::check(&calls).expect("porcupine finds an order");
 
         let stored = scan(&self.probe.with_deadline(WAIT_MAX), "");
         let (written, untouched) =
@@ -328,7 +329,8 @@ impl Scene {
         assert!(changes > 0, "the watch has reported nothing");
         self.check_up();
         format!(
-            "calls: {} linearizable, {counted} increments counted once, {refused} refused, {unknown} unknown\n\
+            "calls: {} linearizable (porcupine: up to {steps} steps), \
+             {counted} increments counted once, {refused} refused, {unknown} unknown\n\
              watch: {changes} changes, history lost {lost} times; {} untouched keys are there",
             summary.answered,
             untouched.len(),
