@@ -78,7 +78,12 @@ pub(super) fn small(m: u8, n: u8, terms: Term, entries: u8) -> Small {
 /// A model with prompt messages.
 pub(super) fn prompt(m: u8, n: u8, terms: Term, entries: u8) -> Small {
     let mut model = Small { network: Network::Prompt, ..small(m, n, terms, entries) };
-    model.most.rounds = u64::MAX;
+    // If n replicas are too few for an election, a leader may step down and resume without end, each time in a
+    // new round.
+    let resumes = model.can_lose_office() && n < Quorums::new(m, n).unwrap().election_quorum();
+    if !resumes {
+        model.most.rounds = u64::MAX;
+    }
     model
 }
 

@@ -33,8 +33,9 @@
 //! - **Limits** apply to terms, client entries, changes of the configuration, crashes, replaced disks,
 //!   returning directories, damaged logs, closed connections, late messages, hellos, reads and heartbeats.
 //!   With delayed messages they also apply to the rounds of one leader, because overtaking messages would cause
-//!   mismatches without end, and each mismatch begins a round for all followers. Each leader adds the first
-//!   entry of its term. Deliveries and pending messages are not limited.
+//!   mismatches without end, and each mismatch begins a round for all followers. With prompt messages they do
+//!   so if a leader can resume its term. Each leader adds the first entry of its term.
+//!   Deliveries and pending messages are not limited.
 //!
 //! # How far it goes
 //!
@@ -53,6 +54,12 @@
 //! 3 3     3       2        1                      18,048,285      64
 //! 4 3     2       1        0                         537,966      54
 //! 5 4     2       1        0                      42,652,309      80
+//!
+//! prompt messages: five nodes with a smaller quorum
+//! 5 2     1       1        0                           2,360      36
+//! 5 3     1       1        0                           6,491      41
+//! 5 2     2       0        0                         292,082      54
+//! 5 3     2       0        0                    not measured
 //!
 //! prompt messages: rarer events
 //! 3 2     2       1        0     late 1            1,509,463      50

@@ -114,14 +114,21 @@ fn peak_memory_mib() -> u64 {
 
 /// Checks that all states of a model keep all rules.
 pub(super) fn holds(model: Small, must_see: &[&str]) {
-    let found = explore(model, 1, SHORT);
+    holds_within(model, 1, SHORT, must_see);
+}
+
+fn holds_within(model: Small, threads: usize, at_most: Duration, must_see: &[&str]) {
+    let found = explore(model, threads, at_most);
     assert_eq!(found.broken, Vec::<&str>::new());
-    assert!(found.is_intact, "not whole within {SHORT:?}");
+    assert!(found.is_intact, "not whole within {at_most:?}");
     must_see.iter().for_each(|what| assert!(found.seen.contains(what), "never: {what}"));
 }
 
 /// The time limit of a search in a normal test. No search should reach it.
 const SHORT: Duration = Duration::from_secs(300);
+
+/// The time limit of a large search.
+const LONG: Duration = Duration::from_secs(2 * 3600);
 
 #[test]
 fn rules_hold_in_the_smallest_clusters_whatever_happens() {
@@ -175,6 +182,23 @@ fn rules_hold_when_messages_overtake_each_other_and_refusals_and_pre_votes_are_t
     }
 }
 
+/// An election needs four of the five at n = 2, and three at n = 3.
+#[test]
+#[ignore = "slow: explores models of five nodes"]
+fn rules_hold_while_five_nodes_elect_a_leader_and_commit() {
+    for n in [2, 3] {
+        holds(prompt(5, n, 1, 1), &["a client's entry is committed"]);
+    }
+}
+
+#[test]
+#[ignore = "night: explores large models"]
+fn rules_hold_while_five_nodes_change_their_leader() {
+    for n in [2, 3] {
+        holds_within(prompt(5, n, 2, 0), 2, LONG, &["a second leader commits", "a log is cut"]);
+    }
+}
+
 /// The header of the parent module contains the figures.
 #[test]
 #[ignore = "night: explores large models"]
@@ -183,10 +207,7 @@ fn the_whole_space_keeps_the_rules() {
 }
 
 pub(super) fn keep_the_rules(models: impl Iterator<Item = Small>) {
-    for model in models {
-        let found = explore(model, 2, Duration::from_secs(2 * 3600));
-        assert!(found.broken.is_empty() && found.is_intact);
-    }
+    models.for_each(|model| holds_within(model, 2, LONG, &[]));
 }
 
 pub(super) fn finds(mutant: Mutant, model: Small, rule: &str) {
