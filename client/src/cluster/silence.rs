@@ -74,18 +74,21 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
 async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
     let mut connector = Connector::new(link.address.clone(), &link.settings, &|| {});
     Timer::after(DIAL_PAUSE).await;
-    let (started_at, mut was_reached) = (runtime::now(), false);
-    while link.is_silent_since(receive_count) {
+    let (outage_at, connected_at) = (runtime::now() + OUTAGE_MIN, link.connected_at());
+    let (mut was_reached, mut has_last_attempt) = (false, true);
+    // After an outage, the server's side of the connection may resume long before the client's, and end the silence.
+    while link.is_silent_since(receive_count)
+        || !was_reached && runtime::now() >= outage_at && std::mem::take(&mut has_last_attempt)
+    {
         let pause = Timer::after(DIAL_PAUSE);
         match connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await.map(|new| new.round_trip) {
             Ok(round_trip) => {
                 // The machine of a paused server accepts dials, and a full link also delays the welcome.
-                let is_prompt = round_trip < link.attempt_delay();
-                let was_cut_off = !was_reached && is_prompt && runtime::elapsed(started_at) >= OUTAGE_MIN;
-                Timer::after(DIAL_PAUSE).await;
-                if link.is_silent_since(receive_count) {
-                    return link.note_answer_elsewhere(was_cut_off);
+                if !was_reached && runtime::now() >= outage_at && round_trip < link.attempt_delay() {
+                    link.note_outage(connected_at);
                 }
+                Timer::after(DIAL_PAUSE).await;
+                return link.note_answer_elsewhere(receive_count);
             }
             Err(error) => was_reached |= !matches!(error, ConnectError::Io(_)),
         }

@@ -147,6 +147,27 @@ fn a_write_succeeds_within_two_seconds_after_a_blackout_of_any_length() {
 }
 
 #[test]
+fn a_large_write_is_as_prompt_after_a_blackout_if_only_the_side_of_the_server_resumes() {
+    for length in [13_300, 13_650, 14_000].map(ms) {
+        let blackout = Blackout::plan(length);
+        let server = blackout.sim.script(async |connection| {
+            if connection.welcome().await.number > 0 {
+                return connection.serve(success).await;
+            }
+            or(connection.serve(success), Timer::at(blackout.time.start)).await;
+            Timer::at(blackout.time.end).await;
+            connection.answer(0, Outcome::Pong);
+            Timer::after(HOUR).await;
+        });
+        let client = Client::connect([server.address()]).unwrap().with_deadline(HOUR);
+        blackout.sim.run(client.set("a", "1")).unwrap();
+        blackout.sim.run(Timer::at(blackout.time.start + ms(1)));
+        let write = async { _ = client.set("a", vec![0; LARGE_BYTES]).await.unwrap() };
+        assert!(blackout.is_soon_followed_by(write), "{length:?}");
+    }
+}
+
+#[test]
 fn a_watch_goes_on_within_two_seconds_after_a_blackout_of_any_length() {
     for length in blackout_lengths() {
         let blackout = Blackout::plan(length);

@@ -52,12 +52,18 @@ impl Link {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Notes that the server has accepted a new connection while it is silent on the current one. If the network was
-    /// down before that, no bytes are on their way, so they do not explain the silence.
-    pub(crate) fn note_answer_elsewhere(&self, was_cut_off: bool) {
-        let state = &mut *lock(&self.state);
-        state.liveness.note_answer_elsewhere();
-        if was_cut_off {
+    /// Notes that the server has accepted a new connection, if it is still silent on the current one.
+    pub(crate) fn note_answer_elsewhere(&self, receive_count: u64) {
+        let mut state = lock(&self.state);
+        if state.receive_count == receive_count {
+            state.liveness.note_answer_elsewhere();
+        }
+    }
+
+    /// Notes that the network was down. No bytes of that connection are on their way, so they explain no silence.
+    pub(crate) fn note_outage(&self, connected_at: Instant) {
+        let mut state = lock(&self.state);
+        if state.lanes.created_at == connected_at {
             state.slots.answered_offset = state.queued_bytes;
         }
     }
