@@ -3,9 +3,9 @@
 //! The calls stay open, as the server may only be slow. Meanwhile the client asks the other servers who leads, and the
 //! silent one for a new connection. A call sends its request a second time only to a server that can do better.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
@@ -78,29 +78,30 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
 async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
     // The machine of a paused server accepts dials, so only those that no machine accepts show an outage.
     let unaccepted_since = Mutex::new(None);
+    let is_outage = |since: Option<Instant>| since.is_some_and(|since| runtime::elapsed(since) >= OUTAGE_MIN);
     let has_outage_ended = AtomicBool::new(false);
-    let on_accept = || {
-        let was_outage =
-            lock(&unaccepted_since).take().is_some_and(|since| runtime::elapsed(since) >= OUTAGE_MIN);
-        has_outage_ended.fetch_or(was_outage, Ordering::Relaxed);
-    };
+    let on_accept = || _ = has_outage_ended.fetch_or(is_outage(lock(&unaccepted_since).take()), Relaxed);
     let mut connector = Connector::new(&link, &on_accept);
+    let connected_at = link.connected_at();
+    // After an outage, the server's side of the connection may resume long before the client's, and end the silence.
+    let mut has_last_attempt = true;
     Timer::after(DIAL_PAUSE).await;
-    while link.is_silent_since(receive_count) {
+    while link.is_silent_since(receive_count)
+        || is_outage(*lock(&unaccepted_since)) && std::mem::take(&mut has_last_attempt)
+    {
         let pause = Timer::after(DIAL_PAUSE);
         lock(&unaccepted_since).get_or_insert_with(runtime::now);
-        let welcome_time =
-            connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await.map(|new| new.round_trip);
-        if let Ok(welcome_time) = welcome_time {
+        let result = connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await;
+        if let Ok(welcome_time) = result.map(|new| new.round_trip) {
             connector.cancel_handshakes();
             *lock(&unaccepted_since) = None;
             // A full link delays a dial, too, but then also the welcome.
             let is_prompt = welcome_time < link.attempt_delay().min(link.settings.connect_timeout);
-            let was_cut_off = has_outage_ended.swap(false, Ordering::Relaxed) && is_prompt;
-            Timer::after(DIAL_PAUSE).await;
-            if link.is_silent_since(receive_count) {
-                link.note_answer_elsewhere(was_cut_off);
+            if has_outage_ended.swap(false, Relaxed) && is_prompt {
+                link.note_outage(connected_at);
             }
+            Timer::after(DIAL_PAUSE).await;
+            link.note_answer_elsewhere(receive_count);
         }
         pause.await;
     }

@@ -25,7 +25,11 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: usize = 4;
 
 /// A connection is silent if nothing was acknowledged for this long.
-pub(super) const SILENCE_MIN: Duration = Duration::from_secs(1);
+pub(super) const SILENCE_MIN: Duration = Duration::from_millis(800);
+
+/// A silence is a blackout if the two attempts of this time fail. Both are made before TCP's third try, so no blackout
+/// that has outlasted that try is missed.
+const BLACKOUT_TEST: Duration = Duration::from_millis(450);
 
 /// The silence after which a connection is replaced in a blackout. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
 /// which mends shorter outages soon enough. Its next try would come after 3 s.
@@ -87,7 +91,7 @@ pub(crate) async fn wait_until_stuck(
         if unacknowledged_for() < SILENCE_MIN || is_on(Mutant::SilentLinkKept) {
             continue;
         }
-        let is_blackout = !accepts_within(2 * ATTEMPT_INTERVAL).await;
+        let is_blackout = !accepts_within(BLACKOUT_TEST).await;
         let patience = if is_blackout { BLACKOUT_PATIENCE } else { LOSS_PATIENCE };
         while unacknowledged_for() >= SILENCE_MIN {
             // On a full link, an attempt queues behind the connection's packets. So these are acknowledged by its end.

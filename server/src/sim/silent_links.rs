@@ -51,9 +51,9 @@ fn given_up_at_ms(path: Path, acknowledged: Moment) -> Option<Moment> {
 #[test]
 fn a_silent_connection_is_given_up_when_a_blackout_ends() {
     let after_blackout = |end| given_up_at_ms(Path { blackout: 0..end, round_trip: 0 }, Moment::MAX);
-    assert_eq!(after_blackout(1500 * MILLISECOND), Some(2000));
-    assert_eq!(after_blackout(4100 * MILLISECOND), Some(4250));
-    assert_eq!(after_blackout(14 * SECOND), Some(14_000));
+    assert_eq!(after_blackout(1410 * MILLISECOND), Some(2200));
+    assert_eq!(after_blackout(4100 * MILLISECOND), Some(4200));
+    assert_eq!(after_blackout(14 * SECOND), Some(14_200));
     assert_eq!(after_blackout(Moment::MAX), None);
 }
 

@@ -5,7 +5,6 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use quorate_client::Client;
 use quorate_protocol::Quorums;
 
 use super::application::{Application, Profile, connect};
@@ -21,6 +20,9 @@ use crate::sim::world::tasks::sleep;
 
 /// The first write succeeds within this time. It may need new connections and an election.
 const RECOVERY_MAX: Moment = 2 * SECOND;
+
+/// A lock with the default TTL is kept through a blackout of this length, whenever that begins.
+const LOCK_OUTLASTS: Moment = 4 * SECOND;
 
 /// Writes begin at this interval until one has succeeded.
 const WRITE_INTERVAL: Moment = 50 * MILLISECOND;
@@ -92,10 +94,12 @@ impl Case {
     fn draw() -> Self {
         let (m, n) = one_of(&[(3, 2), (3, 2), (3, 2), (3, 3), (2, 2), (5, 3), (5, 4)]);
         let lengths = &LENGTHS[seed::among(LENGTHS.len())];
+        let length =
+            if one_in(5) { LOCK_OUTLASTS } else { lengths.start + below(lengths.end - lengths.start) };
         Self {
             quorums: Quorums::new(m, n).unwrap(),
             scope: one_of(&Scope::ALL),
-            length: lengths.start + below(lengths.end - lengths.start),
+            length,
             round_trip: one_of(&[0, 0, 2, 20]) * MILLISECOND,
             calls_per_second: one_of(&[0, 1, 10]),
             value_bytes: one_of(&[20, 20, 4000]),
@@ -103,11 +107,6 @@ impl Case {
     }
 
     fn run(self) {
-        self.run_beside(async |_| {});
-    }
-
-    /// Runs another application beside the blackout, with a client of its own.
-    fn run_beside(self, beside: impl AsyncFnOnce(Client) + 'static) {
         note(|| format!("PLAN: {self:?}"));
         count(Scope::COUNTED[self.scope as usize]);
         let mut plan = super::healthy_plan(self.quorums);
@@ -120,13 +119,15 @@ impl Case {
             let machine = ClientMachine::new(1, 0);
             let application = Application::start(machine, Profile::writes(self.value_bytes)).await;
             let load = (self.calls_per_second > 0).then(|| application.offer(self.calls_per_second));
-            let blackout = async {
-                sleep(SECOND + below(SECOND)).await;
-                self.black_out(machine.host).await;
-                drop(load);
-                self.check_recovery(&application).await;
-            };
-            futures_lite::future::zip(blackout, machine.run(beside(connect(machine)))).await;
+            let guard = connect(machine).lock(locks::LOCK).try_once().await.unwrap().unwrap();
+            sleep(SECOND + below(4 * SECOND)).await;
+            self.black_out(machine.host).await;
+            drop(load);
+            self.check_recovery(&application).await;
+            if self.length <= LOCK_OUTLASTS {
+                sleep(LOCK_OUTLASTS).await;
+                assert!(guard.is_held(), "a lock is lost: {self:?}");
+            }
             application.drain().await;
         });
     }
@@ -174,12 +175,10 @@ fn writes_resume_before_tcp_repeats_its_packets() {
 
 #[test]
 fn a_lock_with_the_default_ttl_outlasts_a_blackout_of_4_seconds() {
-    seed::begin(0, false);
-    usual(Scope::Everything, 4 * SECOND).run_beside(async |client| {
-        let guard = client.lock(locks::LOCK).try_once().await.unwrap().unwrap();
-        sleep(12 * SECOND).await;
-        assert!(guard.is_held());
-    });
+    for (seed, scope) in (0..).zip(Scope::ALL) {
+        seed::begin(seed, false);
+        usual(scope, LOCK_OUTLASTS).run();
+    }
 }
 
 #[test]
