@@ -13,6 +13,7 @@
 //! - `io_errors`: makes every call to the disk fail.
 //! - `world`: the simulator of machines, disks and links, on which clusters and the real client library run. Its
 //!   scenarios are `cluster`, `shards` and `regions`. `clusters` has what the last two share.
+//! - `silent_links`: when a node gives up a silent connection.
 //! - `mutants`: switches on known bugs, each of which one of these tests must find.
 //!
 //! A seed determines everything. By default the tests try a sample. `QUORATE_EXHAUSTIVE=1` makes them try

@@ -2,7 +2,7 @@
 //!
 //! - A burst does not fail if the capacity suffices for it within the timeout.
 //! - During a surge, most of the capacity goes to calls that succeed.
-//! - All calls succeed that begin 5 s after the overload.
+//! - All calls succeed that begin 5 s after the overload, or 2.5 timeouts if that is longer.
 
 use std::rc::Rc;
 
@@ -89,8 +89,10 @@ fn run(length: Moment) {
             cluster(Cluster::heal);
             bottleneck.limit(machine, capacity);
         }
-        let recovered = now() + RECOVERY_MAX;
-        sleep(RECOVERY_MAX + TIMEOUT).await;
+        // A client queues the calls of up to one timeout, and only the spare capacity drains them.
+        let recovery = RECOVERY_MAX.max(RECOVERY_MAX * profile.timeout / TIMEOUT);
+        let recovered = now() + recovery;
+        sleep(recovery + TIMEOUT).await;
         drop(load);
         application.drain().await;
         application.check_served_since(recovered, "calls fail long after an overload");

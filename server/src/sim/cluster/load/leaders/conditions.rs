@@ -10,8 +10,9 @@ use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
 /// Writes that begin this long after the last fault must succeed.
 pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
 
-/// The same after several faults. A slow node may then win an election, and has to give way in its turn.
-const RECOVERY_OF_SEVERAL_MAX: Moment = 60 * SECOND;
+/// The same if no quick change of the leader is promised. After several faults, a slow node may win an election, and
+/// has to give way in its turn. A leader that loses packets commits in time now and then, and so may stay.
+const SLOW_RECOVERY_MAX: Moment = 60 * SECOND;
 
 /// A write may wait for two syncs, which must leave it plenty of time.
 const QUICK_SYNC: Moment = TIMEOUT / 8;
@@ -111,11 +112,13 @@ impl<'a> Conditions<'a> {
         // A lossy leader gets most of the load through, and a successor must carry 2.5 times that (R44).
         let are_several = self.plan.has_several_faults();
         let mut leaders = (0..self.plan.m).filter(|node| are_several || leader == Some(*node));
-        if self.plan.headroom < 3 && leaders.any(|node| self.of[node].loss_percent > 0) {
+        let has_lossy_leader = leaders.any(|node| self.of[node].loss_percent > 0);
+        if self.plan.headroom < 3 && has_lossy_leader {
             return None;
         }
         let drains = (0..self.plan.m).filter_map(|node| self.could_lead(node, leader == Some(node)));
-        drains.min().map(|drain| drain + if are_several { RECOVERY_OF_SEVERAL_MAX } else { RECOVERY_MAX })
+        let recovery = if are_several || has_lossy_leader { SLOW_RECOVERY_MAX } else { RECOVERY_MAX };
+        drains.min().map(|drain| drain + recovery)
     }
 
     /// How long the links that a node needs may take to drain, and the disks to store a vote; none if it could not lead.

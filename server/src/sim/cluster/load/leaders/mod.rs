@@ -3,6 +3,7 @@
 //! - If some node could be elected and commit in time, all writes succeed that begin 10 s after the fault. If that
 //!   node needs a slow link or the vote of a slow disk, the time for these is added. After several faults, the bound is
 //!   60 s, and only the nodes without a fault count.
+//! - If the leader loses packets, writes must succeed after 60 s, whoever leads then.
 //! - Equal overload changes the leader at most twice. Links that are only unequal or far never change it.
 //! - Once writes have failed for 5 s, a node reports slow writes, or a problem of a node that has a fault.
 //!
