@@ -12,7 +12,7 @@ use std::str::FromStr;
 
 use quorate_protocol::Index;
 use quorate_protocol::request::Token;
-use quorate_protocol::shard::{Departure, ShardId, Slots, mark, shard_of, slot_of, unmark};
+use quorate_protocol::shard::{Departure, ShardId, Slot, Slots, mark, shard_of, slot_of, unmark};
 use thiserror::Error;
 
 use super::Seen;
@@ -45,6 +45,11 @@ impl Legs {
     /// reached the later one.
     pub(crate) fn are_level(&self) -> bool {
         self.0.iter().all(|(_, after)| self.at(shard_of(*after)).all(|(_, other)| other.index == after.index))
+    }
+
+    /// Whether the watch follows this slot at another shard.
+    pub(crate) fn is_elsewhere(&self, slot: Slot, shard: ShardId) -> bool {
+        self.0.iter().any(|(slots, after)| shard_of(*after) != shard && slots.contains(slot))
     }
 
     /// Whether a change in the stream of a shard has to be reported.

@@ -237,6 +237,7 @@ fn write_slowly(
 #[test]
 fn a_large_request_keeps_its_connection_on_a_distant_link_that_it_fills() {
     let slow = async |connection: &Connection| {
+        _ = poll_fn(|cx| connection.endpoint.poll_readable(cx)).await;
         Timer::after(ms(1100)).await;
         connection.welcome().await.serve(success).await;
     };

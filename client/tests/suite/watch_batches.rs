@@ -174,7 +174,7 @@ fn the_keys_of_each_shard_are_in_a_state_that_it_had_while_slots_move() {
             str::from_utf8(&host.value).unwrap().parse::<usize>().unwrap()
         });
         assert!(
-            moved <= 10 || (stayed.max(10)..=stayed.max(10) + 1).contains(&moved),
+            moved <= 10 && stayed == 0 || (stayed.max(10)..=stayed.max(10) + 1).contains(&moved),
             "{moved} and {stayed}"
         );
         if (moved, stayed) == (20, 20) {

@@ -242,10 +242,9 @@ impl WatchState {
     /// Waits for the next page of changes, which may be empty.
     async fn wait_for_page(&mut self) -> Result<(), Error> {
         let Some(parts) = &mut self.parts else { return self.begin(None).await };
+        let is_lagging = std::mem::take(&mut self.is_lagging);
         let leader_found = async {
-            if std::mem::take(&mut self.is_lagging) {
-                return None;
-            } else if !self.is_stale {
+            if !self.is_stale {
                 return future::pending().await;
             }
             let retry =
@@ -261,7 +260,10 @@ impl WatchState {
             within(retry, leader).await;
             None
         };
-        let next = future::or(leader_found, async { Some(parts.next().await) });
+        // A page comes first, as it may have waited for an application that was busy, and end the staleness.
+        let next = async {
+            if is_lagging { None } else { future::or(async { Some(parts.next().await) }, leader_found).await }
+        };
         match within(&mut self.next_check, next).await {
             Some(Some(part)) => self.receive(part),
             Some(None) => match self.switch_replica().await {

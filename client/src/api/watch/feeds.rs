@@ -9,7 +9,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use quorate_protocol::request::Token;
-use quorate_protocol::shard::{Departure, Location, Move, ShardId, Slots, Standing, shard_of, unmark};
+use quorate_protocol::shard::{
+    Departure, Location, Move, ShardId, Slots, Standing, shard_of, slot_of, unmark,
+};
 use quorate_protocol::{ClusterId, parse};
 
 use super::feed::{AtShard, Feed, Subject};
@@ -45,6 +47,8 @@ struct Sharded {
     first: ShardId,
     /// The cluster in whose log the legs of each shard are.
     clusters: BTreeMap<ShardId, ClusterId>,
+    /// The slots whose changes a shard's stream has brought before the watch has learned that they moved there.
+    skipped: BTreeMap<ShardId, Slots>,
 }
 
 impl Feeds {
@@ -80,8 +84,11 @@ impl Feeds {
         match &self.stage {
             Stage::Plain(feed) => !feed.is_within_entry,
             Stage::Finding(..) => false,
-            Stage::Sharded(Sharded { legs, feeds, .. }) => {
-                legs.are_level() && !feeds.values().any(|feed| feed.is_within_entry)
+            Stage::Sharded(Sharded { legs, feeds, skipped, .. }) => {
+                let has_skipped = |shard| skipped.get(&shard).is_some_and(|slots| !slots.is_empty());
+                legs.are_level()
+                    && !legs.shards().any(has_skipped)
+                    && !feeds.values().any(|feed| feed.is_within_entry)
             }
         }
     }
@@ -178,6 +185,10 @@ impl Sharded {
                 if routing.router.learn_departure(&departure) {
                     routing.follow_soon(shard);
                 }
+                // The target's stream will bring these slots again, and the source no longer has them.
+                for end in [shard, departure.to] {
+                    self.skipped.entry(end).and_modify(|slots| *slots = slots.without(&departure.slots));
+                }
                 if self.legs.follow(&departure, entry.revision) {
                     self.feeds.remove(&departure.to);
                     let cluster = departure.location.cluster;
@@ -185,6 +196,11 @@ impl Sharded {
                         return Poll::Ready(Err(history_lost(departure.after)));
                     }
                 }
+            } else if !is_wanted
+                && let Some(slot) = slot_of(change.key()).filter(|slot| self.legs.is_elsewhere(*slot, shard))
+            {
+                let skipped = self.skipped.entry(shard).or_default();
+                *skipped = skipped.with(&Slots::from_iter([slot]));
             }
             self.feeds[&shard].position.get().into_iter().for_each(|through| self.legs.reach(through));
             if is_wanted {

@@ -116,7 +116,8 @@ impl Watch {
     /// majority. If the watch then finds no current node within the client's timeout, it returns a
     /// [retryable](crate::ErrorKind) error for which [`Error::is_stale`] holds. The error repeats after each further
     /// timeout, at most once a second. So an election that is shorter than the timeout reports nothing. In a sharded
-    /// cluster, one stale shard is enough for the error, and the changes of the others still come.
+    /// cluster, one stale shard is enough for the error, and the changes of the others still come. Only the first
+    /// [batch](Events::batches), and the one after a move of slots, wait for that shard.
     ///
     /// Poll the watch again after the error: it goes on without a gap. After any retryable error, [`Events`] say
     /// [`Resumed`](crate::Event::Resumed) once a node has served the watch for 1.5 s without being stale, even if

@@ -196,7 +196,7 @@ impl<'a> Connector<'a> {
     }
 
     /// Gives up the unfinished handshakes, because another one has succeeded.
-    pub(super) fn cancel_handshakes(&mut self) {
+    pub(crate) fn cancel_handshakes(&mut self) {
         self.handshakes.clear();
     }
 
@@ -494,9 +494,9 @@ mod tests {
             connector(&settings, Some(Box::pin(async move { (Ok(vec![server]), runtime::now()) })));
         sim.run(connector.connect(DELAY)).unwrap();
         connector.name.lookup = Some(Box::pin(std::future::pending()));
-        let began = sim.now();
+        let began = runtime::now();
         sim.run(connector.connect(DELAY)).unwrap();
-        assert_eq!(sim.now(), began);
+        assert_eq!(runtime::now(), began);
     }
 
     #[test]
@@ -519,7 +519,8 @@ mod tests {
             Instant::now().checked_sub(DNS_RESULT_AGE_MAX).expect("the machine has run for longer");
         let moved = io::Error::other("it was not there then");
         let lookup: DnsLookup = Box::pin(async move { (Err(moved), long_ago) });
-        let mut name = ServerName { server: "localhost:1".into(), lookup: Some(lookup) };
+        let mut name =
+            ServerName { server: "localhost:1".into(), lookup: Some(lookup), last_addresses: Arc::default() };
         let lookup_result = async_io::block_on(name.addresses()).unwrap();
         assert!(lookup_result.iter().all(|address| address.ip().is_loopback()), "{lookup_result:?}");
     }

@@ -39,7 +39,7 @@
 //! - A watch receives every change after the position at which it began, exactly once, in log order.
 //! - All changes of an entry are in one page. All changes of a page are from entries of one term.
 //! - In an iteration, each reader reads a bounded part of the history, and sends a bounded number of bytes. The watches
-//!   that it does not reach are parked, and the earliest of them are served first.
+//!   that it does not reach are parked, and served in turn by later iterations.
 
 mod prefixes;
 mod reader;

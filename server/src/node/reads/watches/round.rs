@@ -200,15 +200,22 @@ impl<E: Effects> Round<'_, E> {
     /// for many watches would cost each of them work in every iteration. Returns the number of bytes sent.
     fn take_parked(&mut self, look: &Look<'_>, bytes_max: usize) -> usize {
         let (mut from, mut sent) = ((look.after, 0), 0);
+        // If memory is too short for a page, its watch steps aside until the end, so that small pages pass it.
+        let mut too_large = Vec::new();
         while sent < bytes_max
             && let Some((position, id)) = self.next_parked(from)
             && position < look.through
         {
             self.watches.table.put(id, (Stage::CatchingUp, position));
             sent += self.send_or_park(id, Stage::CatchingUp, look, true);
-            // If memory is too short for the page, the watch is parked again, and the next client has its turn.
-            let is_parked = self.watches.table.get(id).cursor().0 == Stage::Parked;
-            from = (position, id.0 + ClientId::from(is_parked));
+            if self.watches.table.get(id).cursor().0 == Stage::Parked {
+                self.watches.table.put(id, (Stage::CatchingUp, position));
+                too_large.push((id, position));
+            }
+            from = (position, id.0);
+        }
+        for (id, position) in too_large {
+            self.watches.table.put(id, (Stage::Parked, position));
         }
         sent
     }
