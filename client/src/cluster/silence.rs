@@ -82,7 +82,7 @@ async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
     let has_outage_ended = AtomicBool::new(false);
     let on_accept = || _ = has_outage_ended.fetch_or(is_outage(lock(&unaccepted_since).take()), Relaxed);
     let mut connector = Connector::new(&link, &on_accept);
-    let connected_at = link.connected_at();
+    let started_at = runtime::now();
     // After an outage, the server's side of the connection may resume long before the client's, and end the silence.
     let mut has_last_attempt = true;
     Timer::after(DIAL_PAUSE).await;
@@ -98,7 +98,7 @@ async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
             // A full link delays a dial, too, but then also the welcome.
             let is_prompt = welcome_time < link.attempt_delay().min(link.settings.connect_timeout);
             if has_outage_ended.swap(false, Relaxed) && is_prompt {
-                link.note_outage(connected_at);
+                link.note_outage(started_at);
             }
             Timer::after(DIAL_PAUSE).await;
             link.note_answer_elsewhere(receive_count);

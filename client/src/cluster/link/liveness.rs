@@ -55,6 +55,8 @@ pub(super) struct Ping {
     pub(super) sent_at: Instant,
     /// The position of the ping's frame among all bytes ever queued on the link.
     pub(super) frame_offset: u64,
+    /// Whether it was lost in an outage. Data from the server then does not show that the connection works.
+    pub(super) is_stuck: bool,
 }
 
 /// What the checks of one connection have found so far.
@@ -145,7 +147,7 @@ impl Liveness {
             Some(_) if !silence.is_connection_broken => SILENCE_MAX,
             _ => PING_TIMEOUT + self.round_trip + upload_time,
         };
-        if unanswered_for >= wait_max {
+        if unanswered_for >= wait_max || ping.is_stuck {
             ServerState::Gone
         } else if interval.is_some()
             && unanswered_for >= grace_period
@@ -177,7 +179,8 @@ mod tests {
             found.extend((state != Alive).then_some((state, time.as_millis())));
             match state {
                 Silent => {
-                    liveness.ping = Some(Ping { id: 1, sent_at: began + time, frame_offset: under_way })
+                    liveness.ping =
+                        Some(Ping { id: 1, sent_at: began + time, frame_offset: under_way, is_stuck: false })
                 }
                 Suspected if answers_elsewhere => liveness.note_answer_elsewhere(),
                 Gone => break,

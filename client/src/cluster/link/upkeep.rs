@@ -60,12 +60,10 @@ impl Link {
         }
     }
 
-    /// Notes that the network was down. No bytes of that connection are on their way, so they explain no silence.
-    pub(crate) fn note_outage(&self, connected_at: Instant) {
-        let mut state = lock(&self.state);
-        if state.lanes.created_at == connected_at {
-            state.slots.answered_offset = state.queued_bytes;
-        }
+    /// Notes that the network was down for seconds, and is back. A ping from before `began_at` that is still unanswered
+    /// waits for TCP's timer, and so does all that follows it.
+    pub(crate) fn note_outage(&self, began_at: Instant) {
+        lock(&self.state).liveness.ping.iter_mut().for_each(|ping| ping.is_stuck |= ping.sent_at <= began_at);
     }
 
     /// When a part of a long request or answer has last arrived, or [`note_progress`](Self::note_progress) was called.
@@ -284,6 +282,7 @@ impl ConnectionState {
                 id: self.queue_without_call(Operation::Ping, deadline_ms),
                 sent_at: now,
                 frame_offset,
+                is_stuck: false,
             });
         }
     }
