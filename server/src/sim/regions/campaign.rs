@@ -57,14 +57,14 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 8] = [
-    (Mutant::TombstoneGoesOnceAllHaveIt, Some(4)),
-    (Mutant::LatePageMerged, Some(12)),
+    (Mutant::TombstoneGoesOnceAllHaveIt, Some(9)),
+    (Mutant::LatePageMerged, Some(40)),
     (Mutant::NoFloor, Some(116)),
     (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
-    (Mutant::NoWriterInOrder, Some(13)),
-    (Mutant::NoWriteBack, Some(242)),
-    (Mutant::EmptyMemberCounts, Some(43)),
+    (Mutant::NoWriterInOrder, Some(22)),
+    (Mutant::NoWriteBack, Some(285)),
+    (Mutant::EmptyMemberCounts, Some(118)),
 ];
 
 #[test]

@@ -61,20 +61,20 @@ const EVENTS: &[&str] = &[
 ];
 
 const MUTANTS: [(Mutant, Option<u64>); 15] = [
-    (Mutant::ReleaseWithoutHold, Some(7)),
-    (Mutant::WriteCheckedOnlyOnArrival, Some(3)),
+    (Mutant::ReleaseWithoutHold, Some(8)),
+    (Mutant::WriteCheckedOnlyOnArrival, Some(4)),
     (Mutant::ReadCheckedOnlyOnArrival, Some(0)),
-    (Mutant::MovedNotRemembered, Some(3)),
+    (Mutant::MovedNotRemembered, Some(10)),
     (Mutant::OwnershipBeforeSession, Some(18)),
     (Mutant::OffsetNotRaised, Some(0)),
-    (Mutant::PageLoadedOutOfOrder, Some(10)),
-    (Mutant::OldMoveExpected, Some(318)),
-    (Mutant::TargetAbortsFirst, Some(0)),
+    (Mutant::PageLoadedOutOfOrder, Some(13)),
+    (Mutant::OldMoveExpected, Some(398)),
+    (Mutant::TargetAbortsFirst, Some(4)),
     (Mutant::MoveBeforeSweep, Some(0)),
-    (Mutant::MapGrantsSlots, Some(0)),
-    (Mutant::ExpiryDuringHold, Some(134)),
-    (Mutant::NoProbe, Some(18)),
-    (Mutant::HiddenKeysShown, Some(1)),
+    (Mutant::MapGrantsSlots, Some(3)),
+    (Mutant::ExpiryDuringHold, Some(161)),
+    (Mutant::NoProbe, Some(32)),
+    (Mutant::HiddenKeysShown, Some(3)),
     (Mutant::WatchResumesAtNow, Some(4)),
 ];
 
