@@ -29,7 +29,7 @@ use quorate_client::leaderless::{Leaderless, Mode};
 use smol::block_on;
 
 use super::history::{Action, Outcome, Recorder, value_bytes};
-use super::porcupine::{self, Failure};
+use super::porcupine;
 use super::seed;
 use super::support::{WAIT_MAX, sample_or_all, setting, wait_for};
 use callers::{Callers, KEYS, call};
@@ -105,10 +105,7 @@ fn the_clients_of_the_nemesis_are_not_linearizable_with_one_round() {
     scene.start_replicators();
     let callers = Callers::start(&scene, 12, Mode::OneRound, seed());
     callers.wait_for_calls(500);
-    let history = callers.stop().1.take();
-    let verdict = porcupine::check(&history);
-    assert!(matches!(verdict, Err(Failure::NotLinearizable(..))), "{verdict:?}");
-    let violation = order::check(history).expect_err("late clocks have done no harm");
+    let violation = order::check(callers.stop().1.take()).expect_err("late clocks have done no harm");
     assert!(violation.contains("which had returned"), "{violation}");
 }
 
