@@ -58,8 +58,8 @@
 //! prompt messages: five nodes with a smaller quorum
 //! 5 2     1       1        0                           2,360      36
 //! 5 3     1       1        0                           6,491      41
-//! 5 2     2       0        0                         292,082      54
-//! 5 3     2       0        0                    not measured
+//! 5 2     2       0        0                         323,921      54
+//! 5 3     2       0        0                       1,668,616      65
 //!
 //! prompt messages: rarer events
 //! 3 2     2       1        0     late 1            1,509,463      50
