@@ -32,7 +32,7 @@ pub(super) const SILENCE_MIN: Duration = Duration::from_millis(800);
 const BLACKOUT_TEST: Duration = Duration::from_millis(450);
 
 /// The silence after which a connection is replaced in a blackout. TCP repeats a packet after 0.2, 0.6 and 1.4 s,
-/// which mends shorter outages soon enough. Its next try would come after 3 s.
+/// which is soon enough after shorter outages. Its next try would come after 3 s.
 const BLACKOUT_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The same if new connections have got through all along. The link then loses only some packets, which a new
