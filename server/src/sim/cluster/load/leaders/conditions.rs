@@ -11,7 +11,7 @@ use crate::sim::world::seed::{MILLISECOND, Moment, SECOND};
 pub(super) const RECOVERY_MAX: Moment = 10 * SECOND;
 
 /// The same if no quick change of the leader is promised. After several faults, a slow node may win an election, and
-/// has to give way in its turn. A leader that loses packets commits in time now and then, and so may stay.
+/// has to step down in its turn. A leader that loses packets commits in time now and then, and so may stay.
 const SLOW_RECOVERY_MAX: Moment = 60 * SECOND;
 
 /// A write may wait for two syncs, which must leave it plenty of time.
