@@ -101,7 +101,7 @@ async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
                 link.note_outage(started_at);
             }
             Timer::after(DIAL_PAUSE).await;
-            link.note_answer_elsewhere(receive_count);
+            link.note_answer_elsewhere(receive_count, welcome_time);
         }
         pause.await;
     }

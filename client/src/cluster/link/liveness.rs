@@ -34,6 +34,8 @@ const PING_QUEUEING_MIN: Duration = Duration::from_millis(50);
 /// The time for a byte on the slowest supported connection: 1 Mbit/s, packet headers included.
 pub(crate) const TIME_PER_BYTE_MAX: Duration = Duration::from_nanos(8700);
 
+const PACKET_BYTES: u32 = 1500;
+
 /// A silent server gets more time for the bytes that are on their way to it, but only for those of the largest request.
 /// It can answer each request when that has arrived.
 const ARRIVING_BYTES_MAX: u64 = (frame::HEADER_BYTES + limits::REQUEST_BYTES_MAX) as u64;
@@ -74,8 +76,8 @@ pub(super) struct Liveness {
 struct Silence {
     since: Instant,
     is_suspected: bool,
-    /// Whether the server has accepted another connection meanwhile.
-    is_connection_broken: bool,
+    /// If the server has accepted another connection meanwhile: how long its last welcome has taken.
+    welcome_time: Option<Duration>,
 }
 
 impl Liveness {
@@ -96,8 +98,8 @@ impl Liveness {
     }
 
     /// Notes that the server answers on another connection.
-    pub(super) fn note_answer_elsewhere(&mut self) {
-        self.silence.iter_mut().for_each(|silence| silence.is_connection_broken = true);
+    pub(super) fn note_answer_elsewhere(&mut self, welcome_time: Duration) {
+        self.silence.iter_mut().for_each(|silence| silence.welcome_time = Some(welcome_time));
     }
 
     /// Whether the server is still [suspected](ServerState::Suspected), and a request of `arriving_bytes` does not
@@ -122,11 +124,8 @@ impl Liveness {
         if receive_count != self.receive_count {
             self.end_silence(receive_count);
         }
-        let silence = self.silence.get_or_insert(Silence {
-            since: now,
-            is_suspected: false,
-            is_connection_broken: false,
-        });
+        let silence =
+            self.silence.get_or_insert(Silence { since: now, is_suspected: false, welcome_time: None });
         // No call waits if only watches are open, so the ping is less urgent then.
         let grace_period = interval
             .map_or(WATCH_CHECK_INTERVAL, |interval| interval * SILENT_CHECKS_BEFORE_PING + self.round_trip);
@@ -140,11 +139,14 @@ impl Liveness {
         // Data that has arrived after the ping was sent shows that the server was still alive then.
         let unanswered_for = now.saturating_duration_since(ping.sent_at.max(silence.since));
         // The server cannot answer the ping before the bytes in front of it have arrived.
-        let upload_time = TIME_PER_BYTE_MAX
-            * ping.frame_offset.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
+        let bytes_ahead = ping.frame_offset.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
+        // On a link that other connections fill, each packet may be as late as the welcome was.
+        let packet_delay = silence.welcome_time.unwrap_or_default().saturating_sub(self.round_trip);
+        let shared_link_time = (packet_delay * (bytes_ahead / PACKET_BYTES)).min(SILENCE_MAX);
+        let upload_time = shared_link_time.max(TIME_PER_BYTE_MAX * bytes_ahead);
         let wait_max = match interval {
             // Closing would lose the answers of a server that is only slow, and make the outcomes of writes unknown.
-            Some(_) if !silence.is_connection_broken => SILENCE_MAX,
+            Some(_) if silence.welcome_time.is_none() => SILENCE_MAX,
             _ => PING_TIMEOUT + self.round_trip + upload_time,
         };
         if unanswered_for >= wait_max || ping.is_stuck {
@@ -169,7 +171,7 @@ mod tests {
     fn found(
         interval: Option<Duration>,
         under_way: u64,
-        answers_elsewhere: bool,
+        welcome_time: Option<Duration>,
     ) -> Vec<(ServerState, u128)> {
         let mut liveness = Liveness::default();
         let began = Instant::now();
@@ -182,7 +184,7 @@ mod tests {
                     liveness.ping =
                         Some(Ping { id: 1, sent_at: began + time, frame_offset: under_way, is_stuck: false })
                 }
-                Suspected if answers_elsewhere => liveness.note_answer_elsewhere(),
+                Suspected => welcome_time.into_iter().for_each(|time| liveness.note_answer_elsewhere(time)),
                 Gone => break,
                 _ => {}
             }
@@ -192,24 +194,30 @@ mod tests {
 
     #[test]
     fn a_silent_connection_without_calls_is_asked_once_and_then_closed() {
-        assert_eq!(found(None, 100, false), [(Silent, 500), (Gone, 2000)]);
+        assert_eq!(found(None, 100, None), [(Silent, 500), (Gone, 2000)]);
     }
 
     #[test]
     fn a_call_keeps_its_silent_connection_unless_a_new_one_works() {
         assert_eq!(
-            found(Some(CALL_CHECK_INTERVAL), 100, false),
+            found(Some(CALL_CHECK_INTERVAL), 100, None),
             [(Silent, 150), (Suspected, 300), (Gone, 30_150)]
         );
         assert_eq!(
-            found(Some(CALL_CHECK_INTERVAL), 100, true),
+            found(Some(CALL_CHECK_INTERVAL), 100, Some(Duration::ZERO)),
             [(Silent, 150), (Suspected, 300), (Gone, 1450)]
         );
     }
 
     #[test]
+    fn a_late_welcome_gives_more_time_only_to_a_connection_with_a_backlog() {
+        let gone = |bytes| found(Some(CALL_CHECK_INTERVAL), bytes, Some(Duration::from_millis(200)))[2].1;
+        assert_eq!([100, 30_000, 1 << 20].map(gone), [1450, 5400, 31_400]);
+    }
+
+    #[test]
     fn the_largest_request_has_time_to_arrive_over_1_mbit_per_second_and_later_ones_have_none() {
-        let gone = |bytes| found(Some(CALL_CHECK_INTERVAL), bytes, true)[2].1;
+        let gone = |bytes| found(Some(CALL_CHECK_INTERVAL), bytes, Some(Duration::ZERO))[2].1;
         // Ethernet, IP and TCP add 90 bytes to 1,448.
         assert!(gone(ARRIVING_BYTES_MAX) > u128::from(8 * ARRIVING_BYTES_MAX * 1538 / 1448 / 1000));
         assert!(gone(16 << 20) <= 20_000);

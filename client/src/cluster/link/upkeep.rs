@@ -53,10 +53,10 @@ impl Link {
     }
 
     /// Notes that the server has accepted a new connection, if it is still silent on the current one.
-    pub(crate) fn note_answer_elsewhere(&self, receive_count: u64) {
+    pub(crate) fn note_answer_elsewhere(&self, receive_count: u64, welcome_time: Duration) {
         let mut state = lock(&self.state);
         if state.receive_count == receive_count {
-            state.liveness.note_answer_elsewhere();
+            state.liveness.note_answer_elsewhere(welcome_time);
         }
     }
 
