@@ -78,7 +78,37 @@ impl Link {
             > QUEUE_DELAY_MIN + single_write.max(self.round_trip_min.unwrap_or_default() + sync / 2)
     }
 
+    /// Whether this idle link has slowed down about as much as the `loaded` one. Then the routes have become longer, and
+    /// moving the load would not help.
+    pub(super) fn has_slowed_like(&self, now: Time, loaded: &Self) -> bool {
+        let added_delay =
+            |link: &Self| link.delay(now).saturating_sub(link.round_trip_min.unwrap_or_default());
+        added_delay(self) > QUEUE_DELAY_MIN && added_delay(self) + QUEUE_DELAY_MIN > added_delay(loaded)
+    }
+
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {
         LinkTimings::new(node, self.delay(now), now.saturating_sub(self.answered))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A link whose round trip has changed from the first to the second number of milliseconds.
+    fn link([shortest, last]: [u64; 2]) -> Link {
+        Link {
+            round_trip: Time::from_millis(last),
+            round_trip_min: Some(Time::from_millis(shortest)),
+            ..Link::default()
+        }
+    }
+
+    #[test]
+    fn an_idle_link_is_no_better_only_if_it_has_slowed_down_like_the_loaded_one() {
+        let is_no_better = |idle, loaded| link(idle).has_slowed_like(Time::ZERO, &link(loaded));
+        assert!(is_no_better([1, 35], [1, 40]), "all routes have become longer");
+        assert!(!is_no_better([1, 35], [1, 200]), "the loaded link also has a queue");
+        assert!(!is_no_better([100, 101], [1, 40]), "the idle link has always been long");
     }
 }

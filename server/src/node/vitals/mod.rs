@@ -260,7 +260,11 @@ impl Monitor {
         if replica.is_leader() || !replica.uses_elections() || !replica.is_voting() {
             return;
         }
-        let wanted = replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow);
+        let to_leader = self.links.get(&leader);
+        let no_better =
+            self.links_where(|link| to_leader.is_some_and(|loaded| link.has_slowed_like(now, loaded)));
+        let wanted =
+            replica.voting_nodes().without(leader.into()).without(replica.survey().own.slow.union(no_better));
         for (node, link) in &mut self.links {
             if wanted.contains(*node) && context.replica.survey().reports.contains_key(node) {
                 send_padding(context, *node, link.probe.begin(now, load), effects);
