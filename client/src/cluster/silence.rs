@@ -3,6 +3,7 @@
 //! The calls stay open, as the server may only be slow. Meanwhile the client asks the other servers who leads, and the
 //! silent one for a new connection. A call sends its request a second time only to a server that can do better.
 
+use std::io::ErrorKind::ConnectionRefused;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use quorate_protocol::request::{Consistency, Operation};
 use quorate_protocol::response::Refusal;
 
 use crate::cluster::deadline::Deadline;
-use crate::cluster::link::{Connector, Link, PING_TIMEOUT};
+use crate::cluster::link::{ConnectError, Connector, Link, PING_TIMEOUT};
 use crate::cluster::redial::{self, Requirement};
 use crate::cluster::route::Route;
 use crate::cluster::shared::{PROBE_KEY, PROBE_TIMEOUT, Shared};
@@ -78,7 +79,9 @@ async fn ask_who_leads(shared: Arc<Shared>, silent_link: Arc<Link>, receive_coun
 async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
     // The machine of a paused server accepts dials, so only those that no machine accepts show an outage.
     let unaccepted_since = Mutex::new(None);
-    let is_outage = |since: Option<Instant>| since.is_some_and(|since| runtime::elapsed(since) >= OUTAGE_MIN);
+    // An attempt may pause for up to its timeout before it dials.
+    let outage_min = OUTAGE_MIN.max(link.settings.connect_timeout.saturating_mul(2));
+    let is_outage = |since: Option<Instant>| since.is_some_and(|since| runtime::elapsed(since) >= outage_min);
     let has_outage_ended = AtomicBool::new(false);
     let on_accept = || _ = has_outage_ended.fetch_or(is_outage(lock(&unaccepted_since).take()), Relaxed);
     let mut connector = Connector::new(&link, &on_accept);
@@ -92,6 +95,10 @@ async fn try_new_connection(link: Arc<Link>, receive_count: u64) {
         let pause = Timer::after(DIAL_PAUSE);
         lock(&unaccepted_since).get_or_insert_with(runtime::now);
         let result = connector.connect(DIAL_PAUSE.max(link.attempt_delay())).await;
+        // A refusal has crossed the network, too.
+        if matches!(&result, Err(ConnectError::Io(error)) if error.kind() == ConnectionRefused) {
+            *lock(&unaccepted_since) = None;
+        }
         if let Ok(welcome_time) = result.map(|new| new.round_trip) {
             connector.cancel_handshakes();
             *lock(&unaccepted_since) = None;

@@ -140,8 +140,9 @@ impl Liveness {
         let unanswered_for = now.saturating_duration_since(ping.sent_at.max(silence.since));
         // The server cannot answer the ping before the bytes in front of it have arrived.
         let bytes_ahead = ping.frame_offset.saturating_sub(arrived_offset).min(ARRIVING_BYTES_MAX) as u32;
-        // On a link that other connections fill, each packet may be as late as the welcome was.
-        let packet_delay = silence.welcome_time.unwrap_or_default().saturating_sub(self.round_trip);
+        // On a link that other connections fill, each packet may be as late as the welcome was. With TLS, that
+        // needs two round trips in any case.
+        let packet_delay = silence.welcome_time.unwrap_or_default().saturating_sub(2 * self.round_trip);
         let shared_link_time = (packet_delay * (bytes_ahead / PACKET_BYTES)).min(SILENCE_MAX);
         let upload_time = shared_link_time.max(TIME_PER_BYTE_MAX * bytes_ahead);
         let wait_max = match interval {

@@ -133,7 +133,8 @@ impl Link {
 
     /// Returns a new link to the same address, with what this one has measured.
     pub(crate) fn duplicate(&self) -> Self {
-        let link = Self::new(self.address.clone(), self.server_index, self.settings.clone());
+        let mut link = Self::new(self.address.clone(), self.server_index, self.settings.clone());
+        link.last_addresses = self.last_addresses.clone();
         let old_state = lock(&self.state);
         let mut new_state = lock(&link.state);
         new_state.liveness.round_trip = old_state.liveness.round_trip;

@@ -83,7 +83,8 @@ impl Link {
     pub(super) fn has_slowed_like(&self, now: Time, loaded: &Self) -> bool {
         let added_delay =
             |link: &Self| link.delay(now).saturating_sub(link.round_trip_min.unwrap_or_default());
-        added_delay(self) > QUEUE_DELAY_MIN && added_delay(self) + QUEUE_DELAY_MIN > added_delay(loaded)
+        added_delay(self) > QUEUE_DELAY_MIN
+            && added_delay(self).abs_diff(added_delay(loaded)) < QUEUE_DELAY_MIN
     }
 
     pub(super) fn timings(&self, now: Time, node: NodeId) -> LinkTimings {
@@ -109,6 +110,7 @@ mod tests {
         let is_no_better = |idle, loaded| link(idle).has_slowed_like(Time::ZERO, &link(loaded));
         assert!(is_no_better([1, 35], [1, 40]), "all routes have become longer");
         assert!(!is_no_better([1, 35], [1, 200]), "the loaded link also has a queue");
+        assert!(!is_no_better([1, 150], [1, 100]), "the two have different causes");
         assert!(!is_no_better([100, 101], [1, 40]), "the idle link has always been long");
     }
 }
