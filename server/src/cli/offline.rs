@@ -1,9 +1,11 @@
 //! The subcommands, above all the offline tools. `report` turns their results into text.
 
 mod backup;
+mod check;
 mod differences;
 mod export;
 mod input;
+mod reached;
 mod recover;
 mod restore;
 
@@ -12,25 +14,26 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use quorate_command_line::help::usual;
 use quorate_command_line::message;
 use quorate_protocol::Index;
-use serde::Serialize;
 
 #[cfg(feature = "tls")]
 use super::certificates::{self, Certificates};
 use super::configuration::Configuration;
 use super::local::{self, Local};
 use super::reference::Reference;
-use super::report::{describe_check, describe_doubt, fit};
+use super::report::{describe_doubt, fit};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING, PROGRAM, fail};
 use crate::directory::{DirectoryError, SharedLock};
 use crate::disk::Disk;
-use crate::offline::{self, Checked, Doubt, DumpSettings, OfflineError};
+use crate::offline::{self, Doubt, DumpSettings, OfflineError};
 use backup::BackUp;
+use check::Check;
 use export::Export;
 use input::Input;
+pub(super) use reached::Reached;
 use recover::Recover;
 use restore::Restore;
 
@@ -52,6 +55,9 @@ pub(super) enum Tool {
     /// hash of its file, every batch and entry of the log, and whether the log reaches back to the
     /// checkpoints. It does not stop at the first problem. Traces of a crash that the next start repairs are
     /// notes, not errors.
+    ///
+    /// In a directory of scheduled backups, it checks the newest one and all that have later entries, and says which
+    /// times they can restore.
     #[command(after_help = "\
 Checkpoints of two nodes at the same entry have the same BLAKE3 hash if the
 nodes hold the same data.
@@ -88,10 +94,14 @@ Undo a wrong delete, for which 'quorate delete --prefix' has named entry 812:
   quorate-server export backup.tar job/ --before 812 > jobs
   quorate import --if-absent < jobs
 
+The same by time, from the backups of 'backup --every 1d --follow':
+
+  quorate-server export BACKUPS job/ --before 'yesterday 15:04 UTC' > jobs
+
 Exit codes:
   0  done
   1  failed, or the backup is damaged
-  2  usage error, or the backup does not reach that entry")]
+  2  usage error, or no backup reaches that entry or time")]
     Export(Export),
     /// Back up the data of a node, which may be running
     ///
@@ -104,6 +114,10 @@ Exit codes:
     /// time. Each is checked before an older one is removed. A failure is logged, and the next try follows after 5
     /// s, and eventually every 15 minutes. With --once, or under systemd with Type=notify, a failure ends the
     /// command.
+    ///
+    /// With --follow, the command also adds the node's committed entries to the newest backup every 5 s. Then export
+    /// and restore can reach any time since the oldest backup. If the node has dropped entries before they were
+    /// copied, the command logs the gap, and makes an extra backup.
     ///
     /// If the directory shows that it may lack acknowledged writes, for example because its node was removed, the
     /// backup is made with a warning. With --every, such a possibly incomplete backup gets the suffix -doubtful,
@@ -139,8 +153,8 @@ Exit codes:
     /// This is not for one node of a cluster that still takes writes: start such a node with an empty
     /// directory instead.
     ///
-    /// Everything in the backup is restored, even the entries after its last known commit index: the last
-    /// acknowledged writes may be among them.
+    /// Without --before, everything in the backup is restored, even the entries after its last known commit index: the
+    /// last acknowledged writes may be among them.
     #[command(after_help = "\
 Three nodes from one backup:
 
@@ -154,7 +168,7 @@ Exit codes:
   1  failed, the backup is damaged, or --dry-run has a warning
   2  usage error
   3  a node runs on the directory")]
-    #[command(mut_args = usual(&["config", "in-place", "dry-run", "without-users", "id", "data", "replica", "quorum"]))]
+    #[command(mut_args = usual(&["config", "in-place", "dry-run", "before", "without-users", "id", "data", "replica", "quorum"]))]
     Restore(Box<Restore>),
     /// Make a cluster of one from the only copy left: the last resort
     ///
@@ -177,21 +191,6 @@ Exit codes:
     Certificates(Certificates),
     #[command(flatten)]
     Reference(Reference),
-}
-
-#[derive(Args, Debug)]
-pub(super) struct Check {
-    /// A node's data directory or settings file (*.toml), or a backup: a directory, a tar archive, or - for standard input.
-    dir: PathBuf,
-    /// The output format.
-    #[arg(long, value_enum, default_value = "text")]
-    format: Format,
-}
-
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-enum Format {
-    Text,
-    Json,
 }
 
 #[derive(Args, Debug)]
@@ -238,7 +237,7 @@ pub(super) fn run(
     }
     let done = match tool {
         Tool::Local(cluster) => Ok(local::run(&cluster)),
-        Tool::Check(check) => run_check(&check, disk),
+        Tool::Check(check) => check::run(&check, disk),
         Tool::Dump(dump) => run_dump(&dump, disk),
         Tool::Export(export) => export::run(&export, disk),
         Tool::Backup(backup) => backup::run(&backup, disk),
@@ -294,31 +293,9 @@ fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// The output of `check --format json`.
-#[derive(Serialize)]
-struct Judged {
-    #[serde(flatten)]
-    checked: Checked,
-    doubt: Option<Doubt>,
-}
-
 fn warn_of(doubt: Option<Doubt>) {
     if let Some(doubt) = doubt {
         message::say(PROGRAM, format_args!("warning: {}", describe_doubt(doubt)));
-    }
-}
-
-fn run_check(check: &Check, disk: &Arc<dyn Disk>) -> Result<ExitCode, OfflineError> {
-    let Input { disk, path } = Input::open(disk, &check.dir)?;
-    let (checked, doubt) = offline::check_and_judge(&*disk, &path)?;
-    let code = if checked.ok { ExitCode::SUCCESS } else { EXIT_FAILURE.into() };
-    match check.format {
-        Format::Text => report(&describe_check(&checked, doubt), code),
-        Format::Json => {
-            let text = serde_json::to_string_pretty(&Judged { checked, doubt })
-                .expect("all keys of a report are names");
-            print_and(&(text + "\n"), code)
-        }
     }
 }
 

@@ -2,9 +2,11 @@
 
 use std::fmt::Display;
 
+use super::offline::Reached;
 use crate::checkpoint::Skipped;
+use crate::offline::point_in_time::{Coverage, Span};
 use crate::offline::{
-    Checked, CurrentMember, Doubt, Finding, Manifest, MemberSummary, Restored, Severity, display_bytes,
+    CurrentMember, Doubt, Finding, Judgement, Manifest, MemberSummary, Restored, Severity, display_bytes,
     display_time, hex,
 };
 
@@ -50,7 +52,7 @@ fn replicas_of(count: u8) -> String {
     if count == 1 { "1 replica".into() } else { format!("{count} replicas") }
 }
 
-pub(super) fn describe_check(checked: &Checked, doubt: Option<Doubt>) -> String {
+pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) -> String {
     let kind = if checked.backup.is_some() { "backup" } else { "data directory" };
     let mut text = format!("{kind} {}\n", checked.directory);
     if let Some(identity) = &checked.identity {
@@ -125,11 +127,14 @@ pub(super) fn describe_check(checked: &Checked, doubt: Option<Doubt>) -> String 
         line(&mut text, "log", format_args!("{entries}; {}, {bytes}", segments_of(segments as u64)));
         line(&mut text, "committed", format_args!("at least to entry {}", log.committed));
     }
+    if let Some(archive) = archive {
+        describe_coverage(&mut text, archive);
+    }
     for finding in &checked.findings {
         describe_finding(&mut text, finding);
     }
     if let Some(doubt) = doubt {
-        text += &format!("warning: {}\n", describe_doubt(doubt));
+        text += &format!("warning: {}\n", describe_doubt(*doubt));
     }
     let wrong = checked.findings.iter().filter(|finding| finding.severity == Severity::Wrong).count();
     text += &match wrong {
@@ -139,6 +144,26 @@ pub(super) fn describe_check(checked: &Checked, doubt: Option<Doubt>) -> String 
         count => format!("{count} things are wrong\n"),
     };
     text
+}
+
+fn describe_coverage(text: &mut String, Coverage { spans, complete_unix_seconds }: &Coverage) {
+    let mut previous_end = None;
+    for Span { from_unix_seconds, to_unix_seconds, first, last } in spans {
+        let [from, to] = [from_unix_seconds, to_unix_seconds].map(|time| display_time(*time));
+        if let Some(end) = previous_end.replace(to.clone()) {
+            line(text, "gap", format_args!("no time between {end} and {from}"));
+        }
+        line(text, "restores", format_args!("any time from {from} to {to}, entries {first} to {last}"));
+    }
+    match complete_unix_seconds {
+        Some(time) => {
+            line(text, "archived", format_args!("all that the node had at {}", display_time(*time)))
+        }
+        None if spans.is_empty() => {
+            line(text, "restores", "no time between backups, which needs intact backups by --follow")
+        }
+        None => {}
+    }
 }
 
 fn describe_member(member: &CurrentMember) -> String {
@@ -207,8 +232,9 @@ pub(super) fn describe_manifest(manifest: &Manifest) -> String {
     text
 }
 
-pub(super) fn describe_restored(data: &str, restored: &Restored) -> String {
+pub(super) fn describe_restored(data: &str, restored: &Restored, reached: &Reached) -> String {
     let Restored { manifest, checkpoint, identity } = restored;
+    let &Reached { last, committed, ref time } = reached;
     let mut text = format!("restored {data}\n");
     let (m, n) = (identity.quorums.replicas(), identity.quorums.quorum());
     line(
@@ -237,19 +263,24 @@ pub(super) fn describe_restored(data: &str, restored: &Restored) -> String {
             if checkpoint.keys == 1 { "" } else { "s" },
             checkpoint.index,
             checkpoint.term,
-            manifest.committed,
-            manifest.last - manifest.committed
+            committed,
+            last - committed
         ),
     );
+    line(&mut text, "time", time);
     line(
         &mut text,
         "origin",
         format_args!("BLAKE3 {}, the same for every node of the cluster", hex(&checkpoint.hash)),
     );
+    // A time such as "2h ago", or the end of growing later entries, would be another entry on the next node.
+    let limit = if last == manifest.last { String::new() } else { format!(" with --before {}", last + 1) };
     let rest = if m > 1 {
-        "restore every other node from the same backup, then start all of them with the same settings"
+        format!(
+            "restore every other node from the same backup{limit}, then start all of them with the same settings"
+        )
     } else {
-        "start the node with the same settings"
+        "start the node with the same settings".into()
     };
     line(&mut text, "next", rest);
     let instead = "if the old cluster still takes writes, a restore would lose its newer ones: to repair one \
@@ -263,7 +294,7 @@ mod tests {
     use quorate_protocol::NodeId;
 
     use super::*;
-    use crate::offline::{IdentitySummary, MembershipSummary};
+    use crate::offline::{Checked, IdentitySummary, MembershipSummary};
 
     #[test]
     fn a_check_shows_the_members_of_today_with_their_roles_and_addresses() {
@@ -286,8 +317,8 @@ mod tests {
             formed: true,
             members: Vec::new(),
         };
-        let text = describe_check(
-            &Checked {
+        let text = describe_check(&Judgement {
+            checked: Checked {
                 directory: "data".into(),
                 ok: true,
                 identity: Some(identity),
@@ -298,8 +329,9 @@ mod tests {
                 log: None,
                 findings: Vec::new(),
             },
-            None,
-        );
+            doubt: None,
+            archive: None,
+        });
         assert!(text.contains("1 replica, quorum 1, elected leader, fsync; formed\n"), "{text}");
         assert!(text.contains("members     1 (0b) at host-1:7501, 4 (learner) at host-4:7501\n"), "{text}");
     }

@@ -7,6 +7,8 @@
 //! logged with the name of the newest good backup, and the next try follows soon. Under a supervisor it ends the
 //! program instead, so that the supervisor shows the failure, and tries again.
 
+mod following;
+
 use std::convert::Infallible;
 use std::path::Path;
 use std::process::ExitCode;
@@ -23,7 +25,9 @@ use super::signals::stop_request;
 use super::{EXIT_FAILURE, notify};
 use crate::directory::{Identity, SharedLock};
 use crate::disk::{Cut, Disk};
-use crate::offline::{self, Backup, Backups, Doubt, display_bytes, display_time};
+use crate::offline::point_in_time::PASS_INTERVAL;
+use crate::offline::{self, Backup, Backups, Doubt, OfflineError, display_bytes, display_time};
+use following::Following;
 
 /// How long the program waits after its start if the newest backup is dated in the future. This gives a time
 /// server the chance to correct the machine's clock. After the wait, the program makes a backup anyway.
@@ -36,16 +40,25 @@ const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 /// The first and the longest pause after a failure. It doubles each time.
 const RETRY_PAUSE_RANGE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(15 * 60));
 
-/// Backs up the data directory `from` to a new directory in `to`, whenever the newest backup is as old as the
-/// interval `every`. `keep` backups remain. With `once`, it ends as soon as none is due.
-pub(super) fn run(
-    disk: &Arc<dyn Disk>,
-    from: &Path,
-    to: &Path,
-    every: Duration,
-    keep: usize,
-    once: bool,
-) -> ExitCode {
+/// Under a supervisor, the program ends if it cannot copy entries for this long. Until it is started again, nothing is
+/// copied, so a short failure must not end it.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy)]
+pub(super) struct Options {
+    /// A backup is due when the newest one is this old.
+    pub(super) every: Duration,
+    /// The number of backups that remain.
+    pub(super) keep: usize,
+    /// Whether to end as soon as no backup is due.
+    pub(super) once: bool,
+    /// Whether to copy the committed entries between the backups.
+    pub(super) follow: bool,
+}
+
+/// Backs up the data directory `from` again and again, each time to a new directory in `to`.
+pub(super) fn run(disk: &Arc<dyn Disk>, from: &Path, to: &Path, options: Options) -> ExitCode {
+    let Options { every, keep, once, follow } = options;
     run_with_log(|log| {
         // The exit code reports a failure and not a usage error, so that systemd starts the program again.
         // The disk may be mounted by then.
@@ -70,25 +83,45 @@ pub(super) fn run(
         let mut logged = None;
         let mut pause = RETRY_PAUSE_RANGE.0;
         let mut backed_up = incarnation();
+        let mut following = follow.then(|| Following::new(&backups, from));
+        let mut retry_at = start;
+        // This ends early if the program is told to stop.
+        let sleep = |time: Duration| _ = stopped.recv_timeout(time);
         while !stop.is_cut() {
+            let wake_at = Instant::now() + if follow { PASS_INTERVAL } else { CLOCK_INTERVAL };
+            let has_gap = following.as_mut().is_some_and(|following| following.pass(&stop));
             let now = clocks();
-            let wait = schedule.wait(now);
             // After a restore, the backups are those of another cluster.
             let present = incarnation();
-            if wait.is_zero() || present != backed_up {
-                if add(&**disk, &backups, from, every, keep, now.unix_seconds, &stop) || stop.is_cut() {
-                    schedule.record(now, clocks());
-                    logged = None;
+            let is_due = schedule.wait(now).is_zero() || present != backed_up;
+            if is_due || has_gap {
+                if Instant::now() < retry_at {
+                    sleep(retry_at.min(wake_at).saturating_duration_since(Instant::now()));
+                    continue;
+                }
+                let make = || match &mut following {
+                    Some(following) => following.add_backup(keep, now.unix_seconds, !is_due),
+                    None => backups.add(from, keep, now.unix_seconds),
+                };
+                if add(&**disk, &backups, from, every, now.unix_seconds, &stop, make) || stop.is_cut() {
+                    if is_due {
+                        schedule.record(now, clocks());
+                        logged = None;
+                    }
                     pause = RETRY_PAUSE_RANGE.0;
                     backed_up = present;
                 } else if once || notify::is_awaited() {
                     return Err(("a backup is due, but no good one could be made".into(), EXIT_FAILURE));
                 } else {
                     info!("trying again in {} s", pause.min(every).as_secs_f32());
-                    let _ = stopped.recv_timeout(pause.min(every));
+                    retry_at = Instant::now() + pause.min(every);
                     pause = (pause * 2).min(RETRY_PAUSE_RANGE.1);
                     continue;
                 }
+            }
+            let failing_for = following.as_ref().and_then(Following::failing_for);
+            if failing_for.is_some_and(|time| once || notify::is_awaited() && time >= FAILURE_PATIENCE) {
+                return Err(("the node's entries cannot be copied".into(), EXIT_FAILURE));
             }
             let now = clocks();
             let wait = schedule.wait(now);
@@ -102,9 +135,10 @@ pub(super) fn run(
             if once {
                 break;
             }
-            notify::started();
-            // This ends early if the program is told to stop.
-            let _ = stopped.recv_timeout(wait.min(CLOCK_INTERVAL));
+            if failing_for.is_none() {
+                notify::started();
+            }
+            sleep(wait.min(wake_at.saturating_duration_since(Instant::now())));
         }
         Ok(())
     })
@@ -196,9 +230,9 @@ fn add(
     backups: &Backups,
     from: &Path,
     every: Duration,
-    keep: usize,
     now: u64,
     stop: &Cut,
+    make: impl FnOnce() -> Result<(String, Backup), OfflineError>,
 ) -> bool {
     let begun = Instant::now();
     let newest = || match backups.newest(from) {
@@ -209,7 +243,7 @@ fn add(
         warn!("a backup would be no better than {name}: {doubt}. {}", newest());
         return false;
     }
-    match backups.add(from, keep, now) {
+    match make() {
         Ok((name, Backup { manifest, passed_over })) => {
             passed_over.iter().for_each(|skipped| warn!("{}", describe_skipped(skipped)));
             let bytes = manifest.log_bytes + manifest.checkpoint.map_or(0, |checkpoint| checkpoint.bytes);

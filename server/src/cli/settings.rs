@@ -210,8 +210,8 @@ struct DiskSettings {
     /// MiB a second at which a checkpoint is sent to a node that needs older entries than the log has; 0: no limit
     #[arg(long, value_name = "MIB", env = "QUORATE_TRANSFER_MIB_PER_SECOND", default_value_t = Number::mib(DEFAULTS.node.transfer_bytes_per_second))]
     transfer_mib_per_second: Number,
-    /// MiB of log to keep for nodes that are behind, in addition to the log that a restart needs [default: 4096 for
-    /// a node that is catching up; for an absent one, about the size of the data]
+    /// MiB of log to keep for nodes that are behind, in addition to the log that a restart needs [default: 4096, or
+    /// less if a checkpoint is much cheaper to send]
     #[arg(long, value_name = "MIB", env = "QUORATE_LOG_RETENTION_MIB")]
     log_retention_mib: Option<Number>,
 }

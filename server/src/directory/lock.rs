@@ -15,7 +15,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, process};
+use std::time::Duration;
+use std::{fmt, process, thread};
 
 use quorate_protocol::NodeId;
 use tracing::warn;
@@ -27,6 +28,10 @@ use super::error::{DirectoryError, failed};
 
 /// The maximum size of the lock file's text in bytes.
 const TEXT_BYTES_MAX: usize = 256;
+
+/// A start waits for a tool's shared lock in this many pauses of this length.
+const SHARED_LOCK_PAUSES: u32 = 20;
+const SHARED_LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// The lock of a data directory. It is held until this value is dropped or the process ends.
 pub struct DirectoryLock {
@@ -75,7 +80,7 @@ impl DirectoryLock {
     /// text `user` tells people what this process is, for example `node 2` or `backup --every`.
     pub(crate) fn take_for(disk: &dyn Disk, directory: &Path, user: &str) -> Result<Self, DirectoryError> {
         let path = directory.join(LOCK);
-        let file = disk.lock(&path).map_err(|error| match error.kind() {
+        let file = lock_with_patience(disk, &path).map_err(|error| match error.kind() {
             // Only tools hold the lock in shared mode. They end by themselves, so the next start can succeed.
             io::ErrorKind::WouldBlock if disk.lock_shared(&path).is_ok() => {
                 let source = io::Error::other(
@@ -106,6 +111,20 @@ impl DirectoryLock {
     pub(crate) fn location(&self) -> LockLocation {
         self.location.clone()
     }
+}
+
+/// Takes the exclusive lock. `backup --follow` takes the shared lock for a moment, to see whether a node runs. That must
+/// not fail a start.
+fn lock_with_patience(disk: &dyn Disk, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+    for _ in 0..SHARED_LOCK_PAUSES {
+        match disk.lock(path) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock && disk.lock_shared(path).is_ok() => {
+                thread::sleep(SHARED_LOCK_PAUSE);
+            }
+            result => return result,
+        }
+    }
+    disk.lock(path)
 }
 
 /// A lock for tools that only read a data directory. Several tools can hold it at once, but no node can start

@@ -146,7 +146,7 @@ pub(super) fn overwrite_block(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Res
 
 /// Durably replaces a file in a directory by a new one with these bytes. `names` are the temporary and the
 /// final name of the new file. The old file remains until the new one is durable.
-pub(super) fn replace_file(
+pub(crate) fn replace_file(
     disk: &dyn Disk,
     directory: &Path,
     names: [&str; 2],

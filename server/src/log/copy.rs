@@ -34,7 +34,7 @@ use crate::disk::{Disk, DiskFile};
 
 /// How often the end of the newest segment is read at most, in one attempt to copy the log. A running node
 /// may be writing there, so the last batch can look damaged at first.
-const TAIL_READS_MAX: usize = 8;
+pub(super) const TAIL_READS_MAX: usize = 8;
 
 /// A summary of the log that [`OpenLog::copy`] has copied.
 #[derive(Debug)]

@@ -7,6 +7,7 @@ impl Log {
     pub fn finish(&mut self) -> Result<(), LogError> {
         self.sync()?;
         self.durable = self.last;
+        self.adopt_noted_commit();
         match self.write_durable_mark() {
             // The entries are durable even without the mark. The next start only has more to rewrite (R18).
             Err(error) if error.is_no_room() => Ok(()),

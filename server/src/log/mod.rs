@@ -12,7 +12,8 @@
 //! - `survey`: reads the log after the checkpoint when a node starts. `covered`: verifies the earlier segments later.
 //! - `recovery`, `rewrite`: open the log when a node starts. They remove a torn batch, and rewrite entries that
 //!   may not be durable yet.
-//! - `inspect`, `copy`, `pack`: read or copy the log of a running node from another process, without changing it.
+//! - `inspect`, `copy`, `pack`, `follow`: read or copy the log of a running node from another process, without
+//!   changing it.
 //! - [`Log`]: the writer. [`LogReader`]: reads from any thread.
 //! - `direct`: writes a batch with one system call, where the file system allows it.
 //! - `zero_fill`: writes zeros ahead in a new file, so that a batch is also one write of the device.
@@ -62,7 +63,7 @@
 //!
 //! Each batch records the last index that was known to be durable before the batch was written. This index is
 //! the batch's **mark**. When the log is idle for a short time, it writes a batch that has no entries, only a
-//! newer mark.
+//! newer mark and commit index. If the last entries are committed only later, one more such batch records that.
 //!
 //! # Invariants
 //!
@@ -150,6 +151,7 @@ mod covered;
 mod direct;
 mod error;
 mod finish;
+pub(crate) mod follow;
 mod format;
 pub(crate) mod inspect;
 mod layout;
@@ -180,6 +182,7 @@ mod unreadable_tests;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_protocol::{Durability, Index, Term};
@@ -319,6 +322,8 @@ pub struct Log {
     durable: Index,
     /// The durable index that the last batch records.
     recorded_mark: Index,
+    /// Whether `commit` was raised for a mark that is not written yet.
+    has_unrecorded_commit: bool,
     /// The first index of the segment that the file `newest` names. See the module [`newest`].
     recorded_newest: Index,
     is_stopped: bool,
@@ -385,7 +390,19 @@ impl Log {
     /// Whether more entries are durable than the last batch records. A call of [`mark`](Self::mark) then
     /// writes a batch that records them.
     pub fn needs_mark(&self) -> bool {
-        !self.is_stopped && self.durable > self.recorded_mark
+        !self.is_stopped && (self.durable > self.recorded_mark || self.has_unrecorded_commit)
+    }
+
+    /// Whether the files do not show the last entries as committed.
+    fn awaits_commit(&self) -> bool {
+        self.commit < self.last
+    }
+
+    /// Lets the next batch record the commit index that the node has [noted](LogReader::note_commit).
+    fn adopt_noted_commit(&mut self) {
+        let noted_commit = self.shared.noted_commit.load(Ordering::Acquire).min(self.last);
+        self.has_unrecorded_commit |= noted_commit > self.commit;
+        self.commit = self.commit.max(noted_commit);
     }
 
     /// Returns a reader that any thread can use.
@@ -623,6 +640,7 @@ impl Log {
         self.active.tail.sequence += 1;
         self.active.tail.offset += bytes;
         self.recorded_mark = self.durable;
+        self.has_unrecorded_commit = false;
         Ok(())
     }
 

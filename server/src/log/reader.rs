@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use quorate_protocol::Index;
@@ -13,7 +14,7 @@ use thiserror::Error;
 use super::error::bad_sector_message;
 use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, peek_length_and_index};
 use super::layout::Layout;
-use super::segment::{SEEK_POINT_SPACING_BYTES, SeekPoint, SharedSegments};
+use super::segment::{SEEK_POINT_SPACING_BYTES, SeekPoint, Segment, SharedSegments};
 use super::{LogError, LogQuota};
 use crate::disk::{DiskFile, read_readable_at};
 
@@ -131,12 +132,21 @@ impl LogReader {
     /// The first index that the log can keep if the segments before `index` may use at most `bytes_max`
     /// bytes. The result is the first entry of a segment, or `index`.
     pub fn first_within(&self, index: Index, bytes_max: u64) -> Index {
+        self.first_within_size(index, bytes_max, |segment| segment.bytes)
+    }
+
+    /// Like [`first_within`](Self::first_within), but counts only the entries, as a follower would receive them.
+    pub(crate) fn first_within_entries(&self, index: Index, bytes_max: u64) -> Index {
+        self.first_within_size(index, bytes_max, |segment| segment.entry_bytes)
+    }
+
+    fn first_within_size(&self, index: Index, bytes_max: u64, size: fn(&Segment) -> u64) -> Index {
         let segments = self.shared.lock();
         let older_count = segments.count_below(index);
         let mut bytes = 0;
         // The log can lose only its oldest segments, so the budget goes to the newest ones first.
         let kept_segments = segments.list.iter().take(older_count).rev().take_while(|segment| {
-            bytes += segment.bytes;
+            bytes += size(segment);
             bytes <= bytes_max
         });
         let kept_count = kept_segments.count();
@@ -146,6 +156,15 @@ impl LogReader {
     /// Lets the log begin segments that releases before 0.1.3 cannot read.
     pub(crate) fn allow_stamped_segments(&self) {
         self.shared.lock().must_stay_packed = false;
+    }
+
+    /// Tells the log a commit index, which it records once it is idle. Otherwise only the next append would show the
+    /// [readers of its files](super::follow) that the last entries are committed.
+    ///
+    /// No command may wait for the log, as it might still have entries that are about to be replaced.
+    #[inline]
+    pub(crate) fn note_commit(&self, commit: Index) {
+        self.shared.noted_commit.store(commit, Ordering::Release);
     }
 
     /// Sets how much space the log has. Surplus spares are removed by the next

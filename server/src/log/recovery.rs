@@ -161,6 +161,7 @@ impl Log {
             commit,
             durable: last,
             recorded_mark,
+            has_unrecorded_commit: false,
             recorded_newest,
             is_stopped: false,
             background: BackgroundThread::default(),
@@ -178,7 +179,7 @@ impl Log {
     /// the current segment has no space for this batch, nothing is written, and the log [still needs
     /// it](Log::needs_mark).
     pub(super) fn write_durable_mark(&mut self) -> Result<(), LogError> {
-        if self.recorded_mark == self.durable || !self.has_space_for_mark() {
+        if !self.needs_mark() || !self.has_space_for_mark() {
             return Ok(());
         }
         self.batch_buffer.clear();

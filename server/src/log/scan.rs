@@ -354,7 +354,7 @@ impl Scan {
     /// The segment's next valid batch; `None` if there are no more. [`end_segment`](Self::end_segment) then
     /// checks the rest of the segment.
     pub(super) fn next_batch(&mut self) -> Result<Option<Batch>, LogError> {
-        let result = self.apply_next_batch();
+        let result = self.next_valid_batch();
         // `end_segment`, `has_blank_tail` and `skip_damage` examine the window, so the following bytes must
         // be read now.
         if !matches!(result, Ok(Some(_))) {
@@ -377,7 +377,8 @@ impl Scan {
         Ok(())
     }
 
-    fn apply_next_batch(&mut self) -> Result<Option<Batch>, LogError> {
+    /// Like [`next_batch`](Self::next_batch), but reads no further than needed, so the scan cannot tell what follows.
+    pub(super) fn next_valid_batch(&mut self) -> Result<Option<Batch>, LogError> {
         let Some((header, checksum)) = self.read_next_batch()? else { return Ok(None) };
         let &Segment { layout, tail: Tail { offset, .. }, .. } = self.segments.back().expect("it was begun");
         self.apply_batch(header, checksum)?;
@@ -472,6 +473,13 @@ impl Scan {
     /// The position after the segment's last valid batch.
     pub(super) fn tail(&self) -> Tail {
         self.segments.back().expect("it was begun").tail
+    }
+
+    /// Continues in the segment that was just begun where an earlier scan has ended: at `tail`, after the entry `last`.
+    pub(super) fn resume(&mut self, tail: Tail, last: Index) -> Result<(), LogError> {
+        self.segments.back_mut().expect("it was begun").tail = tail;
+        self.last = last;
+        self.reread_tail()
     }
 
     /// Reads again the bytes that follow the last valid batch, because a running node may be writing there.

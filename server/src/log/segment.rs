@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use quorate_protocol::Index;
@@ -92,6 +93,8 @@ pub(super) struct Segment {
     pub(super) may_be_damaged: bool,
     /// The size of the file in bytes.
     pub(super) bytes: u64,
+    /// The size of the entries that were written to the file, or 0 while it is unread.
+    pub(super) entry_bytes: u64,
     pub(super) extents: Vec<Extent>,
     /// The position after the segment's last batch. For the newest segment this value is out of date, and the
     /// writer has the current one.
@@ -114,6 +117,7 @@ impl Segment {
             verification: Verification::Verified,
             may_be_damaged: false,
             bytes,
+            entry_bytes: 0,
             extents: Vec::new(),
             tail: Tail::new(header),
             is_extent_open: false,
@@ -139,6 +143,7 @@ impl Segment {
         extent.end = end;
         // A batch may have extended the file beyond its planned size.
         self.bytes = self.bytes.max(end);
+        self.entry_bytes += points.first().map_or(0, |first| first.payload_end - first.offset);
         let start = self.layout.content_offset(start);
         for &SeekPoint { index, offset, payload_end } in points {
             let point = SeekPoint { index, offset: start + offset, payload_end: start + payload_end };
@@ -225,15 +230,19 @@ impl SegmentTable {
 }
 
 /// The table of all segments, shared by the writer and the readers.
-pub(super) struct SharedSegments(Mutex<SegmentTable>);
+pub(super) struct SharedSegments {
+    table: Mutex<SegmentTable>,
+    /// See [`LogReader::note_commit`](super::LogReader::note_commit).
+    pub(super) noted_commit: AtomicU64,
+}
 
 impl SharedSegments {
     pub(super) fn new(segments: SegmentTable) -> Self {
-        Self(Mutex::new(segments))
+        Self { table: Mutex::new(segments), noted_commit: AtomicU64::new(0) }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, SegmentTable> {
-        self.0.lock().expect("nothing panics while it holds this lock")
+        self.table.lock().expect("nothing panics while it holds this lock")
     }
 }
 

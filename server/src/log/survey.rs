@@ -177,7 +177,7 @@ fn scan_needed_segments<E: From<LogError>>(
 }
 
 /// The size of those of the complete, ascending `entries` whose index is at most `last`.
-fn bytes_through(entries: &[u8], last: Index) -> usize {
+pub(super) fn bytes_through(entries: &[u8], last: Index) -> usize {
     let mut bytes = 0;
     while let Some((length, index)) = peek_length_and_index(&entries[bytes..])
         && index <= last

@@ -26,6 +26,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two attempts to write when there is no space.
 const NO_SPACE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// How often an idle log checks whether its last entries have been committed.
+const COMMIT_CHECK_PAUSE: Duration = Duration::from_secs(1);
+
 /// The settings of the log thread.
 #[derive(Clone, Copy, Debug)]
 pub struct LogThreadSettings {
@@ -243,7 +246,7 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
 
     /// Waits until there is something to do, and passes all queued commands to the worker. Without commands,
     /// the thread continues for two other reasons: a write that found no space must be repeated, or the log
-    /// has been idle for a while and must record which entries are durable. Returns `Break` if the log is
+    /// has been idle for a while and must record which entries are durable or committed. Returns `Break` if the log is
     /// being closed and no commands are left.
     fn take_commands(&mut self) -> ControlFlow<()> {
         let mut state = self.queue.lock();
@@ -257,6 +260,8 @@ impl<R: Fn(LogEvent)> LogLoop<R> {
             Some(NO_SPACE_RETRY_PAUSE)
         } else if self.worker.needs_mark() {
             Some(self.mark_after)
+        } else if self.worker.awaits_commit() {
+            Some(COMMIT_CHECK_PAUSE)
         } else {
             None
         };

@@ -228,7 +228,7 @@ impl LogWorker {
         // truncation records that, too, and may free the space that `mark` needs.
         let is_truncation_next = matches!(self.queue.front(), Some((_, LogCommand::Truncate { .. })));
         if self.is_mark_pending && !is_truncation_next {
-            // The worker has no newer commit index, and with 0 the log keeps its own.
+            // With 0, the log keeps its own commit index.
             self.log.mark(0)?;
             self.is_mark_pending = false;
         }
@@ -317,8 +317,17 @@ impl LogWorker {
         !self.is_blocked() && self.log.needs_mark()
     }
 
+    /// Whether a later [`request_durable_mark`](Self::request_durable_mark) may record more entries as committed.
+    pub(crate) fn awaits_commit(&self) -> bool {
+        !self.is_blocked() && self.log.awaits_commit()
+    }
+
     /// Lets the next step record in the log which entries are durable.
     pub fn request_durable_mark(&mut self) {
+        // A write that waits for space must be repeated unchanged.
+        if !self.is_blocked() {
+            self.log.adopt_noted_commit();
+        }
         self.is_mark_pending = true;
     }
 

@@ -74,8 +74,8 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
-    /// Keeps 4 GiB of log for followers that are catching up. For an absent follower, it keeps the log only while a
-    /// checkpoint would not be much cheaper. The extra byte tells this value from a setting of 4 GiB.
+    /// Keeps up to 4 GiB of log for followers that are catching up, but only while a checkpoint would not be much
+    /// cheaper to send. The extra byte tells this value from a setting of 4 GiB.
     pub const LOG_RETENTION_AUTOMATIC: u64 = (4 << 30) + 1;
 
     /// Settings with every value at its default, without a memory limit or an address for clients.

@@ -7,6 +7,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use super::OfflineError;
+use super::point_in_time::is_later_file;
 use crate::directory::{BACKUP, CHECKPOINT, IDENTITY, LOG, is_own_file};
 use crate::disk::{Disk, DiskFile};
 
@@ -95,7 +96,7 @@ fn list(file: &Arc<File>) -> io::Result<Vec<(PathBuf, Member)>> {
 /// Whether a backup could need a file of this name. Its directory tells nothing, as sparse files get another.
 fn is_needed(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name == BACKUP || is_own_file(CHECKPOINT, &name) || is_own_file(LOG, &name)
+    name == BACKUP || is_own_file(CHECKPOINT, &name) || is_own_file(LOG, &name) || is_later_file(&name)
 }
 
 fn is_pax_sparse(entry: &mut tar::Entry<'_, &File>) -> io::Result<bool> {

@@ -14,9 +14,10 @@ use quorate_protocol::Index;
 
 use super::doubt::DOUBT;
 use super::manifest::{BackedUpCheckpoint, Manifest};
+use super::point_in_time::{LATER, Later};
 use super::{
-    Doubt, OfflineError, check, checkpoints_of, list_existing, log_of, promised, refuse_unless_empty, text,
-    wrong_use,
+    Doubt, OfflineError, check_and_judge, checkpoints_of, list_existing, log_of, promised,
+    refuse_unless_empty, text, wrong_use,
 };
 use crate::checkpoint::{self, CheckpointError, CheckpointInfo, Damage, Owner, Skipped};
 use crate::directory::log_names::segment_first;
@@ -46,9 +47,10 @@ pub fn backup(disk: &dyn Disk, from: &Path, to: &Path) -> Result<Backup, Offline
     Original::find(disk, from)?.copy_to(to)
 }
 
-/// Verifies the existing backup `from`, and writes it as a tar archive.
+/// Verifies the existing backup `from`, and writes it as a tar archive. Damage in its later entries is reported only
+/// after that, as the tar archive can still restore what comes before the damage.
 pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<Manifest, OfflineError> {
-    if let Some(wrong) = check(disk, from)?.first_wrong() {
+    if let Some(wrong) = check_and_judge(disk, from, 0)?.checked.first_wrong() {
         return Err(OfflineError::Damaged(format!(
             "{}: {}; {}",
             from.join(&wrong.file).display(),
@@ -64,14 +66,29 @@ pub(crate) fn pack(disk: &dyn Disk, from: &Path, out: &mut dyn Write) -> Result<
             copy_file(disk, from, &Path::new(part).join(name), &mut stream)?;
         }
     }
-    stream.finish(&manifest).map(|()| manifest)
+    let Some(later) = Later::list(disk, from, &manifest)? else {
+        return stream.finish(&manifest).map(|()| manifest);
+    };
+    stream.put_directory(LATER)?;
+    later.relative_paths().try_for_each(|name| copy_file(disk, from, &name, &mut stream))?;
+    if let Some((name, bytes)) = later.listed_progress() {
+        stream.put(&name, bytes.len() as u64, &mut &bytes[..])?;
+    }
+    stream.finish(&manifest)?;
+    later.read(disk, 0..=Index::MAX, |item| item.map(drop)).map_err(|problem| {
+        OfflineError::Damaged(format!(
+            "the tar archive is written, but has the same damage as {}",
+            OfflineError::from(problem)
+        ))
+    })?;
+    Ok(manifest)
 }
 
 /// A data directory that is to be backed up.
 pub(crate) struct Original<'a> {
     disk: &'a dyn Disk,
     path: &'a Path,
-    identity: Identity,
+    pub(super) identity: Identity,
     may_lack_log: bool,
     /// It is judged before the copy, as a repair that ends meanwhile would not make the copy whole.
     pub(crate) doubt: Option<Doubt>,

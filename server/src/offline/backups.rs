@@ -15,6 +15,8 @@
 //!   node has lost its data, or begins another cluster, the backups from before remain.
 //! - A doubtful backup replaces only other doubtful ones. Its name does not end with `Z`, so scripts that look
 //!   for the newest backup, or raise an alarm at its age, do not take it for a good one.
+//! - An extra backup, which ends a gap in the later entries, replaces only other extra ones. Otherwise a series of gaps
+//!   would soon leave no backup of yesterday.
 //! - The names sort in the order in which the backups were made, even if the machine's clock was set back.
 //! - Only directories with such names are removed. If the name does not begin with a dot, the directory must
 //!   also have the manifest of a backup.
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use quorate_protocol::{Index, Term};
 use tracing::warn;
 
+use super::point_in_time::{LATER, load_progress};
 use super::text::{named_time, time_name};
 use super::{
     Backup, Doubt, Manifest, OfflineError, Original, check, checkpoints_of, list_existing, log_of,
@@ -38,6 +41,9 @@ use crate::log::copy::is_complete;
 /// The end of the name of a backup whose [`Doubt`] is a fault.
 const DOUBTFUL_SUFFIX: &str = "-doubtful";
 
+/// The file that shows whether there is room for a backup.
+const TRIAL: &str = "trial.tmp";
+
 /// A directory of backups. No other process adds backups to it as long as this value exists.
 #[derive(Debug)]
 pub(crate) struct Backups {
@@ -49,12 +55,21 @@ pub(crate) struct Backups {
 }
 
 /// A backup with its final name.
-struct Finished {
-    name: String,
-    manifest: Manifest,
+pub(super) struct Finished {
+    pub(super) name: String,
+    pub(super) manifest: Manifest,
     /// Whether all its files exist in full length. This may not be so if the backup was copied here from
     /// another place.
     is_complete: bool,
+    is_extra: bool,
+}
+
+/// A backup that is checked, but does not have its final name yet.
+pub(super) struct Unnamed {
+    name: String,
+    pub(super) path: PathBuf,
+    pub(super) backup: Backup,
+    pub(super) is_doubtful: bool,
 }
 
 impl Finished {
@@ -64,7 +79,10 @@ impl Finished {
 
     /// Whether this backup can take the place of an older one.
     fn replaces(&self, old: &Self) -> bool {
-        self.is_complete && self.position() >= old.position() && (old.is_doubtful() || !self.is_doubtful())
+        self.is_complete
+            && self.position() >= old.position()
+            && (old.is_doubtful() || !self.is_doubtful())
+            && (old.is_extra || !self.is_extra)
     }
 
     /// The term and index of the last entry that the backup holds. As in an election, the higher term counts
@@ -113,7 +131,16 @@ impl Backups {
     /// oldest ones, so that `keep` remain. Returns the name of the new backup. After an error, nothing of the
     /// new backup is left.
     pub(crate) fn add(&self, from: &Path, keep: usize, now: u64) -> Result<(String, Backup), OfflineError> {
-        let made = self.make_backup(from, now);
+        self.finish(self.copy_and_check(from, now), keep)
+    }
+
+    /// The second half of [`add`](Self::add), which also cleans up after a failure of the first.
+    pub(super) fn finish(
+        &self,
+        unnamed: Result<Unnamed, OfflineError>,
+        keep: usize,
+    ) -> Result<(String, Backup), OfflineError> {
+        let made = unnamed.and_then(|unnamed| self.give_name(unnamed));
         if let Ok((_, Backup { manifest, .. })) = &made {
             self.hide_oldest(&manifest.source, keep);
         }
@@ -126,17 +153,53 @@ impl Backups {
         Doubt::load(&*self.disk, &self.directory.join(name))
     }
 
-    /// The newest good backup of the cluster that the data directory `from` belongs to: its name, and when it
-    /// was begun, in seconds since 1970. If `from` cannot be read, the backups of all clusters count.
+    /// The newest good backup that the schedule has made of the cluster that the data directory `from` belongs to: its
+    /// name, and when it was begun, in seconds since 1970.
     pub(crate) fn newest(&self, from: &Path) -> Option<(String, u64)> {
+        let newest = self.good(from).into_iter().rfind(|backup| !backup.is_extra)?;
+        Some((newest.name, newest.manifest.unix_seconds))
+    }
+
+    /// The good backups of the cluster that the data directory `from` belongs to, oldest first. If `from` cannot be
+    /// read, the backups of all clusters count.
+    pub(super) fn good(&self, from: &Path) -> Vec<Finished> {
         let node = Identity::load(&*self.disk, from).ok();
-        let mut backups = self.finished().ok()?;
+        let mut backups = self.finished().unwrap_or_default();
         backups.retain(|backup| {
             backup.is_complete
                 && !backup.is_doubtful()
                 && node.as_ref().is_none_or(|node| backup.is_of_cluster(node))
         });
-        backups.pop().map(|newest| (newest.name, newest.manifest.unix_seconds))
+        backups
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.directory.join(name)
+    }
+
+    /// The disk, whose operations fail once the program is told to stop.
+    pub(super) fn stoppable_disk(&self) -> CutDisk {
+        CutDisk::new(self.disk.clone(), self.stop.clone())
+    }
+
+    /// Whether this many bytes fit into the directory. A quota may not show in the free space, so they are reserved for a
+    /// moment.
+    pub(super) fn has_room_for(&self, bytes: u64) -> bool {
+        let path = self.directory.join(TRIAL);
+        let file = self.disk.create(&path).or_else(|_| self.disk.open(&path));
+        // Without a name, the file cannot keep its space after a kill.
+        let _ = self.disk.remove(&path);
+        let is_too_small = self.disk.free_bytes(&self.directory).is_ok_and(|free| free < bytes);
+        bytes == 0 || !is_too_small && file.is_ok_and(|file| file.allocate(bytes).is_ok())
+    }
+
+    /// Removes a subdirectory of a backup. It is hidden first, so that an interruption leaves all of it or nothing.
+    pub(super) fn remove_part(&self, name: &str, part: &str) -> Result<(), OfflineError> {
+        let (backup, hidden) = (self.path(name), self.hidden_path(name));
+        let path = backup.join(part);
+        self.disk.rename(&path, &hidden).map_err(failed("rename", &path))?;
+        self.disk.sync_directory(&backup).map_err(failed("sync", &backup))?;
+        Ok(self.disk.remove_directory(&hidden).map_err(failed("remove", &hidden))?)
     }
 
     /// The name of the last backup if it is doubtful, was begun after `since`, and a new one would be no better.
@@ -149,13 +212,14 @@ impl Backups {
         Some((last.name, Original::find(&*self.disk, from).ok()?.doubt.filter(|doubt| doubt.is_fault())?))
     }
 
-    fn make_backup(&self, from: &Path, now: u64) -> Result<(String, Backup), OfflineError> {
-        let disk = CutDisk::new(self.disk.clone(), self.stop.clone());
+    /// The first half of [`add`](Self::add).
+    pub(super) fn copy_and_check(&self, from: &Path, now: u64) -> Result<Unnamed, OfflineError> {
+        let disk = self.stoppable_disk();
         // Directories without a manifest count, too, because the new backup cannot have the name of an
         // existing directory.
         let names = list_existing(&*self.disk, &self.directory)?;
         let last = names.iter().filter(|name| time_of(name).is_some()).max();
-        let mut name = next_name(now, last.map(String::as_str));
+        let name = next_name(now, last.map(String::as_str));
         let unfinished = self.hidden_path(&name);
         let mut original = Original::find(&disk, from)?;
         original.unix_seconds = now;
@@ -167,12 +231,19 @@ impl Backups {
                 wrong.file, wrong.what
             )));
         }
-        if Doubt::load(&disk, &unfinished).is_some_and(Doubt::is_fault) {
+        let is_doubtful = Doubt::load(&disk, &unfinished).is_some_and(Doubt::is_fault);
+        Ok(Unnamed { name, path: unfinished, backup: made, is_doubtful })
+    }
+
+    fn give_name(&self, unnamed: Unnamed) -> Result<(String, Backup), OfflineError> {
+        let Unnamed { mut name, path, backup, is_doubtful } = unnamed;
+        if is_doubtful {
             name += DOUBTFUL_SUFFIX;
         }
-        disk.rename(&unfinished, &self.directory.join(&name)).map_err(failed("rename", &unfinished))?;
+        let disk = self.stoppable_disk();
+        disk.rename(&path, &self.path(&name)).map_err(failed("rename", &path))?;
         disk.sync_directory(&self.directory).map_err(failed("sync", &self.directory))?;
-        Ok((name, made))
+        Ok((name, backup))
     }
 
     /// All finished backups, oldest first.
@@ -182,7 +253,9 @@ impl Backups {
             let directory = self.directory.join(&name);
             let manifest = Manifest::load(&*self.disk, &directory).ok()?;
             let is_complete = has_all_files(&*self.disk, &directory, &manifest);
-            Some(Finished { name, manifest, is_complete })
+            let is_extra =
+                load_progress(&*self.disk, &directory.join(LATER)).is_ok_and(|progress| progress.is_extra);
+            Some(Finished { name, manifest, is_complete, is_extra })
         };
         Ok(list_existing(&*self.disk, &self.directory)?.into_iter().filter_map(load).collect())
     }
@@ -221,13 +294,19 @@ impl Backups {
     }
 }
 
+/// The backups in a directory of a schedule, oldest first, without the doubtful ones. They may lack files.
+pub(crate) fn scheduled_backups(disk: &dyn Disk, path: &Path) -> Result<Vec<PathBuf>, OfflineError> {
+    let names = list_existing(disk, path)?;
+    Ok(names.iter().filter(|name| named_time(name).is_some()).map(|name| path.join(name)).collect())
+}
+
 /// The backup that `path` stands for: itself, or the newest good one in a directory of backups.
 pub(crate) fn existing_backup(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>, OfflineError> {
     let names = list_existing(disk, path)?;
     if names.iter().any(|name| name == IDENTITY) {
         return Ok(None);
     }
-    let inside = names.iter().rev().filter(|name| named_time(name).is_some()).map(|name| path.join(name));
+    let inside = scheduled_backups(disk, path)?.into_iter().rev();
     let complete = |backup: PathBuf| {
         Some((
             Manifest::load(disk, &backup).ok().filter(|made| has_all_files(disk, &backup, made))?.source,

@@ -5,6 +5,7 @@
 //! instead.
 
 mod data;
+mod later;
 mod summary;
 
 use std::path::Path;
@@ -14,6 +15,7 @@ use serde::Serialize;
 
 use super::doubt::{DOUBT, Doubt};
 use super::manifest::Manifest;
+use super::point_in_time::{Coverage, LATER};
 use super::{OfflineError, list_existing, promised, relative, wrong_use};
 use crate::checkpoint::{self, CheckpointHeader, Owner};
 use crate::directory::{
@@ -169,14 +171,26 @@ pub struct Finding {
 /// Checks a data directory or a backup. Returns an error only if the directory is neither of them, or is in
 /// use.
 pub fn check(disk: &dyn Disk, directory: &Path) -> Result<Checked, OfflineError> {
-    Ok(check_and_judge(disk, directory)?.0)
+    Ok(check_and_judge(disk, directory, Index::MAX)?.checked)
 }
 
-/// Makes a [`check()`], and also tells whether the directory is a good copy of its cluster.
+/// The result of a [`check()`], and what its released type has no fields for. `check --format json` prints this.
+#[derive(Debug, Serialize)]
+pub(crate) struct Judgement {
+    #[serde(flatten)]
+    pub(crate) checked: Checked,
+    /// Why the directory may be no good copy of its cluster.
+    pub(crate) doubt: Option<Doubt>,
+    /// What the later entries of a backup can restore.
+    pub(crate) archive: Option<Coverage>,
+}
+
+/// Makes a [`check()`]. Of the later entries of a backup, it reads only those up to `last_later`.
 pub(crate) fn check_and_judge(
     disk: &dyn Disk,
     directory: &Path,
-) -> Result<(Checked, Option<Doubt>), OfflineError> {
+    last_later: Index,
+) -> Result<Judgement, OfflineError> {
     let names = list_existing(disk, directory)?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let is_backup = is_backup(&names);
@@ -214,11 +228,13 @@ pub(crate) fn check_and_judge(
     let at_checkpoint = |own| check.newest.as_ref().map(|newest| members_at(newest, own));
     let mut members = source.map(|own| at_checkpoint(own).unwrap_or_else(|| own.membership()));
     let log = check.log(&whole, must_reach, may_be_absent, members.as_mut());
-    if let Some(own) = source {
-        check.checked.membership = Some(MembershipSummary::new(own, members.as_ref()));
-    }
+    let mut archive = None;
     if let Some(manifest) = &manifest {
         check.against_manifest(manifest, &whole, log.as_ref());
+        archive = check.later_entries(manifest, last_later, members.as_mut());
+    }
+    if let Some(own) = source {
+        check.checked.membership = Some(MembershipSummary::new(own, members.as_ref()));
     }
     if let (Some(identity), false) = (&identity, is_backup) {
         if identity.durability == Durability::Os {
@@ -233,7 +249,7 @@ pub(crate) fn check_and_judge(
         true => Doubt::load(disk, directory).or_else(|| Doubt::of_members(own, &members.unwrap_or_default())),
         false => Doubt::of_directory(disk, directory, own),
     });
-    Ok((check.finish(identity), doubt))
+    Ok(Judgement { checked: check.finish(identity), doubt, archive })
 }
 
 struct Check<'a> {
@@ -337,7 +353,7 @@ impl<'a> Check<'a> {
                     self.find(Severity::Note, &directory.join(name), None, what, act);
                 }
                 LOCK => {}
-                BACKUP | BACKUP_TEMPORARY | DOUBT if self.is_backup => {}
+                BACKUP | BACKUP_TEMPORARY | DOUBT | LATER if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {
                     let (what, act) = (

@@ -11,7 +11,11 @@ use std::path::Path;
 use quorate_protocol::entry::Entry;
 use quorate_protocol::{Index, SessionId};
 
-use super::{OfflineError, checkpoints_of, describe, hex, list_existing, log_of, relative, wrong_use};
+use super::point_in_time::Later;
+use super::{
+    Manifest, OfflineError, checkpoints_of, describe, display_time, hex, list_existing, log_of, relative,
+    wrong_use,
+};
 use crate::checkpoint::{self, Item};
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, CHECKPOINT, IDENTITY, LOG};
 use crate::disk::Disk;
@@ -69,7 +73,13 @@ fn dump_log(
     let base = first_entry(disk, &log).saturating_sub(1);
     let mut taken_back = TruncatedBatches::default();
     inspect(disk, &log, base, true, |seen| taken_back.note(&seen))?;
-    let mut printer = Printer { directory, settings, taken_back, batch: 0, damaged: 0, out };
+    // A data directory has no manifest.
+    let manifest = Manifest::load(disk, directory).ok();
+    let later =
+        manifest.as_ref().map(|manifest| Later::list(disk, directory, manifest)).transpose()?.flatten();
+    let repeated =
+        manifest.zip(later.as_ref()).map(|(manifest, later)| manifest.committed + 1..=later.progress.last);
+    let mut printer = Printer { directory, settings, taken_back, repeated, batch: 0, damaged: 0, out };
     let mut printed = Ok(());
     let inspected = inspect(disk, &log, base, true, |seen| {
         if printed.is_ok() {
@@ -84,6 +94,9 @@ fn dump_log(
             "-- {file} at offset {}: a write of {} bytes that a crash has torn; the next start removes it",
             torn.offset, torn.bytes
         )?;
+    }
+    if let Some(later) = later {
+        printer.print_later_entries(disk, &later)?;
     }
     Ok(printer.damaged)
 }
@@ -121,6 +134,8 @@ struct Printer<'a> {
     directory: &'a Path,
     settings: &'a DumpSettings,
     taken_back: TruncatedBatches,
+    /// The indexes for which the later entries of a backup take the place of those in its log.
+    repeated: Option<RangeInclusive<Index>>,
     /// The number of batches that were read so far.
     batch: u64,
     damaged: u64,
@@ -180,12 +195,38 @@ impl Printer<'_> {
             return Ok(());
         }
         let taken_back = self.taken_back.has(self.batch, entry.index);
-        if taken_back && !self.settings.batches {
+        let is_repeated = self.repeated.as_ref().is_some_and(|repeated| repeated.contains(&entry.index));
+        if (taken_back || is_repeated) && !self.settings.batches {
             return Ok(());
         }
         let note = if taken_back { "  (removed by a later truncation)" } else { "" };
+        self.write_entry(entry, note)
+    }
+
+    fn write_entry(&mut self, entry: &Entry<'_>, note: &str) -> std::io::Result<()> {
         let what = describe::entry(entry, self.settings.full);
         writeln!(self.out, "{:>10}  term {}  {what}{note}", entry.index, entry.term)
+    }
+
+    fn print_later_entries(&mut self, disk: &dyn Disk, later: &Later) -> std::io::Result<()> {
+        let mut times = None;
+        later.read(disk, self.settings.entries.clone(), |item| match item {
+            Ok((file, entry)) => {
+                if times.replace((file.since, file.until)) != Some((file.since, file.until)) {
+                    writeln!(
+                        self.out,
+                        "-- written between {} and {}",
+                        display_time(file.since),
+                        display_time(file.until)
+                    )?;
+                }
+                self.write_entry(&entry, "")
+            }
+            Err(problem) => {
+                self.damaged += 1;
+                writeln!(self.out, "!! {}: {}", problem.path.display(), problem.what)
+            }
+        })
     }
 }
 

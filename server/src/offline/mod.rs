@@ -7,6 +7,7 @@
 //! - [`restore()`]: creates a data directory from a backup, for a node of a new cluster.
 //! - [`Survivor`]: makes a new cluster of one node from the only copy that is left of a cluster.
 //! - `Archive`: reads a backup in a tar archive. `Replayed`: the keys of a backup at one of its entries.
+//! - `point_in_time`: adds a node's later entries to its backups, and finds the state at an index or a time.
 //! - `Doubt`: why intact files may still be no good copy of their cluster.
 //!
 //! # A backup
@@ -17,6 +18,7 @@
 //! TO/doubt                       only if the node was no good copy of its cluster        doubt.rs
 //! TO/checkpoint/<index>.ckpt     the newest checkpoint, unless the node had none yet
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
+//! TO/later/                      only with `backup --follow`: the entries since then     point_in_time/later.rs
 //! ```
 //!
 //! The segments have the node's entries in few large batches. A tar archive of a backup has the same files.
@@ -24,7 +26,7 @@
 //! # Invariants
 //!
 //! - Only the directory that is being created is changed. All other files are opened for reading only.
-//!   Backups by schedule are the exception: they also remove the oldest backups.
+//!   Backups by schedule are the exception: they also remove the oldest backups, and add later entries.
 //! - The tools decide what is intact, torn or damaged with the same code as a node at its start.
 //! - A new directory becomes valid with its last file, which is written when all other files are durable.
 //!   This file is the manifest of a backup, or the identity of a restored directory.
@@ -32,7 +34,7 @@
 //!
 //! # What is deliberately absent
 //!
-//! There are no incremental, compressed or encrypted backups. A backup is made on the node's machine. The tools report
+//! There are no compressed or encrypted backups. A backup is made on the node's machine. The tools report
 //! damage, but do not repair it.
 
 mod archive;
@@ -43,11 +45,14 @@ mod describe;
 mod doubt;
 mod dump;
 mod manifest;
+pub(crate) mod point_in_time;
 mod recover;
 mod replay;
 mod restore;
 mod text;
 
+use std::error::Error as _;
+use std::iter;
 use std::path::{Path, PathBuf};
 
 use quorate_protocol::Term;
@@ -58,23 +63,23 @@ use crate::directory::{
     DirectoryError, DirectoryErrorKind, IDENTITY, Identity, RESTORE_TEMPORARY, StoredVote, check_votes,
     failed, is_being_replaced, is_system_file, naming_the_file, old_number,
 };
-use crate::disk::Disk;
+use crate::disk::{Disk, is_full};
 use crate::log::{LogError, ReadError};
 
 pub(crate) use archive::Archive;
 pub use backup::{Backup, backup};
 pub(crate) use backup::{Original, pack};
-pub(crate) use backups::{Backups, existing_backup};
-pub(crate) use check::check_and_judge;
+pub(crate) use backups::{Backups, existing_backup, scheduled_backups};
 pub use check::{
     BackupSummary, Checked, CheckpointSummary, CurrentMember, Finding, IdentitySummary, LogSummary,
     MemberSummary, MembershipSummary, OriginSummary, Severity, VoteSummary, WholeCheckpoint, check,
 };
+pub(crate) use check::{Judgement, check_and_judge};
 pub(crate) use doubt::Doubt;
 pub use dump::{DumpSettings, dump};
 pub use manifest::{BackedUpCheckpoint, Manifest};
 pub use recover::{Lacking, Survivor};
-pub(crate) use replay::{Replayed, refuse_unless_backup};
+pub(crate) use replay::{Replayed, last_before, refuse_unless_backup};
 pub(crate) use restore::{Changes, Contents, NewCluster};
 pub use restore::{Restored, restore, restore_without_users};
 pub(crate) use text::now;
@@ -127,6 +132,12 @@ impl OfflineError {
             Self::Directory(error) if error.kind() == DirectoryErrorKind::NotForUs => 3,
             _ => 1,
         }
+    }
+
+    /// Whether the disk is full, or a quota is used up.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let mut causes = iter::successors(self.source(), |&cause| cause.source());
+        causes.find_map(|cause| cause.downcast_ref()).is_some_and(is_full)
     }
 }
 

@@ -213,7 +213,7 @@ impl Survivor {
             leadership: Leadership::Elected,
             durability: self.identity.durability,
         };
-        let changes = Changes { without_users: false, takeover: Some(self.takeover(&**disk)) };
+        let changes = Changes { takeover: Some(self.takeover(&**disk)), ..Changes::default() };
         refuse_unless_empty(&**disk, &self.backup, &self.to)?;
         let cluster = NewCluster::read(&**disk, &self.backup, changes)?;
         if let Some(replacement) = replacement {

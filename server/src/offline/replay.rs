@@ -1,15 +1,21 @@
-//! Applies the checkpoint and the log of a backup to an empty store.
+//! Applies the checkpoint, the log and the later entries of a backup to an empty store.
+//!
+//! The log may end with entries that were not known to be committed. The later entries begin before those, and take their
+//! place.
 
+use std::fmt::Display;
 use std::path::Path;
 
-use quorate_protocol::{Index, entry, limits};
+use quorate_protocol::entry::{self, Entry};
+use quorate_protocol::{Index, limits};
 
 use super::manifest::Manifest;
+use super::point_in_time::Later;
 use super::{OfflineError, list_existing, log_of, wrong_use};
 use crate::checkpoint;
 use crate::directory::{BACKUP, BACKUP_TEMPORARY, IDENTITY};
 use crate::disk::Disk;
-use crate::log::inspect::{check_order, open_read_only};
+use crate::log::inspect::{ReadOnlyLog, check_order, open_read_only};
 use crate::replica::Terms;
 use crate::store::Store;
 
@@ -31,28 +37,55 @@ impl Replayed {
     pub(crate) fn read(disk: &dyn Disk, from: &Path, before: Option<Index>) -> Result<Self, OfflineError> {
         refuse_unless_backup(disk, from)?;
         let manifest = Manifest::load(disk, from)?;
-        let (base, made) = (manifest.checkpoint_index(), (manifest.last, manifest.last_term));
-        let end = before.map_or(Ok(Index::MAX), |before| last_before(before, &manifest))?;
+        let later = Later::list(disk, from, &manifest)?;
+        let (base, committed) = (manifest.checkpoint_index(), manifest.committed);
+        let last_later = later.as_ref().map_or(committed, |later| later.progress.last);
+        let end = before
+            .map_or(Ok(Index::MAX), |before| last_before(before, base, manifest.last.max(last_later)))?;
         let log = open_read_only(disk, &log_of(from), base)?;
         let mut replayed = Self { manifest, store: Store::default(), terms: Terms::default(), last: base };
         replayed.load_checkpoint(disk, from)?;
         replayed.store.restored(base);
-        while replayed.last < log.last.min(end) {
-            let entries = log.reader.read(replayed.last + 1, READ_BYTES)?;
-            replayed.apply(from, &entries, end)?;
+        replayed.apply_log(from, &log, committed.min(end))?;
+        if let Some(later) = later {
+            later.read(disk, 0..=end, |item| replayed.apply(from, &item?.1))?;
         }
-        let found = (replayed.last, replayed.terms.last_term());
-        if found == made || replayed.last == end {
-            return Ok(replayed);
+        // Writes may have been acknowledged before the log recorded that, so its last entries count while they can.
+        if replayed.last < replayed.manifest.last.min(end)
+            && (last_later == committed || replayed.is_continued_by(&log)?)
+        {
+            replayed.apply_log(from, &log, replayed.manifest.last.min(end))?;
+        }
+        match before {
+            Some(_) if replayed.last < end => Err(beyond_end(replayed.last)),
+            _ => Ok(replayed),
+        }
+    }
+
+    /// Whether the log has the last applied entry, too. Its following entries are then of the same history.
+    fn is_continued_by(&self, log: &ReadOnlyLog) -> Result<bool, OfflineError> {
+        let bytes = log.reader.read_through(self.last, self.last, 0)?;
+        Ok(Entry::parse(&bytes).is_ok_and(|entry| entry.term == self.terms.last_term()))
+    }
+
+    /// Applies the entries of the backup's own log up to `end`, which the manifest says that it has.
+    fn apply_log(&mut self, from: &Path, log: &ReadOnlyLog, end: Index) -> Result<(), OfflineError> {
+        while self.last < log.last.min(end) {
+            let entries = log.reader.read_through(self.last + 1, end, READ_BYTES)?;
+            for found in entry::iterate(&entries) {
+                self.apply(from, &found.map_err(|error| unreadable(from, self.last + 1, error))?)?;
+            }
+        }
+        let Manifest { last, last_term, .. } = self.manifest;
+        if self.last >= end && (self.last < last || self.terms.last_term() == last_term) {
+            return Ok(());
         }
         Err(OfflineError::Damaged(format!(
-            "the backup {} ends at entry {} of term {}, but was made with entries up to {} of term {}: files \
-             are missing or damaged; use another copy of the backup",
+            "the backup {} ends at entry {} of term {}, but was made with entries up to {last} of term {last_term}: \
+             files are missing or damaged; use another copy of the backup",
             from.display(),
-            found.0,
-            found.1,
-            made.0,
-            made.1
+            self.last,
+            self.terms.last_term(),
         )))
     }
 
@@ -67,36 +100,41 @@ impl Replayed {
         loaded.map_err(OfflineError::Damaged)
     }
 
-    fn apply(&mut self, from: &Path, entries: &[u8], end: Index) -> Result<(), OfflineError> {
-        for found in entry::iterate(entries).take(usize::try_from(end - self.last).unwrap_or(usize::MAX)) {
-            let index = self.last + 1;
-            let wrong = |reason: String| {
-                OfflineError::Damaged(format!(
-                    "entry {index} in {} cannot be read: {reason}; use another backup",
-                    from.display()
-                ))
-            };
-            let found = found.map_err(|error| wrong(error.to_string()))?;
-            check_order(&found, index, self.terms.last_term()).map_err(wrong)?;
-            self.store.apply_entry(&found).map_err(|error| wrong(error.to_string()))?;
-            self.terms.push(found.index, found.term);
-            self.last = found.index;
-        }
+    fn apply(&mut self, from: &Path, entry: &Entry<'_>) -> Result<(), OfflineError> {
+        let index = self.last + 1;
+        check_order(entry, index, self.terms.last_term()).map_err(|why| unreadable(from, index, why))?;
+        self.store.apply_entry(entry).map_err(|error| unreadable(from, index, error))?;
+        self.terms.push(entry.index, entry.term);
+        self.last = index;
         Ok(())
     }
 }
 
-fn last_before(entry: Index, manifest: &Manifest) -> Result<Index, OfflineError> {
-    let (first, last) = (manifest.checkpoint_index() + 1, manifest.last);
+fn unreadable(from: &Path, index: Index, why: impl Display) -> OfflineError {
+    OfflineError::Damaged(format!(
+        "entry {index} in {} cannot be read: {why}; use another backup",
+        from.display()
+    ))
+}
+
+/// The last entry before `entry`, in a backup that has those from `base` to `last`.
+pub(crate) fn last_before(entry: Index, base: Index, last: Index) -> Result<Index, OfflineError> {
+    let first = base + 1;
     if entry < first {
         wrong_use(format!(
             "this backup reaches back only to --before {first}: use an older one. A new one with --history reaches as far back as its node's log"
         ))
     } else if entry > last + 1 {
-        wrong_use(format!("this backup ends at entry {last}: use a newer one, or leave out --before"))
+        Err(beyond_end(last))
     } else {
         Ok(entry - 1)
     }
+}
+
+fn beyond_end(last: Index) -> OfflineError {
+    OfflineError::WrongUse(format!(
+        "this backup ends at entry {last}: use a newer one, or leave out --before"
+    ))
 }
 
 pub(crate) fn refuse_unless_backup(disk: &dyn Disk, from: &Path) -> Result<(), OfflineError> {

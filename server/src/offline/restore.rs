@@ -69,6 +69,8 @@ impl Contents {
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
     pub(crate) without_users: bool,
+    /// The first entry that is left out.
+    pub(crate) before: Option<Index>,
     pub(crate) takeover: Option<Takeover>,
 }
 
@@ -126,8 +128,8 @@ pub(crate) struct NewCluster {
 
 impl NewCluster {
     pub(crate) fn read(disk: &dyn Disk, from: &Path, changes: Changes) -> Result<Self, OfflineError> {
-        let mut state = Replayed::read(disk, from, None)?;
-        if state.manifest.last == 0 {
+        let mut state = Replayed::read(disk, from, changes.before)?;
+        if state.last == 0 {
             return wrong_use(format!(
                 "the backup {} holds no entry: use an older one, or that of another node",
                 from.display()
@@ -142,6 +144,11 @@ impl NewCluster {
         state.store.suspend_shard();
         state.store.forget_region();
         Ok(Self { state, takeover: changes.takeover, contents })
+    }
+
+    /// The last entry of the state.
+    pub(crate) fn last(&self) -> Index {
+        self.state.last
     }
 
     /// Fails if the new node would refuse writes beside the old data. Without old data, nothing could make room, and

@@ -340,8 +340,10 @@ fn users_are_restored_with_their_cluster_unless_they_are_left_out() {
         restore_without_users(&real, &from, &without, &settings(), Incarnation(12), 16 << 10).unwrap();
     assert_eq!((with.checkpoint.keys, without.checkpoint.keys), (2, 1));
     for without_users in [false, true] {
-        let (to, changes) =
-            (directory.path().join(without_users.to_string()), Changes { without_users, takeover: None });
+        let (to, changes) = (
+            directory.path().join(without_users.to_string()),
+            Changes { without_users, ..Changes::default() },
+        );
         let cluster = NewCluster::read(&*real, &from, changes).unwrap();
         let (_, contents) = cluster.write(&real, &to, &settings(), Incarnation(12), 16 << 10).unwrap();
         assert_eq!(contents, Contents { has_users: !without_users, shard: None, region: None });

@@ -3,6 +3,12 @@
 use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+
+const NAME_FORMAT: &str = "%Y-%m-%dT%H%M%SZ";
+
 /// The maximum number of bytes that are printed of a key or value, unless the full text is requested.
 const SHOWN_BYTES: usize = 64;
 
@@ -47,51 +53,34 @@ pub(crate) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
+/// The time of so many seconds since 1970. A damaged file may have one beyond the calendar's last year.
+pub(super) fn timestamp(unix_seconds: u64) -> Timestamp {
+    i64::try_from(unix_seconds)
+        .ok()
+        .and_then(|seconds| Timestamp::from_second(seconds).ok())
+        .unwrap_or(Timestamp::MAX)
+}
+
 /// Formats a time as `YYYY-MM-DD hh:mm:ss UTC`.
 pub fn time(unix_seconds: u64) -> String {
-    let (date, [hour, minute, second]) = date_and_time(unix_seconds);
-    format!("{date} {hour:02}:{minute:02}:{second:02} UTC")
+    timestamp(unix_seconds).strftime("%F %T UTC").to_string()
 }
 
 /// Formats a time as `YYYY-MM-DD hh:mm:ss.mmm UTC`.
 pub(super) fn precise_time(unix_ms: u64) -> String {
-    let (date, [hour, minute, second]) = date_and_time(unix_ms / 1000);
-    format!("{date} {hour:02}:{minute:02}:{second:02}.{:03} UTC", unix_ms % 1000)
+    format!("{}.{:03} UTC", timestamp(unix_ms / 1000).strftime("%F %T"), unix_ms % 1000)
 }
 
 /// Formats a time as a name, `YYYY-MM-DDThhmmssZ`. Such names sort by time.
 pub(super) fn time_name(unix_seconds: u64) -> String {
-    let (date, [hour, minute, second]) = date_and_time(unix_seconds);
-    format!("{date}T{hour:02}{minute:02}{second:02}Z")
-}
-
-/// Returns the date as `YYYY-MM-DD`, and the hour, minute and second.
-fn date_and_time(unix_seconds: u64) -> (String, [u64; 3]) {
-    let (days, second) = (unix_seconds / 86_400, unix_seconds % 86_400);
-    // Howard Hinnant's algorithm civil_from_days: it counts years from March, in eras of 400 years.
-    let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    (format!("{year:04}-{month:02}-{day:02}"), [second / 3600, second / 60 % 60, second % 60])
+    timestamp(unix_seconds).strftime(NAME_FORMAT).to_string()
 }
 
 /// Returns the time of a name that [`time_name`] has made. `None` for all other names.
 pub(super) fn named_time(name: &str) -> Option<u64> {
-    let number = |from: usize, to: usize| name.get(from..to)?.parse::<u64>().ok();
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(13, 15)?, number(15, 17)?);
-    // The inverse of the algorithm in `date_and_time`. Its years begin in March.
-    let year = if month > 2 { year } else { year.checked_sub(1)? };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day;
-    let days = (365 * year + year / 4 - year / 100 + year / 400 + day_of_year).checked_sub(719_469)?;
-    let time = days * 86_400 + hour * 3600 + minute * 60 + second;
-    // This also refuses names of another form, and times that do not exist.
-    (time_name(time) == name).then_some(time)
+    let time = Offset::UTC.to_timestamp(DateTime::strptime(NAME_FORMAT, name).ok()?).ok()?;
+    // The parser also takes other forms, such as numbers without their leading zeros.
+    u64::try_from(time.as_second()).ok().filter(|time| time_name(*time) == name)
 }
 
 #[cfg(test)]

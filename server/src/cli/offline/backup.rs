@@ -17,6 +17,7 @@ use crate::cli::report::{describe_manifest, describe_skipped};
 use crate::cli::{EXIT_FAILURE, PROGRAM, fail, schedule};
 use crate::directory::failed;
 use crate::disk::Disk;
+use crate::offline::point_in_time::has_later_entries;
 use crate::offline::{self, Backup, Doubt, Manifest, OfflineError, Original};
 
 const BUFFER_BYTES: usize = 1 << 20;
@@ -42,7 +43,11 @@ pub(in crate::cli) struct BackUp {
         value_parser = clap::value_parser!(u32).range(1..)
     )]
     keep: u32,
-    /// With --every, make a backup only if one is due, and then end. This is for cron.
+    /// With --every, also copy the committed entries every 5 s, so that any time can be restored.
+    #[arg(long, requires = "every")]
+    follow: bool,
+    /// With --every, make a backup only if one is due, and then end. With --follow, also copy the new entries
+    /// once. This is for cron.
     #[arg(long, requires = "every")]
     once: bool,
     /// Begin as far back as the node's log reaches, for 'export --before'. The backup is larger then.
@@ -64,7 +69,10 @@ pub(super) fn run(backup: &BackUp, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
     let (from, to) = (&from, &backup.to);
     match (backup.every, to.as_os_str() == STANDARD) {
         (Some(_), true) => Err(OfflineError::WrongUse("--every needs a directory, not -".into())),
-        (Some(every), false) => Ok(schedule::run(disk, from, to, every, backup.keep as usize, backup.once)),
+        (Some(every), false) => {
+            let BackUp { keep, once, follow, .. } = *backup;
+            Ok(schedule::run(disk, from, to, schedule::Options { every, keep: keep as usize, once, follow }))
+        }
         (None, true) => stream(&**disk, from, backup.history).map(|()| ExitCode::SUCCESS),
         (None, false) => {
             let manifest = make(&**disk, from, backup.history, |original| original.copy_to(to))?;
@@ -85,8 +93,13 @@ fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), Offlin
         return Err(OfflineError::WrongUse(why.into()));
     }
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, &file);
+    let mut later = "";
     let manifest = match offline::existing_backup(disk, from)? {
         Some(backup) => {
+            if has_later_entries(disk, &backup) {
+                later =
+                    "The later entries follow these: 'quorate-server check' says which times they restore.\n";
+            }
             warn_of(Doubt::load(disk, &backup));
             offline::pack(disk, &backup, &mut out)?
         }
@@ -95,7 +108,7 @@ fn stream(disk: &dyn Disk, from: &Path, with_history: bool) -> Result<(), Offlin
     if file.metadata().is_ok_and(|metadata| metadata.is_file()) {
         file.sync_all().map_err(failed("sync", "standard output".as_ref()))?;
     }
-    _ = write!(io::stderr(), "backup to standard output\n{}", describe_manifest(&manifest));
+    _ = write!(io::stderr(), "backup to standard output\n{}{later}", describe_manifest(&manifest));
     Ok(())
 }
 

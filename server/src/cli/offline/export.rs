@@ -13,24 +13,27 @@ use quorate_command_line::{escapes, message};
 use quorate_protocol::extension::Item;
 use quorate_protocol::request::{Range, RangeEnd};
 use quorate_protocol::shard::Slots;
-use quorate_protocol::{Index, user};
+use quorate_protocol::user;
 
-use super::input::Input;
+use super::input::{Input, usual_scratch};
+use super::reached::Reached;
 use super::warn_of;
 use crate::cli::PROGRAM;
 use crate::disk::Disk;
+use crate::offline::point_in_time::Before;
 use crate::offline::{Doubt, OfflineError, Replayed};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Export {
-    /// The backup: a directory, a tar archive, or - for standard input.
+    /// The backup: a directory, a tar archive, or - for standard input. Or the directory of scheduled backups.
     backup: PathBuf,
     /// Print only the keys that begin with this.
     #[arg(default_value = "", hide_default_value = true)]
     prefix: OsString,
-    /// Print the keys as they were before this log entry, which 'quorate delete --prefix' or 'dump' shows.
-    #[arg(long, value_name = "INDEX")]
-    before: Option<Index>,
+    /// Print the keys as they were before this log entry, which 'quorate delete --prefix' or 'dump' shows. With
+    /// backups by --follow, also before a time: '2027-01-02 15:04 UTC', 'yesterday 16:04 +01:00' or '2h ago'.
+    #[arg(long, value_name = "INDEX|TIME", value_parser = Before::parse)]
+    before: Option<Before>,
     /// Print only this database of the Redis proxy. An import puts the keys back into it.
     #[arg(long, value_name = "N")]
     database: Option<Database>,
@@ -48,8 +51,10 @@ pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         false => export.prefix.as_bytes().to_vec(),
     };
     let prefix = export.database.unwrap_or_default().stored(&prefix);
-    let Input { disk, path } = Input::open(disk, &export.backup)?;
-    let Replayed { mut store, last, manifest, .. } = Replayed::read(&*disk, &path, export.before)?;
+    let (input, before) =
+        Input::open_as_given(disk, &export.backup, &usual_scratch())?.choose(export.before)?;
+    let Replayed { mut store, last, manifest, .. } = Replayed::read(&*input.disk, &input.path, before)?;
+    let reached = Reached::find(&input, Some(last + 1), export.before)?;
     // As after a restore, a shard then owns the slots whose keys it has in full.
     store.suspend_shard();
     let is_wanted = |Item { key, .. }: &Item<'_>| {
@@ -65,7 +70,7 @@ pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         count += 1;
     }
     out.flush()?;
-    warn_of(Doubt::load(&*disk, &path));
+    warn_of(Doubt::load(&*input.disk, &input.path));
     if let (Some(shard), Some(slots)) = (store.shard(), &export.slots)
         && !shard.owned().covers(slots)
     {
@@ -80,5 +85,6 @@ pub(super) fn run(export: &Export, disk: &Arc<dyn Disk>) -> Result<ExitCode, Off
         PROGRAM,
         format_args!("{count} {keys} as of entry {last}; this backup reaches back to --before {first}"),
     );
+    message::say(PROGRAM, format_args!("that is {}", reached.time));
     Ok(ExitCode::SUCCESS)
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_command_line::message;
+use quorate_protocol::Index;
 
 use super::quoted;
 use crate::cli::PROGRAM;
@@ -16,7 +17,8 @@ use crate::cli::configuration::Configuration;
 use crate::cli::settings::DATA;
 use crate::directory::{IDENTITY, Replacement, failed};
 use crate::disk::{Disk, DiskFile};
-use crate::offline::{Archive, OfflineError, existing_backup};
+use crate::offline::point_in_time::{Before, choose_backup};
+use crate::offline::{Archive, OfflineError, existing_backup, scheduled_backups};
 
 /// Stands for standard input or output.
 pub(super) const STANDARD: &str = "-";
@@ -29,22 +31,34 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn open(disk: &Arc<dyn Disk>, path: &Path) -> Result<Self, OfflineError> {
-        // /tmp is often in memory.
-        let scratch =
-            env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).unwrap_or("/var/tmp".into());
-        Self::open_with(disk, path, scratch.as_ref())
+        Self::open_as_given(disk, path, &usual_scratch())?.newest()
+    }
+
+    /// Chooses the backup that has the state before a moment, or else the newest. Also returns the first entry that is
+    /// not a part of that state.
+    pub(super) fn choose(self, before: Option<Before>) -> Result<(Self, Option<Index>), OfflineError> {
+        let Some(before) = before else { return Ok((self.newest()?, None)) };
+        let (path, index) = choose_backup(&*self.disk, &self.path, before)?;
+        if path != self.path {
+            message::say(PROGRAM, format_args!("reading the backup {}", path.display()));
+        }
+        Ok((Self { path, ..self }, Some(index)))
     }
 
     /// The tools read their files more than once. So a pipe is copied to a file without a name in `scratch`.
-    pub(super) fn open_with(disk: &Arc<dyn Disk>, path: &Path, scratch: &Path) -> Result<Self, OfflineError> {
+    pub(super) fn open_as_given(
+        disk: &Arc<dyn Disk>,
+        path: &Path,
+        scratch: &Path,
+    ) -> Result<Self, OfflineError> {
         let (file, path) = if path.as_os_str() == STANDARD {
             (io::stdin().as_fd().try_clone_to_owned().map(File::from), Path::new("standard input"))
         } else if path.extension().is_some_and(|extension| extension == "toml") {
-            return Self::directory(disk, &data_directory(path)?);
+            return Ok(Self { disk: disk.clone(), path: data_directory(path)? });
         } else if path.metadata().is_ok_and(|metadata| !metadata.is_dir()) {
             (File::open(path), path)
         } else {
-            return Self::directory(disk, path);
+            return Ok(Self { disk: disk.clone(), path: path.into() });
         };
         let mut file = file.map_err(failed("open", path))?;
         if file.is_terminal() {
@@ -63,16 +77,24 @@ impl Input {
     }
 
     /// The directory of a schedule stands for its newest good backup.
-    fn directory(disk: &Arc<dyn Disk>, given: &Path) -> Result<Self, OfflineError> {
-        let path = existing_backup(&**disk, given)?.unwrap_or_else(|| given.into());
-        if path != given {
+    pub(super) fn newest(self) -> Result<Self, OfflineError> {
+        let Some(path) = existing_backup(&*self.disk, &self.path)?.filter(|path| *path != self.path) else {
+            return Ok(self);
+        };
+        for skipped in scheduled_backups(&*self.disk, &self.path)?.iter().filter(|other| **other > path) {
             message::say(
                 PROGRAM,
-                format_args!("reading the backup {}, the newest complete one", path.display()),
+                format_args!("warning: {} is newer, but lacks files or parts of them", skipped.display()),
             );
         }
-        Ok(Self { disk: disk.clone(), path })
+        message::say(PROGRAM, format_args!("reading the backup {}, the newest complete one", path.display()));
+        Ok(Self { path, ..self })
     }
+}
+
+/// Where a pipe is buffered if there is no better place. /tmp is often in memory.
+pub(super) fn usual_scratch() -> PathBuf {
+    env::var_os("TMPDIR").filter(|directory| !directory.is_empty()).unwrap_or("/var/tmp".into()).into()
 }
 
 /// Copies a pipe to a temporary file. Of anything but an archive, only the first block is read, which explains the error.

@@ -1,16 +1,16 @@
 //! `quorate-server restore`: into an empty directory, or in place of a node's data.
 
-use std::error::Error;
 use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::{io, iter};
 
 use clap::Args;
 use quorate_command_line::message;
+use quorate_protocol::Index;
 
 use super::differences::{differences, lost_learners};
 use super::input::{Input, check_owner, replace};
+use super::reached::Reached;
 use super::{report, warn_of};
 use crate::cli::configuration::Configuration;
 use crate::cli::report::{describe_check, describe_restored};
@@ -19,13 +19,18 @@ use crate::cli::{EXIT_FAILURE, PROGRAM, WrongSetting, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
 use crate::node::data_bytes_max;
-use crate::offline::{self, Changes, Checked, Contents, NewCluster, OfflineError};
+use crate::offline::point_in_time::Before;
+use crate::offline::{self, Changes, Checked, Contents, Judgement, NewCluster, OfflineError};
 use crate::server::ServerSettings;
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {
-    /// The backup: a directory, a tar archive, or - for standard input.
+    /// The backup: a directory, a tar archive, or - for standard input. Or the directory of scheduled backups.
     backup: PathBuf,
+    /// Restore the data as it was before this log entry. With backups by --follow, also before a time: '2027-01-02
+    /// 15:04 UTC', 'yesterday 16:04 +01:00' or '2h ago'. All nodes must reach the same entry.
+    #[arg(long, value_name = "INDEX|TIME", value_parser = Before::parse)]
+    before: Option<Before>,
     /// A TOML file with the node's settings; flags and environment variables override it.
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     pub(super) config: Option<PathBuf>,
@@ -48,7 +53,7 @@ pub(super) fn run(
     configuration: &Configuration,
     disk: &Arc<dyn Disk>,
 ) -> Result<ExitCode, OfflineError> {
-    let Restore { backup, settings, without_users, in_place, dry_run, config } = restore;
+    let Restore { backup, before: wanted, settings, without_users, in_place, dry_run, config } = restore;
     let Plan { server, peer_address, .. } = match settings.plan() {
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
@@ -75,61 +80,82 @@ pub(super) fn run(
         message::say(PROGRAM, warning);
     }
     if dry_run {
-        return check_only(disk, &backup, &server, peer_address.as_ref(), in_place);
+        return check_only(disk, &backup, wanted, &server, peer_address.as_ref(), in_place);
     }
     let fresh = directory::random_incarnation()?;
-    let changes = Changes { without_users, ..Changes::default() };
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
     let to = replacement.as_ref().map_or_else(|| server.data.clone(), Replacement::new_data_path);
     let advised = |error| match &replacement {
         Some(replacement) => advise_on_room(error, &replacement.kept_directories(), ""),
         None => error,
     };
-    let Input { disk: source, path } =
-        Input::open_with(disk, &backup, nearest_directory(&server.data)).map_err(advised)?;
-    offline::refuse_unless_empty(&**disk, &path, &to)?;
-    let judged = offline::check_and_judge(&*source, &path).ok();
-    let cluster = NewCluster::read(&*source, &path, changes)?;
-    if let Some((checked, doubt)) = judged {
+    let input = Input::open_as_given(disk, &backup, nearest_directory(&server.data)).map_err(advised)?;
+    let (input, before) = input.choose(wanted)?;
+    offline::refuse_unless_empty(&**disk, &input.path, &to)?;
+    let judged = judge(&input, before).ok();
+    let changes = Changes { without_users, before, ..Changes::default() };
+    let cluster = NewCluster::read(&*input.disk, &input.path, changes)?;
+    let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
+    if let Some(Judgement { checked, doubt, .. }) = judged {
         warn_of(doubt);
-        warn_of_differences(&checked, &server, peer_address.as_ref());
+        warn_of_differences(&checked, reached.last, &server, peer_address.as_ref());
     }
     // The copy of a pipe makes room for the new checkpoint.
-    drop(source);
+    drop(input);
     if let Some(replacement) = &replacement {
         cluster.check_room(replacement).map_err(advised)?;
     }
     let (restored, contents) =
         cluster.write(disk, &to, &server.identity, fresh, server.segment_bytes).map_err(advised)?;
     let old = replacement.map(commit).transpose()?.unwrap_or_default();
-    let text = describe_restored(&server.data.display().to_string(), &restored)
+    let text = describe_restored(&server.data.display().to_string(), &restored, &reached)
         + &describe_contents(contents)
         + &old;
     report(&text, ExitCode::SUCCESS)
+}
+
+/// Checks the backup, as far as the state before an entry needs it.
+fn judge(input: &Input, before: Option<Index>) -> Result<Judgement, OfflineError> {
+    offline::check_and_judge(
+        &*input.disk,
+        &input.path,
+        before.map_or(Index::MAX, |before| before.saturating_sub(1)),
+    )
 }
 
 /// Checks all that needs neither the lock nor the memory of the node, which may still run.
 fn check_only(
     disk: &Arc<dyn Disk>,
     backup: &Path,
+    wanted: Option<Before>,
     server: &ServerSettings,
     own_address: Option<&String>,
     in_place: bool,
 ) -> Result<ExitCode, OfflineError> {
     let free_bytes = disk.free_bytes(nearest_directory(&server.data)).unwrap_or(u64::MAX);
-    let Input { disk: source, path } = Input::open_with(disk, backup, nearest_directory(&server.data))?;
+    let (input, before) =
+        Input::open_as_given(disk, backup, nearest_directory(&server.data))?.choose(wanted)?;
     match in_place {
         true => check_owner(&server.data)?,
-        false => offline::refuse_unless_empty(&**disk, &path, &server.data)?,
+        false => offline::refuse_unless_empty(&**disk, &input.path, &server.data)?,
     }
-    offline::refuse_unless_backup(&*source, &path)?;
-    let (checked, doubt) = offline::check_and_judge(&*source, &path)?;
-    if !checked.ok {
-        return report(&describe_check(&checked, doubt), EXIT_FAILURE.into());
+    offline::refuse_unless_backup(&*input.disk, &input.path)?;
+    let judgement = judge(&input, before)?;
+    if !judgement.checked.ok {
+        return report(&describe_check(&judgement), EXIT_FAILURE.into());
+    }
+    let Judgement { checked, doubt, archive } = judgement;
+    let reached = Reached::find(&input, before, wanted)?;
+    if wanted.is_some() || archive.is_some() {
+        let Reached { last, time, .. } = &reached;
+        message::say(
+            PROGRAM,
+            format_args!("a restore would reach entry {last}, as with --before {}: {time}", last + 1),
+        );
     }
     let may_lack_writes = doubt.is_some();
     warn_of(doubt);
-    let differs = warn_of_differences(&checked, server, own_address);
+    let differs = warn_of_differences(&checked, reached.last, server, own_address);
     // Only a replay would give the exact size.
     let data_bytes =
         checked.checkpoints.iter().flat_map(|checkpoint| &checkpoint.whole).map(|whole| whole.bytes);
@@ -149,8 +175,13 @@ fn check_only(
     report(&format!("node {node}: the backup is intact, and the settings match it\n"), ExitCode::SUCCESS)
 }
 
-/// Warns of what the operator may not intend. Returns whether there was a warning.
-fn warn_of_differences(backup: &Checked, server: &ServerSettings, own_address: Option<&String>) -> bool {
+/// Warns of what the operator may not intend with a restore up to the entry `last`. Returns whether there was a warning.
+fn warn_of_differences(
+    backup: &Checked,
+    last: Index,
+    server: &ServerSettings,
+    own_address: Option<&String>,
+) -> bool {
     let mut warnings = Vec::new();
     if let Some(members) = &backup.membership {
         let peers = server.peers.iter().map(|(node, address)| (*node, Some(address)));
@@ -160,7 +191,7 @@ fn warn_of_differences(backup: &Checked, server: &ServerSettings, own_address: O
     }
     let present = Identity::load(&*server.disk, &server.data).map(Identity::into_formed);
     if let Ok(Identity { formed: true, origin: Some(origin), .. }) = present
-        && backup.backup.as_ref().is_some_and(|backup| backup.last == origin.index)
+        && last == origin.index
     {
         warnings.push(
             "this backup was restored here before, and another restore undoes all writes since then".into(),
@@ -198,10 +229,7 @@ pub(super) fn describe_contents(Contents { has_users, shard, region }: Contents)
 
 /// Adds the ways out to an error of a tool that works in place, if the disk lacks room.
 pub(super) fn advise_on_room(error: OfflineError, movable: &[PathBuf], other_way: &str) -> OfflineError {
-    use io::ErrorKind::{QuotaExceeded, StorageFull};
-    let cause = iter::successors(error.source(), |&cause| cause.source())
-        .find_map(|cause| cause.downcast_ref::<io::Error>());
-    if !cause.is_some_and(|cause| matches!(cause.kind(), StorageFull | QuotaExceeded)) {
+    if !error.is_disk_full() {
         return error;
     }
     let paths: Vec<_> = movable.iter().map(|path| path.display().to_string()).collect();

@@ -13,6 +13,7 @@
 mod contents;
 mod faults;
 mod images;
+mod mounted;
 mod recording;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use faults::half;
 pub(crate) use faults::{Call, Failure, Fault, Room};
 use images::parent_of;
 pub(crate) use images::{Change, Images, Kept, next_random};
+pub(crate) use mounted::Mounted;
 pub(crate) use recording::Replay;
 
 use super::{Disk, DiskFile};

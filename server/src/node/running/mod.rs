@@ -18,7 +18,7 @@ use super::moves::Moves;
 use super::reads::Reads;
 use super::redirects::Redirects;
 use super::regions::Regions;
-use super::storage::{Samples, Storage};
+use super::storage::Samples;
 use super::vitals::Monitor;
 use super::writes::{Verdict, Writes};
 use crate::log::Durable;
@@ -210,6 +210,7 @@ impl Running {
         base.storage.discard_unused_checkpoint(effects)?;
         base.storage.bound_snapshot(effects);
         self.report_sync_to_replica(base, now);
+        base.storage.note_commit(&self.replica);
         base.storage.mark_if_extended(now, effects)?;
         let was_deposed = self.notice_leadership(base);
         base.access.update_users_in_log(&self.replica);
@@ -281,7 +282,7 @@ impl Running {
         postscript: Option<Postscript>,
     ) {
         if let PeerMessage::CheckpointAck(ack) = message {
-            Storage::note_checkpoint_ack(&self.replica, from.node, ack);
+            base.storage.note_checkpoint_ack(&self.replica, from.node, ack);
         }
         self.step(base, now, Input::message(from, message, postscript.as_ref()));
         match message {

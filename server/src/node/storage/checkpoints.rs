@@ -4,7 +4,6 @@ mod interval;
 
 use quorate_protocol::Index;
 use quorate_protocol::entry::Entry;
-use quorate_protocol::response::Obstacle;
 
 use super::retries::Retries;
 use super::{Pressure, Storage};
@@ -33,6 +32,12 @@ const HURRIED_BYTES: u64 = 1 << 20;
 /// are very short or very few.
 const DELETE_BYTES_FACTOR: u64 = 2;
 
+/// The padding of a batch and the mark after it take up to this many bytes in the log's files.
+const PADDING_BYTES_MAX: u64 = 8 << 10;
+
+/// The stamps of the log's sectors add a byte to this many.
+const BYTES_PER_STAMP_BYTE: u64 = 63;
+
 /// Decides when a checkpoint is due. As long as the entries make them due, all replicas take checkpoints at the same
 /// indexes, and the checkpoint files can be compared.
 #[derive(Debug)]
@@ -46,6 +51,8 @@ pub(crate) struct Checkpoints {
     store_bytes_min: u64,
     /// The part of `bytes_since` that has taken the store down to `store_bytes_min`. It brings no checkpoint nearer.
     deleting_bytes: u64,
+    /// About what those entries take in the log's files.
+    deleting_file_bytes: u64,
     /// The bytes that the checkpoint under way must get to keep up with the log.
     behind_bytes: u64,
     taking: Option<Index>,
@@ -89,6 +96,7 @@ impl Checkpoints {
             store_bytes_then: store_bytes,
             store_bytes_min: store_bytes,
             deleting_bytes: 0,
+            deleting_file_bytes: 0,
             planned_bytes: 0,
             given_bytes: [0; 2],
             retries: Retries::default(),
@@ -126,21 +134,27 @@ impl Checkpoints {
     /// entry.
     ///
     /// A checkpoint is due when the entries since the last one are as large as the store was then (Ongaro's
-    /// thesis, section 5.1.2). The present size would not do: a store that only grows would stay ahead of its log, and
-    /// get no checkpoint.
+    /// thesis, section 5.1.2). A store that has grown since would stay ahead of its log, and get no checkpoint. But if it
+    /// has shrunk, its present size counts: until the next checkpoint, a start needs the memory of the deleted data.
     ///
     /// Two checkpoints within one delete would remove the history that its undo needs. So entries that take the store to
-    /// a new low do not count. A delete can still cause one checkpoint, while it removes what the store has grown by.
-    pub(crate) fn applied(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) -> bool {
-        self.bytes_since += entry_bytes as u64;
-        self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * entry_bytes as u64);
+    /// a new low do not count. A delete can still cause one checkpoint, which earlier writes have earned.
+    pub(crate) fn applied(
+        &mut self,
+        index: Index,
+        entry_bytes: usize,
+        extra_work: usize,
+        store_bytes: u64,
+    ) -> bool {
+        let work = (entry_bytes + extra_work) as u64;
+        self.bytes_since += work;
+        self.behind_bytes = BEHIND_BYTES_MAX.min(self.behind_bytes + BYTES_PER_LOG_BYTE * work);
         if store_bytes < self.store_bytes_min {
-            // A large value that is rewritten a byte shorter is no delete.
-            self.deleting_bytes +=
-                (DELETE_BYTES_FACTOR * (self.store_bytes_min - store_bytes)).min(entry_bytes as u64);
+            self.exempt_delete(entry_bytes as u64, work, self.store_bytes_min - store_bytes);
             self.store_bytes_min = store_bytes;
         }
-        if self.bytes_since - self.deleting_bytes < self.interval.entry_bytes.max(self.store_bytes_then) {
+        let due_bytes = self.interval.entry_bytes.max(self.store_bytes_then.min(store_bytes));
+        if self.bytes_since - self.deleting_bytes < due_bytes {
             return false;
         }
         // The count restarts even while an earlier checkpoint is being written. Otherwise the index of the
@@ -156,13 +170,24 @@ impl Checkpoints {
         true
     }
 
-    /// Whether the whole segments since the newest checkpoint call for the next one. As in [`applied`](Self::applied),
-    /// a delete alone does not.
-    fn is_log_long(&self, segment_bytes: u64) -> bool {
-        let due_bytes = self.interval.due_file_bytes(self.store_bytes_then, self.file_bytes[1]);
+    fn exempt_delete(&mut self, entry_bytes: u64, work: u64, removed_bytes: u64) {
+        // A large value that is rewritten a byte shorter is no delete.
+        let exempt_max = DELETE_BYTES_FACTOR * removed_bytes;
+        self.deleting_bytes += work.min(exempt_max);
+        let bytes = entry_bytes.min(exempt_max);
+        // Small entries may share their batch, and so its padding.
+        self.deleting_file_bytes += bytes + bytes / BYTES_PER_STAMP_BYTE + (2 * bytes).min(PADDING_BYTES_MAX);
+    }
+
+    /// Whether the whole segments since the newest checkpoint call for the next one, which would have about
+    /// `next_checkpoint_bytes`. As in [`applied`](Self::applied), a delete alone does not.
+    fn is_log_long(&self, segment_bytes: u64, store_bytes: u64, next_checkpoint_bytes: u64) -> bool {
+        let checkpoint_bytes = self.file_bytes[1].min(next_checkpoint_bytes);
+        let due_bytes =
+            self.interval.due_file_bytes(self.store_bytes_then.min(store_bytes), checkpoint_bytes);
         // Deletes count for up to half of the interval. Otherwise a single one could postpone the checkpoint by a whole
         // segment, for which the planned space does not suffice.
-        let exempt_bytes = self.deleting_bytes.saturating_sub(due_bytes / 2);
+        let exempt_bytes = self.deleting_file_bytes.saturating_sub(due_bytes / 2);
         segment_bytes.saturating_sub(exempt_bytes) >= due_bytes
     }
 
@@ -203,8 +228,8 @@ impl Checkpoints {
 
     /// Counts an entry that is applied again after a restart. A checkpoint that is due at this entry is
     /// skipped, because it would delay the start. The size of the log's files makes up for it.
-    pub(super) fn replayed(&mut self, index: Index, entry_bytes: usize, store_bytes: u64) {
-        if self.applied(index, entry_bytes, store_bytes) {
+    pub(super) fn replayed(&mut self, index: Index, entry_bytes: usize, extra_work: usize, store_bytes: u64) {
+        if self.applied(index, entry_bytes, extra_work, store_bytes) {
             self.taking = None;
         }
     }
@@ -302,6 +327,7 @@ impl Checkpoints {
         self.store_bytes_then = store_bytes;
         self.store_bytes_min = store_bytes;
         self.deleting_bytes = 0;
+        self.deleting_file_bytes = 0;
     }
 
     /// Whether this node is neither taking a checkpoint nor loading one from another replica.
@@ -347,8 +373,11 @@ impl Storage {
     ) {
         let applied = replica.applied();
         let segment_bytes = self.reader.bytes_between(self.checkpoints.newest, applied);
-        let is_log_long = self.checkpoints.is_log_long(segment_bytes)
-            || self.is_due_for_full_follower(segment_bytes, replica);
+        let is_log_long = self.checkpoints.is_log_long(
+            segment_bytes,
+            self.store.bytes(),
+            checkpoint::expected_bytes(&self.store),
+        );
         // If damage has cut the older checkpoint off from the log, a new one gives the node two useful ones again.
         let is_older_useless =
             self.checkpoints.previous > 0 && self.reader.first() > self.checkpoints.covered();
@@ -360,15 +389,6 @@ impl Storage {
             self.checkpoints.count_from(self.store.bytes());
         }
         self.begin_checkpoint(applied, replica, identity, effects);
-    }
-
-    /// A follower whose disk is too small can return only by a smaller checkpoint. For such a follower, a store that has
-    /// shrunk waits only for as much log as it has data now.
-    fn is_due_for_full_follower(&self, segment_bytes: u64, replica: &Replica) -> bool {
-        let interval = self.checkpoints.interval;
-        replica.followers().any(|(_, progress)| progress.obstacle == Some(Obstacle::DiskFull))
-            && segment_bytes
-                >= interval.due_file_bytes(self.store.bytes(), checkpoint::expected_bytes(&self.store))
     }
 
     /// Whether the log has filled more in whole segments than the checkpoint under way has written. Lone writes do

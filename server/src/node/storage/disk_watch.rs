@@ -61,6 +61,11 @@ impl DiskWatch {
         self.awaited = Some(asked);
     }
 
+    /// Whether the log has answered all commands.
+    pub(super) fn is_idle(&self) -> bool {
+        self.awaited.is_none()
+    }
+
     /// Records an answer of the log.
     pub(super) fn answered(&mut self, event: &LogEvent) {
         self.silent = Time::ZERO;

@@ -57,6 +57,8 @@ pub(super) struct Storage {
     dropped_before: Index,
     /// The followers for which a checkpoint file is open, because it is being sent to them.
     sending: NodeSet,
+    /// The followers that are receiving a checkpoint, or the entries that were written meanwhile.
+    receivers: NodeSet,
     /// For each follower, the index at which this node last began to read the log's files for it. If the read
     /// fails, the follower may get a checkpoint that contains this entry.
     read_from: BTreeMap<NodeId, Index>,
@@ -93,6 +95,7 @@ impl Storage {
             checkpoint_keeps_up: settings.checkpoint_keeps_up,
             dropped_before: 0,
             sending: NodeSet::default(),
+            receivers: NodeSet::default(),
             read_from: BTreeMap::new(),
             installed: None,
             has_keys: true,
@@ -144,6 +147,14 @@ impl Storage {
     pub(super) fn write_log(&mut self, command: LogCommand, effects: &mut impl Effects) {
         self.disk.asked(&command);
         effects.log(command);
+    }
+
+    /// Tells the log the commit index, if its entries are those of the replica.
+    #[inline]
+    pub(super) fn note_commit(&self, replica: &Replica) {
+        if self.disk.is_idle() {
+            self.reader.note_commit(replica.commit());
+        }
     }
 
     /// Handles an event of the log. Returns the batch that the event reports as durable, if any.
@@ -200,7 +211,7 @@ impl Storage {
         self.checkpoints.follow_members(entry);
         effects.applied(entry);
         let extra_work = self.store.take_extra_work();
-        if self.checkpoints.applied(entry.index, entry.bytes.len() + extra_work, self.store.bytes()) {
+        if self.checkpoints.applied(entry.index, entry.bytes.len(), extra_work, self.store.bytes()) {
             self.begin_checkpoint(entry.index, replica, identity, effects);
         }
         extra_work

@@ -5,8 +5,9 @@
 //! checkpoint is being sent, these entries are kept, up to the same limit. Above the limit they are dropped,
 //! and the follower gets a newer checkpoint.
 //!
-//! Unless an operator has set the limit, an absent follower gets a lower one, which follows the size of the data. So its
-//! return costs at most about twice as much as the start of an empty node.
+//! Unless an operator has set the limit, a follower gets a checkpoint if the entries that it lacks are much larger. So
+//! its return costs at most about twice as much as the start of an empty node. That does not apply once it receives a
+//! checkpoint: with a slow transfer, it would begin one after the other.
 //!
 //! If [space](super::space) is short, no entries are kept for a follower that is disconnected or refuses entries, and at
 //! last none for any follower. Otherwise one follower could keep all clients from writing.
@@ -18,13 +19,27 @@ use super::Storage;
 use crate::log::LogCommand;
 use crate::node::effects::Effects;
 use crate::node::settings::NodeSettings;
-use crate::replica::{Progress, Replica};
+use crate::replica::{Progress, Replica, Time};
 
 /// The log is preferred to a checkpoint until it is this many times as large, as a follower that loads a checkpoint
 /// ends its watches, and loses its own history.
 const LOG_BYTES_PER_CHECKPOINT_BYTE: u64 = 2;
 
+/// A follower that is catching up by a checkpoint may be silent for this long, for example while its machine restarts.
+const INTERRUPTION_MAX: Time = Time::from_secs(5 * 60);
+
 impl Storage {
+    /// Forgets the followers that have caught up by a checkpoint, or have been away for long.
+    pub(super) fn update_receivers(&mut self, now: Time, replica: &Replica) {
+        let is_catching_up = |progress: &Progress| {
+            (progress.transfer.is_some() || progress.durable < self.checkpoints.newest())
+                && progress.heard.is_some_and(|heard| now < heard + INTERRUPTION_MAX)
+        };
+        let receivers = self.receivers.iter();
+        self.receivers =
+            receivers.filter(|node| replica.follower(*node).is_some_and(is_catching_up)).collect();
+    }
+
     /// Drops the entries that all checkpoints contain and every follower holds. Drops further entries if
     /// those that are kept for followers exceed the limit.
     pub(super) fn drop_log(&mut self, replica: &Replica, is_short: bool, effects: &mut impl Effects) {
@@ -58,23 +73,23 @@ impl Storage {
             .filter(|(_, progress)| !is_short || catches_up(progress) && !self.space.is_pressed);
         // A follower whose disk is too small for the entries may have room for a later checkpoint.
         let followers = followers.filter(|(_, progress)| progress.obstacle != Some(Obstacle::DiskFull));
-        let kept_from = |progress: &Progress| match catches_up(progress) {
+        let kept_from = |(node, progress)| match self.receivers.contains(node) {
             true => first_needed(progress, first),
-            false => first_needed(progress, first).max(self.first_kept_for_absent()),
+            false => first_needed(progress, first).max(self.first_worth_sending()),
         };
-        followers.map(|(_, progress)| kept_from(progress)).min().unwrap_or(Index::MAX)
+        followers.map(kept_from).min().unwrap_or(Index::MAX)
     }
 
-    /// An absent follower that lacks an earlier entry than this will catch up by the newest checkpoint. It needs the log
-    /// after that checkpoint either way, so only the log before it is compared.
-    fn first_kept_for_absent(&self) -> Index {
+    /// A follower that lacks an earlier entry than this will catch up by the newest checkpoint. It needs the log after
+    /// that checkpoint either way, so only the entries before it are compared.
+    fn first_worth_sending(&self) -> Index {
         if self.retention_bytes != NodeSettings::LOG_RETENTION_AUTOMATIC {
             return 0;
         }
         let [_, checkpoint_bytes] = self.checkpoints.file_bytes;
         let bytes_max =
             (LOG_BYTES_PER_CHECKPOINT_BYTE * checkpoint_bytes).max(self.checkpoints.interval.entry_bytes);
-        self.reader.first_within(self.checkpoints.newest() + 1, bytes_max)
+        self.reader.first_within_entries(self.checkpoints.newest() + 1, bytes_max)
     }
 }
 

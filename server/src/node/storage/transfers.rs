@@ -232,9 +232,12 @@ impl Storage {
         )))
     }
 
-    /// Logs when a follower has installed the checkpoint that it was sent.
-    pub(crate) fn note_checkpoint_ack(replica: &Replica, from: NodeId, ack: &CheckpointAck) {
+    /// Notes that a follower receives a checkpoint, and logs when it has installed that.
+    pub(crate) fn note_checkpoint_ack(&mut self, replica: &Replica, from: NodeId, ack: &CheckpointAck) {
         let sent = replica.follower(from).and_then(|progress| progress.transfer?.checkpoint);
+        if sent.is_some() {
+            self.receivers.insert(from);
+        }
         if ack.state == CheckpointState::Installed && sent.is_some_and(|sent| sent.index == ack.index) {
             tracing::info!(
                 node = %from,

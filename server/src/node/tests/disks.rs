@@ -483,26 +483,21 @@ fn want_of_threads_or_descriptors_costs_no_checkpoint() {
 }
 
 #[test]
-fn a_store_that_has_shrunk_gets_an_early_checkpoint_only_for_a_follower_whose_disk_is_full() {
+fn after_a_large_delete_few_writes_cause_a_checkpoint_of_the_remaining_data() {
     let value = "v".repeat(1_000_000);
-    for is_full in [false, true] {
-        let mut world = World::with(3, 2, |settings| settings.checkpoint_interval_bytes = 1_000_000).form();
-        // The data doubles between checkpoints, so the last key causes one.
-        for key in 0..16 {
-            world.ask(1, set(&key.to_string(), &value)).receipt();
-            super::files::pass(&mut world);
-        }
-        for key in 0..16 {
-            world.ask(1, write(Mutation::Delete { key: key.to_string().as_bytes() })).receipt();
-        }
-        if is_full {
-            world.event(3, log_is_blocked(io::ErrorKind::StorageFull));
-        }
+    let mut world = World::with(3, 2, |settings| settings.checkpoint_interval_bytes = 1_000_000).form();
+    // The data doubles between checkpoints, so the last key causes one.
+    for key in 0..16 {
+        world.ask(1, set(&key.to_string(), &value)).receipt();
         super::files::pass(&mut world);
-        world.mute(3);
-        let before = checkpoints_on_disk(&mut world, 1);
-        (0..10).for_each(|_| _ = world.ask(1, set("key", &value)).receipt());
-        super::files::pass(&mut world);
-        assert_eq!(checkpoints_on_disk(&mut world, 1) != before, is_full);
     }
+    let before = checkpoints_on_disk(&mut world, 1);
+    for key in 0..16 {
+        world.ask(1, write(Mutation::Delete { key: key.to_string().as_bytes() })).receipt();
+        super::files::pass(&mut world);
+    }
+    assert_eq!(checkpoints_on_disk(&mut world, 1), before, "the delete alone causes none");
+    (0..2).for_each(|_| _ = world.ask(1, set("key", &value)).receipt());
+    super::files::pass(&mut world);
+    assert_ne!(checkpoints_on_disk(&mut world, 1), before);
 }

@@ -24,6 +24,8 @@ mod holds;
 mod overload;
 mod passing_on;
 mod permissions;
+#[cfg(any(feature = "tools", not(feature = "replica-only")))]
+mod point_in_time;
 mod pressure;
 mod ranks;
 mod regions;

@@ -293,13 +293,49 @@ fn the_bound_of_the_log_beats_a_transfer_which_begins_anew_with_a_newer_checkpoi
 
 #[test]
 fn the_log_behind_a_checkpoint_that_is_sent_is_kept_within_the_bound() {
-    assert!(resumes_a_transfer_after(3, 1 << 30));
+    assert!(resumes_a_transfer_after(3, 600 * HEARTBEAT, 1 << 30));
 }
 
 #[test]
-fn by_default_a_transfer_is_resumed_after_a_short_break_and_replaced_after_a_long_one() {
-    assert!(resumes_a_transfer_after(1, NodeSettings::LOG_RETENTION_AUTOMATIC));
-    assert!(!resumes_a_transfer_after(6, NodeSettings::LOG_RETENTION_AUTOMATIC));
+fn by_default_a_transfer_is_resumed_after_a_break_that_is_short_or_has_few_writes() {
+    let resumes = |checkpoints, seconds| {
+        resumes_a_transfer_after(
+            checkpoints,
+            Duration::from_secs(seconds),
+            NodeSettings::LOG_RETENTION_AUTOMATIC,
+        )
+    };
+    assert_eq!([resumes(6, 1), resumes(1, 600), resumes(6, 600)], [true, true, false]);
+}
+
+/// Whether node 3 needs a checkpoint after it has missed so many single writes of this size. The store has 100 kB.
+fn needs_checkpoint_after(writes: usize, value_bytes: usize, is_connected: bool) -> bool {
+    let mut world = retaining(NodeSettings::LOG_RETENTION_AUTOMATIC);
+    world.ask(1, set("large", &"v".repeat(100_000)));
+    write_checkpoints(&mut world, 1);
+    if is_connected {
+        world.mute(3)
+    } else {
+        world.isolate(3)
+    }
+    for _ in 0..writes {
+        world.ask(1, set("key", &"v".repeat(value_bytes)));
+        for header in std::mem::take(&mut world.machine(1).checkpoints) {
+            take_checkpoint(&mut world, 1, &header);
+        }
+    }
+    write_checkpoints_with(&mut world, 2, &"v".repeat(20_000));
+    world.advance(HEARTBEAT);
+    world.settle();
+    log_first(&mut world) > last(&mut world, 3) + 1
+}
+
+#[test]
+fn by_default_a_follower_catches_up_by_the_cheaper_way_whether_it_is_connected_or_not() {
+    for is_connected in [false, true] {
+        assert!(!needs_checkpoint_after(600, 1, is_connected), "small entries in large files");
+        assert!(needs_checkpoint_after(50, 20_000, is_connected));
+    }
 }
 
 #[test]
@@ -316,7 +352,7 @@ fn by_default_a_connected_follower_keeps_its_log_while_writes_overtake_its_trans
 }
 
 /// Whether a follower catches up by the checkpoint that it was receiving before it missed so many more.
-fn resumes_a_transfer_after(checkpoints: usize, retention_bytes: u64) -> bool {
+fn resumes_a_transfer_after(checkpoints: usize, absence: Duration, retention_bytes: u64) -> bool {
     let mut world = with_a_large_checkpoint();
     world.machine(1).node.base.storage.retention_bytes = retention_bytes;
     receive_some(&mut world);
@@ -324,8 +360,10 @@ fn resumes_a_transfer_after(checkpoints: usize, retention_bytes: u64) -> bool {
     let index = answer.status().followers[1].checkpoint.unwrap().index;
     world.isolate(3);
     write_checkpoints_with(&mut world, checkpoints, &"v".repeat(100_000));
-    world.advance(HEARTBEAT);
-    world.settle();
+    for time in [absence, HEARTBEAT] {
+        world.advance(time);
+        world.settle();
+    }
     let is_kept = log_first(&mut world) <= index + 1;
     catch_up(&mut world);
     assert_eq!(world.files(3, "checkpoint").first().and_then(|file| index_of(file)) == Some(index), is_kept);
@@ -389,7 +427,7 @@ fn a_checkpoint_of_its_own_is_given_up_when_one_is_loaded() {
     };
     let node = &mut world.machine(3).node;
     node.base.storage.checkpoints = storage::Checkpoints::new(1, 0, 0);
-    assert!(node.base.storage.checkpoints.applied(header.index, 1, 0));
+    assert!(node.base.storage.checkpoints.applied(header.index, 1, 0, 0));
     node.base.storage.store.begin_snapshot();
     catch_up(&mut world);
     assert!(

@@ -96,10 +96,12 @@ pub(in crate::offline) struct Stream<'a> {
 impl<'a> Stream<'a> {
     pub(in crate::offline) fn begin(out: &'a mut dyn Write, unix_seconds: u64) -> Result<Self, OfflineError> {
         let mut stream = Self { archive: Builder::new(out), unix_seconds, has_data: false };
-        for part in [CHECKPOINT, LOG] {
-            stream.append(EntryType::Directory, part.as_ref(), 0, &mut io::empty())?;
-        }
+        [CHECKPOINT, LOG].into_iter().try_for_each(|part| stream.put_directory(part))?;
         Ok(stream)
+    }
+
+    pub(in crate::offline) fn put_directory(&mut self, name: &str) -> Result<(), OfflineError> {
+        self.append(EntryType::Directory, name.as_ref(), 0, &mut io::empty())
     }
 
     fn append(

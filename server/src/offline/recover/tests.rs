@@ -18,7 +18,7 @@ use crate::directory::{
 use crate::disk::{Call, Hook, RealDisk};
 use crate::log::inspect::{LogBatchKind, LogItem};
 use crate::log::{Log, LogSettings};
-use crate::offline::{backup, check, check_and_judge};
+use crate::offline::{Judgement, backup, check, check_and_judge};
 
 fn node(id: u8) -> NodeId {
     NodeId::try_from(id).unwrap()
@@ -293,8 +293,8 @@ fn a_directory_and_its_backup_and_its_recovery_have_the_same_doubt() {
         let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
         change(&data);
         backup(&RealDisk, &data, &copy).unwrap();
-        assert_eq!(check_and_judge(&RealDisk, &data).unwrap().1, doubt);
-        let (checked, judged) = check_and_judge(&RealDisk, &copy).unwrap();
+        assert_eq!(check_and_judge(&RealDisk, &data, 0).unwrap().doubt, doubt);
+        let Judgement { checked, doubt: judged, .. } = check_and_judge(&RealDisk, &copy, 0).unwrap();
         assert!(checked.findings.is_empty(), "{doubt:?}: {:?}", checked.findings);
         assert_eq!(judged, doubt);
         let found = find(&directory).unwrap();

@@ -60,6 +60,7 @@ async fn wait_for_log_commands<S: Scenario>(host: Host) {
             () if !life.threads.log_commands.is_empty() => Some(0),
             () if life.process.log.is_blocked() => Some(100 * MILLISECOND),
             () if life.process.log.needs_mark() => Some(10 * MILLISECOND),
+            () if life.process.log.awaits_commit() => Some(1000 * MILLISECOND),
             () => None,
         };
         (patience, life.threads.submitted.listen())
@@ -76,8 +77,9 @@ impl<S: Scenario> World<S> {
         let held = self.life(host).held_commands;
         S::notice(self, host, Notice::LogTakes { held });
         let life = self.life(host);
-        if life.threads.log_commands.is_empty() && life.process.log.needs_mark() {
-            life.process.log.request_durable_mark();
+        let log = &mut life.process.log;
+        if life.threads.log_commands.is_empty() && (log.needs_mark() || log.awaits_commit()) {
+            log.request_durable_mark();
         }
         let mut bytes = 0;
         for (at, command) in life.threads.log_commands.drain(..) {

@@ -13,7 +13,7 @@ fn checkpoints_are_due_at_indexes_that_do_not_depend_on_how_fast_they_are_writte
     let due = |slow: bool| {
         let mut checkpoints = Checkpoints::new(100, 0, 0);
         let taken = (1..=100).filter(|index| {
-            let begins = checkpoints.applied(*index, 10, 0);
+            let begins = checkpoints.applied(*index, 10, 0, 0);
             if begins && !slow {
                 checkpoints.written(*index, 0);
             } else if slow && index % 25 == 0 && checkpoints.is_taking() {
@@ -32,7 +32,7 @@ fn large_files_make_a_checkpoint_due_and_after_failures_it_stays_due_with_growin
     let mut checkpoints = Checkpoints::new(256 << 20, 0, 0);
     let due = (1..=100).filter(|second| {
         let (now, freeable) = (Time::from_secs(*second), if *second == 10 { 1 << 30 } else { 1 << 29 });
-        let is_due = checkpoints.begin_if_due(now, 1, checkpoints.is_log_long(freeable));
+        let is_due = checkpoints.begin_if_due(now, 1, checkpoints.is_log_long(freeable, 0, 0));
         if is_due {
             checkpoints.failed();
             checkpoints.retries.failed(now, String::new());
@@ -48,7 +48,7 @@ fn the_files_between_two_checkpoints_follow_the_data_unless_a_longer_interval_is
     for [set, data, due] in [[0, 0, 128], [0, 900, 900], [256, 100, 1024], [256, 900, 3600], [8, 32, 128]] {
         let mut checkpoints = Checkpoints::new(set << 20, 1, data << 20);
         checkpoints.found(0, |_| data << 20);
-        assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(due));
+        assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20, u64::MAX, u64::MAX)), Some(due));
     }
 }
 
@@ -56,7 +56,7 @@ fn the_files_between_two_checkpoints_follow_the_data_unless_a_longer_interval_is
 fn an_early_checkpoint_does_not_move_the_regular_ones() {
     let mut checkpoints = Checkpoints::new(100, 0, 0);
     let due = (1..=30).filter(|index| {
-        let is_due = checkpoints.applied(*index, 10, 0);
+        let is_due = checkpoints.applied(*index, 10, 0, 0);
         if is_due || *index == 15 && checkpoints.begin_early(*index) {
             assert!(!checkpoints.begin_early(*index), "one is under way");
             checkpoints.written(*index, 0);
@@ -115,30 +115,54 @@ fn a_delete_causes_at_most_one_checkpoint_even_if_its_entries_are_larger_than_it
 }
 
 #[test]
-fn a_delete_counts_for_at_most_half_of_the_files_that_call_for_a_checkpoint() {
-    let mut checkpoints = Checkpoints::new(0, 1, 900 << 20);
-    checkpoints.found(0, |_| 900 << 20);
-    assert!(!checkpoints.applied(2, 800 << 20, 0));
-    assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20)), Some(800 + 900 / 2));
+fn after_a_large_delete_the_interval_follows_the_data_that_remains() {
+    let after_delete = |interval_mib: u64| {
+        let mut checkpoints = Checkpoints::new(interval_mib << 20, 1, 600 << 20);
+        checkpoints.found(0, |_| 600 << 20);
+        assert!(!checkpoints.applied(2, 1000, 600 << 15, 1 << 20));
+        checkpoints
+    };
+    let mut checkpoints = after_delete(0);
+    assert_eq!((1..5000).find(|mib| checkpoints.is_log_long(mib << 20, 1 << 20, 1 << 20)), Some(128));
+    assert_eq!((1..5000).find(|mib| checkpoints.applied(2 + mib, 1 << 20, 0, 1 << 20)), Some(256));
+    let mut checkpoints = after_delete(1);
+    assert_eq!((1..5000).find(|mib| checkpoints.applied(2 + mib, 1 << 20, 0, 1 << 20)), Some(1));
+}
+
+#[test]
+fn a_delete_of_any_size_counts_for_half_of_the_interval_with_the_padding_of_its_batches() {
+    const BATCHES: u64 = 1_000_000;
+    // A batch deletes 1,000 keys, and is followed by a mark.
+    for key_bytes in [4, 9, 1000] {
+        let (entry_bytes, removed_bytes) = (1000 * (key_bytes + 2), 1000 * (key_bytes + 1));
+        let file_bytes = BATCHES * (u64::next_multiple_of(entry_bytes * 512 / 504 + 64, 4096) + 4096);
+        let mut checkpoints = Checkpoints::new(0, 1, BATCHES * removed_bytes);
+        checkpoints.found(0, |_| BATCHES * removed_bytes);
+        for left in (0..BATCHES).rev() {
+            assert!(!checkpoints.applied(2, entry_bytes as usize, 0, left * removed_bytes));
+        }
+        assert!(!checkpoints.is_log_long(file_bytes + (63 << 20), 0, 0), "keys of {key_bytes} bytes");
+        assert!(checkpoints.is_log_long(file_bytes + BATCHES * 4096 + (64 << 20), 0, 0));
+    }
 }
 
 #[test]
 fn writes_that_only_replace_data_count_although_some_shrink_the_store() {
     assert_eq!(due_at(250, |index| 250 - 8 * (index % 2)), [26, 52, 78], "sets and deletes alternate");
-    assert_eq!(due_at(250, |index| 250 - index), [32, 60, 84], "each write is a byte shorter");
+    assert_eq!(due_at(250, |index| 250 - index), [28, 53, 75, 95], "each write is a byte shorter");
 }
 
 #[test]
 fn a_node_that_starts_from_a_checkpoint_takes_the_next_ones_at_the_same_indexes_as_the_others() {
     let mut checkpoints = Checkpoints::new(100, 20, 200);
-    assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 10 * index)), Some(40));
+    assert_eq!((21..=100).find(|index| checkpoints.applied(*index, 10, 0, 10 * index)), Some(40));
 }
 
 /// The indexes at which checkpoints are due among 100 entries of 10 bytes.
 fn due_at(first_store_bytes: u64, store_bytes: fn(Index) -> u64) -> Vec<Index> {
     let mut checkpoints = Checkpoints::new(100, 0, first_store_bytes);
     let due = (1..=100).filter(|index| {
-        let is_due = checkpoints.applied(*index, 10, store_bytes(*index));
+        let is_due = checkpoints.applied(*index, 10, 0, store_bytes(*index));
         if is_due {
             checkpoints.written(*index, 0);
         }
@@ -160,7 +184,7 @@ fn the_log_is_kept_from_the_older_of_two_checkpoints() {
 fn only_a_large_delete_postpones_the_checkpoint_that_two_segments_call_for() {
     for (deleted_bytes, is_due) in [(100, true), (100 << 20, false)] {
         let mut checkpoints = Checkpoints::new(0, 0, 100 << 20);
-        assert!(!checkpoints.applied(1, deleted_bytes as usize, (100 << 20) - deleted_bytes));
-        assert_eq!(checkpoints.is_log_long(128 << 20), is_due);
+        assert!(!checkpoints.applied(1, deleted_bytes as usize, 0, (100 << 20) - deleted_bytes));
+        assert_eq!(checkpoints.is_log_long(128 << 20, 0, 0), is_due);
     }
 }

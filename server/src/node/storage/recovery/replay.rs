@@ -116,8 +116,8 @@ impl Replay {
             let applied = self.store.replay(&decoded);
             self.checksum.add(&entry, &applied, &self.store);
             self.checkpoints.follow_members(&entry);
-            let work = entry.bytes.len() + self.store.take_extra_work();
-            self.checkpoints.replayed(entry.index, work, self.store.bytes());
+            let extra_work = self.store.take_extra_work();
+            self.checkpoints.replayed(entry.index, entry.bytes.len(), extra_work, self.store.bytes());
             self.applied = entry.index;
         }
     }

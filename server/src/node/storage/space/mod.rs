@@ -143,6 +143,7 @@ impl Storage {
         if has_leftover || !may_keep_spares && budget.spares > 0 {
             effects.log(LogCommand::DropBefore(self.dropped_before));
         }
+        self.update_receivers(now, replica);
         self.drop_log(replica, is_short || self.disk.is_full(), effects);
         // Each step waits for the space that the one before frees.
         let is_dropping = self.reader.bytes_below(self.dropped_before) > 0;

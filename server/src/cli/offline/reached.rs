@@ -1,0 +1,63 @@
+//! Says which state `export` and `restore` have reached, and how exactly its time is known.
+
+use quorate_protocol::Index;
+
+use super::input::Input;
+use crate::offline::point_in_time::{Before, Later, StateTime};
+use crate::offline::{Manifest, OfflineError, display_time, last_before};
+
+/// The state after an entry of a backup.
+pub(in crate::cli) struct Reached {
+    pub(in crate::cli) last: Index,
+    /// The last entry of the state that is known to have been committed.
+    pub(in crate::cli) committed: Index,
+    /// The time of the state, as a sentence.
+    pub(in crate::cli) time: String,
+}
+
+impl Reached {
+    /// The state before the entry `before`, or else the newest. The user has asked for the moment `wanted`.
+    pub(super) fn find(
+        input: &Input,
+        before: Option<Index>,
+        wanted: Option<Before>,
+    ) -> Result<Self, OfflineError> {
+        let manifest = Manifest::load(&*input.disk, &input.path)?;
+        let later = Later::list(&*input.disk, &input.path, &manifest)?;
+        let committed = later.as_ref().map_or(manifest.committed, |later| later.progress.last);
+        let newest = manifest.last.max(committed);
+        let last =
+            before.map_or(Ok(newest), |before| last_before(before, manifest.checkpoint_index(), newest))?;
+        let time = match later.map(|later| later.state_time(last)) {
+            Some(StateTime { complete_at: Some(complete_at), written_by }) => {
+                describe(complete_at, written_by, wanted)
+            }
+            _ if last >= manifest.committed => {
+                format!(
+                    "the state of about {}, when the backup was begun",
+                    display_time(manifest.unix_seconds)
+                )
+            }
+            _ => format!("a state from before the backup of {}", display_time(manifest.unix_seconds)),
+        };
+        Ok(Self { last, committed: committed.min(last), time })
+    }
+}
+
+/// The state has all writes up to the time `complete_at`, and none after `written_by`.
+fn describe(complete_at: u64, written_by: u64, wanted: Option<Before>) -> String {
+    let (reached, latest) = match wanted {
+        Some(Before::Time(time)) => (complete_at.min(time), time),
+        _ => (complete_at, written_by),
+    };
+    let time = display_time(reached);
+    match (latest.saturating_sub(reached), wanted) {
+        (0, _) => format!("exactly the state of {time}"),
+        (seconds, Some(Before::Time(_))) => {
+            format!(
+                "the state of {time} or later: writes of the last {seconds} s before your time may be missing"
+            )
+        }
+        (seconds, _) => format!("the state of {time}, or of up to {seconds} s later"),
+    }
+}

@@ -1,0 +1,396 @@
+//! The files with the later entries of a backup.
+//!
+//! ```text
+//! later/progress                                  how far the entries reach; replaced after each pass
+//! later/<first>-<last>-<since>-<until>.entries    the entries that the node committed between two times
+//! ```
+//!
+//! `progress` is a [small file](crate::directory::small_file) with the magic number "QRMPROGR" and version 1. Its
+//! payload is [`Progress`], encoded with postcard. It is written before the first file of entries, and again after
+//! each, so it reveals a missing last file.
+//!
+//! A file of entries begins like a small file, with "QRMLATER" and version 1. That payload is the [`EntryFile`], and the
+//! incarnation of the backup's source. The entries follow as they are in the log, each with its own checksum.
+
+use std::io::ErrorKind;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use quorate_protocol::entry::{self, Entry};
+use quorate_protocol::{Incarnation, Index, parse};
+use serde::{Deserialize, Serialize};
+
+use crate::directory::small_file::{SmallFile, replace_file};
+use crate::directory::{DirectoryError, failed};
+use crate::disk::Disk;
+use crate::log::BATCH_BYTES_MAX;
+use crate::offline::text::{named_time, time_name};
+use crate::offline::{Manifest, OfflineError};
+
+pub(in crate::offline) const LATER: &str = "later";
+
+/// A file is finished once it has this many bytes of entries.
+pub(super) const FILE_BYTES: usize = 8 << 20;
+
+/// The last entry may take a file beyond [`FILE_BYTES`].
+const FILE_BYTES_MAX: usize = FILE_BYTES + BATCH_BYTES_MAX;
+
+const PROGRESS: SmallFile = SmallFile {
+    magic: *b"QRMPROGR",
+    version: 1,
+    payload_bytes_max: 64,
+    name: "progress",
+    temporary: "progress.tmp",
+    not_one: "it does not begin with the magic number of the file 'progress'",
+};
+
+/// Only the header of a file of entries has this format. The name is the extension.
+const ENTRIES: SmallFile = SmallFile {
+    magic: *b"QRMLATER",
+    version: 1,
+    payload_bytes_max: 80,
+    name: ".entries",
+    temporary: "entries.tmp",
+    not_one: "its header is damaged, or belongs to another file",
+};
+
+/// How far the later entries reach. Times are seconds since 1970, by the clock of the node's machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The earliest time that can be restored. The backup itself has no later write.
+    pub(crate) begins_at: u64,
+    /// The end of the last pass, which is the latest time that can be restored.
+    pub(crate) ends_at: u64,
+    /// The files have all entries that the node had at this time.
+    pub(crate) complete_at: u64,
+    /// The last entry in the files, or the manifest's `committed` if there is no file.
+    pub(crate) last: Index,
+    /// Whether the backup was made to end a gap.
+    pub(crate) is_extra: bool,
+}
+
+/// What the name of a file of entries says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+pub(crate) struct EntryFile {
+    pub(crate) first: Index,
+    pub(crate) last: Index,
+    /// The node had none of the entries before this time.
+    pub(crate) since: u64,
+    /// The node had all of them by this time.
+    pub(crate) until: u64,
+}
+
+impl EntryFile {
+    fn name(&self) -> String {
+        let Self { first, last, since, until } = *self;
+        format!("{first:020}-{last:020}-{}-{}{}", time_name(since), time_name(until), ENTRIES.name)
+    }
+
+    fn from_name(name: &str) -> Option<Self> {
+        let (first, last) = (name.get(..20)?.parse().ok()?, name.get(21..41)?.parse().ok()?);
+        let (since, until) = (named_time(name.get(42..60)?)?, named_time(name.get(61..79)?)?);
+        Some(Self { first, last, since, until })
+            .filter(|file| 0 < first && first <= last && last < Index::MAX && file.name() == name)
+    }
+
+    fn header(&self, source: Incarnation) -> Vec<u8> {
+        ENTRIES.encode(&postcard::to_stdvec(&(self, source)).expect("numbers serialise"))
+    }
+}
+
+/// Whether this name in the directory `later` is one of Quorate's.
+pub(in crate::offline) fn is_later_file(name: &str) -> bool {
+    [PROGRESS.name, PROGRESS.temporary, ENTRIES.temporary].contains(&name)
+        || EntryFile::from_name(name).is_some()
+}
+
+/// Whether a backup has later entries, even if its other files are damaged.
+pub(crate) fn has_later_entries(disk: &dyn Disk, backup: &Path) -> bool {
+    disk.list(&backup.join(LATER)).is_ok_and(|names| names.iter().any(|name| is_later_file(name)))
+}
+
+/// A file that is damaged or missing.
+#[derive(Clone, Debug)]
+pub(crate) struct Problem {
+    pub(crate) path: PathBuf,
+    pub(crate) what: String,
+    /// The first entry that cannot be restored because of it.
+    pub(crate) first_lost: Index,
+}
+
+impl Problem {
+    pub(crate) fn advice(&self) -> String {
+        let first_lost = self.first_lost;
+        format!(
+            "use another copy or the backups of another node, or go no further than --before {first_lost}"
+        )
+    }
+}
+
+impl From<Problem> for OfflineError {
+    fn from(problem: Problem) -> Self {
+        Self::Damaged(format!("{}: {}; {}", problem.path.display(), problem.what, problem.advice()))
+    }
+}
+
+/// When the data was as it is after a certain entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct StateTime {
+    /// The state has every write that the node had at this time. `None` if that is unknown.
+    pub(crate) complete_at: Option<u64>,
+    /// The state has no write that the node got after this time.
+    pub(crate) written_by: u64,
+}
+
+/// The later entries of one backup, as far as the names of the files and `progress` show them.
+#[derive(Debug)]
+pub(crate) struct Later {
+    pub(super) directory: PathBuf,
+    source: Incarnation,
+    /// The entry that the first file continues.
+    pub(super) base: Index,
+    pub(crate) progress: Progress,
+    /// Why the file `progress` cannot be read. `progress` is then guessed from the names.
+    progress_problem: Option<String>,
+    pub(super) files: Vec<EntryFile>,
+}
+
+impl Later {
+    /// Later entries that have no file yet. The backup has no write after the time `now`.
+    pub(super) fn new(backup: &Path, manifest: &Manifest, now: u64) -> Self {
+        let progress = Progress {
+            begins_at: now,
+            ends_at: now,
+            complete_at: manifest.unix_seconds,
+            last: manifest.committed,
+            is_extra: false,
+        };
+        Self {
+            directory: backup.join(LATER),
+            source: manifest.source.incarnation,
+            base: manifest.committed,
+            progress,
+            progress_problem: None,
+            files: Vec::new(),
+        }
+    }
+
+    /// Lists the later entries of a backup, if it has any. They may be growing meanwhile.
+    pub(crate) fn list(
+        disk: &dyn Disk,
+        backup: &Path,
+        manifest: &Manifest,
+    ) -> Result<Option<Self>, OfflineError> {
+        let mut later = Self::new(backup, manifest, 0);
+        // This comes first, so that the listing has all the files that it counts.
+        let progress = load_progress(disk, &later.directory);
+        let names = match disk.list(&later.directory) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            names => names.map_err(failed("list", &later.directory))?,
+        };
+        later.files = names.iter().filter_map(|name| EntryFile::from_name(name)).collect();
+        match progress {
+            Ok(progress) => later.progress = progress,
+            Err(error) if is_missing(&error) && later.files.is_empty() => return Ok(None),
+            Err(error @ DirectoryError::NewerVersion { .. }) => return Err(error.into()),
+            Err(error) => {
+                later.progress.begins_at = later.files.first().map_or(0, |file| file.until);
+                later.progress_problem = Some(describe_unreadable(error));
+            }
+        }
+        // A kill may have come between a file and the `progress` that counts it.
+        if let Some(&newest) = later.files.last().filter(|file| file.last > later.progress.last) {
+            later.progress.last = newest.last;
+            later.progress.ends_at = newest.until;
+        }
+        Ok(Some(later))
+    }
+
+    /// The files in the order of their entries, and between them those that are missing.
+    fn parts(&self) -> Vec<Result<EntryFile, Problem>> {
+        let missing = |first_lost, last_lost| {
+            let path = self.directory.join(format!("{first_lost:020}-*{}", ENTRIES.name));
+            Err(Problem {
+                path,
+                what: format!("entries {first_lost} to {last_lost} are missing"),
+                first_lost,
+            })
+        };
+        let (mut parts, mut next) = (Vec::new(), self.base + 1);
+        for file in &self.files {
+            if file.first > next {
+                parts.push(missing(next, file.first - 1));
+            }
+            parts.push(Ok(*file));
+            next = next.max(file.last + 1);
+        }
+        if self.progress.last >= next {
+            parts.push(missing(next, self.progress.last));
+        }
+        if let Some(what) = self.progress_problem.clone() {
+            parts.push(Err(Problem { path: self.directory.join(PROGRESS.name), what, first_lost: next }));
+        }
+        parts
+    }
+
+    /// The first problem that shows without reading any entry.
+    pub(crate) fn first_missing(&self) -> Option<Problem> {
+        self.parts().into_iter().find_map(Result::err)
+    }
+
+    /// Passes on the entries in a range, and a problem in the place of those that cannot be read.
+    pub(crate) fn read<E>(
+        &self,
+        disk: &dyn Disk,
+        range: RangeInclusive<Index>,
+        mut on_item: impl FnMut(Result<(&EntryFile, Entry<'_>), Problem>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (mut next, end) = ((self.base + 1).max(*range.start()), *range.end());
+        for part in self.parts() {
+            match part {
+                Err(problem) if problem.first_lost <= end => on_item(Err(problem))?,
+                Ok(file) if file.first.max(next) <= file.last.min(end) => {
+                    self.read_file(disk, &file, next..=file.last.min(end), &mut on_item)?;
+                    next = file.last + 1;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn read_file<E>(
+        &self,
+        disk: &dyn Disk,
+        file: &EntryFile,
+        range: RangeInclusive<Index>,
+        on_item: &mut impl FnMut(Result<(&EntryFile, Entry<'_>), Problem>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let problem = |index: Index, what: String| {
+            Err(Problem { path: self.path(file), what, first_lost: index.max(*range.start()) })
+        };
+        let bytes = match self.entry_bytes(disk, file) {
+            Ok(bytes) => bytes,
+            Err(what) => return on_item(problem(file.first, what)),
+        };
+        let mut entries = entry::iterate(&bytes);
+        for index in file.first..=*range.end() {
+            match entries.next() {
+                Some(Ok(entry)) if entry.index != index => {
+                    return on_item(problem(
+                        index,
+                        format!("entry {} is where {index} should be", entry.index),
+                    ));
+                }
+                Some(Ok(entry)) if range.contains(&index) => on_item(Ok((file, entry)))?,
+                Some(Ok(_)) => {}
+                Some(Err(error)) => {
+                    return on_item(problem(index, format!("entry {index} is damaged ({error})")));
+                }
+                None => return on_item(problem(index, format!("it ends before entry {index}"))),
+            }
+        }
+        Ok(())
+    }
+
+    /// The content of a file after its header. Only the header is checked.
+    pub(super) fn entry_bytes(&self, disk: &dyn Disk, file: &EntryFile) -> Result<Vec<u8>, String> {
+        let bytes = disk.open_read(&self.path(file)).and_then(|opened| opened.read_all(FILE_BYTES_MAX));
+        let mut bytes = bytes.map_err(|error| format!("cannot read it: {error}"))?;
+        let header = file.header(self.source);
+        if !bytes.starts_with(&header) {
+            return Err(ENTRIES.not_one.into());
+        }
+        bytes.drain(..header.len());
+        Ok(bytes)
+    }
+
+    pub(super) fn path(&self, file: &EntryFile) -> PathBuf {
+        self.directory.join(file.name())
+    }
+
+    /// The paths of the files of entries, relative to the backup.
+    pub(in crate::offline) fn relative_paths(&self) -> impl Iterator<Item = PathBuf> {
+        self.files.iter().map(|file| Path::new(LATER).join(file.name()))
+    }
+
+    /// The relative path and the bytes of `progress` as it was when the files were listed, unless it was unreadable.
+    pub(in crate::offline) fn listed_progress(&self) -> Option<(PathBuf, Vec<u8>)> {
+        let bytes = PROGRESS.encode(&self.progress_payload());
+        self.progress_problem.is_none().then(|| (Path::new(LATER).join(PROGRESS.name), bytes))
+    }
+
+    /// The first entry that the node may have got after this time, which must be within the progress.
+    pub(super) fn first_entry_after(&self, time: u64) -> Result<Index, Problem> {
+        let mut next = self.base + 1;
+        for part in self.parts() {
+            match part {
+                Ok(file) if file.until > time => break,
+                Ok(file) => next = next.max(file.last + 1),
+                Err(problem) => return Err(problem),
+            }
+        }
+        Ok(next)
+    }
+
+    /// When the data was as it is after the entry `last`.
+    pub(crate) fn state_time(&self, last: Index) -> StateTime {
+        let file_with =
+            |index: Index| self.files.iter().find(|file| (file.first..=file.last).contains(&index));
+        let at_end = (last >= self.progress.last).then_some(self.progress.complete_at);
+        StateTime {
+            complete_at: file_with(last + 1).map(|next| next.since).or(at_end),
+            written_by: file_with(last).map_or(self.progress.begins_at, |file| file.until),
+        }
+    }
+
+    /// Durably adds a file. [`store_progress`](Self::store_progress) must have been called before.
+    pub(super) fn add_file(
+        &mut self,
+        disk: &dyn Disk,
+        file: EntryFile,
+        entries: &[u8],
+    ) -> Result<(), OfflineError> {
+        let bytes = [&file.header(self.source), entries].concat();
+        replace_file(disk, &self.directory, [ENTRIES.temporary, &file.name()], &bytes).inspect_err(|_| {
+            // On a full disk, something else may need the space more.
+            let _ = disk.remove(&self.directory.join(ENTRIES.temporary));
+        })?;
+        self.files.push(file);
+        self.progress.last = file.last;
+        Ok(())
+    }
+
+    pub(super) fn store_progress(&self, disk: &dyn Disk) -> Result<(), OfflineError> {
+        Ok(PROGRESS.store(disk, &self.directory, &self.progress_payload())?)
+    }
+
+    fn progress_payload(&self) -> Vec<u8> {
+        postcard::to_stdvec(&self.progress).expect("numbers serialise")
+    }
+}
+
+/// Reads the file `progress` in a directory `later`.
+pub(in crate::offline) fn load_progress(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<Progress, DirectoryError> {
+    let malformed =
+        |_| DirectoryError::Damaged { path: directory.join(PROGRESS.name), why: "its content is malformed" };
+    parse(&PROGRESS.load(disk, directory)?).map_err(malformed)
+}
+
+fn is_missing(error: &DirectoryError) -> bool {
+    matches!(error, DirectoryError::Io { source, .. } if source.kind() == ErrorKind::NotFound)
+}
+
+fn describe_unreadable(error: DirectoryError) -> String {
+    let why = match error {
+        _ if is_missing(&error) => "it is missing".into(),
+        DirectoryError::Damaged { why, .. } => why.into(),
+        other => other.to_string(),
+    };
+    format!("{why}, so it is unknown whether the last files are missing")
+}
