@@ -234,7 +234,7 @@ pub(super) fn describe_manifest(manifest: &Manifest) -> String {
 
 pub(super) fn describe_restored(data: &str, restored: &Restored, reached: &Reached) -> String {
     let Restored { manifest, checkpoint, identity } = restored;
-    let &Reached { last, committed, ref time } = reached;
+    let &Reached { last, committed, may_vary, ref time } = reached;
     let mut text = format!("restored {data}\n");
     let (m, n) = (identity.quorums.replicas(), identity.quorums.quorum());
     line(
@@ -273,8 +273,7 @@ pub(super) fn describe_restored(data: &str, restored: &Restored, reached: &Reach
         "origin",
         format_args!("BLAKE3 {}, the same for every node of the cluster", hex(&checkpoint.hash)),
     );
-    // A time such as "2h ago", or the end of growing later entries, would be another entry on the next node.
-    let limit = if last == manifest.last { String::new() } else { format!(" with --before {}", last + 1) };
+    let limit = if may_vary { format!(" with --before {}", last + 1) } else { String::new() };
     let rest = if m > 1 {
         format!(
             "restore every other node from the same backup{limit}, then start all of them with the same settings"

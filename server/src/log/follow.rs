@@ -9,12 +9,12 @@ use bytes::{Buf, BytesMut};
 use quorate_protocol::Index;
 
 use super::copy::TAIL_READS_MAX;
-use super::format::{BatchKind, SegmentHeader};
+use super::format::{BATCH_HEADER_BYTES, BatchHeader, BatchKind, SegmentHeader};
 use super::scan::{Scan, damage_error, open_shared, read_header};
 use super::segment::Tail;
 use super::survey::bytes_through;
 use super::{LogError, segment_first, segment_name};
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 
 /// Hands out the entries that a log records as committed, each once and in order.
 pub(crate) struct CommittedReader {
@@ -26,6 +26,8 @@ pub(crate) struct CommittedReader {
     /// Whether the log has another entry than `expected_entry`, as far as it was read.
     differs: bool,
     position: Option<Position>,
+    /// The offset of the last batch that was read from the position's segment.
+    last_batch_offset: Option<u64>,
     /// The entries between `after` and the position. A later batch commits or truncates them.
     pending_entries: BytesMut,
 }
@@ -47,6 +49,7 @@ impl CommittedReader {
             expected_entry: entry,
             differs: false,
             position: None,
+            last_batch_offset: None,
             pending_entries: BytesMut::new(),
         }
     }
@@ -92,13 +95,16 @@ impl CommittedReader {
     }
 
     /// Opens a segment at the first batch that was not read yet.
-    fn open(&self, disk: &dyn Disk, path: &Path) -> Result<(Scan, SegmentHeader), LogError> {
+    fn open(&mut self, disk: &dyn Disk, path: &Path) -> Result<(Scan, SegmentHeader), LogError> {
         let file = open_shared(disk, path)?;
         let header = read_header(&*file, path)?;
         let mut scan = Scan::new(header.first - 1);
-        scan.begin_segment(file, path.to_owned(), header)?;
+        scan.begin_segment(file.clone(), path.to_owned(), header)?;
         match self.position {
-            Some(Position { segment, tail, last }) if segment == header => scan.resume(tail, last)?,
+            Some(Position { segment, tail, last }) if segment == header => {
+                self.check_last_batch(&*file, path, tail)?;
+                return scan.resume(tail, last).map(|()| (scan, header));
+            }
             Some(Position { tail, last, .. }) if header.chain == tail.chain && header.first == last + 1 => {}
             Some(_) => return Err(damage_error(path, 0, "it does not continue the previous segment".into())),
             None if header.first <= self.after + 1 => {}
@@ -108,7 +114,19 @@ impl CommittedReader {
                 return Err(LogError::Missing { file: path.with_file_name(""), what });
             }
         }
+        self.last_batch_offset = None;
         Ok((scan, header))
+    }
+
+    /// In a segment that was rolled back, the position would look like the end of an idle log.
+    fn check_last_batch(&self, file: &dyn DiskFile, path: &Path, tail: Tail) -> Result<(), LogError> {
+        let Some(offset) = self.last_batch_offset else { return Ok(()) };
+        let mut bytes = [0; BATCH_HEADER_BYTES];
+        file.read_exact_at(&mut bytes, offset).map_err(LogError::io("read", path))?;
+        match BatchHeader::decode(&bytes) {
+            Some((_, checksum)) if checksum == tail.chain => Ok(()),
+            _ => Err(damage_error(path, offset, "the batch that was read here is gone".into())),
+        }
     }
 
     fn read_segment<E: From<LogError>>(
@@ -126,6 +144,7 @@ impl CommittedReader {
             match batch {
                 Some(batch) => {
                     tail_reads = 1;
+                    self.last_batch_offset = Some(batch.offset);
                     self.take_batch(batch.header.kind, scan)
                         .map_err(|what| damage_error(path, batch.offset, what))?;
                     self.hand_out(scan.commit.min(scan.last), on_committed)?;

@@ -400,6 +400,10 @@ impl Log {
 
     /// Lets the next batch record the commit index that the node has [noted](LogReader::note_commit).
     fn adopt_noted_commit(&mut self) {
+        // A batch that has found no space must be repeated unchanged.
+        if self.active.is_torn {
+            return;
+        }
         let noted_commit = self.shared.noted_commit.load(Ordering::Acquire).min(self.last);
         self.has_unrecorded_commit |= noted_commit > self.commit;
         self.commit = self.commit.max(noted_commit);

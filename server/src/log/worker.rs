@@ -324,10 +324,7 @@ impl LogWorker {
 
     /// Lets the next step record in the log which entries are durable.
     pub fn request_durable_mark(&mut self) {
-        // A write that waits for space must be repeated unchanged.
-        if !self.is_blocked() {
-            self.log.adopt_noted_commit();
-        }
+        self.log.adopt_noted_commit();
         self.is_mark_pending = true;
     }
 

@@ -15,8 +15,8 @@
 //!   node has lost its data, or begins another cluster, the backups from before remain.
 //! - A doubtful backup replaces only other doubtful ones. Its name does not end with `Z`, so scripts that look
 //!   for the newest backup, or raise an alarm at its age, do not take it for a good one.
-//! - An extra backup, which ends a gap in the later entries, replaces only other extra ones. Otherwise a series of gaps
-//!   would soon leave no backup of yesterday.
+//! - An extra backup, which ends a gap in the later entries, does not count among those to keep. Otherwise a series of
+//!   gaps would soon leave no backup of yesterday. Of too many extra ones, that with the shortest time is removed.
 //! - The names sort in the order in which the backups were made, even if the machine's clock was set back.
 //! - Only directories with such names are removed. If the name does not begin with a dot, the directory must
 //!   also have the manifest of a backup.
@@ -27,7 +27,6 @@ use std::sync::Arc;
 use quorate_protocol::{Index, Term};
 use tracing::warn;
 
-use super::point_in_time::{LATER, load_progress};
 use super::text::{named_time, time_name};
 use super::{
     Backup, Doubt, Manifest, OfflineError, Original, check, checkpoints_of, list_existing, log_of,
@@ -40,6 +39,9 @@ use crate::log::copy::is_complete;
 
 /// The end of the name of a backup whose [`Doubt`] is a fault.
 const DOUBTFUL_SUFFIX: &str = "-doubtful";
+
+/// The empty file that marks an extra backup.
+pub(super) const EXTRA: &str = "extra";
 
 /// The file that shows whether there is room for a backup.
 const TRIAL: &str = "trial.tmp";
@@ -70,6 +72,7 @@ pub(super) struct Unnamed {
     pub(super) path: PathBuf,
     pub(super) backup: Backup,
     pub(super) is_doubtful: bool,
+    pub(super) is_extra: bool,
 }
 
 impl Finished {
@@ -79,10 +82,7 @@ impl Finished {
 
     /// Whether this backup can take the place of an older one.
     fn replaces(&self, old: &Self) -> bool {
-        self.is_complete
-            && self.position() >= old.position()
-            && (old.is_doubtful() || !self.is_doubtful())
-            && (old.is_extra || !self.is_extra)
+        self.is_complete && self.position() >= old.position() && (old.is_doubtful() || !self.is_doubtful())
     }
 
     /// The term and index of the last entry that the backup holds. As in an election, the higher term counts
@@ -232,15 +232,21 @@ impl Backups {
             )));
         }
         let is_doubtful = Doubt::load(&disk, &unfinished).is_some_and(Doubt::is_fault);
-        Ok(Unnamed { name, path: unfinished, backup: made, is_doubtful })
+        Ok(Unnamed { name, path: unfinished, backup: made, is_doubtful, is_extra: false })
     }
 
     fn give_name(&self, unnamed: Unnamed) -> Result<(String, Backup), OfflineError> {
-        let Unnamed { mut name, path, backup, is_doubtful } = unnamed;
+        let Unnamed { mut name, path, backup, is_doubtful, is_extra } = unnamed;
         if is_doubtful {
             name += DOUBTFUL_SUFFIX;
         }
         let disk = self.stoppable_disk();
+        if is_extra {
+            let marker = path.join(EXTRA);
+            disk.create(&marker)
+                .and_then(|_| disk.sync_directory(&path))
+                .map_err(failed("create", &marker))?;
+        }
         disk.rename(&path, &self.path(&name)).map_err(failed("rename", &path))?;
         disk.sync_directory(&self.directory).map_err(failed("sync", &self.directory))?;
         Ok((name, backup))
@@ -253,8 +259,7 @@ impl Backups {
             let directory = self.directory.join(&name);
             let manifest = Manifest::load(&*self.disk, &directory).ok()?;
             let is_complete = has_all_files(&*self.disk, &directory, &manifest);
-            let is_extra =
-                load_progress(&*self.disk, &directory.join(LATER)).is_ok_and(|progress| progress.is_extra);
+            let is_extra = self.disk.open_read(&directory.join(EXTRA)).is_ok();
             Some(Finished { name, manifest, is_complete, is_extra })
         };
         Ok(list_existing(&*self.disk, &self.directory)?.into_iter().filter_map(load).collect())
@@ -349,11 +354,18 @@ fn has_all_files(disk: &dyn Disk, directory: &Path, manifest: &Manifest) -> bool
 
 /// The backups to remove so that `keep` remain. `backups` are all of one cluster, oldest first. A backup is
 /// needed until `keep` newer ones can take its place.
-fn backups_to_remove(backups: &[Finished], keep: usize) -> impl Iterator<Item = &Finished> {
-    let is_superfluous = move |(place, old): &(usize, &Finished)| {
-        backups[place + 1..].iter().filter(|new| new.replaces(old)).count() >= keep
+fn backups_to_remove(backups: &[Finished], keep: usize) -> Vec<&Finished> {
+    let is_superfluous = |(place, old): &(usize, &Finished)| {
+        backups[place + 1..].iter().filter(|new| !new.is_extra && new.replaces(old)).count() >= keep
     };
-    backups.iter().enumerate().filter(is_superfluous).map(|(_, old)| old)
+    let (removed, kept): (Vec<_>, Vec<_>) = backups.iter().enumerate().partition(is_superfluous);
+    let has_too_many_extra = kept.iter().filter(|(_, backup)| backup.is_extra).count() > keep;
+    let shortest_extra = kept
+        .iter()
+        .filter_map(|(place, old)| Some((*old, backups.get(place + 1)?)))
+        .filter(|(old, next)| has_too_many_extra && old.is_extra && next.replaces(old))
+        .min_by_key(|(old, next)| next.manifest.unix_seconds.saturating_sub(old.manifest.unix_seconds));
+    removed.into_iter().map(|(_, old)| old).chain(shortest_extra.map(|(old, _)| old)).collect()
 }
 
 #[cfg(test)]

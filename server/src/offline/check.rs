@@ -13,6 +13,7 @@ use std::path::Path;
 use quorate_protocol::{Durability, Index, NodeId, Term};
 use serde::Serialize;
 
+use super::backups::EXTRA;
 use super::doubt::{DOUBT, Doubt};
 use super::manifest::Manifest;
 use super::point_in_time::{Coverage, LATER};
@@ -353,7 +354,7 @@ impl<'a> Check<'a> {
                     self.find(Severity::Note, &directory.join(name), None, what, act);
                 }
                 LOCK => {}
-                BACKUP | BACKUP_TEMPORARY | DOUBT | LATER if self.is_backup => {}
+                BACKUP | BACKUP_TEMPORARY | DOUBT | EXTRA | LATER if self.is_backup => {}
                 known if DATA_NAMES.contains(&known) => {}
                 old if old_number(old).is_some() => {
                     let (what, act) = (

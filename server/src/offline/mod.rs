@@ -16,6 +16,7 @@
 //! TO/backup                      the manifest, written last                              manifest.rs
 //! TO/backup.tmp                  exists until the backup is finished
 //! TO/doubt                       only if the node was no good copy of its cluster        doubt.rs
+//! TO/extra                       only in a scheduled backup that has ended a gap         backups.rs
 //! TO/checkpoint/<index>.ckpt     the newest checkpoint, unless the node had none yet
 //! TO/log/<first index>.log       the segments with entries after the checkpoint
 //! TO/later/                      only with `backup --follow`: the entries since then     point_in_time/later.rs

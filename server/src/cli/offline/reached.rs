@@ -1,6 +1,6 @@
 //! Says which state `export` and `restore` have reached, and how exactly its time is known.
 
-use quorate_protocol::Index;
+use quorate_protocol::{Index, NodeId};
 
 use super::input::Input;
 use crate::offline::point_in_time::{Before, Later, StateTime};
@@ -11,6 +11,8 @@ pub(in crate::cli) struct Reached {
     pub(in crate::cli) last: Index,
     /// The last entry of the state that is known to have been committed.
     pub(in crate::cli) committed: Index,
+    /// Whether the same command may reach another entry on another node.
+    pub(in crate::cli) may_vary: bool,
     /// The time of the state, as a sentence.
     pub(in crate::cli) time: String,
 }
@@ -28,9 +30,10 @@ impl Reached {
         let newest = manifest.last.max(committed);
         let last =
             before.map_or(Ok(newest), |before| last_before(before, manifest.checkpoint_index(), newest))?;
+        let (node, may_vary) = (manifest.source.node, wanted.is_some() || later.is_some());
         let time = match later.map(|later| later.state_time(last)) {
             Some(StateTime { complete_at: Some(complete_at), written_by }) => {
-                describe(complete_at, written_by, wanted)
+                describe(node, complete_at, written_by, wanted)
             }
             _ if last >= manifest.committed => {
                 format!(
@@ -40,24 +43,25 @@ impl Reached {
             }
             _ => format!("a state from before the backup of {}", display_time(manifest.unix_seconds)),
         };
-        Ok(Self { last, committed: committed.min(last), time })
+        Ok(Self { last, committed: committed.min(last), may_vary, time })
     }
 }
 
-/// The state has all writes up to the time `complete_at`, and none after `written_by`.
-fn describe(complete_at: u64, written_by: u64, wanted: Option<Before>) -> String {
+/// The state has all writes that the node had at `complete_at`, and none after `written_by`. The text names the node, as
+/// that may have been cut off from its cluster.
+fn describe(node: NodeId, complete_at: u64, written_by: u64, wanted: Option<Before>) -> String {
     let (reached, latest) = match wanted {
         Some(Before::Time(time)) => (complete_at.min(time), time),
         _ => (complete_at, written_by),
     };
     let time = display_time(reached);
     match (latest.saturating_sub(reached), wanted) {
-        (0, _) => format!("exactly the state of {time}"),
+        (0, _) => format!("exactly what node {node} had at {time}"),
         (seconds, Some(Before::Time(_))) => {
             format!(
-                "the state of {time} or later: writes of the last {seconds} s before your time may be missing"
+                "what node {node} had at {time} or later: writes of the last {seconds} s before your time may be missing"
             )
         }
-        (seconds, _) => format!("the state of {time}, or of up to {seconds} s later"),
+        (seconds, _) => format!("what node {node} had at {time}, or up to {seconds} s later"),
     }
 }

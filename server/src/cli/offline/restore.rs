@@ -144,9 +144,9 @@ fn check_only(
     if !judgement.checked.ok {
         return report(&describe_check(&judgement), EXIT_FAILURE.into());
     }
-    let Judgement { checked, doubt, archive } = judgement;
+    let Judgement { checked, doubt, .. } = judgement;
     let reached = Reached::find(&input, before, wanted)?;
-    if wanted.is_some() || archive.is_some() {
+    if reached.may_vary {
         let Reached { last, time, .. } = &reached;
         message::say(
             PROGRAM,

@@ -35,6 +35,10 @@ const DELETE_BYTES_FACTOR: u64 = 2;
 /// The padding of a batch and the mark after it take up to this many bytes in the log's files.
 const PADDING_BYTES_MAX: u64 = 8 << 10;
 
+/// The padding of a delete is exempt up to this many times the size of its entry. That covers a shard's share of a
+/// batch of keys. Deletes of single keys must count, or emptying a queue would fill the disk.
+const PADDING_FACTOR_MAX: u64 = 16;
+
 /// The stamps of the log's sectors add a byte to this many.
 const BYTES_PER_STAMP_BYTE: u64 = 63;
 
@@ -175,8 +179,14 @@ impl Checkpoints {
         let exempt_max = DELETE_BYTES_FACTOR * removed_bytes;
         self.deleting_bytes += work.min(exempt_max);
         let bytes = entry_bytes.min(exempt_max);
-        // Small entries may share their batch, and so its padding.
-        self.deleting_file_bytes += bytes + bytes / BYTES_PER_STAMP_BYTE + (2 * bytes).min(PADDING_BYTES_MAX);
+        self.deleting_file_bytes +=
+            bytes + bytes / BYTES_PER_STAMP_BYTE + (PADDING_FACTOR_MAX * bytes).min(PADDING_BYTES_MAX);
+    }
+
+    /// Lowers the estimate for the deletes to what the files since the newest checkpoint really have. Entries that share
+    /// their batches have less padding.
+    fn limit_exemption(&mut self, file_bytes: u64) {
+        self.deleting_file_bytes = self.deleting_file_bytes.min(file_bytes);
     }
 
     /// Whether the whole segments since the newest checkpoint call for the next one, which would have about
@@ -373,6 +383,8 @@ impl Storage {
     ) {
         let applied = replica.applied();
         let segment_bytes = self.reader.bytes_between(self.checkpoints.newest, applied);
+        let unfinished_bytes = self.reader.bytes().saturating_sub(self.reader.bytes_below(applied + 1));
+        self.checkpoints.limit_exemption(segment_bytes + unfinished_bytes);
         let is_log_long = self.checkpoints.is_log_long(
             segment_bytes,
             self.store.bytes(),

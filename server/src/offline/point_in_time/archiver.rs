@@ -9,7 +9,7 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::copier::{Clock, Copier, Pass, PassError, not_before_now};
-use super::later::{LATER, Later};
+use super::later::{LATER, Later, Progress};
 use crate::directory::create_durably;
 use crate::disk::Disk;
 use crate::offline::backup::target::Target;
@@ -26,6 +26,15 @@ pub(crate) struct Archiver<'a> {
     from: &'a Path,
     clock: &'a dyn Clock,
     copier: Option<Copier>,
+}
+
+/// A full backup that is copied and checked.
+struct Copied {
+    unnamed: Unnamed,
+    /// The backup has no write after this time.
+    ended_at: u64,
+    /// Whether a pass has succeeded meanwhile. Only that shows that the previous backup is of the same history.
+    has_passed: bool,
 }
 
 impl<'a> Archiver<'a> {
@@ -72,60 +81,74 @@ impl<'a> Archiver<'a> {
         now: u64,
         is_extra: bool,
     ) -> Result<(String, Backup), OfflineError> {
+        let mut makes_passes = true;
         loop {
-            let unnamed = self.copy_between_passes(now).and_then(|unnamed| self.hand_over(unnamed, is_extra));
+            let unnamed =
+                self.copy_between_passes(now, makes_passes).and_then(|copied| self.hand_over(copied));
             self.copier = None;
-            match self.backups.finish(unnamed, keep) {
+            match self.backups.finish(unnamed.map(|unnamed| Unnamed { is_extra, ..unnamed }), keep) {
                 Err(error) if error.is_disk_full() && self.make_room_for_backup()? => {}
                 result => return result,
             }
+            // If the newest backup has lost its entries, too, passes would take that room again.
+            makes_passes = self.newest_later().is_some();
         }
     }
 
     /// A large backup may take longer than the node keeps its log.
-    fn copy_between_passes(&mut self, now: u64) -> Result<Unnamed, OfflineError> {
-        let (backups, from) = (self.backups, self.from);
+    fn copy_between_passes(&mut self, now: u64, makes_passes: bool) -> Result<Copied, OfflineError> {
+        let (backups, from, clock) = (self.backups, self.from, self.clock);
+        let mut has_passed = false;
+        // The next pass after the backup reports a failure that lasts.
+        let mut pass = || has_passed |= makes_passes && self.try_pass().is_ok();
         let (sender, receiver) = mpsc::channel();
-        thread::scope(|scope| {
+        let unnamed = thread::scope(|scope| {
             let copy = move || _ = sender.send(backups.copy_and_check(from, now));
-            thread::Builder::new()
-                .name("backup".into())
-                .spawn_scoped(scope, copy)
-                .map_err(|error| OfflineError::Damaged(format!("cannot start a thread: {error}")))?;
+            let spawned = thread::Builder::new().name("backup".into()).spawn_scoped(scope, copy);
+            spawned.map_err(|error| OfflineError::Damaged(format!("cannot start a thread: {error}")))?;
             loop {
                 match receiver.recv_timeout(PASS_INTERVAL) {
-                    // The next pass after the backup reports a failure that lasts.
-                    Err(RecvTimeoutError::Timeout) => _ = self.try_pass(),
+                    Err(RecvTimeoutError::Timeout) => pass(),
                     result => return result.expect("the backup has not panicked"),
                 }
             }
-        })
+        })?;
+        let ended_at = not_before_now(clock);
+        pass();
+        Ok(Copied { unnamed, ended_at, has_passed })
     }
 
     /// Gives the new backup the entries that the previous one has got meanwhile, so that no time lies between the two.
-    fn hand_over(&mut self, unnamed: Unnamed, is_extra: bool) -> Result<Unnamed, OfflineError> {
+    fn hand_over(&self, Copied { unnamed, ended_at, has_passed }: Copied) -> Result<Unnamed, OfflineError> {
         if unnamed.is_doubtful {
             return Ok(unnamed);
         }
         let disk = &self.backups.stoppable_disk();
-        let mut later = Later::new(&unnamed.path, &unnamed.backup.manifest, not_before_now(self.clock));
-        later.progress.is_extra = is_extra;
-        // Only a successful pass shows that both backups are of the same history.
-        let is_continued = self.try_pass().is_ok();
+        let mut later = Later::new(&unnamed.path, &unnamed.backup.manifest, ended_at);
         create_durably(disk, &later.directory)?;
-        if let Some(Copier { later: previous, .. }) = self.copier.as_ref().filter(|_| is_continued) {
-            later.progress.complete_at = previous.progress.complete_at;
-            later.progress.ends_at = previous.progress.ends_at.max(later.progress.begins_at);
+        if let Some(previous) = self.newest_later().filter(|_| has_passed) {
+            later.progress =
+                Progress { begins_at: ended_at, ends_at: ended_at, last: later.base, ..previous.progress };
             for file in &previous.files {
                 if (file.first..=file.last).contains(&(later.progress.last + 1)) {
                     let unreadable =
                         |what| OfflineError::Damaged(format!("{}: {what}", previous.path(file).display()));
                     later.add_file(disk, *file, &previous.entry_bytes(disk, file).map_err(unreadable)?)?;
+                    later.extend_to(file.until);
                 }
             }
         }
         later.store_progress(disk)?;
         Ok(unnamed)
+    }
+
+    fn newest_later(&self) -> Option<Later> {
+        self.later_of(&self.backups.good(self.from).pop()?)
+    }
+
+    fn later_of(&self, backup: &Finished) -> Option<Later> {
+        Later::list(&self.backups.stoppable_disk(), &self.backups.path(&backup.name), &backup.manifest)
+            .ok()?
     }
 
     /// Removes the later entries of the oldest backups until a full backup fits. Returns false, and removes nothing, if
@@ -150,10 +173,10 @@ impl<'a> Archiver<'a> {
     /// The names of the backups of the node's cluster that have later entries, oldest first, and the size of those.
     fn backups_with_entries(&self) -> Vec<(String, u64)> {
         let disk = &self.backups.stoppable_disk();
-        let with_size = |Finished { name, manifest, .. }| {
-            let later = Later::list(disk, &self.backups.path(&name), &manifest).ok()??;
-            let length = |file| allocated_bytes(disk, &later.path(file));
-            Some((name, later.files.iter().map(length).sum()))
+        let with_size = |backup: Finished| {
+            let later = self.later_of(&backup)?;
+            let bytes = later.files.iter().map(|file| allocated_bytes(disk, &later.path(file))).sum();
+            Some((backup.name, bytes))
         };
         self.backups.good(self.from).into_iter().filter_map(with_size).collect()
     }

@@ -73,9 +73,10 @@ pub(crate) fn choose_backup(
     }
 }
 
-/// `candidates` are ordered from new to old.
+/// `candidates` are ordered from new to old. If the clock was set back, several have the time. The oldest is then the one
+/// without later writes.
 fn choose_by_time(candidates: &[Candidate], time: u64) -> Result<(PathBuf, Index), OfflineError> {
-    for Candidate { path, later, .. } in candidates {
+    for Candidate { path, later, .. } in candidates.iter().rev() {
         let Some(later) = later else { continue };
         if (later.progress.begins_at..=later.progress.ends_at).contains(&time) {
             return Ok((path.clone(), later.first_entry_after(time)?));
@@ -110,6 +111,8 @@ fn choose_by_index(
     newest: &Path,
     index: Index,
 ) -> Result<(PathBuf, Index), OfflineError> {
+    // Those after the newest complete backup lack files, so they come last.
+    candidates.sort_by_key(|candidate| candidate.path.as_path() > newest);
     let newest =
         candidates.iter().find(|candidate| candidate.path == newest).map(|newest| newest.manifest.clone());
     let newest = newest.ok_or_else(|| {

@@ -22,6 +22,9 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 /// An error that remains after this many reads is not due to a change of the files.
 const FAILED_READS_MAX: usize = 4;
 
+/// After this long without a pass, the whole machine may have been down.
+const INTERRUPTION_SECONDS_MIN: u64 = 120;
+
 /// The time of the node's machine.
 pub(crate) trait Clock {
     /// The time since 1970.
@@ -106,12 +109,18 @@ impl Copier {
         }
         let began_at = clock.now().as_secs();
         let is_node_down = SharedLock::take(disk, from).is_ok();
+        let progress = &mut self.later.progress;
+        if is_node_down || began_at > progress.ends_at + INTERRUPTION_SECONDS_MIN {
+            progress.away_since.get_or_insert(progress.complete_at);
+        }
+        let last_before = progress.last;
         let is_complete = self.copy_with_retries(disk, &log_of(from), clock)?;
         if !is_node_down {
-            self.later.progress.ends_at = not_before_now(clock);
+            self.later.extend_to(not_before_now(clock));
         }
         if !is_node_down && is_complete {
             self.later.progress.complete_at = began_at;
+            self.later.progress.away_since.take_if(|_| self.later.progress.last > last_before);
         }
         self.store_progress(disk)?;
         Ok(if is_node_down { Pass::NodeIsDown } else { Pass::Done })
@@ -198,9 +207,9 @@ impl Copier {
         let progress = self.later.progress;
         let until = not_before_now(clock);
         let file =
-            EntryFile { first: progress.last + 1, last: last.index, since: progress.complete_at, until };
+            EntryFile { first: progress.last + 1, last: last.index, since: progress.next_since(), until };
         self.later.add_file(disk, file, entries)?;
-        self.later.progress.ends_at = until;
+        self.later.extend_to(until);
         self.last_entry = Some(last.bytes.to_vec());
         entries.clear();
         Ok(())

@@ -65,8 +65,16 @@ pub(crate) struct Progress {
     pub(crate) complete_at: u64,
     /// The last entry in the files, or the manifest's `committed` if there is no file.
     pub(crate) last: Index,
-    /// Whether the backup was made to end a gap.
-    pub(crate) is_extra: bool,
+    /// `complete_at` from before the node may have been down, until it commits again. The entries that it catches up
+    /// with are older than the pass that finds them.
+    pub(crate) away_since: Option<u64>,
+}
+
+impl Progress {
+    /// The time from which on the next entries may have been written.
+    pub(super) fn next_since(&self) -> u64 {
+        self.away_since.unwrap_or(self.complete_at)
+    }
 }
 
 /// What the name of a file of entries says.
@@ -163,7 +171,7 @@ impl Later {
             ends_at: now,
             complete_at: manifest.unix_seconds,
             last: manifest.committed,
-            is_extra: false,
+            away_since: None,
         };
         Self {
             directory: backup.join(LATER),
@@ -203,7 +211,7 @@ impl Later {
         // A kill may have come between a file and the `progress` that counts it.
         if let Some(&newest) = later.files.last().filter(|file| file.last > later.progress.last) {
             later.progress.last = newest.last;
-            later.progress.ends_at = newest.until;
+            later.extend_to(newest.until);
         }
         Ok(Some(later))
     }
@@ -339,7 +347,7 @@ impl Later {
     pub(crate) fn state_time(&self, last: Index) -> StateTime {
         let file_with =
             |index: Index| self.files.iter().find(|file| (file.first..=file.last).contains(&index));
-        let at_end = (last >= self.progress.last).then_some(self.progress.complete_at);
+        let at_end = (last >= self.progress.last).then_some(self.progress.next_since());
         StateTime {
             complete_at: file_with(last + 1).map(|next| next.since).or(at_end),
             written_by: file_with(last).map_or(self.progress.begins_at, |file| file.until),
@@ -363,6 +371,11 @@ impl Later {
         Ok(())
     }
 
+    /// Notes that the times up to `now` can be restored. A clock that was set back takes none of them away.
+    pub(super) fn extend_to(&mut self, now: u64) {
+        self.progress.ends_at = self.progress.ends_at.max(now);
+    }
+
     pub(super) fn store_progress(&self, disk: &dyn Disk) -> Result<(), OfflineError> {
         Ok(PROGRESS.store(disk, &self.directory, &self.progress_payload())?)
     }
@@ -373,10 +386,7 @@ impl Later {
 }
 
 /// Reads the file `progress` in a directory `later`.
-pub(in crate::offline) fn load_progress(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> Result<Progress, DirectoryError> {
+fn load_progress(disk: &dyn Disk, directory: &Path) -> Result<Progress, DirectoryError> {
     let malformed =
         |_| DirectoryError::Damaged { path: directory.join(PROGRESS.name), why: "its content is malformed" };
     parse(&PROGRESS.load(disk, directory)?).map_err(malformed)

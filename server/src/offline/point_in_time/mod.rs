@@ -31,7 +31,7 @@ pub(crate) use archiver::{Archiver, PASS_INTERVAL};
 pub(crate) use before::Before;
 pub(crate) use choice::choose_backup;
 pub(crate) use copier::{Clock, Pass, PassError};
-pub(super) use later::{LATER, Problem, is_later_file, load_progress};
+pub(super) use later::{LATER, Problem, is_later_file};
 pub(crate) use later::{Later, StateTime, has_later_entries};
 pub(crate) use spans::{Coverage, Span};
 

@@ -18,7 +18,7 @@ use crate::disk::{Call, Cut, Disk, Hook, RealDisk};
 use crate::log::{Log, LogSettings};
 use crate::offline::tests::{append, five, node};
 use crate::offline::{
-    Backups, OfflineError, Replayed, backup, check, existing_backup, pack, scheduled_backups,
+    Backups, Manifest, OfflineError, Replayed, backup, check, existing_backup, pack, scheduled_backups,
 };
 
 /// 2026-12-24 03:15:00 UTC.
@@ -225,6 +225,18 @@ fn a_log_that_was_rolled_back_does_not_continue_the_archive() {
 }
 
 #[test]
+fn a_rollback_is_noticed_by_a_process_that_has_run_all_the_time() {
+    let (mut site, backup) = Site::with_three_files();
+    let segment = site.data.join("log/00000000000000000001.log");
+    let snapshot = fs::read(&segment).unwrap();
+    let mut copier = Copier::open(&RealDisk, &backup, &site.clock).unwrap();
+    site.write(1, 3, "value");
+    copier.pass(&*site.disk, &site.data, &site.clock).unwrap();
+    fs::write(&segment, snapshot).unwrap();
+    assert!(matches!(copier.pass(&*site.disk, &site.data, &site.clock), Err(PassError::Gap(_))));
+}
+
+#[test]
 fn a_power_cut_at_any_moment_leaves_all_finished_passes_and_the_next_one_goes_on() {
     let mut site = Site::new();
     let (backup_disk, path) = (SimDisk::default(), Path::new("/backup"));
@@ -282,16 +294,47 @@ fn a_kill_at_any_moment_of_a_new_backup_loses_no_archived_entry() {
 }
 
 #[test]
-fn extra_backups_replace_only_each_other() {
+fn a_series_of_gaps_removes_only_the_extra_backups_with_the_shortest_times() {
     let mut site = Site::new();
-    let mut back_up = |is_extra| {
+    let mut back_up = |(seconds, is_extra)| {
+        site.clock.update(|time| time + seconds);
         site.write(1, 1, "value");
         (site.back_up(2, is_extra).unwrap(), scheduled_backups(&RealDisk, site.path()).unwrap())
     };
-    let made = [false, false, true, true, true, false, false].map(&mut back_up);
+    let made = [(0, false), (0, false), (0, true), (3600, true), (0, true), (0, false), (0, false)]
+        .map(&mut back_up);
     let paths = |numbers: &[usize]| Vec::from_iter(numbers.iter().map(|number| made[*number].0.clone()));
-    assert_eq!(made[4].1, paths(&[0, 1, 3, 4]));
+    assert_eq!(made[4].1, paths(&[0, 1, 2, 4]));
     assert_eq!(made[6].1, paths(&[5, 6]));
+}
+
+#[test]
+fn entries_that_follow_an_interruption_may_be_as_old_as_that() {
+    let (mut site, backup) = Site::with_three_files();
+    let state_time = || {
+        let manifest = Manifest::load(&RealDisk, &backup).unwrap();
+        Later::list(&RealDisk, &backup, &manifest).unwrap().unwrap().state_time(13).complete_at
+    };
+    site.clock.set(START + 60);
+    site.pass().unwrap();
+    assert_eq!(state_time(), Some(START + 60));
+    // The first pass after a reboot comes before the node has caught up.
+    site.clock.set(START + 3600);
+    site.pass().unwrap();
+    site.write(1, 3, "value");
+    site.pass().unwrap();
+    assert_eq!(state_time(), Some(START + 60));
+}
+
+#[test]
+fn after_the_clock_was_set_back_a_time_restores_no_later_write() {
+    let (mut site, backup) = Site::with_three_files();
+    site.clock.set(START - 100);
+    site.write(1, 3, "value");
+    let _ = site.back_up(9, false).unwrap();
+    site.clock.set(START + 100);
+    site.pass().unwrap();
+    assert_eq!(choose_backup(&RealDisk, site.path(), Before::Time(START + 15)).unwrap(), (backup, 8));
 }
 
 #[test]

@@ -131,18 +131,20 @@ fn after_a_large_delete_the_interval_follows_the_data_that_remains() {
 
 #[test]
 fn a_delete_of_any_size_counts_for_half_of_the_interval_with_the_padding_of_its_batches() {
-    const BATCHES: u64 = 1_000_000;
-    // A batch deletes 1,000 keys, and is followed by a mark.
-    for key_bytes in [4, 9, 1000] {
-        let (entry_bytes, removed_bytes) = (1000 * (key_bytes + 2), 1000 * (key_bytes + 1));
-        let file_bytes = BATCHES * (u64::next_multiple_of(entry_bytes * 512 / 504 + 64, 4096) + 4096);
-        let mut checkpoints = Checkpoints::new(0, 1, BATCHES * removed_bytes);
-        checkpoints.found(0, |_| BATCHES * removed_bytes);
-        for left in (0..BATCHES).rev() {
+    const ENTRIES: u64 = 1_000_000;
+    // An entry deletes one page of keys, a shard's share of that, or a key among many pipelined ones.
+    for (keys, key_bytes, entries_per_batch) in [(1000, 4, 1), (1000, 1000, 1), (60, 10, 1), (1, 50, 1000)] {
+        let (entry_bytes, removed_bytes) = (keys * (key_bytes + 2), keys * (key_bytes + 1));
+        let batch_bytes = u64::next_multiple_of(entries_per_batch * entry_bytes * 512 / 504 + 64, 4096);
+        let file_bytes = ENTRIES / entries_per_batch * (batch_bytes + 4096);
+        let mut checkpoints = Checkpoints::new(0, 1, ENTRIES * removed_bytes);
+        checkpoints.found(0, |_| ENTRIES * removed_bytes);
+        for left in (0..ENTRIES).rev() {
             assert!(!checkpoints.applied(2, entry_bytes as usize, 0, left * removed_bytes));
         }
-        assert!(!checkpoints.is_log_long(file_bytes + (63 << 20), 0, 0), "keys of {key_bytes} bytes");
-        assert!(checkpoints.is_log_long(file_bytes + BATCHES * 4096 + (64 << 20), 0, 0));
+        checkpoints.limit_exemption(file_bytes);
+        let later_mib = (1..5000).find(|mib| checkpoints.is_log_long(file_bytes + (mib << 20), 0, 0));
+        assert!(matches!(later_mib, Some(64..=70)), "{later_mib:?} with {keys} keys of {key_bytes} bytes");
     }
 }
 
