@@ -41,7 +41,7 @@ def upgrade_on_one_machine(desk: Machine) -> None:
         # This was the upgrade in the manual of that release.
         desk.run("kubectl apply -f quorate.yaml; kubectl delete pod quorate-2")
         eventually("a node without TLS ends", lambda: "QUORATE_TLS" in desk.attempt("kubectl logs quorate-2").stdout)
-        desk.paste(steps(PAGE, "Upgrade").replace("../kubernetes-production", "."))
+        desk.paste(steps(PAGE, "Upgrade").replace("../kubernetes-follow", "."))
     require(space.pods("spec.containers[0].image") == {f"quorate:{VERSION}"}, "an old node runs")
     require(space.pods("spec.nodeName") == {"kube1"}, "the nodes were to share a machine")
     log = desk.run("kubectl logs -l app.kubernetes.io/name=quorate --tail=-1")
@@ -69,8 +69,10 @@ def production(desk: Machine) -> None:
         await_status(desk, "not admitted")
         admit = steps(PAGE, "Replace a dead disk", "admit", "wait\n")
         eventually("node 3 is admitted", lambda: desk.works(admit))
-        desk.run("""kubectl create job now --from cronjob/quorate-backup
-            kubectl wait job now --for condition=complete --timeout 5m""")
+        last_success = "kubectl get cronjob quorate-backup -o jsonpath='{.status.lastSuccessfulTime}'"
+        earlier = desk.run(last_success)
+        eventually("a Job succeeds", lambda: desk.run(last_success) != earlier)
+        require("hello" in desk.run("./manage export greeting"), "the archive lacks a key")
         space.moves_data(steps(PAGE, "Back up", "fetch", "check"))
         space.moves_data(steps(PAGE, "Back up", "--history", "check"))
     desk.run("quorate set greeting later")

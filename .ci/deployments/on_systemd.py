@@ -67,10 +67,12 @@ class Site:
         self.moves_data(self.desk, steps(RECOVERY, "Back up"))
         node = self.nodes[1]
         node.run(f"sudo sed -i 's|{DATA}|/srv/data|' /etc/quorate/main.toml; sudo mkdir /srv/data")
+        node.run(steps(RECOVERY, "Back up by schedule", "FOLLOW"))
         require(not node.works(steps(RECOVERY, "Back up by schedule", "enable")), "the unit starts without a backup")
         require(not node.works("systemctl is-active quorate-backup@main"), "the unit is active without a backup")
         node.run(f"sudo mount --bind {DATA} /srv/data")
         eventually("the unit tries again", lambda: node.works("systemctl is-active quorate-backup@main"))
+        node.run(steps(RECOVERY, "Back up by schedule", "--max-lag"))
         node.run("sudo quorate-server backup /var/lib/quorate-backups/main - | quorate-server check -")
         node.run(f"sudo sed -i 's|/srv/data|{DATA}|' /etc/quorate/main.toml; sudo umount /srv/data")
 
@@ -89,7 +91,7 @@ class Site:
             entry = desk.run(f"{mistake} 2>&1 | grep -oP 'begin at log entry \\K[0-9]+'")
             desk.run(f"echo SET job/1 newer | {send}")
             expected = desk.run(f"quorate export {keys}").splitlines() + before[1:]
-            undo = steps(RECOVERY, "Undo a mistake", "--history", "--before", "import")
+            undo = steps("undo", "Without an archive", "--history", "--before", "import")
             self.moves_data(desk, undo.replace("job/", keys).replace("812", entry))
             after = desk.run(f"quorate export {keys}").splitlines()
             require(len(after) == 1000 and after == expected, "the keys differ after the undo")

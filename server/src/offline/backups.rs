@@ -68,7 +68,7 @@ pub(super) struct Finished {
 
 /// A backup that is checked, but does not have its final name yet.
 pub(super) struct Unnamed {
-    name: String,
+    pub(super) name: String,
     pub(super) path: PathBuf,
     pub(super) backup: Backup,
     pub(super) is_doubtful: bool,
