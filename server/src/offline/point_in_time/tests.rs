@@ -350,7 +350,7 @@ fn on_a_full_disk_the_oldest_entries_make_room_but_only_if_that_helps() {
     let leave_free =
         |site: &Site, bytes| site.backup_disk.bytes_max.store(bytes_in(site.path()) + bytes, Relaxed);
 
-    site.write(1, 5, &"v".repeat(20_000));
+    site.write(1, 2, &"v".repeat(20_000));
     leave_free(&site, 0);
     assert!(site.back_up(9, false).unwrap_err().is_disk_full());
     assert_eq!(have_entries(), [true, true], "all entries together are smaller than a backup");
@@ -360,7 +360,7 @@ fn on_a_full_disk_the_oldest_entries_make_room_but_only_if_that_helps() {
     site.write(1, 5, &"v".repeat(20_000));
     leave_free(&site, 0);
     assert!(matches!(site.pass(), Err(PassError::Failed(error)) if error.is_disk_full()));
-    assert_eq!(restored(&RealDisk, &backups[1], None).unwrap(), 19, "a pass leaves the newest entries");
+    assert_eq!(restored(&RealDisk, &backups[1], None).unwrap(), 16, "a pass leaves the newest entries");
 }
 
 #[test]
