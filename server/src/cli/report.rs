@@ -91,7 +91,10 @@ pub(super) fn describe_check(Judgement { checked, doubt, archive }: &Judgement) 
         }
     }
     if let Some(backup) = &checked.backup {
-        line(&mut text, "taken", display_time(backup.unix_seconds));
+        let has_later_entries =
+            archive.as_ref().is_some_and(|archive| archive.complete_unix_seconds.is_some());
+        let later = if has_later_entries { "; for the later entries, see 'restores'" } else { "" };
+        line(&mut text, "taken", format_args!("{}{later}", display_time(backup.unix_seconds)));
         line(
             &mut text,
             "holds",

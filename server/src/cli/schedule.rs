@@ -153,7 +153,7 @@ fn log_newest_backup(backups: &Backups, from: &Path) -> Option<u64> {
              so check this machine's clock"
         );
     } else {
-        info!("the newest backup is {name}");
+        info!("the newest backup by schedule is {name}");
     }
     Some(begun)
 }

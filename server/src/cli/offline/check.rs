@@ -25,7 +25,7 @@ pub(in crate::cli) struct Check {
     #[arg(long, value_enum, default_value = "text")]
     format: Format,
     /// Only check that the entries of 'backup --follow' are at most this far behind, for example 5m. This reads no
-    /// data, so an alert can run it every minute.
+    /// data, so an alert can run it every minute. It prints only text.
     #[arg(long, value_name = "DURATION", value_parser = lag, conflicts_with = "format")]
     max_lag: Option<Duration>,
 }

@@ -73,7 +73,8 @@ impl<'a> Following<'a> {
             }
             (Err(PassError::Failed(_)), State::FailingSince(_)) => self.state,
             (Err(PassError::Failed(error)), _) => {
-                error!("the archive falls behind, as the node's entries cannot be copied: {error}");
+                let advice = if error.is_disk_full() { ". Enlarge the disk of the backups" } else { "" };
+                error!("the archive falls behind, as the node's entries cannot be copied: {error}{advice}");
                 State::FailingSince(Instant::now())
             }
         };

@@ -182,9 +182,7 @@ impl<'a> Archiver<'a> {
     }
 
     fn remove_entries(&self, name: &str) -> Result<(), OfflineError> {
-        warn!(
-            "the disk of the backups is full, so backup {name} loses its later entries: enlarge the disk, or lower --keep"
-        );
+        warn!("the disk of the backups is full, so backup {name} loses its later entries: enlarge the disk");
         self.backups.remove_part(name, LATER)
     }
 }

@@ -38,12 +38,29 @@ impl Before {
         if let Some(seconds) = named_time(text).or_else(|| text.strip_prefix('@')?.parse().ok()) {
             return Ok(Self::Time(seconds));
         }
-        let time = match text.to_ascii_lowercase().parse::<Span>() {
-            Ok(span) => relative_time(text, span, now)?,
-            Err(_) => absolute_time(text, now)?,
+        let time = match span(text) {
+            Some(span) => relative_time(text, span, now)?,
+            None => printed_by_date(text).map_or_else(|| absolute_time(text, now), Ok)?,
         };
         Ok(Self::Time(u64::try_from(time.as_second()).map_err(|_| "this time is before 1970")?))
     }
+}
+
+fn span(text: &str) -> Option<Span> {
+    let text = text.to_ascii_lowercase();
+    let text = match text.split_once(' ') {
+        Some(("a" | "an", rest)) => format!("1 {rest}"),
+        _ => text,
+    };
+    // The library would take a time of day for hours, minutes and seconds.
+    text.parse().ok().filter(|_| !text.contains(':'))
+}
+
+/// Reads what `date -u` and `date -R` print.
+fn printed_by_date(text: &str) -> Option<Timestamp> {
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let in_utc = || Timestamp::strptime("%a %b %d %T %z %Y", text.replace(" UTC ", " +0000 "));
+    Timestamp::strptime("%a, %d %b %Y %T %z", &text).or_else(|_| in_utc()).ok()
 }
 
 fn relative_time(text: &str, span: Span, now: Timestamp) -> Result<Timestamp, String> {
@@ -57,6 +74,11 @@ fn relative_time(text: &str, span: Span, now: Timestamp) -> Result<Timestamp, St
 }
 
 fn absolute_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let is_am_or_pm =
+        |word: &str| ["am", "pm"].contains(&word.trim_start_matches(|c: char| !c.is_alphabetic()));
+    if text.to_ascii_lowercase().split_whitespace().any(is_am_or_pm) {
+        return Err("write the hour from 0 to 23, without am or pm".into());
+    }
     let mut words: Vec<&str> = text.split_whitespace().collect();
     // systemd prints the day of the week first.
     if words.first().is_some_and(|word| WEEKDAYS.iter().any(|day| word.eq_ignore_ascii_case(day))) {
@@ -117,6 +139,11 @@ fn zone(word: &str) -> Result<TimeZone, String> {
     if ["UTC", "GMT", "Z"].iter().any(|name| word.eq_ignore_ascii_case(name)) {
         return Ok(TimeZone::UTC);
     }
+    if word.to_ascii_uppercase().starts_with("UTC") {
+        return Err(format!(
+            "{word} is ambiguous, as POSIX reverses its sign: write an offset such as +01:00"
+        ));
+    }
     if word.starts_with(['+', '-']) {
         let offset = Pieces::parse(&format!("2000-01-01T00:00{word}"))
             .ok()
@@ -168,6 +195,9 @@ mod tests {
             "2027-01-02 16:04:00 +0100",
             "2027-01-02 9:34 -05:30",
             "Sat 2027-01-02 15:04:00 UTC",
+            "Sat Jan  2 15:04:00 UTC 2027",
+            "Sat, 02 Jan 2027 16:04:00 +0100",
+            "a day ago",
             "Yesterday 15:04 UTC",
             "today 0:04 -15:00",
             "@1798902240",
@@ -201,6 +231,9 @@ mod tests {
             ("2027-01-02 15:04 CST", "abbreviation"),
             ("15:04 UTC", "without a day"),
             ("15:04", "without a day"),
+            ("15:04:33", "without a day"),
+            ("today 4:46pm UTC", "from 0 to 23"),
+            ("today 16:46 UTC+1", "reverses its sign"),
             ("2027-01-02", "time of day"),
             ("yesterday UTC", "time of day"),
             ("01/02/2027 15:04 UTC", "order of day and month"),

@@ -11,6 +11,8 @@ use crate::offline::{
     Manifest, OfflineError, display_time, existing_backup, refuse_unless_backup, scheduled_backups, wrong_use,
 };
 
+const GROWS: &str = "While 'backup --follow' runs, it adds the new entries every 5 s";
+
 /// A backup that may have the wanted state.
 struct Candidate {
     path: PathBuf,
@@ -88,9 +90,7 @@ fn choose_by_time(candidates: &[Candidate], time: u64) -> Result<(PathBuf, Index
         [Some(end), Some(begin)] => {
             format!("{wanted} is in a gap of the archive: it can restore {end}, and then again {begin}")
         }
-        [Some(end), None] => format!(
-            "{wanted} is after the end of the archive, which is {end}: leave out --before for the newest state"
-        ),
+        [Some(end), None] => format!("{wanted} is after the end of the archive, which is {end}. {GROWS}"),
         [None, Some(begin)] => format!("{wanted} is before the start of the archive, which is {begin}"),
         [None, None] => {
             "only backups that are made with --follow can restore a time: give --before the index of an \
@@ -132,13 +132,15 @@ fn choose_by_index(
     let refusal = match nearest_ends(&spans, index) {
         [Some(end), Some(begin)] => {
             format!(
-                "entry {index} is in a gap between the backups: they have --before {end}, and then again --before {begin}"
+                "entry {index} is in a gap between two backups: the nearest are --before {end} and --before {begin}"
             )
         }
-        [Some(end), _] => format!(
-            "the newest backup ends at entry {}: try again when it has more, or leave out --before",
-            end - 1
-        ),
+        [Some(end), None] => {
+            format!(
+                "the backups end at entry {}. {GROWS}. For a time in seconds since 1970, begin with @",
+                end - 1
+            )
+        }
         [None, begin] => format!("these backups reach back only to --before {}", begin.unwrap_or_default()),
     };
     let others = if candidates.len() < all_count {

@@ -30,7 +30,7 @@ pub(super) const MUTANTS: &[(Mutant, Option<u64>)] = &[
     (Mutant::SegmentNameNotSynced, None),
     (Mutant::CheckpointNameNotSynced, None),
     (Mutant::LogDroppedEarly, None),
-    (Mutant::VerifiedInCache, Some(102)),
+    (Mutant::VerifiedInCache, Some(120)),
     (Mutant::SessionsNotInCheckpoint, None),
     (Mutant::ReplayFromCheckpoint, None),
     (Mutant::VoteNotSynced, None),

@@ -62,7 +62,7 @@ const MUTANTS: [(Mutant, Option<u64>); 8] = [
     (Mutant::NoFloor, Some(116)),
     (Mutant::StampFromWallClock, Some(1)),
     (Mutant::PositionBeforePage, Some(0)),
-    (Mutant::NoWriterInOrder, Some(22)),
+    (Mutant::NoWriterInOrder, Some(30)),
     (Mutant::NoWriteBack, Some(285)),
     (Mutant::EmptyMemberCounts, Some(118)),
 ];

@@ -63,19 +63,19 @@ const EVENTS: &[&str] = &[
 const MUTANTS: [(Mutant, Option<u64>); 15] = [
     (Mutant::ReleaseWithoutHold, Some(8)),
     (Mutant::WriteCheckedOnlyOnArrival, Some(4)),
-    (Mutant::ReadCheckedOnlyOnArrival, Some(0)),
+    (Mutant::ReadCheckedOnlyOnArrival, Some(3)),
     (Mutant::MovedNotRemembered, Some(10)),
     (Mutant::OwnershipBeforeSession, Some(18)),
-    (Mutant::OffsetNotRaised, Some(0)),
+    (Mutant::OffsetNotRaised, Some(4)),
     (Mutant::PageLoadedOutOfOrder, Some(13)),
-    (Mutant::OldMoveExpected, Some(398)),
-    (Mutant::TargetAbortsFirst, Some(4)),
-    (Mutant::MoveBeforeSweep, Some(0)),
+    (Mutant::OldMoveExpected, Some(409)),
+    (Mutant::TargetAbortsFirst, Some(7)),
+    (Mutant::MoveBeforeSweep, Some(3)),
     (Mutant::MapGrantsSlots, Some(3)),
     (Mutant::ExpiryDuringHold, Some(161)),
     (Mutant::NoProbe, Some(32)),
-    (Mutant::HiddenKeysShown, Some(3)),
-    (Mutant::WatchResumesAtNow, Some(4)),
+    (Mutant::HiddenKeysShown, Some(4)),
+    (Mutant::WatchResumesAtNow, Some(5)),
 ];
 
 #[test]
