@@ -1,7 +1,5 @@
 //! Closes the log cleanly: syncs everything, and records in the log that everything is durable.
 
-use quorate_protocol::Durability;
-
 use super::{Log, LogError};
 
 impl Log {
@@ -19,6 +17,8 @@ impl Log {
 
     /// Syncs everything that was written, including what [`Durability::Os`] has left to the operating system.
     /// This adds nothing to the log. So it also works if the disk is full and the last batch is incomplete.
+    ///
+    /// [`Durability::Os`]: quorate_protocol::Durability::Os
     pub fn sync(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
         // This drop waits for the jobs in the background, which may store an error.
@@ -31,8 +31,7 @@ impl Log {
     /// Syncs every segment that has entries not known to be durable, oldest first. It is not enough to sync
     /// the newest segment, because the next batch records all earlier entries as durable.
     fn sync_pending_segments(&self) -> Result<(), LogError> {
-        // With `Durability::Os`, a mark may be unsynced even if no entry is.
-        if self.durable == self.last && self.settings.durability == Durability::Fsync {
+        if self.durable == self.last {
             return Ok(());
         }
         // The handles are copied, so that readers do not wait for the lock during the syncs.

@@ -482,8 +482,9 @@ impl Log {
         self.batch_buffer.clear();
         self.batch_buffer.resize(BATCH_HEADER_BYTES, 0);
         // This batch is synced before the next one is written. If a crash lost it and kept the next batch,
-        // recovery would find damage.
-        self.write_batch(BatchKind::Mark, self.last, 0, self.settings.durability == Durability::Fsync)
+        // recovery would find damage. Even with `Durability::Os`, a clean stop syncs nothing if all entries are durable.
+        let must_sync = self.settings.durability == Durability::Fsync || self.durable == self.last;
+        self.write_batch(BatchKind::Mark, self.last, 0, must_sync)
     }
 
     /// Records in the log that recovery has made all entries durable. A full disk must not prevent a start.

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The file that has a format's version, and the file whose comment draws the format's bytes.
-const FORMATS: [(&str, &str); 13] = [
+const FORMATS: [(&str, &str); 14] = [
     ("protocol/src/lib.rs", "protocol/src/frame.rs"),
     ("server/src/checkpoint/format.rs", "server/src/checkpoint/mod.rs"),
     ("server/src/directory/boot.rs", "server/src/directory/boot.rs"),
@@ -19,6 +19,7 @@ const FORMATS: [(&str, &str); 13] = [
     ("server/src/directory/vote.rs", "server/src/directory/vote.rs"),
     ("server/src/log/format.rs", "server/src/log/mod.rs"),
     ("server/src/offline/manifest.rs", "server/src/offline/manifest.rs"),
+    ("server/src/offline/point_in_time/later.rs", "server/src/offline/point_in_time/later.rs"),
 ];
 
 #[test]

@@ -4,7 +4,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::directory::LOCK;
 use crate::disk::{Disk, DiskFile};
 
 #[derive(Debug)]
@@ -67,7 +66,7 @@ impl Disk for Mounted {
     }
 
     fn lock_shared(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        match path == self.data.join(LOCK) {
+        match path == self.data.join("LOCK") {
             true => Err(io::ErrorKind::WouldBlock.into()),
             false => self.disk(path).lock_shared(path),
         }

@@ -226,7 +226,8 @@ fn a_log_that_was_rolled_back_does_not_continue_the_archive() {
 
 #[test]
 fn a_rollback_is_noticed_by_a_process_that_has_run_all_the_time() {
-    let (mut site, backup) = Site::with_three_files();
+    let mut site = Site::new();
+    let backup = site.back_up(1, false).unwrap();
     let segment = site.data.join("log/00000000000000000001.log");
     let snapshot = fs::read(&segment).unwrap();
     let mut copier = Copier::open(&RealDisk, &backup, &site.clock).unwrap();
@@ -311,19 +312,20 @@ fn a_series_of_gaps_removes_only_the_extra_backups_with_the_shortest_times() {
 #[test]
 fn entries_that_follow_an_interruption_may_be_as_old_as_that() {
     let (mut site, backup) = Site::with_three_files();
-    let state_time = || {
+    let complete_at = || {
         let manifest = Manifest::load(&RealDisk, &backup).unwrap();
-        Later::list(&RealDisk, &backup, &manifest).unwrap().unwrap().state_time(13).complete_at
+        Later::list(&RealDisk, &backup, &manifest).unwrap().unwrap().state_time(14).complete_at
     };
+    site.log.mark(14).unwrap();
     site.clock.set(START + 60);
     site.pass().unwrap();
-    assert_eq!(state_time(), Some(START + 60));
+    assert_eq!(complete_at(), Some(START + 60));
     // The first pass after a reboot comes before the node has caught up.
     site.clock.set(START + 3600);
     site.pass().unwrap();
     site.write(1, 3, "value");
     site.pass().unwrap();
-    assert_eq!(state_time(), Some(START + 60));
+    assert_eq!(complete_at(), Some(START + 60));
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn after_a_large_delete_the_interval_follows_the_data_that_remains() {
 fn a_delete_of_any_size_counts_for_half_of_the_interval_with_the_padding_of_its_batches() {
     const ENTRIES: u64 = 1_000_000;
     // An entry deletes one page of keys, a shard's share of that, or a key among many pipelined ones.
-    for (keys, key_bytes, entries_per_batch) in [(1000, 4, 1), (1000, 1000, 1), (60, 10, 1), (1, 50, 1000)] {
+    for (keys, key_bytes, entries_per_batch) in [(1000, 4, 1), (1000, 1000, 1), (60, 10, 1), (1, 100, 1000)] {
         let (entry_bytes, removed_bytes) = (keys * (key_bytes + 2), keys * (key_bytes + 1));
         let batch_bytes = u64::next_multiple_of(entries_per_batch * entry_bytes * 512 / 504 + 64, 4096);
         let file_bytes = ENTRIES / entries_per_batch * (batch_bytes + 4096);
