@@ -136,8 +136,8 @@ impl Replica {
         // A much lower throughput shows a new problem, which another leader may not have.
         let has_load_collapsed =
             self.succession.survey.load.is_some_and(|load| load < earlier_load / LOAD_COLLAPSE_FACTOR);
-        rank == self.rank(now, leader)
-            && !(rank == Rank::Late && has_load_collapsed)
-            && !is_on(Mutant::NoHysteresis)
+        // A congested leader's report is outdated. It may still name nodes that were silent when the leader took over.
+        let present_rank = if self.is_congested(leader) { Rank::Late } else { self.rank(now, leader) };
+        rank == present_rank && !(rank == Rank::Late && has_load_collapsed) && !is_on(Mutant::NoHysteresis)
     }
 }

@@ -3,7 +3,7 @@
 use quorate_protocol::entry::MembershipChange;
 use quorate_protocol::peer::{Append, PeerMessage, RequestVote, TimeoutNow, Vote};
 use quorate_protocol::response::Obstacle;
-use quorate_protocol::vitals::Vitals;
+use quorate_protocol::vitals::{Rank, Vitals};
 
 use super::super::{AdmitError, HandOverError, HardState, Message, ProposeError};
 use super::cluster::Cluster;
@@ -574,6 +574,26 @@ fn a_congested_leader_without_vitals_is_ignored_only_for_a_node_with_tested_link
     };
     shows(Mutant::IdleLinksTrusted, || check(false));
     shows(Mutant::CongestedLeaderObeyed, || check(true));
+}
+
+#[test]
+fn an_outdated_report_does_not_end_the_hysteresis_of_a_congested_leader() {
+    for (excuse, load, is_ignored) in
+        [(Some((Rank::Late, 1000)), 1000, false), (Some((Rank::Late, 1000)), 100, true), (None, 1000, true)]
+    {
+        let mut cluster = without(3, 2, &[]);
+        cluster.iterate(2, |replica, _| {
+            let survey = replica.survey();
+            (survey.congested, survey.silent, survey.load) = (node(1).into(), node(1).into(), Some(load));
+            survey.reports.entry(node(3)).or_default().clogged_leader = Some(node(1));
+            let report = survey.reports.entry(node(1)).or_default();
+            (report.excuse, report.not_storing) = (excuse, [2, 3].map(node).into_iter().collect());
+        });
+        pass(&mut cluster, 1);
+        let index = cluster.propose(b"value").unwrap();
+        cluster.settle();
+        assert_eq!(cluster.replica(2).last() < index, is_ignored, "{excuse:?} at {load}");
+    }
 }
 
 #[test]
