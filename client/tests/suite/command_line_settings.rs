@@ -8,9 +8,9 @@ use assert_cmd::Command;
 fn no_setting_of_a_server_is_called_unknown() {
     let sources = [
         include_str!("../../../server/src/cli/mod.rs"),
-        include_str!("../../../server/src/cli/settings.rs"),
-        include_str!("../../../server/src/cli/settings/monitoring.rs"),
-        include_str!("../../../server/src/cli/settings/tls.rs"),
+        include_str!("../../../server/src/settings/mod.rs"),
+        include_str!("../../../server/src/settings/monitoring.rs"),
+        include_str!("../../../server/src/settings/tls.rs"),
     ];
     let settings = sources.iter().flat_map(|source| source.split("env = \"").skip(1));
     let names = settings.map(|setting| setting.split('"').next().unwrap());

@@ -19,6 +19,7 @@ use std::{fmt, io};
 use tracing::warn;
 
 use crate::disk::Disk;
+use crate::thread_group;
 
 use super::{
     Block, CheckpointError, CheckpointHeader, CheckpointInfo, CheckpointWriter, KEPT, remove_older,
@@ -109,7 +110,9 @@ impl CheckpointThread {
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared { queue: Mutex::default(), changed: Condvar::new() });
         let task = Task { disk, directory, header, bytes_per_second, on_event, shared: Arc::clone(&shared) };
-        let handle = thread::Builder::new().name("checkpoint".into()).spawn(move || task.run())?;
+        let handle = thread::Builder::new()
+            .name("checkpoint".into())
+            .spawn(thread_group::reporting(move || task.run()))?;
         Ok(Self { shared, handle: Some(handle) })
     }
 

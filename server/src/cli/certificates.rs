@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_tls::{Identity, Owner, Tls, is_client_name};
 
-use super::settings::CLUSTER;
 use crate::certificates::{self, AUTHORITY_KEY, Authority, CertificatesError, Validity};
 use crate::offline::OfflineError;
+use crate::settings::CLUSTER;
 
 #[derive(Args, Debug)]
 pub(super) struct Certificates {

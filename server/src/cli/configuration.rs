@@ -14,10 +14,9 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use quorate_command_line::{arguments, text};
 use toml::de::{DeTable, DeValue};
 
-use super::settings::Settings;
-use super::{WrongSetting, wrong};
 use crate::directory::{IDENTITY, is_being_replaced};
 use crate::disk::{Disk, RealDisk};
+use crate::settings::{Settings, WrongSetting, wrong};
 
 /// The largest size of a configuration file in bytes. A file with all settings is far smaller.
 const BYTES_MAX: u64 = 1 << 20;

@@ -1,7 +1,6 @@
 //! The program `quorate-server`: reads the command line, runs a replica or an offline tool, and returns the
 //! exit code.
 //!
-//! - `settings`: all settings, with help, defaults and validation.
 //! - `configuration`: settings from a file.
 //! - `serve`: runs a replica as a process.
 //! - `local`: runs a cluster of such processes on this machine.
@@ -31,7 +30,6 @@ mod report;
 #[cfg(any(feature = "tools", not(feature = "replica-only")))]
 mod schedule;
 mod serve;
-mod settings;
 mod signals;
 mod started;
 
@@ -49,8 +47,8 @@ use quorate_command_line::help::usual;
 use quorate_command_line::{arguments, message};
 
 use crate::disk::{Disk, RealDisk};
+use crate::settings::{Settings, WrongSetting};
 use configuration::Configuration;
-use settings::Settings;
 
 const PROGRAM: &str = "quorate-server";
 
@@ -104,20 +102,6 @@ Exit codes:
   5    the disk failed while running or stopping
   101  stopped by a bug in the program: please report it
   130  ended at once by a second Ctrl-C; 143: by a second SIGTERM";
-
-/// A wrong setting: what is wrong, and what to change.
-#[derive(Debug)]
-struct WrongSetting(String);
-
-impl fmt::Display for WrongSetting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-fn wrong<T>(message: impl Into<String>) -> Result<T, WrongSetting> {
-    Err(WrongSetting(message.into()))
-}
 
 /// Runs a replica with a command line, whose first argument is the program's name, until it is told to stop.
 ///

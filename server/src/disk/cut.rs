@@ -4,8 +4,8 @@
 //! The program that makes scheduled backups uses such a disk. When the program is told to stop, it cuts the
 //! disk off. The next call of a running backup then fails, so the backup soon ends.
 //!
-//! Tests use such a disk to simulate a killed process, which also writes nothing more. A test cannot kill a
-//! node, because its nodes are threads of its own process.
+//! A node in a thread of another program has such a disk, too. Like a process, it writes nothing more once it has
+//! ended or a test has killed it.
 
 use std::io;
 use std::path::Path;
@@ -31,7 +31,6 @@ impl Cut {
     }
 
     /// Whether this is the last clone, so that no disk, file or thread can write any more.
-    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn is_last(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }

@@ -14,6 +14,7 @@ use super::{Pulse, StopRequest};
 use crate::directory::{DirectoryError, DirectoryLock, VoteFile};
 use crate::disk::Disk;
 use crate::log::{LogReader, LogThread};
+use crate::thread_group;
 
 /// While the loop waits for the disk, it checks at this interval whether the node was told to stop.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,11 +45,11 @@ pub(crate) struct DirectoryWriter {
 }
 
 impl DirectoryWriter {
-    /// Stops waiting for a disk that may never answer. The directory stays locked until the process ends,
-    /// because a thread may still write to it.
+    /// Stops waiting for a disk that may never answer. The directory stays locked until the node's last thread ends,
+    /// because that thread may still write to it.
     pub(super) fn abandon(&mut self) {
         self.log.abandon();
-        std::mem::forget(self.lock.take());
+        thread_group::keep_until_end(self.lock.take());
     }
 
     pub(super) fn store_vote(
@@ -97,14 +98,20 @@ impl DirectoryWriter {
                 let _ = done.send(()); // If the disk took too long, the receiver is gone.
             }
         };
-        if let Err(error) = thread::Builder::new().name("store".to_owned()).spawn(thread) {
-            tracing::warn!(
-                "cannot start a thread for a write to the data directory: {error}. The node writes in its \
-                 main thread instead, so it hangs if the disk does"
-            );
-            work();
-            return Ok(());
-        }
+        let thread = match thread::Builder::new()
+            .name("store".to_owned())
+            .spawn(thread_group::reporting(thread))
+        {
+            Ok(thread) => thread,
+            Err(error) => {
+                tracing::warn!(
+                    "cannot start a thread for a write to the data directory: {error}. The node writes in its \
+                     main thread instead, so it hangs if the disk does"
+                );
+                work();
+                return Ok(());
+            }
+        };
         let _ = give.send(work); // This fails only if the thread has ended, which the loop below notices.
         // The loop waits in short steps of `STOP_CHECK_INTERVAL`. A step adds at most twice that time to `waited`,
         // even if it took longer. Otherwise a pause of the whole process would look like a disk that hangs.
@@ -118,7 +125,12 @@ impl DirectoryWriter {
                 Err(RecvTimeoutError::Timeout) if !left.is_zero() => {
                     waited += begun.elapsed().min(2 * STOP_CHECK_INTERVAL);
                 }
-                Err(_) => break,
+                Err(RecvTimeoutError::Timeout) => break,
+                Err(RecvTimeoutError::Disconnected) => {
+                    // The thread has panicked. Once it has ended, it has reported that as the cause.
+                    drop(thread.join());
+                    break;
+                }
             }
         }
         self.abandon();

@@ -29,6 +29,7 @@ use crate::net::{LINK_BYTES_MAX, WATCH_OUTPUT_BYTES_MAX};
 use crate::node::{Calls, ClientId, Effects, Event, TransferCommand, TransferWorker};
 use crate::replica::{HardState, LogRead, Membership, ReadFor, Time};
 use crate::store::{EndedSnapshot, Store};
+use crate::thread_group;
 
 /// The connections, files and threads with which the event loop does what the node asks for.
 pub(super) struct IoEffects {
@@ -441,5 +442,5 @@ impl MemberAddresses {
 fn in_background(work: impl FnOnce() + Send + 'static) {
     // The work is boxed, so that the task's code is compiled only once and not for each kind of work.
     let work: Box<dyn FnOnce() + Send> = Box::new(work);
-    smol::unblock(work).detach();
+    smol::unblock(thread_group::reporting(work)).detach();
 }

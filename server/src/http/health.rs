@@ -58,6 +58,21 @@ pub(super) fn ready(metrics: &NodeMetrics) -> Vec<String> {
     })
 }
 
+/// Why this node cannot serve its clients; empty if it can. Unlike [`ready`], this accepts a learner and a slow node, but
+/// no leader that lacks its quorum.
+pub(super) fn serves(metrics: &NodeMetrics) -> Vec<String> {
+    let status = metrics.status();
+    if out_of_service(metrics).is_some() || lag(metrics, &status).is_some() {
+        return ready(metrics);
+    }
+    // With full disks, the application must still be able to start, and to read or delete.
+    let voters = status.followers.iter().filter(|follower| follower.voting);
+    let have = 1 + voters.filter(|follower| follower.reachable || follower.obstacle.is_some()).count();
+    let need = usize::from(status.quorums.quorum());
+    let lacks_quorum = status.role == Role::Leader && have < need;
+    Vec::from_iter(lacks_quorum.then(|| format!("writes need {need} nodes, but only {have} can be reached")))
+}
+
 /// Why this node does not lead; empty if it does.
 pub(super) fn leads(metrics: &NodeMetrics) -> Vec<String> {
     let status = metrics.status();

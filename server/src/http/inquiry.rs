@@ -1,4 +1,4 @@
-//! Questions of the HTTP thread to the event loop, which alone knows the state of the node.
+//! Questions of other threads to the event loop, which alone knows the state of the node.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use futures_lite::future;
 use smol::Timer;
 use smol::channel::{self, Receiver, Sender};
 
+use super::{health, listener};
 use crate::event_loop::metrics::NodeMetrics;
 use crate::event_loop::{EventLoop, Pulse};
 use crate::net::reactor::Reactor;
@@ -21,7 +22,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 const STARTING_BEAT: Duration = Duration::from_secs(1);
 
 /// A request of the HTTP thread for the node's status and metrics.
-pub(super) struct Question {
+struct Question {
     histograms: bool,
     /// The answer; `None` if the node has not started yet.
     answer: Sender<Option<NodeMetrics>>,
@@ -30,24 +31,37 @@ pub(super) struct Question {
 /// Why the event loop has sent no status. The HTTP client gets this text.
 type Silence = &'static str;
 
-/// Asks the event loop for the node's status and metrics.
-pub(super) async fn ask(questions: &Sender<Question>, histograms: bool) -> Result<NodeMetrics, Silence> {
-    let (answer, answered) = channel::bounded(1);
-    let asking = async {
-        // If the event loop has ended, this fails and drops the question, together with its channel for the
-        // answer. Then `recv` fails, too.
-        drop(questions.send(Question { histograms, answer }).await);
-        match answered.recv().await {
-            Ok(Some(metrics)) => Ok(metrics),
-            Ok(None) => Err("this node is starting"),
-            Err(_) => Err("this node is stopping"),
-        }
-    };
-    let waiting = async {
-        Timer::after(ANSWERED_WITHIN).await;
-        Err("this node is busy or stuck, and has not answered in time: try again, and otherwise restart it")
-    };
-    future::or(asking, waiting).await
+/// The end of the channel at which other threads ask.
+#[derive(Clone)]
+pub(crate) struct Inquirer(Sender<Question>);
+
+impl Inquirer {
+    /// Asks the event loop for the node's status and metrics.
+    pub(super) async fn ask(&self, histograms: bool) -> Result<NodeMetrics, Silence> {
+        let (answer, answered) = channel::bounded(1);
+        let asking = async {
+            // If the event loop has ended, this fails and drops the question, together with its channel for the
+            // answer. Then `recv` fails, too.
+            drop(self.0.send(Question { histograms, answer }).await);
+            match answered.recv().await {
+                Ok(Some(metrics)) => Ok(metrics),
+                Ok(None) => Err("this node is starting"),
+                Err(_) => Err("this node is stopping"),
+            }
+        };
+        let waiting = async {
+            Timer::after(ANSWERED_WITHIN).await;
+            Err(
+                "this node is busy or stuck, and has not answered in time: try again, and otherwise restart it",
+            )
+        };
+        future::or(asking, waiting).await
+    }
+
+    /// Why the node cannot serve its clients; empty if it can.
+    pub(crate) async fn obstacles(&self) -> Vec<String> {
+        self.ask(false).await.map_or_else(|silence| vec![silence.into()], |metrics| health::serves(&metrics))
+    }
 }
 
 /// The event loop's end of the channel from the HTTP thread. It has the questions to answer, and the
@@ -56,11 +70,17 @@ pub(super) async fn ask(questions: &Sender<Question>, histograms: bool) -> Resul
 pub(crate) struct Inquiries {
     pub(crate) pulse: Arc<Pulse>,
     questions: Receiver<Question>,
+    inquirer: Inquirer,
 }
 
 impl Inquiries {
-    pub(super) fn new(pulse: Arc<Pulse>, questions: Receiver<Question>) -> Self {
-        Self { pulse, questions }
+    pub(crate) fn new() -> Self {
+        let (ask, questions) = channel::bounded(listener::CONNECTIONS_MAX);
+        Self { pulse: Arc::default(), questions, inquirer: Inquirer(ask) }
+    }
+
+    pub(crate) fn inquirer(&self) -> Inquirer {
+        self.inquirer.clone()
     }
 
     /// Answers all questions by saying that the node is still starting. Never returns.
@@ -81,7 +101,7 @@ impl Inquiries {
         }
     }
 
-    /// Answers all questions with the node's status and metrics. Returns when no more questions can come.
+    /// Answers all questions with the node's status and metrics. Never returns.
     pub(crate) async fn answer(self, event_loop: Rc<EventLoop>) {
         while let Ok(question) = self.questions.recv().await {
             let _ = question.answer.try_send(Some(event_loop.metrics(question.histograms)));

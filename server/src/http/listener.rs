@@ -16,6 +16,7 @@ use smol::{LocalExecutor, Task, Timer};
 use super::pages::Pages;
 use super::request::{self, HEAD_BYTES_MAX};
 use super::response::Response;
+use crate::thread_group;
 
 /// How many connections are served at a time. A further one takes the place of an old one, so that idle
 /// connections cannot delay a health check.
@@ -48,7 +49,11 @@ pub(super) fn run(listeners: &[TcpListener], pages: &Pages, stopped: &Receiver<I
                 open.remove(oldest_idle.unwrap_or(0));
             }
             let waits_for_page = Rc::<Cell<bool>>::default();
-            let task = executor.spawn(serve(socket, pages, waits_for_page.clone()));
+            let task = executor.spawn(thread_group::reporting_task(Box::pin(serve(
+                socket,
+                pages,
+                waits_for_page.clone(),
+            ))));
             open.push(Connection { task, waits_for_page });
             future::yield_now().await; // Lets the new connection read its request, and the old one close.
         }

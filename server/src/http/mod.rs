@@ -1,6 +1,6 @@
 //! Metrics and health checks over HTTP, for Prometheus, load balancers and supervisors.
 //!
-//! A separate thread answers the requests, so they are answered even if the event loop hangs. The [`Pulse`]
+//! A separate thread answers the requests, so they are answered even if the event loop hangs. The [`Pulse`](crate::event_loop::Pulse)
 //! shows this thread whether the loop runs. The thread [asks](inquiry) the loop for the state of the node.
 //!
 //! - `listener`: the connections, with their limits and deadlines.
@@ -30,16 +30,15 @@ mod tests;
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use async_net::TcpListener;
 use smol::channel::{self, Sender};
 
-use crate::event_loop::Pulse;
 use crate::net::tls::TlsSettings;
+use crate::thread_group;
 
-pub(crate) use inquiry::Inquiries;
+pub(crate) use inquiry::{Inquirer, Inquiries};
 
 use pages::Pages;
 
@@ -51,24 +50,22 @@ pub(crate) struct HttpThread {
 }
 
 impl HttpThread {
-    /// Serves requests at these sockets; does nothing if there are none. Also returns the questions that the
-    /// event loop must answer.
+    /// Serves requests at these sockets; does nothing if there are none.
     pub(crate) fn start(
         listeners: Vec<TcpListener>,
+        inquiries: &Inquiries,
         tls: Option<TlsSettings>,
-    ) -> io::Result<(Self, Inquiries)> {
+    ) -> io::Result<Self> {
         let (stop, stopped) = channel::bounded(1);
-        let (ask, questions) = channel::bounded(listener::CONNECTIONS_MAX);
-        let pulse = Arc::<Pulse>::default();
-        let pages = Pages::new(pulse.clone(), ask, tls);
+        let pages = Pages::new(inquiries.pulse.clone(), inquiries.inquirer(), tls);
         let thread = match listeners.is_empty() {
             true => None,
             false => {
                 let run = move || listener::run(&listeners, &pages, &stopped);
-                Some(thread::Builder::new().name("http".to_owned()).spawn(run)?)
+                Some(thread::Builder::new().name("http".to_owned()).spawn(thread_group::reporting(run))?)
             }
         };
-        Ok((Self { stop, thread }, Inquiries::new(pulse, questions)))
+        Ok(Self { stop, thread })
     }
 }
 

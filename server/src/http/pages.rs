@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use smol::Timer;
-use smol::channel::Sender;
 
 use super::health;
-use super::inquiry::{Question, ask};
+use super::inquiry::Inquirer;
 use super::metrics::render;
 use super::process;
 use super::response::Response;
@@ -34,15 +33,15 @@ const SECOND_LOOK: Duration = Duration::from_millis(500);
 /// What is needed to answer requests.
 pub(super) struct Pages {
     pulse: Arc<Pulse>,
-    questions: Sender<Question>,
+    inquirer: Inquirer,
     /// The node's certificates, if it uses TLS.
     tls: Option<TlsSettings>,
     started: SystemTime,
 }
 
 impl Pages {
-    pub(super) fn new(pulse: Arc<Pulse>, questions: Sender<Question>, tls: Option<TlsSettings>) -> Self {
-        Self { pulse, questions, tls, started: SystemTime::now() }
+    pub(super) fn new(pulse: Arc<Pulse>, inquirer: Inquirer, tls: Option<TlsSettings>) -> Self {
+        Self { pulse, inquirer, tls, started: SystemTime::now() }
     }
 
     /// The answer to a request for this path.
@@ -50,7 +49,7 @@ impl Pages {
         match path {
             "/" => Response::ok(INDEX),
             "/livez" => self.live().await,
-            "/metrics" => match ask(&self.questions, true).await {
+            "/metrics" => match self.inquirer.ask(true).await {
                 Ok(metrics) => {
                     let certificates = self.tls.as_ref().map(TlsSettings::metrics);
                     Response::metrics(render(&metrics, certificates) + &process::metrics(self.started))
@@ -73,7 +72,7 @@ impl Pages {
 
     /// Answers with the reasons for which `check` fails, one on each line.
     async fn check(&self, check: fn(&NodeMetrics) -> Vec<String>) -> Response {
-        let mut reasons = match ask(&self.questions, false).await {
+        let mut reasons = match self.inquirer.ask(false).await {
             Ok(metrics) => check(&metrics),
             Err(silence) => vec![silence.to_owned()],
         };

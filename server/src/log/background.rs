@@ -7,6 +7,8 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
+use crate::thread_group;
+
 type Job = Box<dyn FnOnce() + Send>;
 
 /// Does jobs in order. Until it is started, the caller's thread does them.
@@ -26,19 +28,20 @@ impl BackgroundThread {
     ) -> io::Result<()> {
         let (sender, jobs) = mpsc::channel::<Job>();
         let started_at = Instant::now();
-        let thread = Builder::new().name("log-background".into()).spawn(move || {
-            loop {
-                // After the delay the timeout is zero, so the idle steps run without a pause, but jobs still come
-                // first.
-                match jobs.recv_timeout(delay.saturating_sub(started_at.elapsed())) {
-                    Ok(job) => job(),
-                    Err(RecvTimeoutError::Timeout) if idle_step() => {}
-                    Err(_) => break,
+        let thread =
+            Builder::new().name("log-background".into()).spawn(thread_group::reporting(move || {
+                loop {
+                    // After the delay the timeout is zero, so the idle steps run without a pause, but jobs still come
+                    // first.
+                    match jobs.recv_timeout(delay.saturating_sub(started_at.elapsed())) {
+                        Ok(job) => job(),
+                        Err(RecvTimeoutError::Timeout) if idle_step() => {}
+                        Err(_) => break,
+                    }
                 }
-            }
-            // No idle step is left to do, so the thread can block until the next job or the end of the log.
-            jobs.into_iter().for_each(|job| job());
-        })?;
+                // No idle step is left to do, so the thread can block until the next job or the end of the log.
+                jobs.into_iter().for_each(|job| job());
+            }))?;
         self.thread = Some((sender, thread));
         Ok(())
     }

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use super::worker::{LogCounters, LogEvent, LogWorker};
 use super::{Log, LogCommand, LogError};
+use crate::thread_group;
 
 /// The maximum time for which a drop of [`LogThread`] waits for the thread to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,13 +71,14 @@ impl LogThread {
             LogLoop { worker, mark_after, report, queue: Arc::clone(&queue), command_buffer: Vec::new() };
 
         let end_notifier = EndNotifier(Arc::clone(&queue));
-        let thread = thread::Builder::new().name("log".to_owned()).spawn(move || {
-            let _end_notifier = end_notifier;
-            // When this variable is dropped, it waits for the thread for old segments. `_end_notifier` is
-            // dropped later, and reports the end of both threads.
-            let mut log_loop = log_loop;
-            log_loop.run();
-        });
+        let thread =
+            thread::Builder::new().name("log".to_owned()).spawn(thread_group::reporting(move || {
+                let _end_notifier = end_notifier;
+                // When this variable is dropped, it waits for the thread for old segments. `_end_notifier` is
+                // dropped later, and reports the end of both threads.
+                let mut log_loop = log_loop;
+                log_loop.run();
+            }));
         Ok(Self { queue, counters, thread: Some(thread.map_err(spawn_error)?) })
     }
 

@@ -14,7 +14,7 @@ pub struct NodeSettings {
     /// The `HOST:PORT` at which the other replicas connect to each replica that formed the cluster, including
     /// this one. A change of the members writes these addresses to the log.
     pub replica_addresses: BTreeMap<NodeId, String>,
-    /// The `HOST:PORT` at which clients reach this node.
+    /// The `HOST:PORT` at which clients reach this node. If it is empty, the server takes the address at which it listens.
     pub advertise: String,
     /// The longest time between two messages from a leader to a follower.
     pub heartbeat: Duration,

@@ -20,12 +20,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_net::{TcpListener, TcpStream};
-use futures_lite::future;
+use futures_lite::future::{self, BoxedLocal};
 use quorate_protocol::{Durability, NodeId, NodeSet};
 use smol::{LocalExecutor, Task};
 use thiserror::Error;
@@ -45,6 +45,7 @@ use crate::net::reactor::Reactor;
 use crate::net::stream::{Stream, StreamError};
 use crate::net::tls;
 use crate::node::{self, Event, Node, NodeError, NodeSettings, Opened, RecoveryError};
+use crate::thread_group::{self, ThreadGroup};
 
 pub use crate::net::address::Resolver;
 pub use crate::net::tls::TlsSettings;
@@ -160,12 +161,38 @@ impl ServerSettings {
     ///
     /// As for [`Listeners::bind`].
     pub fn listen(&self, clients: &str, own: Option<&str>) -> Result<Listeners, ServerError> {
-        let is_alone = self.node.nodes.len() == 1 && self.join.is_none();
         let peers = self.listen_peers.as_deref().or(own);
-        match is_alone {
+        match self.is_alone() {
             true => Listeners::bind_alone(clients, peers, &self.resolver),
             false => Listeners::bind_resolved(clients, peers, &self.resolver),
         }
+    }
+
+    pub(crate) fn is_alone(&self) -> bool {
+        self.node.nodes.len() == 1 && self.join.is_none()
+    }
+
+    /// Advertises the address at which the replica listens for clients, unless the settings have another one.
+    pub(crate) fn complete_advertise(&mut self, listeners: &Listeners) -> Result<(), ServerError> {
+        if !self.node.advertise.is_empty() {
+            return Ok(());
+        }
+        let unknown = |error| ServerError::Listen { address: "the port for clients".into(), error };
+        let clients = listeners.client_address().map_err(unknown)?;
+        if clients.ip().is_unspecified() {
+            if !self.is_alone() {
+                return Err(ServerError::Advertise(clients));
+            }
+            if listeners.peers.is_some() {
+                tracing::warn!(
+                    "{clients} stands for all addresses of this machine, so other nodes could not tell \
+                     clients where to find this one. Before you add a node, restart this one with \
+                     --advertise HOST:PORT, the address at which clients reach it"
+                );
+            }
+        }
+        self.node.advertise = clients.to_string();
+        Ok(())
     }
 }
 
@@ -202,53 +229,83 @@ pub enum ServerError {
     Random(io::Error),
 }
 
-/// Runs a replica in this thread until `shutdown` is ready or the node must stop.
+/// Runs a replica in this thread until `shutdown` is ready or the node must stop. Most applications need only
+/// [`embedded`](crate::embedded), which also has the program's defaults and checks.
+///
+/// If [`NodeSettings::advertise`] is empty, the replica advertises the address at which it listens for clients.
 ///
 /// # Errors
 ///
 /// [`ServerError::Recovery`] if the data directory cannot be used; [`ServerError::Node`] if a failing disk or
 /// a broken rule of replication stops the node.
+///
+/// # Panics
+///
+/// A panic in any thread of the replica ends the replica, and continues in this thread.
 pub fn run(
     settings: impl Into<ExtendedSettings>,
     listeners: Listeners,
     shutdown: impl Future<Output = ()> + 'static,
 ) -> Result<(), ServerError> {
-    run_until_killed(settings, listeners, shutdown, future::pending())
+    let mut settings = settings.into();
+    // Clients that are given the leader's address need no advertised one.
+    if let Err(error) = settings.server.complete_advertise(&listeners) {
+        tracing::warn!("{error}");
+    }
+    run_until_killed(settings, listeners, Box::pin(shutdown), Box::pin(future::pending()), Inquiries::new())
 }
 
 /// Like [`run`], but ends as soon as `killed` is ready, as if the process was killed. The node then transfers
 /// no leadership, answers no request and closes its connections. Its other threads still complete their
 /// current work, unless the caller has made their disk fail.
 pub(crate) fn run_until_killed(
-    settings: impl Into<ExtendedSettings>,
+    settings: ExtendedSettings,
     mut listeners: Listeners,
-    shutdown: impl Future<Output = ()> + 'static,
-    killed: impl Future<Output = ()> + 'static,
+    shutdown: BoxedLocal<()>,
+    killed: BoxedLocal<()>,
+    inquiries: Inquiries,
 ) -> Result<(), ServerError> {
-    let settings = settings.into();
-    // The HTTP thread ends with this function.
-    let (_http, inquiries) = start_http(&mut listeners, settings.server.tls.clone())?;
-    let reactor = Reactor::new(settings.server.busy_poll).map_err(ServerError::Reactor)?;
-    let executor = Rc::new(LocalExecutor::new());
-    // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
-    // would be too often for `serve`.
-    let stop = StopRequest::new(shutdown);
-    let serving = serve(executor.clone(), reactor.clone(), settings, listeners, stop, killed, inquiries);
-    let main = executor.spawn(serving);
-    reactor.block_on(&executor, main).map_err(ServerError::Reactor)?
+    ThreadGroup::run_in_new(|group| {
+        // The HTTP thread ends with this function.
+        let _http = start_http(&mut listeners, &inquiries, settings.server.tls.clone())?;
+        let reactor = Reactor::new(settings.server.busy_poll).map_err(ServerError::Reactor)?;
+        let executor = Rc::new(LocalExecutor::new());
+        let stop = StopRequest::new(shutdown);
+        let group = group.clone();
+        let killed = future::or(killed, async move { group.panicked().await });
+        // `serve` runs as a task of its own. The executor polls its main future each time any task wakes, which
+        // would be too often for `serve`.
+        let spawner = Spawner(Rc::downgrade(&executor));
+        let serving = serve(spawner, reactor.clone(), settings, listeners, stop, killed, inquiries);
+        let main = executor.spawn(serving);
+        reactor.block_on(&executor, main).map_err(ServerError::Reactor)?
+    })
 }
 
 /// Starts to answer HTTP requests, if the replica listens for any.
 fn start_http(
     listeners: &mut Listeners,
+    inquiries: &Inquiries,
     tls: Option<TlsSettings>,
-) -> Result<(HttpThread, Inquiries), ServerError> {
+) -> Result<HttpThread, ServerError> {
     let address = listeners.http_address().ok().flatten().map(|address| address.to_string());
     let address = address.unwrap_or_default();
     if !address.is_empty() {
         tracing::info!("metrics and health checks at http://{address}/");
     }
-    HttpThread::start(listeners.take_http(), tls).map_err(|error| ServerError::Listen { address, error })
+    HttpThread::start(listeners.take_http(), inquiries, tls)
+        .map_err(|error| ServerError::Listen { address, error })
+}
+
+/// Starts tasks. A task that owned its executor would keep all tasks alive after a panic, with their sockets and files.
+#[derive(Clone)]
+struct Spawner(Weak<LocalExecutor<'static>>);
+
+impl Spawner {
+    /// Tasks are boxed, so that the executor's code is compiled only once and not for each kind of task.
+    fn spawn<T: 'static>(&self, task: BoxedLocal<T>) -> Task<T> {
+        self.0.upgrade().expect("the executor runs the caller").spawn(thread_group::reporting_task(task))
+    }
 }
 
 /// Why a running replica ends.
@@ -259,7 +316,7 @@ enum EndReason {
 }
 
 async fn serve(
-    executor: Rc<LocalExecutor<'static>>,
+    spawner: Spawner,
     reactor: Rc<Reactor>,
     ExtendedSettings { server: settings, unfinished_bytes_max, shard, is_stand_in }: ExtendedSettings,
     mut listeners: Listeners,
@@ -267,8 +324,7 @@ async fn serve(
     killed: impl Future<Output = ()>,
     inquiries: Inquiries,
 ) -> Result<(), ServerError> {
-    // Tasks are boxed, so that the executor's code is compiled only once and not for each kind of task.
-    let spawn = |task: future::BoxedLocal<()>| executor.spawn(task);
+    let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let starting = spawn(Box::pin(inquiries.clone().answer_starting(reactor.clone())));
     // While a replica waits to join a cluster, it must notice new certificates, too.
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
@@ -307,13 +363,20 @@ async fn serve(
     )?;
     event_loop.guard.unfinished_bytes_max.set(unfinished_bytes_max);
     starting.cancel().await;
-    let tasks = start_tasks(&executor, &settings, &event_loop, listeners, keeping_current, inquiries);
+    let tasks = start_tasks(&spawner, &settings, &event_loop, listeners, keeping_current, inquiries);
     let iterating = event_loop.clone();
-    let iterations = executor.spawn(async move { iterating.run_iterations().await });
+    let iterations = spawner.spawn(Box::pin(async move { iterating.run_iterations().await }));
     (settings.started)();
 
     let gone = directory_gone(&reactor, &settings, lock);
-    let reason = wait_for_end(&event_loop, &stop_request, killed, iterations, gone).await;
+    // After a panic, too, the node has to end its threads before it unlocks its directory.
+    let ending =
+        thread_group::reporting_task(Box::pin(wait_for_end(&event_loop, &stop_request, iterations, gone)));
+    let killed = async {
+        killed.await;
+        EndReason::Killed
+    };
+    let reason = future::or(killed, ending).await;
     shut_down(&event_loop, tasks, reason).await
 }
 
@@ -321,20 +384,20 @@ async fn serve(
 /// they must be cancelled. The list includes `keeping_current`, the running task that reloads the
 /// certificates.
 fn start_tasks(
-    executor: &Rc<LocalExecutor<'static>>,
+    spawner: &Spawner,
     settings: &ServerSettings,
     event_loop: &Rc<EventLoop>,
     listeners: Listeners,
     keeping_current: Option<Task<()>>,
     inquiries: Inquiries,
 ) -> Vec<Task<()>> {
-    let spawn = |task: future::BoxedLocal<()>| executor.spawn(task);
+    let spawn = |task: BoxedLocal<()>| spawner.spawn(task);
     let dialer = dialer_factory(settings, &listeners);
     let (for_clients, for_peers) = listeners.into_sockets();
     let for_clients = for_clients.into_iter().map(|listener| (listener, ListenerKind::Clients));
     let for_peers = for_peers.into_iter().map(|listener| (listener, ListenerKind::Replicas));
     let accepting = |(listener, kind)| {
-        spawn(Box::pin(accept(executor.clone(), event_loop.clone(), listener, kind, settings.tls.clone())))
+        spawn(Box::pin(accept(spawner.clone(), event_loop.clone(), listener, kind, settings.tls.clone())))
     };
     let mut tasks: Vec<_> = for_clients.chain(for_peers).map(accepting).collect();
     tasks.extend(keeping_current);
@@ -348,12 +411,11 @@ fn start_tasks(
     tasks
 }
 
-/// Waits until the replica is killed, fails, or is told to stop. If it is told to stop, this also lets the
+/// Waits until the replica fails, or is told to stop. If it is told to stop, this also lets the
 /// event loop finish its pending work.
 async fn wait_for_end(
     event_loop: &Rc<EventLoop>,
     stop_request: &StopRequest,
-    killed: impl Future<Output = ()>,
     iterations: Task<NodeError>,
     gone: impl Future<Output = NodeError>,
 ) -> EndReason {
@@ -365,11 +427,7 @@ async fn wait_for_end(
     };
     let failed = async { EndReason::Failed(iterations.await) };
     let gone = async { EndReason::Failed(gone.await) };
-    let killed = async {
-        killed.await;
-        EndReason::Killed
-    };
-    future::or(killed, future::or(failed, future::or(gone, stop))).await
+    future::or(failed, future::or(gone, stop)).await
 }
 
 /// Ends the tasks, and then the event loop.
@@ -378,9 +436,7 @@ async fn shut_down(
     tasks: Vec<Task<()>>,
     reason: EndReason,
 ) -> Result<(), ServerError> {
-    // Every task is cancelled and awaited. A task that is only dropped stays in the executor, and the
-    // listeners' tasks keep the executor alive. If the process continues, sockets and the log thread would
-    // then outlive the replica.
+    // Every task is cancelled and awaited, so that the ports close before the node waits for its disk.
     for task in tasks {
         task.cancel().await;
     }
@@ -551,7 +607,7 @@ enum ListenerKind {
 
 /// Accepts connections, and serves each in a task of its own. Never returns.
 async fn accept(
-    executor: Rc<LocalExecutor<'static>>,
+    spawner: Spawner,
     event_loop: Rc<EventLoop>,
     listener: TcpListener,
     kind: ListenerKind,
@@ -565,8 +621,7 @@ async fn accept(
             Ok(stream) => {
                 let event_loop = event_loop.clone();
                 let serving = async move { serve_connection(&event_loop, Rc::new(stream), kind).await };
-                let serving: future::BoxedLocal<()> = Box::pin(serving);
-                executor.spawn(serving).detach();
+                spawner.spawn(Box::pin(serving)).detach();
                 // Lets a closed connection end before the next one is accepted. Otherwise many connections
                 // at once could take the file descriptors that log files and replicas need.
                 future::yield_now().await;

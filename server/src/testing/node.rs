@@ -2,8 +2,8 @@
 
 use std::convert::Infallible;
 use std::path::Path;
-use std::sync::{Arc, OnceLock, mpsc};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate_protocol::NodeId;
@@ -11,9 +11,9 @@ use quorate_protocol::shard::ShardId;
 use smol::channel::{self, Receiver, Sender};
 
 use super::{POLL_PAUSE, TestError};
-use crate::disk::{Cut, CutDisk};
 use crate::net::port::Port;
-use crate::server::{self, Listeners, ServerError, ServerSettings, TlsError, TlsSettings};
+use crate::server::{ExtendedSettings, ServerError, ServerSettings, TlsError, TlsSettings};
+use crate::startup::{self, Addresses, Background};
 
 /// The interval at which a node checks whether its certificates were replaced. It is short, so that no test
 /// has to wait long.
@@ -42,13 +42,9 @@ pub(super) struct TestNode {
 }
 
 struct Running {
-    /// Dropping this sender stops the node.
-    stop: Sender<Infallible>,
+    background: Background,
+    /// The node ends at once when this sender is dropped.
     orders: Sender<Order>,
-    cut: Cut,
-    thread: JoinHandle<()>,
-    /// The node's result, once it has ended.
-    ended: Arc<OnceLock<Result<(), ServerError>>>,
     /// The sender exists while the node is paused. Dropping it resumes the node.
     paused: Option<mpsc::Sender<Infallible>>,
 }
@@ -101,14 +97,19 @@ impl TestNode {
     /// Starts the node on its reserved ports.
     pub(super) fn start(&mut self) -> Result<(), TestError> {
         let [clients, peers] = [&self.clients, &self.peers].map(|port| port.address.to_string());
-        let listeners = Listeners::bind(&clients, Some(&peers))?;
-        self.running = Some(Running::start(self.settings.clone(), self.shard, listeners)?);
+        let mut settings = ExtendedSettings { shard: self.shard, ..self.settings.clone().into() };
+        let addresses = Addresses { clients, peers: Some(peers), http: None };
+        let listeners = startup::listen(&mut settings.server, &addresses)?;
+        let (orders, received) = channel::unbounded();
+        let background = Background::start(settings, listeners, Box::pin(carry_out(received)))
+            .map_err(|source| TestError::Thread { node: self.id(), source })?;
+        self.running = Some(Running { background, orders, paused: None });
         Ok(())
     }
 
     /// Returns an error if the node has ended by itself.
     pub(super) fn check(&self) -> Result<(), TestError> {
-        match self.running.as_ref().and_then(|running| running.ended.get()) {
+        match self.running.as_ref().and_then(|running| running.background.result()) {
             Some(Err(error)) => Err(TestError::Ended { node: self.id(), reason: error.to_string() }),
             Some(Ok(())) => Err(TestError::Ended { node: self.id(), reason: "it was stopped".into() }),
             None => Ok(()),
@@ -139,12 +140,11 @@ impl TestNode {
 
     /// Stops the node, and waits until it has ended.
     pub(super) fn stop(&mut self, deadline: Instant) -> Result<(), TestError> {
-        let Running { stop, orders, cut, thread, ended, paused } =
-            self.running.take().ok_or(TestError::NotRunning(self.settings.identity.node))?;
-        drop((stop, paused));
-        let result = wait_end(self.id(), thread, &ended, &cut, deadline);
-        drop(orders); // Dropped only now, because the node ends at once when the channel of orders closes.
-        result
+        let node = self.id();
+        let mut running = self.running.take().ok_or(TestError::NotRunning(node))?;
+        running.background.begin_stop();
+        running.paused = None;
+        wait_end(node, &running.background, deadline)
     }
 
     /// Kills the node, without waiting for its end.
@@ -160,36 +160,11 @@ impl TestNode {
         self.begin_kill();
         let node = self.id();
         let running = self.running.take().ok_or(TestError::NotRunning(node))?;
-        wait_end(node, running.thread, &running.ended, &running.cut, deadline)
+        wait_end(node, &running.background, deadline)
     }
 }
 
 impl Running {
-    fn start(mut settings: ServerSettings, shard: ShardId, listeners: Listeners) -> Result<Self, TestError> {
-        let node = settings.identity.node;
-        let cut = Cut::default();
-        settings.disk = Arc::new(CutDisk::new(settings.disk, cut.clone()));
-        let settings = server::ExtendedSettings { shard, ..settings.into() };
-        let (stop, stopped) = channel::bounded(1);
-        // Nothing is ever sent through this channel. The future ends when the sender is dropped.
-        let shutdown = async move {
-            let Err(channel::RecvError) = stopped.recv().await;
-        };
-        let (orders, received) = channel::unbounded();
-        let killed = carry_out(received, cut.clone());
-        let ended = Arc::new(OnceLock::new());
-        let result = ended.clone();
-        let run = move || {
-            // An error is impossible, because nothing else sets the result.
-            let _ = result.set(server::run_until_killed(settings, listeners, shutdown, killed));
-        };
-        let thread = thread::Builder::new()
-            .name(format!("quorate-node-{node}"))
-            .spawn(run)
-            .map_err(|source| TestError::Thread { node, source })?;
-        Ok(Self { stop, orders, cut, thread, ended, paused: None })
-    }
-
     fn order(&self, order: Order) {
         // An error is ignored: it means that the node has already ended.
         let _ = self.orders.try_send(order);
@@ -207,37 +182,26 @@ pub(super) fn load_tls(directory: Option<&Path>, node: NodeId) -> Result<Option<
 
 /// Carries out orders in the node's own thread until one of them ends the node. The thread does nothing else
 /// during a pause.
-async fn carry_out(orders: Receiver<Order>, cut: Cut) {
+async fn carry_out(orders: Receiver<Order>) {
     while let Ok(Order::Pause { stands, goes_on }) = orders.recv().await {
         // If the test has stopped waiting for the pause, it has dropped both channels. The node then
         // continues at once.
         let _ = stands.send(());
         let Err(mpsc::RecvError) = goes_on.recv();
     }
-    cut.cut();
 }
 
-/// Waits until the node's thread has ended and its disk is no longer in use. Other threads may still use the
-/// disk for a moment after the node's own thread has ended.
-fn wait_end(
-    node: NodeId,
-    thread: JoinHandle<()>,
-    ended: &OnceLock<Result<(), ServerError>>,
-    cut: &Cut,
-    deadline: Instant,
-) -> Result<(), TestError> {
-    while !(thread.is_finished() && cut.is_last()) {
+fn wait_end(node: NodeId, background: &Background, deadline: Instant) -> Result<(), TestError> {
+    while !background.is_released() {
         if Instant::now() >= deadline {
             return Err(TestError::Hung(node));
         }
         thread::sleep(POLL_PAUSE);
     }
-    let reason = match (thread.join(), ended.get()) {
-        (Ok(()), Some(Ok(()))) => return Ok(()),
-        (Ok(()), Some(Err(error))) => error.to_string(),
-        _ => "it panicked".into(),
-    };
-    Err(TestError::Ended { node, reason })
+    match background.result() {
+        Some(Err(failure)) => Err(TestError::Ended { node, reason: failure.to_string() }),
+        _ => Ok(()),
+    }
 }
 
 fn left(deadline: Instant) -> Duration {

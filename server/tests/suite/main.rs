@@ -12,6 +12,7 @@ mod certificates;
 mod command_line;
 mod disk_faults;
 mod drawings;
+mod embedded;
 mod environment;
 mod faithless;
 mod hostile;

@@ -28,12 +28,12 @@ use quorate_protocol::shard::ShardId;
 use quorate_protocol::{Index, NodeId, Quorums, limits};
 
 use super::log_output::{Failure, LogOutput, run_with_log};
-use super::settings::{MemoryBound, Number};
 use super::{Command, EXIT_FAILURE, EXIT_WRONG_SETTING};
 use crate::directory::DirectoryErrorKind::NotForUs;
 use crate::directory::{self, DirectoryLock, IDENTITY, Identity};
 use crate::disk::RealDisk;
 use crate::net::port::Port;
+use crate::settings::{MemoryBound, Number};
 use process::{Group, Node};
 use supervisor::Cluster;
 

@@ -14,11 +14,11 @@ use quorate_protocol::Index;
 use super::quoted;
 use crate::cli::PROGRAM;
 use crate::cli::configuration::Configuration;
-use crate::cli::settings::DATA;
 use crate::directory::{IDENTITY, Replacement, failed};
 use crate::disk::{Disk, DiskFile};
 use crate::offline::point_in_time::{Before, choose_backup};
 use crate::offline::{Archive, OfflineError, existing_backup, scheduled_backups};
+use crate::settings::DATA;
 
 /// Stands for standard input or output.
 pub(super) const STANDARD: &str = "-";

@@ -14,14 +14,14 @@ use super::reached::Reached;
 use super::{report, warn_of};
 use crate::cli::configuration::Configuration;
 use crate::cli::report::{describe_check, describe_restored};
-use crate::cli::settings::{Plan, Settings};
-use crate::cli::{EXIT_FAILURE, PROGRAM, WrongSetting, odd_name, refuse};
+use crate::cli::{EXIT_FAILURE, PROGRAM, odd_name, refuse};
 use crate::directory::{self, Identity, Replacement};
 use crate::disk::Disk;
 use crate::node::data_bytes_max;
 use crate::offline::point_in_time::Before;
 use crate::offline::{self, Changes, Checked, Contents, Judgement, NewCluster, OfflineError};
 use crate::server::ServerSettings;
+use crate::settings::{Plan, Settings, WrongSetting};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct Restore {

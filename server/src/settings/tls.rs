@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::{ArgAction, Args};
 use quorate_command_line::arguments;
 
-use crate::cli::{WrongSetting, wrong};
+use super::{WrongSetting, wrong};
 use crate::server::{ServerSettings, TlsSettings};
 
 #[derive(Args, Clone, Debug)]
-pub(in crate::cli) struct TlsFlags {
+pub(crate) struct TlsFlags {
     /// Encrypt all connections with the certificates in this directory. 'quorate-server certificates' makes
     /// them
     #[arg(long, value_name = "DIR", env = "QUORATE_TLS")]
@@ -29,7 +29,7 @@ pub(in crate::cli) struct TlsFlags {
 
 impl TlsFlags {
     /// Loads the certificates of the replica that has these settings. `None` if it uses none.
-    pub(in crate::cli) fn load(&self, server: &ServerSettings) -> Result<Option<TlsSettings>, WrongSetting> {
+    pub(crate) fn load(&self, server: &ServerSettings) -> Result<Option<TlsSettings>, WrongSetting> {
         let Some(directory) = &self.tls else {
             return match self.tls_optional {
                 true => wrong("--tls-optional has an effect only with --tls: add --tls DIR, or leave it out"),

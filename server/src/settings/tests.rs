@@ -1,7 +1,12 @@
 use clap::Parser;
 
 use super::*;
-use crate::cli::Command;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    settings: Settings,
+}
 
 fn plan(arguments: &str) -> Result<Plan, WrongSetting> {
     let arguments = ["quorate-server"].into_iter().chain(arguments.split_whitespace());

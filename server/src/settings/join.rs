@@ -1,7 +1,6 @@
 //! Which settings a replica needs to join a running cluster, and which ones it then takes from the cluster.
 
-use super::{CLUSTER, ClusterSettings, DurabilityName, Settings};
-use crate::cli::{WrongSetting, wrong};
+use super::{CLUSTER, ClusterSettings, DurabilityName, Settings, WrongSetting, wrong};
 
 impl Settings {
     /// Checks the settings of a replica that joins a cluster. Returns an error if the replica's number or

@@ -1,7 +1,7 @@
 //! The settings: their flags with help and defaults, and their meaning for a server.
 //!
-//! Names, formats and defaults are defined only here. The configuration file uses the same ones, see
-//! `configuration`.
+//! Names, formats and defaults are defined only here. The configuration file and an embedded node use the
+//! same ones.
 
 mod host_name;
 mod join;
@@ -10,7 +10,7 @@ mod monitoring;
 mod tls;
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::{IntErrorKind, ParseIntError};
@@ -19,13 +19,13 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use clap::{ArgAction, Args, ValueEnum};
+use clap::builder::Resettable;
+use clap::{ArgAction, Args, FromArgMatches, ValueEnum};
 use quorate_command_line::arguments;
 use quorate_protocol::shard::{SHARD_MAX, ShardId};
 use quorate_protocol::{Durability, Leadership, NodeId, NodeSet, Quorums, limits};
 use rustix::system::uname;
 
-use super::{WrongSetting, wrong};
 use crate::directory::DirectorySettings;
 use crate::net::UNFINISHED_BYTES_MAX;
 use crate::node::NodeSettings;
@@ -33,7 +33,7 @@ use crate::server::{self, ServerSettings};
 use monitoring::MonitoringSettings;
 use tls::TlsFlags;
 
-pub(super) use memory::MemoryBound;
+pub(crate) use memory::MemoryBound;
 
 /// The server's default settings, from which most flags take their defaults. The identity is only a
 /// placeholder.
@@ -50,17 +50,31 @@ static DEFAULTS: LazyLock<ServerSettings> = LazyLock::new(|| {
 });
 
 /// The name of a cluster if the operator sets none.
-pub(super) const CLUSTER: &str = "quorate";
+pub(crate) const CLUSTER: &str = "quorate";
 
 /// The data directory if the operator sets none.
-pub(super) const DATA: &str = "quorate-data";
+pub(crate) const DATA: &str = "quorate-data";
 
 /// The default history for watches has room for the changes of the largest entry.
 const HISTORY_BYTES_MIN: usize = 4 << 20;
 
+/// A wrong setting: what is wrong, and what to change.
+#[derive(Debug)]
+pub(crate) struct WrongSetting(pub(crate) String);
+
+impl fmt::Display for WrongSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+pub(crate) fn wrong<T>(message: impl Into<String>) -> Result<T, WrongSetting> {
+    Err(WrongSetting(message.into()))
+}
+
 /// All settings. Each can be set by flag, environment variable or file.
 #[derive(Args, Clone, Debug)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     #[command(flatten, next_help_heading = "This node")]
     replica: ReplicaSettings,
     #[command(flatten, next_help_heading = "The cluster: the same for all nodes")]
@@ -245,7 +259,7 @@ enum DurabilityName {
 /// The value of a setting that is a whole number. If parsing fails, the error tells the operator what to
 /// change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Number<T = u32>(pub(super) T);
+pub(crate) struct Number<T = u32>(pub(crate) T);
 
 impl Number {
     fn ms(time: Duration) -> Self {
@@ -288,30 +302,50 @@ impl<T: fmt::Display> fmt::Display for Number<T> {
 
 /// The replica that the settings describe.
 #[derive(Debug)]
-pub(super) struct Plan {
-    pub(super) server: ServerSettings,
+pub(crate) struct Plan {
+    pub(crate) server: ServerSettings,
     /// See [`server::ExtendedSettings`].
-    pub(super) unfinished_bytes_max: usize,
-    pub(super) shard: ShardId,
-    pub(super) is_stand_in: bool,
+    pub(crate) unfinished_bytes_max: usize,
+    pub(crate) shard: ShardId,
+    pub(crate) is_stand_in: bool,
     /// The address at which to listen for clients.
-    pub(super) listen: String,
+    pub(crate) listen: String,
     /// The address at which the other replicas reach this one, if it was given. A cluster of one needs this
     /// address only when another replica is added.
-    pub(super) peer_address: Option<String>,
-    /// The address at which clients reach this replica, if it is not `listen`.
-    pub(super) advertise: Option<String>,
+    pub(crate) peer_address: Option<String>,
     /// The address at which to listen for HTTP requests, if there is one.
-    pub(super) http: Option<String>,
+    pub(crate) http: Option<String>,
     /// The directory with the certificates, which are not loaded yet.
-    pub(super) tls: TlsFlags,
-    pub(super) started_file: Option<PathBuf>,
+    pub(crate) tls: TlsFlags,
+    pub(crate) started_file: Option<PathBuf>,
 }
 
 impl Settings {
+    /// Reads settings from the names and values of flags, and ignores the environment.
+    pub(crate) fn from_pairs<'a>(
+        flags: impl Iterator<Item = (&'a str, &'a OsStr)>,
+    ) -> Result<Self, WrongSetting> {
+        let command = clap::Command::new("settings").no_binary_name(true).disable_help_flag(true);
+        let command = Self::augment_args(command).mut_args(|flag| flag.env(Resettable::Reset));
+        let arguments =
+            flags.map(|(name, value)| OsString::from_iter([OsStr::new(&format!("--{name}=")), value]));
+        let matches = command.try_get_matches_from(arguments);
+        matches.and_then(|matches| Self::from_arg_matches(&matches)).or_else(|error| {
+            let text = error.to_string();
+            let lines = text.trim_start_matches("error: ").lines().map(str::trim);
+            let lines = lines.take_while(|line| !line.starts_with("Usage:")).filter(|line| !line.is_empty());
+            wrong(lines.collect::<Vec<_>>().join("; "))
+        })
+    }
+
     /// Converts the settings to a plan for the server. Fails if a setting is invalid, or if two contradict
     /// each other.
-    pub(super) fn plan(mut self) -> Result<Plan, WrongSetting> {
+    pub(crate) fn plan(self) -> Result<Plan, WrongSetting> {
+        self.plan_with(MemoryBound::of_machine)
+    }
+
+    /// Like [`plan`](Self::plan). `memory` gets the store's limit if that is set, and says what the node may use.
+    pub(crate) fn plan_with(mut self, memory: fn(Option<u64>) -> MemoryBound) -> Result<Plan, WrongSetting> {
         self.check_texts()?;
         self.replica.take_id_from(&uname().nodename().to_string_lossy())?;
         self.check_join()?;
@@ -334,7 +368,7 @@ impl Settings {
         server.connections_max = positive("connections", self.replica.connections)?.0 as usize;
         self.timing.apply(&mut server)?;
         let store = self.machine.memory_mib.map(|mib| positive("memory-mib", mib)).transpose()?;
-        let memory = MemoryBound::of_machine(store.map(Number::as_mib));
+        let memory = memory(store.map(Number::as_mib));
         self.disk.apply(memory, &mut server)?;
         self.machine.apply(memory, &mut server)?;
         let http = self.monitoring.apply(&mut server)?;
@@ -345,7 +379,7 @@ impl Settings {
                  this one included, or --join"
             ));
         }
-        let (listen, advertise) = (self.replica.listen, self.replica.advertise);
+        server.node.advertise = self.replica.advertise.unwrap_or_default();
         let unfinished =
             self.machine.unfinished_mib.map(|mib| positive("unfinished-mib", mib)).transpose()?;
         let unfinished_bytes_max = unfinished.map_or(memory.fit(UNFINISHED_BYTES_MAX), Number::as_buffer);
@@ -357,9 +391,8 @@ impl Settings {
             unfinished_bytes_max,
             shard,
             is_stand_in: self.cluster.stand_in,
-            listen,
+            listen: self.replica.listen,
             peer_address,
-            advertise,
             http,
             tls: self.tls,
             started_file: self.replica.started_file,

@@ -16,17 +16,25 @@ const SHRINK_MAX: u64 = 32;
 
 /// The memory that this process may use, and the part of it that the store may.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::cli) struct MemoryBound {
+pub(crate) struct MemoryBound {
     available: u64,
-    pub(in crate::cli) store: u64,
+    pub(crate) store: u64,
 }
 
 impl MemoryBound {
     /// Without a given limit, the `store` gets three quarters.
-    pub(in crate::cli) fn of_machine(store: Option<u64>) -> Self {
+    pub(crate) fn of_machine(store: Option<u64>) -> Self {
         match machine::memory_bytes() {
             Some(available) => Self { available, store: store.unwrap_or(available / 4 * 3) },
             None => Self { available: u64::MAX, store: store.unwrap_or(u64::MAX) },
+        }
+    }
+
+    /// Without a given limit, a node inside an application keeps to a third of the memory, so its `store` gets a quarter.
+    pub(crate) fn of_embedded_node(store: Option<u64>) -> Self {
+        match machine::memory_bytes().filter(|_| store.is_none()) {
+            Some(available) => Self { available: available / 3, store: available / 4 },
+            None => Self::of_machine(store),
         }
     }
 
@@ -37,7 +45,7 @@ impl MemoryBound {
     }
 
     /// Says so if a full store would not fit.
-    pub(in crate::cli) fn warning(self) -> Option<String> {
+    pub(crate) fn warning(self) -> Option<String> {
         let resident = beside_buffers(self.store).saturating_add(self.buffers());
         (resident > self.available).then(|| {
             format!(

@@ -5,8 +5,7 @@ use std::ffi::OsStr;
 use clap::Args;
 use quorate_command_line::arguments;
 
-use super::{DEFAULTS, Number, check_address};
-use crate::cli::{WrongSetting, wrong};
+use super::{DEFAULTS, Number, WrongSetting, check_address, wrong};
 use crate::server::ServerSettings;
 
 #[derive(Args, Clone, Debug)]

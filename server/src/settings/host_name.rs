@@ -3,8 +3,7 @@
 
 use quorate_protocol::NodeId;
 
-use super::{Number, ReplicaSettings};
-use crate::cli::{WrongSetting, wrong};
+use super::{Number, ReplicaSettings, WrongSetting, wrong};
 
 impl ReplicaSettings {
     /// Sets the replica's number by the name of this machine, if the settings ask for that.

@@ -1,0 +1,73 @@
+//! The steps from a node's settings to its start, which the program, an embedded node and a test cluster share.
+//!
+//! - `ports`: checks that each listener has a port of its own.
+//! - `descriptors`: fits the connections into the limit of open files.
+//! - `summary`: logs what the settings mean.
+//! - `background`: runs a node in a thread of its own.
+
+mod background;
+pub(crate) mod descriptors;
+mod ports;
+mod summary;
+
+use std::iter;
+
+use crate::directory::{self, DirectoryError, Identity};
+use crate::server::{ExtendedSettings, Listeners, ServerError, ServerSettings};
+use crate::settings::{Plan, WrongSetting};
+
+pub(crate) use background::{Background, Failure};
+
+/// Where a node listens, each as `HOST:PORT`.
+pub(crate) struct Addresses {
+    pub(crate) clients: String,
+    /// See [`ServerSettings::listen`].
+    pub(crate) peers: Option<String>,
+    pub(crate) http: Option<String>,
+}
+
+impl Plan {
+    /// Completes a restore in place that was interrupted. Lets a node that has taken over start with the settings that it
+    /// had in the old cluster.
+    pub(crate) fn inspect_directory(&mut self) -> Result<(), DirectoryError> {
+        let ServerSettings { identity, disk, data, .. } = &mut self.server;
+        tracing::info!("node {} starts with release {}", identity.node, crate::RELEASE);
+        directory::finish_replacement(&**disk, data)?;
+        if directory::load_predecessors(&**disk, data).is_some()
+            && let Ok(stored) = Identity::load(&**disk, data)
+        {
+            (identity.quorums, identity.leadership) = (stored.quorums, stored.leadership);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_ports(&self) -> Result<(), WrongSetting> {
+        let peers = self.server.listen_peers.as_deref().or(self.peer_address.as_deref());
+        // A cluster of one also starts without a port for replicas, because no other replica has to connect to it.
+        let needed_peers = peers.filter(|_| !self.server.is_alone());
+        ports::check(&self.server, &self.listen, needed_peers, self.http.as_deref()).map_err(WrongSetting)
+    }
+
+    pub(crate) fn into_parts(self) -> (ExtendedSettings, Addresses) {
+        let Self { server, unfinished_bytes_max, shard, is_stand_in, listen, peer_address, http, .. } = self;
+        let addresses = Addresses { clients: listen, peers: peer_address, http };
+        (ExtendedSettings { server, unfinished_bytes_max, shard, is_stand_in }, addresses)
+    }
+}
+
+/// Opens the node's ports, completes its advertised address, and logs its settings.
+pub(crate) fn listen(server: &mut ServerSettings, addresses: &Addresses) -> Result<Listeners, ServerError> {
+    let mut listeners = server.listen(&addresses.clients, addresses.peers.as_deref())?;
+    if let Some(address) = &addresses.http {
+        listeners = listeners.with_http(address)?;
+    }
+    server.complete_advertise(&listeners)?;
+    let unknown = |error| ServerError::Listen { address: addresses.clients.clone(), error };
+    let clients = listeners.client_address().map_err(unknown)?;
+    summary::log_settings(server, clients);
+    let all = iter::once(clients).chain(listeners.peer_addresses().map_err(unknown)?).collect();
+    if let Some(warning) = summary::unencrypted_warning(server.tls.as_ref(), all) {
+        tracing::warn!("{warning}");
+    }
+    Ok(listeners)
+}
