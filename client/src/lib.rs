@@ -22,7 +22,7 @@
 //! fn main() -> Result<(), quorate_client::Error> {
 //!     let client = Client::connect(["127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403"])?;
 //!     let written = client.set("greeting", "hello").wait()?;
-//!     println!("on {} replicas, survives {} losses", written.receipt.holders.len(), written.receipt.survivable_losses);
+//!     println!("survives {} lost disks", written.receipt.survivable_disk_losses());
 //!     if let Some(found) = client.get("greeting").wait()?.value {
 //!         println!("{}", String::from_utf8_lossy(&found.value));
 //!     }
@@ -32,7 +32,8 @@
 //! ```
 //!
 //! Add the client to an application with `cargo add quorate-client --git URL`, where `URL` is that of the repository.
-//! `quorate-server local --replicas 3 --quorum 2` runs a cluster at these addresses.
+//! `quorate-server local --replicas 3 --quorum 2` runs a cluster at these addresses. With `quorate_server::embedded`, the
+//! application runs the nodes itself.
 //!
 //! Calls are set up like builders, and happen when they are awaited. Keys and values are text or bytes.
 //!
@@ -226,7 +227,8 @@
 //! - **A write that may have happened is never reported as failed.** It ends as [`Error::OutcomeUnknown`],
 //!   with what is known about it.
 //! - **A write says how safe it is.** Its [`Receipt`] names the replicas that hold it durably, what "durably"
-//!   means, whether the write survives a failover, and how many lost replicas it survives.
+//!   means, whether the write survives a failover, how many lost disks it survives, and how many replicas may be down
+//!   while it stays readable.
 //! - **Reads are as fresh as their [`Consistency`] says.** A session reads its own committed writes and never
 //!   goes backwards, also across replicas and failovers.
 //! - **The client waits for a replica that is only slow**, and sends it each request once. If a replica answers not even a
@@ -272,7 +274,7 @@
 //!
 //! All are off by default.
 //!
-//! - `tls`: encrypted connections, with [`Builder::tls`].
+//! - `tls`: encrypted connections, with [`Builder::tls`] or [`Builder::certificates`].
 //! - `load`: generates load in a closed or open loop, and records latency histograms.
 //! - `cli`: the command line `quorate`, and `tls`.
 //! - `redis`: the Redis proxy `quorate redis`, and `cli`. It needs a C++ compiler.
@@ -319,8 +321,10 @@ pub use api::builder::Builder;
 pub use api::client::Client;
 pub use api::condition::{Condition, Conditional, Unmet};
 #[allow(deprecated)]
+#[cfg_attr(docsrs, doc(hidden))]
 pub use api::earlier::checked::{CheckedWrite, Conflict};
 #[allow(deprecated)]
+#[cfg_attr(docsrs, doc(hidden))]
 pub use api::earlier::typed::{Typed, TypedChange, TypedGet, TypedScan, TypedValue, TypedWatch};
 pub use api::expiry::Ttl;
 pub use api::increment::{Increment, IncrementError};
@@ -336,6 +340,7 @@ pub use api::table::{self, Table};
 pub use api::watch::{Batches, Events, Watch};
 pub use api::write::{Progress, WriteCall};
 pub use cluster::driver::Driver;
+pub use model::credentials::Certificates;
 pub use model::error::{Appended, Error, ErrorKind, Unknown, Why};
 pub use model::event::Event;
 pub use model::reply::{

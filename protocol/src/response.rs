@@ -140,8 +140,19 @@ pub struct Receipt {
     pub durability: Durability,
     /// Whether the write is committed, so that every later leader has it.
     pub survives_failover: bool,
-    /// How many replicas can fail while the write stays readable. 0 while a failover may drop the write.
+    /// How many replicas can be down while the write stays readable. 0 while a failover may drop the write. For its
+    /// durability, see [`survivable_disk_losses`](Self::survivable_disk_losses).
     pub survivable_losses: u8,
+}
+
+impl Receipt {
+    /// How many disks can be lost for good while a copy of the write remains. 0 while a failover may drop the write.
+    ///
+    /// After more than [`survivable_losses`](Self::survivable_losses), an operator has to recover the cluster from a
+    /// remaining node.
+    pub fn survivable_disk_losses(&self) -> u8 {
+        if self.survives_failover { (self.holders.len() as u8).saturating_sub(1) } else { 0 }
+    }
 }
 
 /// What a committed write did.

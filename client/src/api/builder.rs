@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::api::address;
 use crate::api::client::Core;
 use crate::cluster::shared::Shared;
-use crate::model::credentials::{AccessToken, TlsFiles};
+use crate::model::credentials::{AccessToken, Certificates, TlsFiles, TlsSource};
 use crate::model::settings::{Settings, WhenFull};
 use crate::runtime;
 use crate::{Client, Consistency, Driver, Error, ReadFrom, SessionToken};
@@ -127,11 +127,19 @@ impl Builder {
     /// `certificate.pem` and `key.pem`. `quorate-server certificates issue` makes these files. Default:
     /// nothing is encrypted.
     ///
-    /// The files are read again for each connection. If they are missing or wrong, calls end as
-    /// [`Error::Unreachable`], with a reason that names the file and says what to change. If this crate was
-    /// built without its feature `tls`, all calls end as [`Error::Unreachable`].
+    /// If the directory is missing, [`connect`](Self::connect) fails. The files are read again for each connection. If
+    /// they are missing or wrong, calls end as [`Error::Unreachable`], with a reason that names the file and says what to
+    /// change. If this crate was built without its feature `tls`, all calls end as [`Error::Unreachable`].
     pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.settings.tls = Some(Arc::new(TlsFiles::new(directory.into())));
+        self.settings.tls = Some(Arc::new(TlsFiles::new(TlsSource::Directory(directory.into()))));
+        self
+    }
+
+    /// Like [`tls`](Self::tls), with the contents of the files, for example from a store of secrets. If they are wrong,
+    /// [`connect`](Self::connect) fails. For renewed certificates, make a new client.
+    #[doc(alias = "pem")]
+    pub fn certificates(mut self, certificates: Certificates) -> Self {
+        self.settings.tls = Some(Arc::new(TlsFiles::new(TlsSource::Bytes(certificates))));
         self
     }
 
@@ -233,10 +241,12 @@ impl Builder {
     ///
     /// Fails with [`Error::NoServers`] if no server was given, with [`Error::InvalidServer`] if an address
     /// can never be valid, and with [`Error::Refused`] if the [token](Self::token) does not have the form
-    /// `NAME.SECRET`. Host names are not resolved yet.
+    /// `NAME.SECRET`, the [directory of certificates](Self::tls) is missing, or the [certificates](Self::certificates) are
+    /// wrong. Host names are not resolved yet.
     pub fn build(mut self) -> Result<(Client, Driver), Error> {
         self.settings.servers = address::all_checked(self.settings.servers)?;
         self.settings.token.as_ref().map_or(Ok(()), AccessToken::check)?;
+        self.settings.tls.as_deref().map_or(Ok(()), TlsFiles::check)?;
         let (handle, driver) = Shared::start(self.settings);
         let client =
             Client { handle: Core::new(handle), deadline: self.deadline, consistency: self.consistency };

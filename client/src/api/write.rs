@@ -96,7 +96,7 @@ impl Client {
 /// use quorate_client::Acks;
 ///
 /// let written = client.set("key", "value").acks(Acks::All).deadline(Duration::from_secs(1)).await?;
-/// println!("on {} replicas, survives {} losses", written.receipt.holders.len(), written.receipt.survivable_losses);
+/// println!("survives {} lost disks", written.receipt.survivable_disk_losses());
 /// # Ok(())
 /// # }
 /// ```

@@ -8,7 +8,7 @@ use quorate_protocol::response::Refusal;
 use quorate_protocol::user;
 use quorate_tls::{Owner, Session, Tls, TlsError};
 
-use crate::model::error::{Error, NO_TOKEN};
+use crate::model::error::{Error, NO_TOKEN, NOT_ENCRYPTED};
 use crate::model::lock;
 
 /// A token, which should have the form `NAME.SECRET`. Its `Debug` output has only the name.
@@ -42,17 +42,67 @@ impl fmt::Debug for AccessToken {
     }
 }
 
-/// The directory with a client's certificates, and the certificates that were last loaded from it. They are
-/// read again for each connection, so a client needs no restart when their files are replaced.
+/// A client's certificates as bytes in PEM, for [`Builder::certificates`](crate::Builder::certificates). The `Debug`
+/// output does not have them.
+#[derive(Clone)]
+pub struct Certificates {
+    authority: Vec<u8>,
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Certificates {
+    /// Trusts the servers of this certificate authority: the contents of `authority.pem`.
+    pub fn from_pem(authority: impl Into<Vec<u8>>) -> Self {
+        Self { authority: authority.into(), identity: None }
+    }
+
+    /// Also identifies the client, by the contents of `certificate.pem` and `key.pem`.
+    #[must_use]
+    pub fn with_identity(self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
+        Self { identity: Some((certificate.into(), key.into())), ..self }
+    }
+
+    fn load(&self) -> Result<Tls, TlsError> {
+        Tls::from_pem(
+            &self.authority,
+            self.identity.as_ref().map(|(certificate, key)| (&certificate[..], &key[..])),
+        )
+    }
+}
+
+impl fmt::Debug for Certificates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Certificates").finish_non_exhaustive()
+    }
+}
+
+/// Where a client's certificates come from.
+#[derive(Debug)]
+pub(crate) enum TlsSource {
+    /// These files are read again for each connection, so a client needs no restart when they are replaced.
+    Directory(PathBuf),
+    Bytes(Certificates),
+}
+
+/// A client's certificates: their source, and those that were last loaded from it.
 #[derive(Debug)]
 pub(crate) struct TlsFiles {
-    directory: PathBuf,
+    source: TlsSource,
     loaded: Mutex<Option<Tls>>,
 }
 
 impl TlsFiles {
-    pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, loaded: Mutex::default() }
+    pub(crate) fn new(source: TlsSource) -> Self {
+        Self { source, loaded: Mutex::default() }
+    }
+
+    /// Refuses a missing directory and wrong bytes. The files in a directory may still be added or corrected later.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if matches!(&self.source, TlsSource::Directory(directory) if directory.is_dir()) {
+            return Ok(());
+        }
+        let refusal = |error| Error::Refused(Refusal::BadRequest(format!("{NOT_ENCRYPTED}{error}")));
+        self.begin().map(drop).map_err(refusal)
     }
 
     /// Begins a TLS session with the certificates that are in the directory now. If they cannot be used, the
@@ -64,7 +114,10 @@ impl TlsFiles {
             let wrong = tls.reload().err();
             return Ok((tls.connect()?, wrong));
         }
-        let tls = loaded.insert(Tls::load(&self.directory, Owner::Client)?);
+        let tls = loaded.insert(match &self.source {
+            TlsSource::Directory(directory) => Tls::load(directory, Owner::Client)?,
+            TlsSource::Bytes(certificates) => certificates.load()?,
+        });
         Ok((tls.connect()?, None))
     }
 }

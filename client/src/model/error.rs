@@ -422,6 +422,7 @@ fn why_refused(text: &str) -> Reason {
         Some(rest) => why_refused(rest),
         None if after("shard * has no memory ", text).is_some() => Reason::MemoryFull,
         None if text.starts_with("it has no memory ") => Reason::MemoryFull,
+        None if text.starts_with(NOT_ENCRYPTED) => Reason::Tls,
         None if text == NO_TOKEN => Reason::Unauthenticated,
         None if text == Error::Closed.to_string() => Reason::Closed,
         None if text.starts_with(WRONG_TYPE) => Reason::WrongType,

@@ -30,6 +30,11 @@ impl Tls {
         Self::load(directory, owner)
     }
 
+    /// Always fails, like [`load`](Self::load).
+    pub fn from_pem(_: &[u8], _: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        Self::load(Path::new("memory"), Owner::Client)
+    }
+
     /// Reads the files again.
     pub fn reload(&self) -> Result<bool, TlsError> {
         match self.0 {}

@@ -10,7 +10,7 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::UnbufferedServerConnection;
 
 use crate::certificates::{Accepting, Loaded, WhenInvalid, domain_of};
-use crate::files::{self, Files, wrong};
+use crate::files::{self, Files, OwnFiles, wrong};
 use crate::session::Connection;
 use crate::{AUTHORITY, CERTIFICATE, KEY, Owner, Session, TlsError};
 
@@ -21,7 +21,8 @@ pub struct Tls {
 }
 
 struct Shared {
-    directory: PathBuf,
+    /// `None` if the contents were given as bytes.
+    directory: Option<PathBuf>,
     owner: Owner,
     loaded: Mutex<Arc<Loaded>>,
 }
@@ -49,8 +50,21 @@ impl Tls {
 
     fn load_and(directory: &Path, owner: Owner, when_invalid: WhenInvalid) -> Result<Self, TlsError> {
         let loaded = Arc::new(read(directory, owner, when_invalid)?);
-        let shared = Shared { directory: directory.to_owned(), owner, loaded: Mutex::new(loaded) };
+        let shared = Shared { directory: Some(directory.to_owned()), owner, loaded: Mutex::new(loaded) };
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    /// Checks the contents of a client's files: the authority, and perhaps its own certificate and key. Errors name each
+    /// by its usual file.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`load`](Self::load).
+    pub fn from_pem(authority: &[u8], own: Option<(&[u8], &[u8])>) -> Result<Self, TlsError> {
+        let own = own.map(|(certificate, key)| OwnFiles { certificate: certificate.into(), key: key.into() });
+        let (owner, files) = (Owner::Client, Files { authority: authority.into(), own });
+        let loaded = Arc::new(Loaded::new(Path::new(""), owner, files, WhenInvalid::Refuse)?);
+        Ok(Self { shared: Arc::new(Shared { directory: None, owner, loaded: Mutex::new(loaded) }) })
     }
 
     /// Checks the contents of files before they are written. `directory` is only named in errors.
@@ -70,7 +84,7 @@ impl Tls {
     /// Those of [`load`](Self::load), for instance if a certificate has expired since. New sessions then
     /// still use the files that were loaded before.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let Shared { directory, owner, .. } = &*self.shared;
+        let Shared { directory: Some(directory), owner, .. } = &*self.shared else { return Ok(false) };
         let new = read(directory, *owner, WhenInvalid::Refuse)?;
         let mut loaded = self.lock();
         if new.domain != loaded.domain {
@@ -146,7 +160,7 @@ impl Tls {
         let Some(accepting) = &loaded.accepting else {
             let what = "is missing, but is needed to accept connections: 'quorate-server certificates issue' \
                         makes all files of a node";
-            return wrong(&self.shared.directory.join(CERTIFICATE), what);
+            return wrong(&self.shared.directory.clone().unwrap_or_default().join(CERTIFICATE), what);
         };
         let connection = UnbufferedServerConnection::new(from(accepting).clone()).map(Connection::Server);
         Ok(Session::new(connection.map_err(|error| cannot_begin(&error))?, loaded.domain.clone()))

@@ -403,7 +403,7 @@ async fn read_frame(
 mod tests {
     use super::super::tests::welcome;
     use super::*;
-    use crate::model::credentials::{AccessToken, TlsFiles};
+    use crate::model::credentials::{AccessToken, TlsFiles, TlsSource};
     use crate::runtime::simulation::Simulation;
 
     const DELAY: Duration = Duration::from_millis(200);
@@ -468,7 +468,7 @@ mod tests {
         assert!(error.contains("is not sent to 192.0.2.1:7401") && !error.contains("ZZZ"), "{error}");
         assert!(error.contains("--tls"), "{error}");
         assert!(token_to_send(&Settings::default(), other).unwrap().is_empty(), "there is nothing to hide");
-        let files = Some(Arc::new(TlsFiles::new("certificates".into())));
+        let files = Some(Arc::new(TlsFiles::new(TlsSource::Directory("certificates".into()))));
         let settings = Settings { tls: files, ..settings };
         assert_eq!(token_to_send(&settings, other).unwrap(), shown.as_bytes());
     }
