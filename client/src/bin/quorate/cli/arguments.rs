@@ -1,6 +1,7 @@
 //! The command-line arguments of `quorate`.
 
 mod escapes;
+mod familiar;
 mod import;
 mod keys;
 mod redis;
@@ -137,6 +138,7 @@ pub(super) enum Command {
     /// Give a key a value, and print how safe the write is
     ///
     /// If a condition does not hold, JSON has `"applied":false`, and the `revision` that was found.
+    #[command(alias = "put")]
     Set {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -175,6 +177,7 @@ pub(super) enum Command {
     ///
     /// An absent key is not an error.
     #[command(
+        aliases = ["del", "rm", "unlink"],
         override_usage = "quorate delete [OPTIONS] <KEY>\n       quorate delete [OPTIONS] --prefix <PREFIX>"
     )]
     Delete {
@@ -211,6 +214,7 @@ pub(super) enum Command {
     ///
     /// An absent key counts as 0. The exit code is 1, and nothing changes, if the value is not an integer or the
     /// sum does not fit into 64 bits. JSON has `key`, and the sum in `number`.
+    #[command(aliases = ["incr", "incrby"])]
     Increment {
         /// 1 to 4096 bytes; write `--` before a key that begins with a dash
         key: OsString,
@@ -240,6 +244,7 @@ pub(super) enum Command {
     /// Print the keys with a prefix, in order: key, tab, value
     ///
     /// This is not a snapshot: each page of 1000 keys is read separately.
+    #[command(alias = "ls")]
     Scan {
         /// Leave PREFIX out for all keys; write `--` before one that begins with a dash
         #[arg(default_value = "")]
@@ -387,15 +392,15 @@ pub(super) enum Command {
     /// behind, not-admitted, not-reached) and `entries_behind`, which are null without a leader or a needed access
     /// token.
     Members(MembersArguments),
-    /// Set how many voting members must store each write
+    /// Print or set how many voting members must store each write
     ///
-    /// A write is acknowledged when that many have stored it durably.
+    /// A write is acknowledged when that many have stored it durably. JSON has the fields of `members`.
     Quorum {
-        /// From 1 to the number of voting members; the leader counts as one of them
+        /// From 1 to the number of voting members; the leader counts as one of them [default: only print it]
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
-        quorum: u8,
+        quorum: Option<u8>,
         /// Print the plan, and change nothing. The leader may still refuse the change itself
-        #[arg(long)]
+        #[arg(long, requires = "quorum")]
         dry_run: bool,
     },
     /// Print the users of the cluster, or change them
@@ -577,7 +582,12 @@ const PUT_ASIDE: u8 = 0;
 
 /// Parses the command line. Its first argument is the program's name.
 pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> {
+    familiar::check(&arguments)?;
     match quorate_command_line::arguments::parse(arguments.clone()) {
+        Err(error) if error.kind() == ErrorKind::InvalidSubcommand && !has_token(&error.to_string()) => {
+            familiar::with_lower_case_command(&arguments)
+                .map_or_else(|| Err(familiar::advised(error, &arguments)), parse)
+        }
         Err(error) if error.kind() == ErrorKind::DisplayHelp => with_help_as_data(arguments).ok_or(error),
         // The user has given an access token where none belongs, for example to `--token`, which takes
         // positions. The error would print this secret, so replace the error.
@@ -585,12 +595,13 @@ pub(super) fn parse(arguments: Vec<OsString>) -> Result<Arguments, clap::Error> 
             let mut command = quorate_command_line::arguments::command::<Arguments>();
             Err(command.error(ErrorKind::InvalidValue, token::MISPLACED))
         }
-        parsed => {
+        Err(error) => Err(familiar::advised(error, &arguments)),
+        Ok(parsed) => {
             let has = |flag: &[u8]| arguments.iter().any(|argument| argument.as_bytes().starts_with(flag));
             Ok(Arguments {
                 has_timeout: has(b"--timeout"),
                 has_servers: has(b"--servers") || std::env::var_os("QUORATE_SERVERS").is_some(),
-                ..parsed?
+                ..parsed
             })
         }
     }

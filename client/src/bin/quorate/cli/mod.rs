@@ -267,7 +267,8 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
             printed(output::handed_over(out, format, leader, term), out)
         }
         Command::Members(arguments) => members::run(client, arguments, format, out).await,
-        Command::Quorum { quorum, dry_run } => {
+        Command::Quorum { quorum: None, .. } => members::show_quorum(client, format, out).await,
+        Command::Quorum { quorum: Some(quorum), dry_run } => {
             members::set_quorum(client, *quorum, *dry_run, format, out).await
         }
         Command::Shards { command: Some(command) } => shards::run(client, command, format, out).await,

@@ -140,6 +140,7 @@ fn receipt_json(receipt: &Receipt) -> Json {
         "durability": receipt.durability.to_string(),
         "survives_failover": receipt.survives_failover,
         "survivable_losses": receipt.survivable_losses,
+        "survivable_disk_losses": receipt.survivable_disk_losses(),
     });
     shard.into_iter().for_each(|shard| json["shard"] = shard.into());
     json

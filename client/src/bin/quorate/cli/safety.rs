@@ -34,7 +34,7 @@ pub(super) fn size(bytes: u64) -> String {
 /// Describes which nodes have stored a write, and which failures it survives. `at` is a text such as ` at
 /// index 7`, or empty. `nodes` is a text that names the nodes.
 pub(super) fn safety(receipt: &Receipt, at: &str, nodes: &str) -> String {
-    let Receipt { durability, survives_failover, survivable_losses, .. } = *receipt;
+    let Receipt { durability, survives_failover, .. } = *receipt;
     let only = if receipt.holders.len() == 1 { " only" } else { "" };
     let synced = match durability {
         Durability::Fsync => "fsync",
@@ -45,26 +45,26 @@ pub(super) fn safety(receipt: &Receipt, at: &str, nodes: &str) -> String {
             "stored{at} on {nodes}{only} ({synced}), not committed yet: a change of leader may drop it"
         );
     }
-    let survival = survival(durability, receipt.holders.len(), survivable_losses);
+    let survival = survival(receipt);
     let joint = if only.is_empty() { ";" } else { ":" };
     format!("committed{at} on {nodes}{only} ({synced}){joint} {survival}")
 }
 
-/// Describes which failures a committed write survives. `copies` nodes have stored it, and it stays readable
-/// as long as at most `losses` nodes fail.
-pub(super) fn survival(durability: Durability, copies: usize, losses: u8) -> String {
-    let is_synced = durability == Durability::Fsync;
-    match (copies, losses) {
-        (..=1, _) if is_synced => "lost if its disk is lost".into(),
-        (..=1, _) => "lost if its machine loses power or its disk".into(),
-        // The write has several copies, but elections need the votes of all nodes. So while one node is down,
-        // there may be no leader to read from.
-        (_, 0) => "may be unreadable while any node is down".into(),
-        (_, losses) => {
-            let power = if is_synced { "" } else { ", but not a power cut that stops them all" };
-            format!("survives the loss of any {}{power}", count(losses.into(), "node"))
-        }
-    }
+/// Describes the durability of a committed write, and then its availability.
+fn survival(receipt: &Receipt) -> String {
+    let is_synced = receipt.durability == Durability::Fsync;
+    let disks = match receipt.survivable_disk_losses() {
+        0 if is_synced => return "lost if its disk is lost".into(),
+        0 => return "lost if its machine loses power or its disk".into(),
+        disks => count(disks.into(), "lost disk"),
+    };
+    let power = if is_synced { "" } else { ", but not a power cut that stops them all" };
+    let availability = match receipt.survivable_losses {
+        // Elections need the votes of all nodes. So while one node is down, there may be no leader to read from.
+        0 => "may be unreadable while any node is down".into(),
+        nodes => format!("readable with {} down", count(nodes.into(), "node")),
+    };
+    format!("survives {disks}{power}; {availability}")
 }
 
 #[cfg(test)]
@@ -97,21 +97,21 @@ mod tests {
                 2,
                 2,
                 Fsync,
-                "committed at index 7 on nodes 1 and 2 (fsync); survives the loss of any 1 node",
+                "committed at index 7 on nodes 1 and 2 (fsync); survives 1 lost disk; readable with 1 node down",
             ),
             (
                 3,
-                2,
+                3,
                 3,
                 Fsync,
-                "committed at index 7 on nodes 1, 2 and 3 (fsync); survives the loss of any 1 node",
+                "committed at index 7 on nodes 1, 2 and 3 (fsync); survives 2 lost disks; readable with 1 node down",
             ),
             (
                 5,
                 3,
                 3,
                 Fsync,
-                "committed at index 7 on nodes 1, 2 and 3 (fsync); survives the loss of any 2 nodes",
+                "committed at index 7 on nodes 1, 2 and 3 (fsync); survives 2 lost disks; readable with 2 nodes down",
             ),
             (1, 1, 1, Fsync, "committed at index 7 on node 1 only (fsync): lost if its disk is lost"),
             (3, 1, 1, Fsync, "committed at index 7 on node 1 only (fsync): lost if its disk is lost"),
@@ -120,7 +120,7 @@ mod tests {
                 2,
                 2,
                 Fsync,
-                "committed at index 7 on nodes 1 and 2 (fsync); may be unreadable while any node is down",
+                "committed at index 7 on nodes 1 and 2 (fsync); survives 1 lost disk; may be unreadable while any node is down",
             ),
             (
                 3,
@@ -134,8 +134,8 @@ mod tests {
                 2,
                 2,
                 Os,
-                "committed at index 7 on nodes 1 and 2 (os: not synced to disk); survives the loss of any 1 node, but not a \
-                 power cut that stops them all",
+                "committed at index 7 on nodes 1 and 2 (os: not synced to disk); survives 1 lost disk, but not a \
+                 power cut that stops them all; readable with 1 node down",
             ),
             (
                 1,

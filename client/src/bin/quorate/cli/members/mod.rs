@@ -46,6 +46,19 @@ pub(super) async fn run(
     finish(changing, format, out).await
 }
 
+/// Prints how many voting members must store a write.
+pub(super) async fn show_quorum(
+    client: &Client,
+    format: Format,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let members = client.members().await?;
+    match format {
+        Format::Text => Ok(writeln!(out, "{}", members.configuration.quorums().quorum())?),
+        Format::Json => Ok(output::result(out, format, &members)?),
+    }
+}
+
 /// Changes how many voting members must store a write.
 pub(super) async fn set_quorum(
     client: &Client,

@@ -19,7 +19,10 @@ pub(in crate::cli) async fn choose(
         command,
         Command::Members(_) | Command::Quorum { .. } | Command::HandOver { .. } | Command::Admit { .. }
     );
-    let is_change = !matches!(command, Command::Members(MembersArguments { change: None, .. }));
+    let is_change = !matches!(
+        command,
+        Command::Members(MembersArguments { change: None, .. }) | Command::Quorum { quorum: None, .. }
+    );
     match shard {
         Some(shard)
             if is_about_one || matches!(command, Command::Users(UsersArguments { change: None, .. })) =>
