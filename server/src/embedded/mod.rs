@@ -65,7 +65,8 @@ impl Node {
     }
 
     /// Waits until the cluster has a leader, and this node has caught up with it. If this node leads, it waits for the
-    /// quorum of a write. A new cluster needs all its members. After a restart, a majority is usually enough.
+    /// quorum of a write. A new cluster needs all its members. After a restart, a majority is usually enough. A member that has lost its
+    /// directory is ready only after `quorate admit`.
     ///
     /// # Errors
     ///

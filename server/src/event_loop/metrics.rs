@@ -30,6 +30,8 @@ pub(crate) struct NodeMetrics {
     pub(crate) behind: Option<Duration>,
     /// Whether the node refuses requests because it is about to stop.
     pub(crate) is_stopping: bool,
+    /// Whether the node should vote, but has a new data directory.
+    pub(crate) awaits_admission: bool,
 }
 
 /// The connections of clients at one moment.
@@ -63,6 +65,7 @@ impl NodeMetrics {
             region: None,
             behind,
             is_stopping: false,
+            awaits_admission: false,
         }
     }
 
@@ -97,6 +100,7 @@ impl EventLoop {
                 .map(|(own, time)| (own.state(), time, own.stamps_ahead_ms(time))),
             behind: node.behind(now),
             is_stopping: node.is_stopping(),
+            awaits_admission: node.awaits_admission(),
         }
     }
 }

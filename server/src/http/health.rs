@@ -65,6 +65,9 @@ pub(super) fn serves(metrics: &NodeMetrics) -> Vec<String> {
     if out_of_service(metrics).is_some() || lag(metrics, &status).is_some() {
         return ready(metrics);
     }
+    if metrics.awaits_admission {
+        return vec![format!("this node has a new data directory: run 'quorate admit {}'", status.node)];
+    }
     // With full disks, the application must still be able to start, and to read or delete.
     let voters = status.followers.iter().filter(|follower| follower.voting);
     let have = 1 + voters.filter(|follower| follower.reachable || follower.obstacle.is_some()).count();

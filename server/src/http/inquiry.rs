@@ -1,7 +1,7 @@
 //! Questions of other threads to the event loop, which alone knows the state of the node.
 
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_lite::future;
@@ -33,7 +33,11 @@ type Silence = &'static str;
 
 /// The end of the channel at which other threads ask.
 #[derive(Clone)]
-pub(crate) struct Inquirer(Sender<Question>);
+pub(crate) struct Inquirer {
+    questions: Sender<Question>,
+    /// Why the node has not joined its cluster yet.
+    join_problem: Arc<Mutex<Option<String>>>,
+}
 
 impl Inquirer {
     /// Asks the event loop for the node's status and metrics.
@@ -42,7 +46,7 @@ impl Inquirer {
         let asking = async {
             // If the event loop has ended, this fails and drops the question, together with its channel for the
             // answer. Then `recv` fails, too.
-            drop(self.0.send(Question { histograms, answer }).await);
+            drop(self.questions.send(Question { histograms, answer }).await);
             match answered.recv().await {
                 Ok(Some(metrics)) => Ok(metrics),
                 Ok(None) => Err("this node is starting"),
@@ -60,7 +64,14 @@ impl Inquirer {
 
     /// Why the node cannot serve its clients; empty if it can.
     pub(crate) async fn obstacles(&self) -> Vec<String> {
-        self.ask(false).await.map_or_else(|silence| vec![silence.into()], |metrics| health::serves(&metrics))
+        match self.ask(false).await {
+            Ok(metrics) => health::serves(&metrics),
+            Err(silence) => vec![self.join_problem().clone().unwrap_or(silence.into())],
+        }
+    }
+
+    fn join_problem(&self) -> MutexGuard<'_, Option<String>> {
+        self.join_problem.lock().expect("nothing panics while it holds this lock")
     }
 }
 
@@ -76,11 +87,19 @@ pub(crate) struct Inquiries {
 impl Inquiries {
     pub(crate) fn new() -> Self {
         let (ask, questions) = channel::bounded(listener::CONNECTIONS_MAX);
-        Self { pulse: Arc::default(), questions, inquirer: Inquirer(ask) }
+        Self {
+            pulse: Arc::default(),
+            questions,
+            inquirer: Inquirer { questions: ask, join_problem: Arc::default() },
+        }
     }
 
     pub(crate) fn inquirer(&self) -> Inquirer {
         self.inquirer.clone()
+    }
+
+    pub(crate) fn set_join_problem(&self, problem: Option<String>) {
+        *self.inquirer.join_problem() = problem;
     }
 
     /// Answers all questions by saying that the node is still starting. Never returns.

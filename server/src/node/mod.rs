@@ -245,6 +245,14 @@ impl Node {
         running.reads.freshness.behind(now, &running.replica, self.base.settings.heartbeat)
     }
 
+    /// Whether this node's number is that of a voting member, but its directory may not vote.
+    pub(crate) fn awaits_admission(&self) -> bool {
+        self.phase
+            .running()
+            .map(|running| &running.replica)
+            .is_some_and(|replica| !replica.is_voting() && replica.voting_nodes().contains(replica.node()))
+    }
+
     /// The number of keys that have a deadline, and of those that have expired since the store was loaded.
     pub(crate) fn expiry_metrics(&self) -> (u64, u64) {
         (self.base.storage.store.expiring_keys(), self.base.storage.store.expired_keys())

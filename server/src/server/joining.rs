@@ -23,6 +23,7 @@ use crate::clock::Clock;
 use crate::directory::{self, DirectoryError, DirectorySettings, IDENTITY, Identity, JoinedCluster};
 use crate::disk::Disk;
 use crate::event_loop::dial::{NAME_TIMEOUT, WarningLimiter};
+use crate::http::Inquiries;
 use crate::net::HELLO_TIMEOUT;
 use crate::net::tls::TlsSettings;
 use crate::node::RecoveryError;
@@ -63,12 +64,16 @@ enum AskError {
 /// Adds the cluster's settings to those of a replica that joins the cluster ([`ServerSettings::join`]). If
 /// the data directory is new, this waits until a member of the cluster has answered. For a replica that does
 /// not join, the settings stay as they are.
-pub(super) async fn complete(mut settings: ServerSettings) -> Result<ServerSettings, ServerError> {
+pub(super) async fn complete(
+    mut settings: ServerSettings,
+    inquiries: &Inquiries,
+) -> Result<ServerSettings, ServerError> {
     let Some(address) = settings.join.clone() else { return Ok(settings) };
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
     if !smol::unblock(move || has_identity(&*disk, &data)).await {
         (settings.started)();
-        let answer = ask_until_answered(&settings, &address).await;
+        let answer = ask_until_answered(&settings, &address, inquiries).await;
+        inquiries.set_join_problem(None);
         create_data_directory(&settings, answer).await?;
     }
     let (disk, data) = (settings.disk.clone(), settings.data.clone());
@@ -181,18 +186,20 @@ fn adopt_lease(settings: &mut ServerSettings, joined: Duration) {
 
 /// Asks for the settings at `address` until there is an answer. Logs each new reason for a failure at once,
 /// and the same reason again only rarely.
-async fn ask_until_answered(settings: &ServerSettings, address: &str) -> Answer {
+async fn ask_until_answered(settings: &ServerSettings, address: &str, inquiries: &Inquiries) -> Answer {
     let clock = Clock::start();
     let mut warnings = WarningLimiter::default();
     let mut pause = RETRY_PAUSE_RANGE.0;
     loop {
-        match ask_for_settings(settings, address).await {
+        let reason = match ask_for_settings(settings, address).await {
             Ok(answer) => return answer,
-            Err(reason) if warnings.is_due(clock.elapsed(), &reason) => {
-                tracing::warn!("cannot join the cluster of {address} yet, trying again: {reason}");
-            }
-            Err(_) => {}
+            Err(reason) => reason,
+        };
+        let problem = format!("cannot join the cluster of {address} yet, trying again: {reason}");
+        if warnings.is_due(clock.elapsed(), &reason) {
+            tracing::warn!("{problem}");
         }
+        inquiries.set_join_problem(Some(problem));
         Timer::after(pause).await;
         pause = (pause * 2).min(RETRY_PAUSE_RANGE.1);
     }

@@ -330,7 +330,7 @@ async fn serve(
     let keep_current = |tls| spawn(Box::pin(tls::keep_current(tls, reactor.clone())));
     let keeping_current = settings.tls.clone().map(keep_current);
     let mut killed = pin!(killed);
-    let joining = joining::complete(settings);
+    let joining = joining::complete(settings, &inquiries);
     let Some(settings) = unless_interrupted(killed.as_mut(), stop_request.wait(), joining).await else {
         return Ok(());
     };

@@ -61,6 +61,12 @@ fn client(node: &Node) -> Client {
     Client::builder().servers([node.address()]).deadline(PATIENCE).connect().unwrap()
 }
 
+fn wait_for_obstacle(node: &Node, text: &str) {
+    wait_for(text, || {
+        node.ready(Duration::ZERO).wait().unwrap_err().to_string().contains(text).then_some(())
+    });
+}
+
 fn error_of(builder: Builder) -> (ErrorKind, String) {
     let error = builder.start().and_then(|node| node.ready(PATIENCE).wait()).unwrap_err();
     (error.kind(), error.to_string())
@@ -116,9 +122,7 @@ fn embedded_nodes_and_a_process_form_one_cluster_that_the_tools_back_up() {
     let first = site.member(1).start().unwrap();
     let waiting = first.ready(Duration::ZERO).wait().unwrap_err();
     assert_eq!(waiting.kind(), ErrorKind::NotReady, "{waiting}");
-    wait_for("the reason", || {
-        first.ready(Duration::ZERO).wait().unwrap_err().to_string().contains("start all nodes").then_some(())
-    });
+    wait_for_obstacle(&first, "start all nodes");
     let second = site.member(2).http("127.0.0.1:0").start().unwrap();
     let mut program = command(PROGRAM);
     program.args(["--id=3", "--quorum=2", "--replica", &site.members(), "--data"]).arg(site.data(3));
@@ -144,12 +148,29 @@ fn a_node_joins_and_is_ready_once_it_is_added() {
     let site = Site::new();
     let own = |id: u8| site.single(id).members([format!("{id}={}", site.addresses.peer(id))]);
     let first = ready(own(1));
+    let misled = own(3).join(site.addresses.client(9)).start().unwrap();
+    wait_for_obstacle(&misled, "no node can be reached");
     let second = own(2).join(first.address()).start().unwrap();
     let added =
         ConfigurationChange::SetAddress { node: node(2), address: site.addresses.peer(2).to_string() };
     client(&first).configure(added).wait().unwrap();
     second.ready(PATIENCE).wait().unwrap();
     client(&second).set("key", "value").wait().unwrap();
+}
+
+#[test]
+fn a_member_that_has_lost_its_directory_is_ready_only_once_it_is_admitted() {
+    let Some(()) = alone() else { return };
+    let site = Site::new();
+    let [first, _second, third] = [1, 2, 3].map(|id| site.member(id).start().unwrap());
+    first.ready(PATIENCE).wait().unwrap();
+    client(&first).set("key", "value").wait().unwrap();
+    drop(third);
+    fs::remove_dir_all(site.data(3)).unwrap();
+    let third = site.member(3).start().unwrap();
+    wait_for_obstacle(&third, "run 'quorate admit 3'");
+    wait_for("the admission", || client(&first).admit(node(3)).wait().ok());
+    third.ready(PATIENCE).wait().unwrap();
 }
 
 #[test]

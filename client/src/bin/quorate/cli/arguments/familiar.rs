@@ -69,8 +69,10 @@ pub(super) fn advised(mut error: clap::Error, words: &[OsString]) -> clap::Error
         _ => unknown_command(words).and_then(|(_, word)| advice(COMMANDS, &word)),
     };
     if let Some(advice) = advice {
-        error.remove(ContextKind::SuggestedSubcommand);
-        error.remove(ContextKind::SuggestedArg);
+        // The usage has the guessed option, too.
+        for guess in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg, ContextKind::Usage] {
+            error.remove(guess);
+        }
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![advice.into()]));
     }
     error
