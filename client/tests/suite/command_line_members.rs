@@ -100,7 +100,7 @@ fn what_makes_no_sense_is_wrong_use_and_reaches_no_server() {
         ["quorum", "0"].as_slice(),
         &["quorum", "16"],
         &["quorum", "two"],
-        &["quorum"],
+        &["quorum", "--dry-run"],
         &["members", "4=127.0.0.1:7504"],
         &["members", "add"],
         &["members", "add", "4"],
