@@ -270,9 +270,11 @@ fn check_archive(scenario: &mut Scenario, disk: &dyn Disk, directory: &Path) {
 
 #[test]
 fn the_state_before_a_random_moment_is_that_of_the_model() {
-    let seeds = if std::env::var_os("QUORATE_EXHAUSTIVE").is_some() { 300 } else { 5 };
+    // Seed 11 makes a backup before the log has recorded the last commit. Seed 17 has a gap right after a backup.
+    let is_exhaustive = std::env::var_os("QUORATE_EXHAUSTIVE").is_some();
+    let seeds = if is_exhaustive { Vec::from_iter(0..300) } else { vec![0, 1, 2, 3, 4, 11, 17] };
     let mut counts = BTreeMap::new();
-    for seed in 0..seeds {
+    for seed in seeds {
         eprintln!("seed {seed}");
         let scenario = RefCell::new(Scenario::new(seed));
         let directory = tempfile::tempdir().unwrap();

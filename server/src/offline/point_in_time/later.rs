@@ -35,6 +35,10 @@ pub(super) const FILE_BYTES: usize = 8 << 20;
 /// The last entry may take a file beyond [`FILE_BYTES`].
 const FILE_BYTES_MAX: usize = FILE_BYTES + BATCH_BYTES_MAX;
 
+/// A log records a commit in its next batch, or after an idle second. So the entries that a backup has beyond the
+/// recorded commit may have been committed this long before the backup.
+const COMMIT_RECORDED_WITHIN_SECONDS: u64 = 2;
+
 const PROGRESS: SmallFile = SmallFile {
     magic: *b"QRMPROGR",
     version: 1,
@@ -166,10 +170,11 @@ pub(crate) struct Later {
 impl Later {
     /// Later entries that have no file yet. The backup has no write after the time `now`.
     pub(super) fn new(backup: &Path, manifest: &Manifest, now: u64) -> Self {
+        let unrecorded = if manifest.last > manifest.committed { COMMIT_RECORDED_WITHIN_SECONDS } else { 0 };
         let progress = Progress {
             begins_at: now,
             ends_at: now,
-            complete_at: manifest.unix_seconds,
+            complete_at: manifest.unix_seconds.saturating_sub(unrecorded),
             last: manifest.committed,
             away_since: None,
         };

@@ -52,6 +52,9 @@ impl Coverage {
             match self.spans.first_mut() {
                 Some(next) if span.is_continued_by(next) => {
                     (next.from_unix_seconds, next.first) = (span.from_unix_seconds, span.first);
+                    // The last pass of the older backup ends after the newer one has begun.
+                    next.to_unix_seconds = next.to_unix_seconds.max(span.to_unix_seconds);
+                    next.last = next.last.max(span.last);
                 }
                 _ => self.spans.insert(0, span),
             }
