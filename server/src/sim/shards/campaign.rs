@@ -8,7 +8,7 @@ use crate::sim::world::campaign::Campaign;
 const CAMPAIGN: Campaign = Campaign {
     test: "sim::shards::campaign::many",
     run: super::run,
-    sample: 8,
+    sample: 12,
     seconds: 4,
     common_events: COMMON_EVENTS,
     events: || [&World::all_events(), clusters::COUNTED, EVENTS].concat(),
