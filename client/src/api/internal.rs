@@ -8,7 +8,7 @@ use quorate_protocol::request::Consistency;
 use quorate_protocol::shard::{Report, Request, ShardId, Slots, slot_of};
 
 pub use super::address::{all_checked as checked_addresses, checked as checked_address};
-use super::client::of_older_server;
+use super::client::{Core, of_older_server};
 pub use super::deletion::{Deletion, FirstEntry};
 pub use super::regions::{Change as RegionsChange, clusters_at, no_region};
 pub use super::shards::{Depth, client_at, dry_run, spread_users, survey};
@@ -26,8 +26,8 @@ use crate::model::settings::Settings;
 pub use crate::shards::join_all;
 use crate::shards::{HOME, Router};
 use crate::{
-    Client, Condition, Conditional, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken, WriteCall,
-    Written,
+    Client, Condition, Conditional, Driver, Entry, Error, KeyRange, NodeStatus, Receipt, SessionToken,
+    WriteCall, Written,
 };
 
 /// Any steps but an increment, as one write. It is `Ok` also if a condition does not hold.
@@ -74,6 +74,25 @@ pub async fn release(client: &Client) -> Result<String, Error> {
         Reply::Release(release) => Ok(release.into()),
         _ => Err(Error::BadAnswer),
     }
+}
+
+/// Makes a client with another token, which begins with what `client` knows: nodes, leaders and shards. With `is_bound`,
+/// it accepts only the same cluster. Otherwise it chooses one like a new client.
+pub fn with_token(client: &Client, token: &str, is_bound: bool) -> Result<(Client, Driver), Error> {
+    let token = AccessToken::new(token);
+    token.check()?;
+    let Core { shared, routing, .. } = &*client.handle;
+    let map = routing.router.map();
+    // A map has the id of each shard, and the shard at the named addresses may be gone.
+    let cluster_id = shared.cluster().0.filter(|_| is_bound && map.is_none());
+    let settings = Settings { token: Some(token), cluster_id, ..Settings::clone(&shared.settings) };
+    let (handle, driver) = shared.start_informed(settings);
+    let new = Client { handle: Core::new(handle), ..*client };
+    if let Some(map) = map {
+        router(&new).learn(&map);
+        new.handle.routing.clusters.learn_from(&routing.clusters);
+    }
+    Ok((new, driver))
 }
 
 /// Asks the leader of a shard whether it knows the client's user.

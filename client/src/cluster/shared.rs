@@ -13,7 +13,7 @@ use quorate_protocol::{ClusterId, NodeId};
 use crate::cluster::deadline::Deadline;
 use crate::cluster::driver::{Driver, Tasks};
 use crate::cluster::in_flight::InFlight;
-use crate::cluster::link::{self, ConnectError, Connected, Link};
+use crate::cluster::link::{self, ConnectError, Connected, Link, Unfit};
 use crate::cluster::position::LeaderPosition;
 use crate::cluster::route::Route;
 use crate::cluster::session::Sessions;
@@ -98,9 +98,18 @@ impl Drop for ShutdownTask {
 impl Shared {
     /// Creates the client's state for one cluster, and the driver that runs its connections.
     pub(crate) fn start(settings: Settings) -> (Handle, Driver) {
-        let route = Route::new(&settings.servers, settings.is_discovery_enabled)
-            .with_cluster(settings.cluster_id)
-            .with_replaceable(settings.is_replaceable);
+        let route = Route::new(&settings.servers, settings.is_discovery_enabled);
+        Self::start_with(settings, route)
+    }
+
+    /// Like [`start`](Self::start), for a client that begins with what `self` knows about the servers.
+    pub(crate) fn start_informed(&self, settings: Settings) -> (Handle, Driver) {
+        let route = lock(&self.servers).route.for_new_client();
+        Self::start_with(settings, route)
+    }
+
+    fn start_with(settings: Settings, route: Route) -> (Handle, Driver) {
+        let route = route.with_cluster(settings.cluster_id).with_replaceable(settings.is_replaceable);
         let tasks = Arc::default();
         let shared = Arc::new(Self {
             settings: Arc::new(settings),
@@ -494,9 +503,13 @@ struct RouteListener {
 }
 
 impl link::Listener for RouteListener {
-    fn may_choose_other_cluster(&self, welcome: &Welcome) -> bool {
-        self.shared.update_server(&self.link, |route, index| route.may_choose_other_cluster(index, welcome))
-            == Some(true)
+    fn may_find_better_cluster(&self, welcome: &Welcome, unfit: Unfit) -> bool {
+        let ask = |route: &mut Route, index| route.may_find_better_cluster(index, welcome, unfit);
+        self.shared.update_server(&self.link, ask) == Some(true)
+    }
+
+    fn on_unfitness(&self, unfit: Unfit) {
+        self.shared.update_server(&self.link, |route, index| route.note_unfitness(index, unfit));
     }
 
     fn on_welcome(&self, welcome: &Welcome) -> Result<(), ConnectError> {

@@ -69,6 +69,23 @@ impl Clusters {
         shared
     }
 
+    /// Begins with what another client knows about the servers of each shard.
+    pub(crate) fn learn_from(&self, other: &Self) {
+        let copy = |(shard, used): (&ShardId, &Used)| (*shard, used.location.clone(), used.shared.clone());
+        let known: Vec<_> = lock(&other.used).iter().map(copy).collect();
+        for (shard, location, shared) in known {
+            let settings = Settings {
+                servers: location.addresses.clone(),
+                cluster_id: Some(location.cluster),
+                ..Settings::clone(&self.home.settings)
+            };
+            let (handle, driver) = shared.start_informed(settings);
+            self.home.spawn(driver);
+            let used = Used { location, shared: handle.shared.clone(), _handle: Some(handle) };
+            lock(&self.used).insert(shard, used);
+        }
+    }
+
     /// All clusters that the client has used, the home first.
     pub(crate) fn all(&self) -> Vec<Arc<Shared>> {
         let used = lock(&self.used);

@@ -24,7 +24,7 @@ use quorate_protocol::handshake::{HelloRefusal, Welcome};
 use quorate_protocol::response::{Outcome, Refusal, Response};
 use quorate_protocol::{extension, frame, limits, parse};
 
-use super::handshake::{ConnectError, Connected, Connector, check_serves_keys};
+use super::handshake::{ConnectError, Connected, Connector, Unfit, find_unfitness};
 use super::liveness::{NO_ANSWER, ServerState};
 use super::tls::TlsChannel;
 use super::upkeep::NO_LONGER_USED;
@@ -49,8 +49,11 @@ const FORCED_READ_BYTES_MAX: usize = 16 << 20;
 
 /// A listener that is notified when a link has made or lost a connection.
 pub(crate) trait Listener {
-    /// Whether the client could still take another cluster than that of this server.
-    fn may_choose_other_cluster(&self, welcome: &Welcome) -> bool;
+    /// Whether the client could still find a better cluster than that of this server, if that is unfit in this way.
+    fn may_find_better_cluster(&self, welcome: &Welcome, unfit: Unfit) -> bool;
+
+    /// Called when the client has passed over a server for this reason, after [`on_loss`](Self::on_loss).
+    fn on_unfitness(&self, unfit: Unfit);
 
     /// Called when a server has accepted the client. An error means that the client does not accept the
     /// server.
@@ -105,8 +108,11 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
             connector.cancel_handshakes();
             // The first welcome binds the client to a cluster. While another one may be available, the client must not
             // choose one that serves no key.
-            if listener.may_choose_other_cluster(&connected.welcome) {
-                check_serves_keys(&mut connected, &link.settings).await?;
+            if listener.may_find_better_cluster(&connected.welcome, Unfit::ShardWaits)
+                && let Some(unfit) = find_unfitness(&mut connected, &link.settings).await?
+                && listener.may_find_better_cluster(&connected.welcome, unfit)
+            {
+                return Err(ConnectError::Unfit(unfit));
             }
             listener.on_welcome(&connected.welcome)?;
             Ok(connected)
@@ -145,6 +151,9 @@ pub(crate) async fn drive(link: Arc<Link>, listener: impl Listener, mut first_co
                     listener.on_too_many_connections();
                 }
                 listener.on_loss(permanent_error(&link, &error));
+                if let ConnectError::Unfit(unfit) = error {
+                    listener.on_unfitness(unfit);
+                }
                 has_answered.store(!matches!(error, ConnectError::Io(_)), Ordering::Relaxed);
                 link.note_connect_failure(&error, backoff.next_pause());
             }

@@ -51,7 +51,7 @@ pub(crate) enum ConnectError {
     #[error("the node has joined no cluster yet, so it may not belong to that of this client")]
     Unformed,
     #[error("its cluster serves no key to this client now")]
-    ServesNoKey,
+    Unfit(Unfit),
     /// The address has accepted the connection, but no answer came. Another program listens there, or the
     /// server hangs.
     #[error("a program listens at this address, but no Quorate server has answered")]
@@ -64,6 +64,16 @@ pub(crate) enum ConnectError {
     Unprotected(SocketAddr),
     #[error("{NOT_ENCRYPTED}{0}")]
     Tls(#[from] TlsError),
+}
+
+/// Why a client would rather choose another cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unfit {
+    NoLeader,
+    /// The cluster does not know the client's user. The token may be wrong, or this may be a removed shard.
+    UnknownUser,
+    /// The shard waits to be added or repaired. It may have no users, and then accepts any token.
+    ShardWaits,
 }
 
 /// A handshake is given up after this time. It has three round trips, and a node waits only 5 s for one of them.
@@ -293,14 +303,15 @@ pub(crate) async fn ask_for_welcome(
     Ok(result?.welcome)
 }
 
-/// Fails if the node's shard waits to be added or repaired, or if the node does not know the client's user. A removed
-/// shard may lack that user.
-pub(super) async fn check_serves_keys(
+/// Asks a node whether its cluster serves keys to this client, and returns the reason if it does not.
+pub(super) async fn find_unfitness(
     connected: &mut Connected,
     settings: &Settings,
-) -> Result<(), ConnectError> {
+) -> Result<Option<Unfit>, ConnectError> {
     // Without a leader, a node does not know whether its shard still waits.
-    connected.welcome.leader.as_ref().ok_or(ConnectError::ServesNoKey)?;
+    if connected.welcome.leader.is_none() {
+        return Ok(Some(Unfit::NoLeader));
+    }
     let timeout = settings.connect_timeout.saturating_add(connected.round_trip);
     let Connected { stream, tls, .. } = connected;
     let mut request = Vec::new();
@@ -314,17 +325,16 @@ pub(super) async fn check_serves_keys(
     };
     let answer = within(timeout, exchange).await?;
     // A refusal has the basic format, and a health report has that of the extensions.
-    let serves_keys = match (parse(&answer), parse(&answer)) {
+    Ok(match (parse(&answer), parse(&answer)) {
         (Ok(Response { outcome: Outcome::Refused(refusal), .. }), _) => {
             // An older release does not know this request, which is no reason to reject its node.
-            refusal.reason() == Reason::Unsupported
+            (refusal.reason() != Reason::Unsupported).then_some(Unfit::UnknownUser)
         }
         (_, Ok(extension::Response { outcome: extension::Outcome::Health(health), .. })) => {
-            health.problem(ProblemKind::ShardWaits).is_none()
+            health.problem(ProblemKind::ShardWaits).map(|_| Unfit::ShardWaits)
         }
-        _ => true,
-    };
-    if serves_keys { Ok(()) } else { Err(ConnectError::ServesNoKey) }
+        _ => None,
+    })
 }
 
 async fn within<T>(

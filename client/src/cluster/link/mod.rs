@@ -39,7 +39,7 @@ use crate::model::settings::Settings;
 use crate::runtime;
 
 pub(crate) use connection::{Listener, drive};
-pub(crate) use handshake::{ConnectError, Connected, Connector, ask_for_welcome};
+pub(crate) use handshake::{ConnectError, Connected, Connector, Unfit, ask_for_welcome};
 use lanes::Lanes;
 use liveness::{CALL_CHECK_INTERVAL, Liveness};
 pub(crate) use liveness::{PING_TIMEOUT, TIME_PER_BYTE_MAX};

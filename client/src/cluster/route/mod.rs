@@ -78,6 +78,10 @@ struct Server {
     refusal: Option<Error>,
     /// How many connections broke or failed since the server last accepted the client.
     failure_count: u32,
+    /// Whether the last of these has failed only because the server had no leader, or did not know the client's user.
+    was_passed_over: bool,
+    /// Whether the client that this one has [begun from](Route::for_new_client) knew the server as one of its cluster.
+    is_inherited: bool,
 }
 
 /// The servers, and what is known about them.
@@ -119,6 +123,8 @@ impl Server {
             was_behind: false,
             refusal: None,
             failure_count: 0,
+            was_passed_over: false,
+            is_inherited: false,
         }
     }
 
@@ -499,6 +505,7 @@ impl Route {
     pub(crate) fn note_connection_loss(&mut self, index: usize, refusal: Option<Error>, now: Instant) {
         self.servers[index].refusal = refusal;
         self.servers[index].failure_count += 1;
+        self.servers[index].was_passed_over = false;
         self.mark_unreachable(index, now);
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_protocol::handshake::{HelloRefusal, NodeAddress, Welcome};
 
 use super::{Route, Server};
+use crate::cluster::link::Unfit;
 use crate::model::error::Error;
 
 impl Route {
@@ -35,17 +36,44 @@ impl Route {
         self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
     }
 
-    /// Whether the client could still choose another cluster: it is bound to none, and has an address that has not
-    /// failed, and is not among the nodes in `welcome`.
-    pub(crate) fn may_choose_other_cluster(&self, index: usize, welcome: &Welcome) -> bool {
-        let may_be_in_other_cluster = |(other_index, server): (usize, &Server)| {
-            other_index != index
-                && server.failure_count == 0
+    /// Whether the client could still find a better cluster than that of the server at `index`. For that it must be bound
+    /// to none, and have an address that has not failed, and is not among the nodes in `welcome`.
+    pub(crate) fn may_find_better_cluster(&self, index: usize, welcome: &Welcome, unfit: Unfit) -> bool {
+        let may_be_better = |(other_index, server): (usize, &Server)| {
+            // Neither a wrong token nor an election may lead the client to a new shard, which accepts everybody.
+            let is_better = unfit == Unfit::ShardWaits && server.was_passed_over;
+            let is_same_cluster =
+                other_index == index || server.is_inherited && self.servers[index].is_inherited;
+            !is_same_cluster
+                && (server.failure_count == 0 || is_better)
                 && welcome.nodes.iter().all(|node| *node.address != *server.address)
         };
         self.cluster.is_none()
             && !welcome.nodes.is_empty()
-            && self.servers.iter().enumerate().any(may_be_in_other_cluster)
+            && self.servers.iter().enumerate().any(may_be_better)
+    }
+
+    /// Notes that the last connection to a server has failed only because the client hoped for a better cluster.
+    pub(crate) fn note_unfitness(&mut self, index: usize, unfit: Unfit) {
+        self.servers[index].was_passed_over = unfit != Unfit::ShardWaits;
+    }
+
+    /// Returns the list with which another client can begin. That client asks this one's leader first, and knows which
+    /// addresses do not answer. It learns the rest by itself, as it may end at another cluster.
+    pub(crate) fn for_new_client(&self) -> Self {
+        let copy = |server: &Server| Server {
+            is_named_by_caller: server.is_named_by_caller,
+            is_inherited: server.node.is_some() || !server.is_named_by_caller,
+            was_reached: server.was_reached,
+            is_unreachable: server.is_unreachable,
+            avoided_at: server.avoided_at,
+            ..Server::new(server.address.clone(), server.node.filter(|_| !server.is_named_by_caller))
+        };
+        Self {
+            servers: self.servers.iter().map(copy).collect(),
+            search_cursor: self.server_for_leader(),
+            ..Self::new(&[], self.is_discovery_enabled)
+        }
     }
 
     /// Notes the nodes that a server has reported on a connection that was made only to ask for them.

@@ -4,6 +4,7 @@ use quorate_protocol::handshake::Limits;
 use quorate_protocol::response::Refusal;
 
 use super::*;
+use crate::cluster::link::Unfit;
 
 fn node(id: u8) -> NodeAddress {
     NodeAddress { node: NodeId::try_from(id).unwrap(), address: format!("host{id}:7401") }
@@ -414,4 +415,30 @@ fn a_leader_is_out_of_reach_only_until_another_address_has_led_to_it() {
     assert_eq!(route.unreachable_leader(), Some(1));
     route.note_welcome(0, &formed(2, Some(2))).unwrap();
     assert_eq!(route.unreachable_leader(), None);
+}
+
+#[test]
+fn a_shard_that_waits_is_not_chosen_over_a_cluster_that_was_only_passed_over() {
+    let of_new_shard = welcome(2, Some(2), &[2]);
+    for (unfit, is_better) in
+        [(Unfit::NoLeader, true), (Unfit::UnknownUser, true), (Unfit::ShardWaits, false)]
+    {
+        let mut route = route(&["host1:7401", "host2:7401"]);
+        route.note_connection_loss(0, None, Instant::now());
+        route.note_unfitness(0, unfit);
+        assert_eq!(route.may_find_better_cluster(1, &of_new_shard, Unfit::ShardWaits), is_better);
+        // Otherwise two such clusters would send the client back and forth.
+        assert!(!route.may_find_better_cluster(1, &of_new_shard, Unfit::UnknownUser));
+    }
+}
+
+#[test]
+fn a_new_client_asks_the_known_leader_first_and_takes_no_known_address_for_another_cluster() {
+    let mut known = route(&["alias:1"]);
+    known.note_welcome(0, &welcome(1, Some(3), &[1, 2, 3, 4])).unwrap();
+    let new = known.for_new_client();
+    let leader = new.server_for_leader();
+    assert_eq!(address_of(&new, leader), "host3:7401");
+    // Node 4 was removed meanwhile.
+    assert!(!new.may_find_better_cluster(leader, &welcome(3, Some(3), &[1, 2, 3]), Unfit::UnknownUser));
 }

@@ -1,8 +1,10 @@
 //! Logins while users, tokens and nodes change.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::iter;
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use quorate_client::Client;
@@ -13,10 +15,11 @@ use socket2::{Domain, Socket, Type};
 
 use super::process::{request, with_http};
 use super::tls::{Encrypted, Host};
-use super::{Proxy, kinds};
+use super::{Proxy, Raw, kinds};
 use crate::command_line_shards::waits;
 use crate::programs::users::{add, quorate_as};
 use crate::programs::{PATIENCE, Program, quorate, servers, wait_for};
+use crate::proxy;
 use crate::shards::builder;
 
 /// A cluster with an administrator. Clients without a token still have all permissions.
@@ -45,6 +48,15 @@ fn connect_as_remote(proxy: &Proxy, host: &Host) -> BufReader<Encrypted> {
     socket.bind(&own.expect("the machine has an IPv4 address").into()).unwrap();
     socket.connect(&proxy.address.parse::<SocketAddr>().unwrap().into()).unwrap();
     BufReader::new(host.encrypt(socket.into()).unwrap())
+}
+
+fn log_in_as_remote(proxy: &Proxy, host: &Host, token: &str) -> String {
+    ask(&mut connect_as_remote(proxy, host), &format!("AUTH {}", token.trim()))
+}
+
+/// The command for a proxy that clients on other machines can log in to.
+fn with_logins(servers: &str, host: &Host) -> Command {
+    quorate(servers, &[&["redis", "--listen", "127.0.0.1:0"][..], &host.options()].concat())
 }
 
 fn ask(client: &mut BufReader<Encrypted>, command: &str) -> String {
@@ -152,19 +164,50 @@ fn an_outage_makes_the_proxy_unready_and_logs_no_user_out() {
     wait_for("a write", || (ask(&mut open, "SET a 1") == "+OK").then_some(()));
 }
 
-#[test]
-fn a_forbidden_command_logs_no_connection_out_if_the_certificate_of_the_proxy_names_no_user() {
-    let directory = tempfile::tempdir().unwrap();
-    let (path, authority) = (directory.path(), Authority::new("test", Validity::days(30)).unwrap());
+/// Starts a node with TLS. The directory also has a certificate for the client `web`.
+fn with_certificates(path: &Path) -> TestCluster {
+    let authority = Authority::new("test", Validity::days(30)).unwrap();
     for (name, identity) in [("node-1", Identity::Node(1)), ("web", Identity::Client("web".into()))] {
         save(&authority.issue(&identity, Validity::days(30)).unwrap(), &path.join(name)).unwrap();
     }
-    let cluster = builder(1).tls(path).start().unwrap();
-    let command = |token: &str, line: &str| {
-        let mut command = quorate_as(token, &servers(&cluster), &line.split(' ').collect::<Vec<_>>());
-        command.env("QUORATE_TLS", path.join("web"));
-        command
-    };
+    builder(1).tls(path).start().unwrap()
+}
+
+fn as_web(path: &Path, cluster: &TestCluster, token: &str, line: &str) -> Command {
+    let mut command = quorate_as(token, &servers(cluster), &line.split(' ').collect::<Vec<_>>());
+    command.env("QUORATE_TLS", path.join("web"));
+    command
+}
+
+#[test]
+fn a_proxy_is_unready_while_the_user_of_its_certificate_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = with_certificates(directory.path());
+    let command = |token: &str, line: &str| as_web(directory.path(), &cluster, token, line);
+    let root = command("", "users add root --admin").printed();
+    // These two are meant for logins. The first has been accepted, but only as `anonymous`.
+    let (early, early_http) = with_http(command("", "redis --listen 127.0.0.1:0"));
+    assert_eq!(early.connect().ask(&format!("AUTH {}", root.trim())), "+OK");
+    command(&root, "users remove anonymous").printed();
+    let (_late, late_http) = with_http(command("", "redis --listen 127.0.0.1:0"));
+    for http in [&early_http, &late_http, &early_http] {
+        assert_eq!(request(http, "GET /readyz").0, 200);
+    }
+
+    command(&root, "users add web --no-token").printed();
+    let (_proxy, http) = with_http(command("", "redis --listen 127.0.0.1:0"));
+    command(&root, "users remove web").printed();
+    let (status, reason) = request(&http, "GET /readyz");
+    assert!(status == 503 && reason.contains("client certificate"), "{reason}");
+    command(&root, "users add web --no-token").printed();
+    assert_eq!(request(&http, "GET /readyz").0, 200);
+}
+
+#[test]
+fn a_forbidden_command_logs_no_connection_out_if_the_certificate_of_the_proxy_names_no_user() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = with_certificates(directory.path());
+    let command = |token: &str, line: &str| as_web(directory.path(), &cluster, token, line);
     let root = command("", "users add root --admin").printed();
     command(&root, "users allow anonymous --read k").printed();
     command(&root, "users deny anonymous --admin").printed();
@@ -232,4 +275,131 @@ fn a_shard_that_has_missed_a_user_does_not_refuse_its_known_token_while_the_lowe
     shards[0].pause(node).unwrap();
     assert_eq!(raw.ask(&format!("PING ; {login}")), "+PONG ; +OK");
     shards[0].resume(node).unwrap();
+}
+
+#[test]
+fn a_known_token_logs_in_without_a_request_to_the_cluster() {
+    const LOGINS: usize = 200;
+    let (site, host) = (Site::start(1), Host::new());
+    let network = proxy::Proxy::to(&site.cluster);
+    let proxy = Proxy::of(with_logins(&network.addresses().join(","), &host));
+    let login = format!("AUTH {}", site.root);
+    let mut client = connect_as_remote(&proxy, &host);
+    for _ in 0..LOGINS {
+        assert_eq!(ask(&mut client, &login), "+OK");
+    }
+    // The first login and the checks in the background read this key.
+    let checks = network.requests_with("\0quorate\0");
+    assert!((1..LOGINS / 2).contains(&checks), "{checks}");
+}
+
+#[test]
+fn new_tokens_log_in_after_the_only_named_node_has_died() {
+    let (mut site, host) = (Site::start(3), Host::new());
+    let app = site.administer("users add app");
+    site.administer("users remove anonymous");
+    let leader = site.cluster.leader().unwrap();
+    let follower = site.cluster.nodes().find(|node| *node != leader).unwrap();
+    let proxy = Proxy::of(with_logins(&site.cluster.address(follower).unwrap(), &host));
+    site.cluster.kill(follower).unwrap();
+    // The first login begins with what the proxy's refused client knows, and the second with the first's knowledge.
+    for token in [&site.root, &app] {
+        assert_eq!(log_in_as_remote(&proxy, &host, token), "+OK");
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn logins_do_not_dial_a_silent_address_again() {
+    let (site, host) = (Site::start(1), Host::new());
+    let tokens = ["a", "b", "c", "d"].map(|name| site.administer(&format!("users add {name}")));
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    silent.set_nonblocking(true).unwrap();
+    let servers = format!("{},{}", silent.local_addr().unwrap(), servers(&site.cluster));
+    let proxy = Proxy::of(with_logins(&servers, &host));
+    for token in &tokens {
+        assert_eq!(log_in_as_remote(&proxy, &host, token), "+OK");
+    }
+    let hellos = iter::from_fn(|| silent.accept().ok()).map(|(mut socket, _)| {
+        let mut hello = vec![0; 1024];
+        let bytes = socket.read(&mut hello).unwrap();
+        String::from_utf8_lossy(&hello[..bytes]).into_owned()
+    });
+    for hello in hellos {
+        assert!(!tokens.iter().any(|token| hello.contains(token)) && !hello.contains("probe"), "{hello}");
+    }
+}
+
+#[test]
+#[ignore = "slow: runs many real commands"]
+fn a_new_shard_among_the_addresses_neither_refuses_a_user_nor_admits_a_stranger() {
+    let (site, host) = (Site::start(1), Host::new());
+    let app = site.administer("users add app");
+    site.administer("users remove anonymous");
+    let mut new = builder(1).shard(2).start().unwrap();
+    let node = new.kill_leader().unwrap();
+    let servers = format!("{},{}", servers(&site.cluster), servers(&new));
+    let early = Proxy::of(with_logins(&servers, &host));
+    let mut open = connect_as_remote(&early, &host);
+    assert_eq!(ask(&mut open, &format!("AUTH {}", site.root)), "+OK");
+    new.restart(node).unwrap();
+    new.leader().unwrap();
+    let (late, http) = with_http(with_logins(&servers, &host));
+    assert_eq!(request(&http, "GET /readyz").0, 200);
+    for proxy in [&early, &late] {
+        assert!(log_in_as_remote(proxy, &host, &"x".repeat(43)).starts_with("-WRONGPASS"));
+        assert_eq!(log_in_as_remote(proxy, &host, &app), "+OK");
+    }
+    assert_eq!(ask(&mut open, "SET a 1"), "+OK");
+}
+
+#[test]
+fn a_shard_that_waits_to_be_added_admits_nobody() {
+    let new = builder(1).shard(2).start().unwrap();
+    let reply = Proxy::start(&new, &[]).connect().ask(&format!("AUTH {}", "x".repeat(43)));
+    assert!(reply.starts_with("-UNAVAILABLE") && reply.contains("shards add"), "{reply}");
+}
+
+#[test]
+#[ignore = "slow: runs many real commands"]
+fn a_removed_shard_has_no_say_about_later_changes_of_the_users() {
+    let shards = builder(1).start_shards(2).unwrap();
+    let root = add("", &servers(&shards[1]), &["root", "--admin"]);
+    let administer = |line: &str| {
+        quorate_as(&root, &servers(&shards[1]), &line.split(' ').collect::<Vec<_>>())
+            .printed()
+            .trim()
+            .to_owned()
+    };
+    let old = administer("users add old");
+    administer("users remove anonymous");
+    let both = format!("{},{}", servers(&shards[0]), servers(&shards[1]));
+    let proxies = [(); 2].map(|()| Proxy::of(quorate(&both, &["redis", "--listen", "127.0.0.1:0"])));
+    administer("shards remove 1");
+    administer("users remove old");
+    let new = administer("users add new");
+    for (proxy, order) in proxies.iter().zip([[&old, &new], [&new, &old]]) {
+        for token in order {
+            let expected = if *token == old { "-WRONGPASS" } else { "+OK" };
+            assert_eq!(kinds(&proxy.connect().ask(&format!("AUTH {token}"))), [expected]);
+        }
+    }
+}
+
+#[test]
+#[ignore = "slow: waits for real timeouts"]
+fn readiness_waits_longer_than_a_short_timeout() {
+    let mut cluster = builder(1).start().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command.args(["--servers", &servers(&cluster), "--timeout", "50ms", "redis", "--listen", "127.0.0.1:0"]);
+    let (proxy, http) = with_http(command);
+    let node = cluster.leader().unwrap();
+    cluster.pause(node).unwrap();
+    let mut probe = Raw::connect(&http);
+    probe.send("GET /readyz HTTP/1.1\r\n\r\n");
+    for _ in 0..2 {
+        assert!(proxy.connect().ask("GET a").starts_with("-UNAVAILABLE"));
+    }
+    cluster.resume(node).unwrap();
+    assert_eq!(probe.reply(), "HTTP/1.1 200 OK");
 }

@@ -22,9 +22,6 @@ const CONNECTIONS_MAX: usize = 16;
 /// The longest time that a connection may last.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long `/readyz` waits for a leader.
-const READINESS_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The bounds of a request's head. A longer one is refused.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 const HEADERS_MAX: usize = 64;
@@ -73,7 +70,7 @@ async fn page(path: &str, listener: &Listener) -> (&'static str, String) {
     match path {
         "/metrics" => ("200 OK", metrics(listener)),
         "/livez" => ("200 OK", "ok\n".into()),
-        "/readyz" => match within(Timer::after(READINESS_TIMEOUT), readiness::check(listener)).await {
+        "/readyz" => match within(Timer::after(readiness::LEADER_WAIT), readiness::check(listener)).await {
             Some(Ok(())) => ("200 OK", "ok\n".into()),
             Some(Err(obstacle)) => ("503 Service Unavailable", format!("{obstacle}\n")),
             None => ("503 Service Unavailable", "no leader answers: 'quorate status' says why\n".into()),

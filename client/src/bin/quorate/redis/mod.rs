@@ -31,7 +31,6 @@ mod refusals;
 mod scripts;
 pub(crate) mod tls;
 mod users;
-mod verdict;
 
 use quorate_client::redis::{hash, resp};
 

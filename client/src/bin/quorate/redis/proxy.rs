@@ -48,7 +48,7 @@ pub(crate) struct Proxy {
     pub(crate) counts: Rc<Counts>,
     pub(super) settings: Settings,
     pub(super) executor: Rc<LocalExecutor<'static>>,
-    pub(super) users: Rc<Users>,
+    pub(super) users: Users,
     pub(super) started: Instant,
     /// All connections read into this, so that an idle one needs no buffer.
     pub(super) scratch: RefCell<Vec<u8>>,
@@ -80,7 +80,7 @@ impl Proxy {
         Ok(Rc::new(Self {
             counts,
             settings,
-            users: Users::new(common, builder, own_token)?.into(),
+            users: Users::new(common, builder, own_token)?,
             executor,
             started: Instant::now(),
             scratch: vec![0; 64 << 10].into(),

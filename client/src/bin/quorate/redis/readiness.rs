@@ -15,6 +15,9 @@ use super::users::Users;
 /// The pause between two checks for the log.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
+/// How long a leader may take to answer, however short `--timeout` is. An election must not make the proxy unready.
+pub(super) const LEADER_WAIT: Duration = Duration::from_secs(2);
+
 /// Why the proxy cannot serve its clients.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
@@ -27,6 +30,11 @@ pub(crate) enum Obstacle {
          --token-file, or restart the proxy with one"
     )]
     TokenRefused,
+    #[error(
+        "the cluster no longer accepts the client certificate of the proxy, so all clients must log in: add its user \
+         again, or restart the proxy with a token or another certificate"
+    )]
+    CertificateRefused,
     #[error("the cluster refuses the proxy: {0}; correct that, and restart the proxy")]
     Refused(Error),
     #[error(
@@ -46,7 +54,11 @@ impl From<Error> for Obstacle {
     }
 }
 
-pub(crate) async fn check(listener: &Listener) -> Result<(), Obstacle> {
+pub(super) async fn check(listener: &Listener) -> Result<(), Obstacle> {
+    check_within(listener, listener.proxy.users.timeout().max(LEADER_WAIT)).await
+}
+
+pub(crate) async fn check_within(listener: &Listener, timeout: Duration) -> Result<(), Obstacle> {
     let Listener { proxy, address, certificate, cluster_tls, .. } = listener;
     if certificate.as_ref().is_some_and(Credentials::is_out_of_date) {
         return Err(Obstacle::OutOfDate("--certificate"));
@@ -56,24 +68,30 @@ pub(crate) async fn check(listener: &Listener) -> Result<(), Obstacle> {
     }
     let ip = address.ip().to_canonical();
     let trusts_some = proxy.settings.trusts_network || ip.is_loopback() || ip.is_unspecified();
-    check_leader(&proxy.users).await?;
-    let admits_some = trusts_some || certificate.is_some() && proxy.users.existed_recently().await?;
+    let has_client_certificate = cluster_tls.as_ref().is_some_and(|tls| tls.expiry().is_some());
+    check_leader(&proxy.users, has_client_certificate, timeout).await?;
+    let admits_some = trusts_some || certificate.is_some() && proxy.users.exist(timeout).await?;
     if admits_some { Ok(()) } else { Err(Obstacle::NoLogins) }
 }
 
-/// Checks that a leader answers, and accepts the proxy's token. A proxy without a token may be meant only for logins.
-async fn check_leader(users: &Users) -> Result<(), Error> {
+/// Checks that a leader answers, and accepts the proxy's own user. A proxy without a token may be meant only for logins.
+async fn check_leader(users: &Users, has_certificate: bool, timeout: Duration) -> Result<(), Obstacle> {
+    let own = users.own();
     if users.has_own_token {
-        return users.own().check().await.result;
+        return Ok(own.check(timeout).await.result?);
     }
-    match users.valid().first() {
-        Some(user) => user
-            .check()
-            .await
-            .result
-            .or_else(|error| if is_unauthenticated(&error) { Ok(()) } else { Err(error) }),
+    let user = users.without_login().unwrap_or_else(|| users.best_informed());
+    // The cluster has accepted the certificate before, and no client has shown that it can log in instead.
+    let needs_certificate = has_certificate && own.knows_cluster.get() && !users.have_logins();
+    let result = match needs_certificate || user.refused.get().is_none() {
+        true => user.check(timeout).await.result,
         // This read needs no user, so it leaves no line in the audit log.
-        None => users.own().client.get(RESERVED).await.map(drop),
+        false => user.client.with_deadline(timeout).get(RESERVED).await.map(drop),
+    };
+    match result {
+        Err(error) if is_unauthenticated(&error) && needs_certificate => Err(Obstacle::CertificateRefused),
+        Err(error) if !is_unauthenticated(&error) => Err(error.into()),
+        _ => Ok(()),
     }
 }
 

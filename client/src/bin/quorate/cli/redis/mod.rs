@@ -69,7 +69,7 @@ pub(super) async fn run(
     });
     let _http = http.map(|socket| executor.spawn(metrics::run(socket, listener.clone())));
     let serve = async {
-        let obstacle = readiness::check(&listener).await.err();
+        let obstacle = readiness::check_within(&listener, arguments.timeout).await.err();
         match &obstacle {
             Some(obstacle) => say(obstacle),
             None => proxy.learn_layout().await,

@@ -63,10 +63,7 @@ impl Session<'_> {
             return Err(refused(Reply::error(format!("ERR {FROM_ELSEWHERE}"))));
         }
         let token = token(name, password).ok_or_else(|| refused(WRONG_PASSWORD))?;
-        let user = match is_trusted {
-            true => proxy.users.log_in(&token).await.map(Some),
-            false => proxy.users.log_in_with_proof(&token).await,
-        };
+        let user = proxy.users.log_in(&token, is_trusted).await;
         if user.as_ref().is_err_and(is_unauthenticated) {
             return Err(refused(WRONG_PASSWORD));
         }

@@ -26,7 +26,7 @@ use quorate_protocol::limits::BATCH_MUTATIONS_MAX;
 pub(super) use self::layout::{Destination, Layout};
 pub(super) use self::snapshot::revisions;
 pub(super) use self::unit::{UNIT_TIME_MAX, Unit, Watched};
-pub(super) use self::user::{Answer, Common, User};
+pub(super) use self::user::{Common, User};
 use super::counts::Counts;
 use super::resp::{Bytes, Reply};
 

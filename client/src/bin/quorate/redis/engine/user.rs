@@ -1,16 +1,11 @@
 //! [`User`]: the client of one token, with its scripts, cursors and lanes. Groups never mix users.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use async_io::Timer;
-use futures_lite::future;
-use quorate_client::shards::HOME;
-use quorate_client::{Builder, Client, Error, internal};
-use quorate_protocol::shard::{Map, Request, ShardId, slot_of};
+use quorate_client::{Client, Driver, internal};
+use quorate_protocol::shard::{Map, Request, slot_of};
 use smol::LocalExecutor;
 
 use super::Unit;
@@ -20,13 +15,8 @@ use super::pools::Pools;
 use super::tickets::Tickets;
 use crate::redis::counts::Counts;
 use crate::redis::cursors::Cursors;
-use crate::redis::errors::is_unauthenticated;
 use crate::redis::keyspace_stats::KeyspaceStats;
 use crate::redis::scripts::Scripts;
-use crate::redis::verdict::Verdict;
-
-/// How long a login waits for the first shard before it also asks the others.
-const FIRST_SHARD_WAIT: Duration = Duration::from_millis(50);
 
 /// How long the proxy remembers that nodes run an older release. Afterwards they may have been upgraded.
 const OLD_NODES_TIME: Duration = Duration::from_secs(60);
@@ -63,16 +53,16 @@ pub(in crate::redis) struct User {
     pub(in crate::redis) refused: Cell<Option<Instant>>,
     /// Whether the cluster is known to have had users when it accepted the token.
     pub(in crate::redis) is_proven: Cell<bool>,
-    verdict: Verdict<Answer>,
+    /// Whether the client has found a cluster that serves keys, and knows its shards.
+    pub(in crate::redis) knows_cluster: Cell<bool>,
 }
 
 impl User {
-    pub(in crate::redis) fn new(common: &Common, builder: Builder) -> Result<Self, Error> {
-        let (client, driver) = builder.build()?;
+    pub(in crate::redis) fn new(common: &Common, client: Client, driver: Driver) -> Self {
         common.executor.spawn(driver).detach();
         let scripts = common.runs_scripts.then(Rc::default);
         let common = common.clone();
-        Ok(Self {
+        Self {
             client,
             scripts,
             cursors: Rc::default(),
@@ -85,8 +75,8 @@ impl User {
             met_old_nodes: Cell::default(),
             refused: Cell::default(),
             is_proven: Cell::default(),
-            verdict: Verdict::new(),
-        })
+            knows_cluster: Cell::default(),
+        }
     }
 
     pub(in crate::redis) fn layout(&self) -> Layout {
@@ -108,98 +98,5 @@ impl User {
         if router.report(owner, Request::Report, MAP_WAIT).await.is_ok() && router.map() != before {
             self.met_shards.set(None);
         }
-    }
-
-    /// Asks a leader whether it knows the user. Concurrent callers share one request.
-    pub(in crate::redis) async fn check(&self) -> Answer {
-        let ask = async {
-            let (_, others) = self.shards();
-            let patience =
-                Timer::after(if others.is_empty() { Duration::ZERO } else { self.client.deadline() });
-            let ask_first = async {
-                let answer = self.ask_first().await;
-                // A shard that was just restored fails at once, while the others still serve the user.
-                if !answer.is_verdict() {
-                    patience.await;
-                }
-                answer
-            };
-            future::or(ask_first, self.ask_any(others)).await
-        };
-        self.verdict.since(Instant::now(), ask).await
-    }
-
-    /// Finds out whether the user is still valid, for its open connections.
-    pub(in crate::redis) async fn refresh(&self) -> Result<(), Error> {
-        let (_, others) = self.shards();
-        let mut answer = self.ask_first().await;
-        if !answer.is_verdict() && !others.is_empty() {
-            answer = self.check().await;
-        }
-        answer.result?;
-        // Without a new map, the checks of an idle user could go to a shard that was removed.
-        _ = internal::router(&self.client)
-            .report(answer.shard, Request::Report, self.client.deadline())
-            .await;
-        Ok(())
-    }
-
-    /// The lowest shard that serves keys, and the others.
-    fn shards(&self) -> (ShardId, BTreeSet<ShardId>) {
-        let map = internal::router(&self.client).map();
-        let mut shards =
-            BTreeSet::from_iter(map.iter().flat_map(|map| map.owners()).map(|(_, owner)| owner.shard));
-        (shards.pop_first().unwrap_or(HOME), shards)
-    }
-
-    /// Asks the lowest shard, whose verdict is final.
-    pub(in crate::redis) async fn ask_first(&self) -> Answer {
-        let (shard, _) = self.shards();
-        let answer =
-            Answer { shard, is_final: true, result: internal::check_user(&self.client, shard).await };
-        if answer.is_verdict() {
-            self.refused.set(answer.result.is_err().then(Instant::now));
-        }
-        answer
-    }
-
-    /// Asks these shards whether they know the user. Returns only when a shard has accepted or refused the user.
-    async fn ask_any(&self, shards: BTreeSet<ShardId>) -> Answer {
-        Timer::after(FIRST_SHARD_WAIT).await;
-        let ask = async |shard| Answer {
-            shard,
-            is_final: false,
-            result: internal::check_user(&self.client, shard).await,
-        };
-        let mut asked: Vec<_> = shards.into_iter().map(ask).map(Box::pin).collect();
-        future::poll_fn(|cx| {
-            let mut checked = Poll::Pending;
-            asked.retain_mut(|answer| {
-                let Poll::Ready(answer) = answer.as_mut().poll(cx) else { return true };
-                if answer.is_verdict() {
-                    checked = Poll::Ready(answer);
-                }
-                false
-            });
-            checked
-        })
-        .await
-    }
-}
-
-/// The result of asking a shard's leader whether it knows a user.
-#[derive(Clone)]
-pub(in crate::redis) struct Answer {
-    pub(in crate::redis) shard: ShardId,
-    /// Whether this is the lowest shard. The others may have missed a change of the users, so their verdicts log no
-    /// connection out.
-    pub(in crate::redis) is_final: bool,
-    pub(in crate::redis) result: Result<(), Error>,
-}
-
-impl Answer {
-    /// Whether the leader has accepted or refused the user.
-    pub(in crate::redis) fn is_verdict(&self) -> bool {
-        self.result.as_ref().err().is_none_or(is_unauthenticated)
     }
 }
