@@ -34,7 +34,7 @@ class Site:
     def install(self) -> None:
         for machine in self.desk, *self.nodes, self.standby:
             machine.run("cp /share/*/*.deb .")
-            version = VERSION if machine is self.standby else RELEASED
+            version = RELEASED if machine in self.nodes else VERSION
             machine.paste(steps(*DEPLOY, "apt install").replace(VERSION, version))
         self.desk.paste(steps(*DEPLOY, "certificates init", "certificates issue", "scp -r"))
         for node in self.nodes:
@@ -45,7 +45,7 @@ class Site:
         self.desk.profile += " QUORATE_TOKEN=$(cat ~/root.token)"
 
     def upgrade(self) -> None:
-        for machine in self.desk, *self.nodes:
+        for machine in self.nodes:
             machine.paste(steps("changing-a-cluster", "Restart and upgrade", "apt install"))
         self.desk.paste(steps("changing-a-cluster", "Restart and upgrade", "--may-stop", "grep release"))
         for node in self.nodes:

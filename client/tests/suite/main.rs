@@ -20,6 +20,7 @@ mod command_line_sessions;
 mod command_line_settings;
 mod command_line_shards;
 mod command_line_status;
+mod command_line_token_files;
 mod command_line_transcripts;
 mod command_line_undo;
 mod command_line_users;

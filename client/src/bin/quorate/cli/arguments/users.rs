@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use quorate_protocol::user::{self, InvalidUser, NAME_LETTERS_MAX, PREFIX_BYTES_MAX, Right};
@@ -34,6 +35,9 @@ pub(in crate::cli) enum UsersChange {
         /// Make no token: the clients of this user show a certificate with its name instead
         #[arg(long)]
         no_token: bool,
+        /// Save the token in this new file, which only you can read, instead of printing it
+        #[arg(long, value_name = "FILE", conflicts_with = "no_token")]
+        out: Option<PathBuf>,
     },
     /// Give a user more permissions
     Allow {
@@ -67,6 +71,9 @@ pub(in crate::cli) enum UsersChange {
         /// Make no token, but revoke all: the clients of this user show a certificate with its name instead
         #[arg(long, conflicts_with_all = ["drop_old", "drop_new"])]
         drop_all: bool,
+        /// Save the token in this new file, which only you can read, instead of printing it
+        #[arg(long, value_name = "FILE", conflicts_with_all = ["drop_old", "drop_new", "drop_all"])]
+        out: Option<PathBuf>,
     },
     /// Remove a user; its clients lose its permissions at once
     ///

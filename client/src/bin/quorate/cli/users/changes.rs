@@ -1,6 +1,8 @@
 //! The changes that `quorate users` makes. If another command changes the same user at the same time, the
 //! change is tried again.
 
+use std::path::PathBuf;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use quorate_client::{Client, Condition, Error, Index, KeyValue};
@@ -12,7 +14,6 @@ use quorate_protocol::user::{
 use super::super::arguments::UsersChange;
 use super::super::exit::{Exit, Failure, exit_of, say};
 use super::super::token::MISPLACED;
-use super::LOOK;
 
 /// How many times a change is tried if other commands change the same user.
 const TRIES_MAX: u32 = 5;
@@ -27,6 +28,8 @@ pub(super) struct NamedUser {
 pub(super) enum Changed {
     /// The user has a new token, which must be printed. `None` if the user was added without one.
     Token { name: String, token: Option<String> },
+    /// The user has a new token, which is in a file.
+    SavedToken { name: String, file: PathBuf },
     /// The user's permissions were changed, or tokens of the user were ended.
     User(NamedUser),
     /// There is no user with this name any more.
@@ -50,13 +53,31 @@ async fn records(client: &Client) -> Result<Vec<KeyValue>, Failure> {
     Ok(records)
 }
 
-/// Makes a change to the users. With `is_dry`, stops before the write, and returns what the result would be.
-pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) -> Result<Changed, Failure> {
+/// Makes the token that a change needs, if it needs one.
+pub(super) fn token_for(change: &UsersChange) -> Result<Option<String>, Failure> {
     match change {
-        UsersChange::Add { name, permissions, no_token } => {
-            let has_token = !no_token && name != ANONYMOUS;
-            add(client, name, without_tokens(client, permissions.permissions()?).await?, has_token, is_dry)
-                .await
+        UsersChange::Add { name, no_token: false, .. }
+        | UsersChange::NewToken { name, drop_old: false, drop_new: false, drop_all: false, .. }
+            if name != ANONYMOUS =>
+        {
+            new_token(name).map(Some)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Makes a change to the users. `token` is that of [`token_for`]. With `is_dry`, stops before the write, and returns what
+/// the result would be.
+pub(super) async fn make(
+    client: &Client,
+    change: &UsersChange,
+    token: Option<&str>,
+    is_dry: bool,
+) -> Result<Changed, Failure> {
+    match change {
+        UsersChange::Add { name, permissions, .. } => {
+            let permissions = without_tokens(client, permissions.permissions()?).await?;
+            add(client, name, permissions, token, is_dry).await
         }
         UsersChange::Allow { name, permissions } => {
             let permissions = without_tokens(client, require_non_empty(permissions.permissions()?)?).await?;
@@ -83,9 +104,9 @@ pub(super) async fn make(client: &Client, change: &UsersChange, is_dry: bool) ->
             update(client, name, is_dry, |user| drop_newest_token(name, user)).await
         }
         UsersChange::NewToken { name, .. } => {
-            let token = new_token(name)?;
-            update(client, name, is_dry, |user| add_token(name, user, hash(&token))).await?;
-            Ok(Changed::Token { name: name.clone(), token: Some(token) })
+            let token = token.expect("this change needs a token");
+            update(client, name, is_dry, |user| add_token(name, user, hash(token))).await?;
+            Ok(Changed::Token { name: name.clone(), token: Some(token.into()) })
         }
         UsersChange::Remove { name, open_cluster } => remove(client, name, *open_cluster, is_dry).await,
     }
@@ -107,11 +128,10 @@ async fn add(
     client: &Client,
     name: &str,
     permissions: Vec<Right>,
-    has_token: bool,
+    token: Option<&str>,
     is_dry: bool,
 ) -> Result<Changed, Failure> {
-    let token = if has_token { Some(new_token(name)?) } else { None };
-    let user = User { tokens: token.iter().map(|token| hash(token)).collect(), rights: permissions };
+    let user = User { tokens: token.into_iter().map(hash).collect(), rights: permissions };
     for _ in 0..TRIES_MAX {
         let users = all(client).await?;
         if users.iter().any(|user| user.name == name) {
@@ -134,7 +154,7 @@ async fn add(
                 say("clients without a token still have all permissions");
                 say("when all clients have a token, run 'quorate --token-file FILE users remove anonymous'");
             }
-            return Ok(Changed::Token { name: name.into(), token });
+            return Ok(Changed::Token { name: name.into(), token: token.map(String::from) });
         }
     }
     Err(concurrent_change_failure())
@@ -298,10 +318,10 @@ fn concurrent_change_failure() -> Failure {
     )
 }
 
-/// Converts an error of a change. If the outcome is unknown, the message says how to find it out.
+/// Converts an error of a change. If the outcome is unknown, the caller says how to find it out.
 fn failure(error: Error) -> Failure {
     match exit_of(&error) {
-        Exit::Unknown => Failure::new(Exit::Unknown, format!("{error}; {LOOK}")),
+        Exit::Unknown => Failure::new(Exit::Unknown, error.to_string()),
         _ => error.into(),
     }
 }

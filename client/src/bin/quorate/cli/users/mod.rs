@@ -1,11 +1,12 @@
 //! `quorate users`: shows the users of the cluster, or changes them.
 //!
-//! A new token goes to standard output, alone on its line. Everything else that the user should know goes to
-//! standard error.
+//! A new token goes to the file of `--out`, or else to standard output, alone on its line. Everything else that the
+//! user should know goes to standard error.
 
 mod changes;
 mod output;
 mod shards;
+mod token_file;
 
 use std::io::Write;
 
@@ -14,6 +15,7 @@ use quorate_protocol::user::name_in_token;
 
 use self::changes::Changed;
 use self::shards::Shards;
+use self::token_file::TokenFile;
 use super::arguments::{Format, UsersArguments, UsersChange};
 use super::exit::{Exit, Failure, printed};
 use super::output::planned;
@@ -32,18 +34,29 @@ pub(super) async fn run(
     format: Format,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let shards = if is_chosen { None } else { Shards::find(client).await? };
+    let find_shards = async || if is_chosen { Ok(None) } else { Shards::find(client).await };
     let Some(change) = &arguments.change else {
-        let newest = shards.map_or_else(|| client.clone(), |shards| shards.newest());
+        let newest = find_shards().await?.map_or_else(|| client.clone(), |shards| shards.newest());
         return Ok(output::users(out, format, &changes::all(&newest).await?)?);
     };
+    let new_token = changes::token_for(change)?;
+    let file = TokenFile::of(change, new_token.as_deref())?.filter(|_| !arguments.dry_run);
+    let look = file.as_ref().map_or(LOOK.into(), TokenFile::advice);
+    let shards = find_shards().await?;
     let first = shards.as_ref().map(Shards::first).transpose()?;
     let make = async || {
-        let made =
-            changes::make(first.as_ref().map_or(client, |(_, first)| first), change, arguments.dry_run).await;
+        let client = first.as_ref().map_or(client, |(_, first)| first);
+        let making = changes::make(client, change, new_token.as_deref(), arguments.dry_run);
+        let made = match &file {
+            Some(file) => file.save_before(making).await,
+            None => making.await,
+        };
         match (made, &shards) {
             (Err(refusal), Some(shards)) if refusal.exit == Exit::Refused => {
                 shards.resume(change, refusal).await
+            }
+            (Err(Failure { exit: Exit::Unknown, message }), _) => {
+                Err(Failure::new(Exit::Unknown, format!("{message}; {look}")))
             }
             (made, _) => made,
         }
@@ -54,7 +67,7 @@ pub(super) async fn run(
         return Ok(planned(out, format, &steps)?);
     }
     let Some((shards, (number, first))) = shards.as_ref().zip(first.clone()) else {
-        let changed = unless_interrupted(make(), LOOK).await?;
+        let changed = unless_interrupted(make(), &look).await?;
         return printed(output::changed(out, format, &changed), out);
     };
     let everywhere = async {
@@ -68,12 +81,12 @@ pub(super) async fn run(
         }
         let changed = make().await?;
         // A token is printed only once, so it does not wait for the other shards.
-        let is_token = matches!(changed, Changed::Token { token: Some(_), .. });
+        let is_token = matches!(changed, Changed::Token { token: Some(_), .. } | Changed::SavedToken { .. });
         let early = is_token.then(|| printed(output::changed(out, format, &changed), out));
         shards.copy(number, Exit::Unknown, "the change is made, but does not hold yet in").await?;
         early.unwrap_or_else(|| printed(output::changed(out, format, &changed), out))
     };
-    let done = unless_interrupted(everywhere, &format!("{LOOK}; then run `quorate shards repair`")).await;
+    let done = unless_interrupted(everywhere, &format!("{look}; then run `quorate shards repair`")).await;
     first.close().await;
     done
 }

@@ -34,6 +34,12 @@ pub(super) fn changed(out: &mut impl Write, format: Format, changed: &Changed) -
     match (format, changed) {
         (Format::Text, Changed::Token { token: Some(token), .. }) => writeln!(out, "{token}"),
         (Format::Text, Changed::Token { name, token: None }) => writeln!(out, "user {name} is added"),
+        (Format::Text, Changed::SavedToken { name, file }) => {
+            writeln!(out, "the new token of user {name} is in {}", file.display())
+        }
+        (Format::Json, Changed::SavedToken { name, file }) => {
+            writeln!(out, "{}", json!({ "user": name, "token_file": file.to_string_lossy() }))
+        }
         (Format::Text, Changed::Removed(name)) => writeln!(out, "user {name} is removed"),
         (Format::Text, Changed::User(user)) => users(out, format, std::slice::from_ref(user)),
         (Format::Json, Changed::Token { name, token }) => {
@@ -50,7 +56,9 @@ pub(super) fn changed(out: &mut impl Write, format: Format, changed: &Changed) -
 pub(super) fn step(change: &UsersChange, changed: &Changed) -> String {
     match (change, changed) {
         (UsersChange::Add { name, .. }, _) => format!("add user {name}"),
-        (_, Changed::Token { name, .. }) => format!("give user {name} a new token"),
+        (_, Changed::Token { name, .. } | Changed::SavedToken { name, .. }) => {
+            format!("give user {name} a new token")
+        }
         (_, Changed::Removed(name)) => format!("remove user {name}"),
         (_, Changed::User(NamedUser { name, user })) => {
             format!(

@@ -71,7 +71,7 @@ impl<'a> Shards<'a> {
         };
         let Some((newest, newest_users)) = self.survey.newest_users() else { return Err(refusal) };
         let dry_run_at =
-            async |seen| changes::make(&internal::client_at(self.client, seen), change, true).await;
+            async |seen| changes::make(&internal::client_at(self.client, seen), change, None, true).await;
         // If only the write was refused, as for the last administrator, the lowest shard still lacks the change.
         if dry_run_at(newest).await.is_ok() {
             return Err(refusal);
