@@ -6,6 +6,7 @@
 mod details;
 mod goal;
 mod json;
+mod lost_data;
 mod overview;
 mod releases;
 mod rows;

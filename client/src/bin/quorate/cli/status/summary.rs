@@ -11,6 +11,7 @@ use quorate_protocol::response::{CheckpointTransfer, FollowerStatus, Status};
 use quorate_protocol::room::Lack;
 
 use super::super::safety::{count, nodes as nodes_words, size};
+use super::lost_data::LostData;
 use super::rows::{NodeState, Row, rows};
 use super::slow::Slow;
 use super::{Answer, COLUMNS, NoAnswer, QueriedServer, obstacle, times, wrapped};
@@ -271,6 +272,13 @@ impl<'a> Cluster<'a> {
             }
             .into();
         };
+        let lost_data = LostData::among(&self.rows);
+        // An elected leader that was not reached may still admit the nodes.
+        let may_have_leader =
+            newest.leader.as_ref().is_some_and(|leader| !lost_data.lost.contains(leader.node));
+        if !may_have_leader && let Some(words) = lost_data.dead_end(newest) {
+            return words;
+        }
         if let Some(NodeAddress { node, address }) = &newest.leader {
             if self.nodes(|row| row.problem(ProblemKind::Outvoted).is_some()).contains(*node) {
                 return format!("takes no writes: the leader, node {node}, has stopped serving");
@@ -301,6 +309,12 @@ impl<'a> Cluster<'a> {
             format!("node {} knows no leader{cause}: add the other nodes to --servers", newest.node)
         } else if is_refused {
             "takes no writes: no node leads, because nodes refuse each other".into()
+        } else if !lost_data.lost.is_empty() && up.len() - lost_data.lost.len() < needed.into() {
+            let others = count(needed.into(), "other node");
+            format!(
+                "takes no writes: no node leads; {}, so {others} must be up to elect one",
+                lost_data.words()
+            )
         } else if up.len() >= needed.into() {
             format!("takes no writes: no node leads, although {} of {replicas} nodes are up", up.len())
         } else {

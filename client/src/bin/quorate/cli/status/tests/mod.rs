@@ -331,6 +331,31 @@ fn what_keeps_a_cluster_from_taking_writes_is_said_first() {
 }
 
 #[test]
+fn a_cluster_that_has_lost_too_much_data_for_an_election_names_the_node_to_restore_from() {
+    let survivor =
+        |node| Status { role: Role::Follower, leader: None, followers: Vec::new(), ..status(node) };
+    let empty = |node| Status { voting: false, term: 0, last: 0, ..survivor(node) };
+    let verdict = |nodes: [Status<'_>; 3]| judged(&nodes.map(answered)).0;
+
+    let said = verdict([empty(1), empty(2), survivor(3)]);
+    assert!(said.contains("nodes 1 and 2 have lost their data") && said.contains("from node 3,"), "{said}");
+
+    let quorums = Quorums::new(3, 1).unwrap();
+    let nodes = [empty(1), Status { last: 12, ..survivor(2) }, survivor(3)];
+    let said = verdict(nodes.map(|node| Status { quorums, ..node }));
+    assert!(said.contains("the most complete of nodes 2 and 3, probably node 2"), "{said}");
+
+    let (leadership, leader) = (Leadership::Configured(id(1)), status(1).leader);
+    let nodes = [empty(1), survivor(2), survivor(3)];
+    let said = verdict(nodes.map(|node| Status { leadership, leader: leader.clone(), ..node }));
+    assert!(said.contains("cannot recover by itself"), "{said}");
+
+    assert!(!verdict([empty(1), survivor(2), survivor(3)]).contains("restore"));
+    let said = judged(&[answered(empty(1)), silent(2), answered(survivor(3))]).0;
+    assert!(said.ends_with("node 1 has lost its data, so 2 other nodes must be up to elect one"), "{said}");
+}
+
+#[test]
 fn a_learner_is_no_problem_but_a_node_that_waits_to_be_admitted_is() {
     let silent_member = FollowerStatus { voting: false, ..follower(4) };
     let leader =
