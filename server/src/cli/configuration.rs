@@ -14,9 +14,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use quorate_command_line::{arguments, text};
 use toml::de::{DeTable, DeValue};
 
+use super::usual_data;
 use crate::directory::{IDENTITY, is_being_replaced};
 use crate::disk::{Disk, RealDisk};
-use crate::settings::{Settings, WrongSetting, wrong};
+use crate::settings::{DATA, Settings, WrongSetting, wrong};
 
 /// The largest size of a configuration file in bytes. A file with all settings is far smaller.
 const BYTES_MAX: u64 = 1 << 20;
@@ -74,6 +75,15 @@ impl Configuration {
         (has_data || self.value("data").is_none()).then_some(default)
     }
 
+    /// The data directory, unless a flag or `QUORATE_DATA` names another.
+    pub(super) fn data(&self) -> PathBuf {
+        match self.default_data().as_deref().or(self.value("data")) {
+            Some(data) => data.into(),
+            None if self.file.as_os_str().is_empty() => DATA.into(),
+            None => usual_data::of_file(&self.file),
+        }
+    }
+
     /// Names each setting of the file that the environment overrides, as that is easy to miss.
     pub(super) fn overridden(&self) -> Vec<String> {
         let remark = |flag: &clap::Arg| {
@@ -101,10 +111,8 @@ impl Configuration {
         let leak = |value: &String| &*value.clone().leak();
         let with_defaults =
             command.mut_args(|flag| match flag.get_long().and_then(|name| self.settings.get(name)) {
-                _ if flag.get_env() == Some("QUORATE_DATA".as_ref())
-                    && let Some(data) = self.default_data() =>
-                {
-                    flag.default_value(leak(&data))
+                _ if flag.get_env() == Some("QUORATE_DATA".as_ref()) => {
+                    flag.default_value(&*Box::leak(self.data().into_os_string().into_boxed_os_str()))
                 }
                 Some(setting) => flag.default_values(setting.values.iter().map(leak)),
                 None => flag,

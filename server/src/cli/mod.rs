@@ -1,7 +1,7 @@
 //! The program `quorate-server`: reads the command line, runs a replica or an offline tool, and returns the
 //! exit code.
 //!
-//! - `configuration`: settings from a file.
+//! - `configuration`, `usual_data`: settings from a file, and its data directory if it names none.
 //! - `serve`: runs a replica as a process.
 //! - `local`: runs a cluster of such processes on this machine.
 //! - `signals`: the signals that stop a replica, or backups by schedule.
@@ -32,6 +32,7 @@ mod schedule;
 mod serve;
 mod signals;
 mod started;
+mod usual_data;
 
 #[doc(hidden)]
 pub use quorate_command_line::reference;

@@ -216,6 +216,19 @@ fn listen_on_one_port(name: &str, addresses: &[SocketAddr]) -> Result<Vec<Listen
     Ok(listeners)
 }
 
+/// Fails if no address of `name` belongs to this machine. The port is not tried, as a running node may have it.
+pub(crate) fn check_is_local(name: &str, resolver: &Resolver) -> Result<(), ServerError> {
+    let mut result = Ok(());
+    for mut address in resolver.resolve(name).map_err(listen_error(name))? {
+        address.set_port(0);
+        result = listen_at(address, false).map(drop);
+        if result.is_ok() {
+            break;
+        }
+    }
+    result.map_err(listen_error(name))
+}
+
 /// Whether the error means that this machine does not have the address, or does not support its IP version.
 fn is_address_unavailable(error: &io::Error) -> bool {
     use rustix::io::Errno;

@@ -51,6 +51,7 @@ pub use crate::net::address::Resolver;
 pub use crate::net::tls::TlsSettings;
 pub use extended_settings::ExtendedSettings;
 pub use listeners::Listeners;
+pub(crate) use listeners::check_is_local;
 pub use quorate_tls::TlsError;
 
 /// The pause after a failed attempt to accept a connection. The cause is usually a lack of file descriptors

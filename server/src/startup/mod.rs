@@ -11,9 +11,10 @@ mod ports;
 mod summary;
 
 use std::iter;
+use std::net::SocketAddr;
 
 use crate::directory::{self, DirectoryError, Identity};
-use crate::server::{ExtendedSettings, Listeners, ServerError, ServerSettings};
+use crate::server::{ExtendedSettings, Listeners, ServerError, ServerSettings, check_is_local};
 use crate::settings::{Plan, WrongSetting};
 
 pub(crate) use background::{Background, Failure};
@@ -42,10 +43,37 @@ impl Plan {
     }
 
     pub(crate) fn check_ports(&self) -> Result<(), WrongSetting> {
+        ports::check(&self.server, &self.listen, self.needed_peer_address(), self.http.as_deref())
+            .map_err(WrongSetting)
+    }
+
+    /// A cluster of one also starts without a port for replicas, because no other replica has to connect to it.
+    fn needed_peer_address(&self) -> Option<&str> {
         let peers = self.server.listen_peers.as_deref().or(self.peer_address.as_deref());
-        // A cluster of one also starts without a port for replicas, because no other replica has to connect to it.
-        let needed_peers = peers.filter(|_| !self.server.is_alone());
-        ports::check(&self.server, &self.listen, needed_peers, self.http.as_deref()).map_err(WrongSetting)
+        peers.filter(|_| !self.server.is_alone())
+    }
+
+    /// Returns why a start with these settings would fail, as far as that shows while a node may still run with them.
+    pub(crate) fn start_errors(&self) -> Vec<String> {
+        let wrong_settings = [self.tls.load(&self.server).map(drop), self.check_ports()];
+        let mut errors: Vec<_> =
+            wrong_settings.into_iter().filter_map(Result::err).map(|error| error.0).collect();
+        let addresses = [Some(&*self.listen), self.needed_peer_address(), self.http.as_deref()];
+        for address in addresses.into_iter().flatten() {
+            errors
+                .extend(check_is_local(address, &self.server.resolver).err().map(|error| error.to_string()));
+        }
+        errors
+    }
+
+    /// Returns the error of a start, if other nodes could not tell clients where to find this one.
+    pub(crate) fn advertise_error(&self) -> Option<String> {
+        if self.server.is_alone() || !self.server.node.advertise.is_empty() {
+            return None;
+        }
+        let address =
+            self.listen.parse().ok().filter(|address: &SocketAddr| address.ip().is_unspecified())?;
+        Some(ServerError::Advertise(address).to_string())
     }
 
     pub(crate) fn into_parts(self) -> (ExtendedSettings, Addresses) {

@@ -112,6 +112,58 @@ fn a_dry_run_fails_for_other_members_beside_a_running_node_and_a_restore_only_wa
 }
 
 #[test]
+fn a_dry_run_fails_for_settings_with_which_the_node_would_not_start() {
+    let (directory, _server) = backed_up();
+    let path = directory.path();
+    let dry_run = "tool restore backup.tar --config node.toml --in-place --dry-run";
+    let others = "--id 1 --quorum 1 --replica 1=127.0.0.1:1 --replica 2=127.0.0.1:2";
+    for (options, words) in [
+        ("--id 2", "--id is 2 in the settings, but 1 in the data directory"),
+        ("--cluster other", "but \"quorate\" in the data directory"),
+        ("--durability os", "but fsync in the data directory"),
+        ("--leader 1", "but not set in the data directory"),
+        ("--tls missing", "would not start: missing"),
+        ("--http 127.0.0.1:7401", "use the same port"),
+        ("--listen 192.0.2.254:7401", "use an address of this machine"),
+        (&format!("{others} --listen 0.0.0.0:7401"), "--advertise"),
+    ] {
+        let said = shell(path, 1, &format!("{dry_run} {options}"));
+        assert!(said.contains(words), "{said}");
+        shell(path, 0, &format!("tool restore backup.tar --data $(mktemp -dp .) {options}"));
+    }
+    // The running node has its port, and Kubernetes leaves --advertise out.
+    shell(path, 0, &format!("{dry_run} --listen $(grep -om1 '127.0.0.1:[1-9][0-9]*' node.log)"));
+    let flags = format!("tool restore backup.tar --data new --dry-run {others} --listen 0.0.0.0:7401");
+    assert!(!shell(path, 1, &flags).contains("would not start"));
+}
+
+#[test]
+fn a_node_and_the_tools_find_the_same_data_for_settings_that_name_none() {
+    let directory = tempfile::tempdir().unwrap();
+    let (root, unit) = (directory.path(), &directory.path().join("var/lib/quorate/main"));
+    shell(root, 0, "mkdir -p etc/quorate var/lib/quorate/main; echo 'id = 1' >etc/quorate/main.toml");
+    let settings = root.join("etc/quorate/main.toml");
+    let write =
+        |(_server, client): (Server, Client), value| smol::block_on(client.set("key", value)).unwrap();
+    let assert_all_find = |value: &str| {
+        let mut command = command(PROGRAM);
+        command.arg("--config").arg(&settings).arg("--listen=127.0.0.1:0").current_dir(unit);
+        let mut server = Server::start(command, &root.join("unit.log"));
+        let found = smol::block_on(client(server.announced_address()).get("key")).unwrap();
+        assert_eq!(found.value.unwrap().value, value.as_bytes());
+        for place in [root, unit] {
+            let said = shell(place, 0, &format!("tool backup {} - | tool export -", settings.display()));
+            assert!(said.contains(&format!("key\t{value}\n")), "{said}");
+        }
+    };
+    write(start(root, "var/lib/quorate/main"), "outer");
+    assert_all_find("outer");
+    // Earlier releases began a second directory inside the first.
+    write(start(root, "var/lib/quorate/main/quorate-data"), "inner");
+    assert_all_find("inner");
+}
+
+#[test]
 fn a_dry_run_fails_for_a_backup_that_may_lack_writes_and_a_restore_only_warns() {
     let (directory, server) = backed_up();
     drop(server);

@@ -18,7 +18,6 @@ use crate::directory::{IDENTITY, Replacement, failed};
 use crate::disk::{Disk, DiskFile};
 use crate::offline::point_in_time::{Before, choose_backup};
 use crate::offline::{Archive, OfflineError, existing_backup, scheduled_backups};
-use crate::settings::DATA;
 
 /// Stands for standard input or output.
 pub(super) const STANDARD: &str = "-";
@@ -128,9 +127,10 @@ pub(super) fn data_directory(path: &Path) -> Result<PathBuf, OfflineError> {
         return Ok(path.into());
     }
     let settings = Configuration::read(path).map_err(|error| OfflineError::WrongUse(error.to_string()))?;
-    // The units for systemd run in the usual data directory, which a flag or variable may give to the node.
-    let default = if Path::new(IDENTITY).exists() { "." } else { DATA };
-    Ok(settings.value("data").unwrap_or(default).into())
+    // A file that names a directory says which node is meant, whatever the variable of another node says.
+    let variable =
+        env::var_os("QUORATE_DATA").filter(|data| !data.is_empty() && settings.value("data").is_none());
+    Ok(variable.map_or_else(|| settings.data(), PathBuf::from))
 }
 
 /// Begins to replace the data of a node.

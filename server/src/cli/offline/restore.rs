@@ -8,7 +8,7 @@ use clap::Args;
 use quorate_command_line::message;
 use quorate_protocol::Index;
 
-use super::differences::{differences, lost_learners};
+use super::differences::{Planned, differences_from_directory, lost_learners};
 use super::input::{Input, check_owner, replace};
 use super::reached::Reached;
 use super::{report, warn_of};
@@ -20,7 +20,6 @@ use crate::disk::Disk;
 use crate::node::data_bytes_max;
 use crate::offline::point_in_time::Before;
 use crate::offline::{self, Changes, Checked, Contents, Judgement, NewCluster, OfflineError};
-use crate::server::ServerSettings;
 use crate::settings::{Plan, Settings, WrongSetting};
 
 #[derive(Args, Debug)]
@@ -37,7 +36,8 @@ pub(in crate::cli) struct Restore {
     /// Replace the data of the stopped node. The old data is kept in its subdirectory old-1, old-2 and so on.
     #[arg(long)]
     in_place: bool,
-    /// Only check the backup, and compare it with the settings. The node may still run.
+    /// Only check the backup and the settings, and compare them with each other and with the data directory. The node
+    /// may still run.
     #[arg(long)]
     dry_run: bool,
     /// Leave out the users, so that every client has all permissions in the new cluster. Use this flag for all
@@ -54,10 +54,11 @@ pub(super) fn run(
     disk: &Arc<dyn Disk>,
 ) -> Result<ExitCode, OfflineError> {
     let Restore { backup, before: wanted, settings, without_users, in_place, dry_run, config } = restore;
-    let Plan { server, peer_address, .. } = match settings.plan() {
+    let plan = match settings.plan() {
         Ok(plan) => plan,
         Err(error) => return Ok(refuse(&error, configuration)),
     };
+    let Plan { server, peer_address, .. } = &plan;
     // Settings with --join name no other replica, so a restore would make each node a cluster of one.
     if let Some(address) = &server.join {
         let error = WrongSetting(format!(
@@ -68,7 +69,7 @@ pub(super) fn run(
     }
     // With the default settings, each node would become a cluster of its own.
     if let (true, None, None, Ok(old)) =
-        (in_place, config, &peer_address, Identity::load(&**disk, &server.data))
+        (in_place, &config, peer_address, Identity::load(&**disk, &server.data))
         && old.quorums.replicas() > server.identity.quorums.replicas()
     {
         let (node, replicas) = (old.node, old.quorums.replicas());
@@ -80,7 +81,12 @@ pub(super) fn run(
         message::say(PROGRAM, warning);
     }
     if dry_run {
-        return check_only(disk, &backup, wanted, &server, peer_address.as_ref(), in_place);
+        let mut start_errors = plan.start_errors();
+        // A file has all settings of the node. Flags may be only those that matter to a restore.
+        if config.is_some() {
+            start_errors.extend(plan.advertise_error());
+        }
+        return check_only(disk, &backup, wanted, &plan, &start_errors, in_place);
     }
     let fresh = directory::random_incarnation()?;
     let replacement = in_place.then(|| replace(&**disk, &server.data)).transpose()?;
@@ -98,7 +104,7 @@ pub(super) fn run(
     let reached = Reached::find(&input, Some(cluster.last() + 1), wanted)?;
     if let Some(Judgement { checked, doubt, .. }) = judged {
         warn_of(doubt);
-        warn_of_differences(&checked, reached.last, &server, peer_address.as_ref());
+        warn_of_differences(&checked, reached.last, &plan);
     }
     // The copy of a pipe makes room for the new checkpoint.
     drop(input);
@@ -128,10 +134,11 @@ fn check_only(
     disk: &Arc<dyn Disk>,
     backup: &Path,
     wanted: Option<Before>,
-    server: &ServerSettings,
-    own_address: Option<&String>,
+    plan: &Plan,
+    start_errors: &[String],
     in_place: bool,
 ) -> Result<ExitCode, OfflineError> {
+    let server = &plan.server;
     let free_bytes = disk.free_bytes(nearest_directory(&server.data)).unwrap_or(u64::MAX);
     let (input, before) =
         Input::open_as_given(disk, backup, nearest_directory(&server.data))?.choose(wanted)?;
@@ -155,20 +162,19 @@ fn check_only(
     }
     let may_lack_writes = doubt.is_some();
     warn_of(doubt);
-    let differs = warn_of_differences(&checked, reached.last, server, own_address);
+    let differs = warn_of_differences(&checked, reached.last, plan);
+    let mut warnings = differences_from_directory(plan, checked.membership.as_ref());
+    warnings.extend(start_errors.iter().map(|error| format!("the node would not start: {error}")));
     // Only a replay would give the exact size.
     let data_bytes =
         checked.checkpoints.iter().flat_map(|checkpoint| &checkpoint.whole).map(|whole| whole.bytes);
-    let lacks_space = data_bytes.max().is_some_and(|bytes| bytes > data_bytes_max(free_bytes));
-    if lacks_space {
+    if data_bytes.max().is_some_and(|bytes| bytes > data_bytes_max(free_bytes)) {
         let free = offline::display_bytes(free_bytes);
-        message::say(
-            PROGRAM,
-            format_args!("warning: the {free} of free disk space may be too little for this backup"),
-        );
+        warnings.push(format!("the {free} of free disk space may be too little for this backup"));
     }
+    warn(&warnings);
     let node = server.identity.node;
-    if may_lack_writes || differs || lacks_space {
+    if may_lack_writes || differs || !warnings.is_empty() {
         let text = format!("node {node}: restore only if you accept these warnings; nothing was changed\n");
         return report(&text, EXIT_FAILURE.into());
     }
@@ -176,17 +182,11 @@ fn check_only(
 }
 
 /// Warns of what the operator may not intend with a restore up to the entry `last`. Returns whether there was a warning.
-fn warn_of_differences(
-    backup: &Checked,
-    last: Index,
-    server: &ServerSettings,
-    own_address: Option<&String>,
-) -> bool {
+fn warn_of_differences(backup: &Checked, last: Index, plan: &Plan) -> bool {
+    let server = &plan.server;
     let mut warnings = Vec::new();
     if let Some(members) = &backup.membership {
-        let peers = server.peers.iter().map(|(node, address)| (*node, Some(address)));
-        let replicas = peers.chain([(server.identity.node, own_address)]).collect();
-        warnings = differences(members, server.identity.quorums.quorum(), replicas);
+        warnings = Planned::of(plan).differences_from_backup(members);
         lost_learners(members).for_each(|note| message::say(PROGRAM, note));
     }
     let present = Identity::load(&*server.disk, &server.data).map(Identity::into_formed);
@@ -197,8 +197,12 @@ fn warn_of_differences(
             "this backup was restored here before, and another restore undoes all writes since then".into(),
         );
     }
-    warnings.iter().for_each(|warning| message::say(PROGRAM, format_args!("warning: {warning}")));
+    warn(&warnings);
     !warnings.is_empty()
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| message::say(PROGRAM, format_args!("warning: {warning}")));
 }
 
 /// The data directory, or its nearest parent that exists.

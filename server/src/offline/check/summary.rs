@@ -106,7 +106,7 @@ impl From<Identity> for IdentitySummary {
 impl MembershipSummary {
     /// The members of the cluster with this identity. `stored` are those in the directory's files, if there
     /// are any. The files are empty until the members change for the first time.
-    pub(super) fn new(identity: &Identity, stored: Option<&Membership>) -> Self {
+    pub(crate) fn new(identity: &Identity, stored: Option<&Membership>) -> Self {
         let founders = identity.membership();
         let current = stored.filter(|members| !members.at(Index::MAX).is_empty()).unwrap_or(&founders);
         let configuration = current.configuration_at(Index::MAX);

@@ -1,0 +1,36 @@
+//! The data directory of a settings file that names none. A node and the tools share this rule.
+//!
+//! The default is `quorate-data` in the working directory. But the tools seldom run in the node's working directory, and
+//! the systemd unit runs in a directory that usually is the data directory itself.
+
+use std::path::{Path, PathBuf};
+
+use crate::directory::{IDENTITY, is_being_replaced};
+use crate::disk::{Disk, RealDisk};
+use crate::settings::DATA;
+
+pub(super) fn of_file(settings: &Path) -> PathBuf {
+    // If both directories hold data, nodes have always used the inner one.
+    if Path::new(DATA).is_dir() {
+        return DATA.into();
+    }
+    match working_directory_of_unit(settings).filter(|directory| directory.is_dir()) {
+        Some(unit) if has_data(&unit) && !unit.join(DATA).is_dir() => unit,
+        Some(unit) => unit.join(DATA),
+        None if has_data(Path::new(".")) => ".".into(),
+        None => DATA.into(),
+    }
+}
+
+fn has_data(directory: &Path) -> bool {
+    RealDisk
+        .list(directory)
+        .is_ok_and(|names| names.iter().any(|name| name == IDENTITY) || is_being_replaced(&names))
+}
+
+/// The unit that reads `/etc/quorate/NAME.toml` runs in `/var/lib/quorate/NAME`.
+fn working_directory_of_unit(settings: &Path) -> Option<PathBuf> {
+    let settings = std::path::absolute(settings).ok()?;
+    let directory = settings.parent().filter(|directory| directory.ends_with("etc/quorate"))?;
+    Some(directory.ancestors().nth(2)?.join("var/lib/quorate").join(settings.file_stem()?))
+}
