@@ -1,7 +1,8 @@
 # Runs the manual's blocks of commands against real nodes. A script sources this with the directory of the programs in $1.
 #
 # Each machine is a directory and a loopback address, and functions stand in for ssh, sudo and systemd. Machine 4 is
-# the standby. Output is shown only after a failure, unless it goes to descriptor 3.
+# the standby, and the addresses 5 to 7 are those of Redis, etcd and the proxy. Output is shown only after a failure, unless it
+# goes to descriptor 3.
 # shellcheck shell=bash disable=SC2317,SC2329 # The manual's commands call the functions.
 set -euo pipefail
 unset "${!QUORATE_@}"
@@ -48,9 +49,10 @@ ssh() {
 }
 
 sudo() {
+    [ "$1" != -n ] || { [ ! -e "$machine/asks-for-password" ] && shift; } || return
     [ "$1" != -u ] || shift 2
-    [ "$1 $2" != "install -d" ] || set -- install -d -m 700 "${@: -1}" # There is no account `quorate`.
-    "${@/#\//$scratch/$machine/}"
+    [ "$1 ${2-}" != "install -d" ] || set -- install -d -m 700 "${@: -1}" # There is no account `quorate`.
+    QUORATE_TLS="" "${@/#\//$scratch/$machine/}" # The real sudo passes no such variable on.
 }
 
 systemctl() {
@@ -83,22 +85,26 @@ quorate-server() {
 }
 
 # read_blocks PAGE HEADING [WORDS]: fills the array `blocks` with those below the heading that contain the words.
-# A block of settings becomes the command that writes them, with the number and the addresses of $machine.
+# A block of settings becomes the command that writes them, with the number and the addresses of $machine. A Python
+# script becomes the command that saves it.
 read_blocks() {
-    local line language="" indent block heading=""
+    local line language="" indent block heading="" script=""
     blocks=()
     while IFS= read -r line; do
         if [ -z "$language" ]; then
             [[ $line != '#'* ]] || heading=${line#* }
+            [[ ! $line =~ script\ as\ \`([^\`]+) ]] || script=${BASH_REMATCH[1]}
             [[ ! $line =~ ^(\ *)\`\`\`(.+) ]] || indent=${BASH_REMATCH[1]} language=${BASH_REMATCH[2]} block=""
         elif [ "$line" != "$indent\`\`\`" ]; then
             block+=${line#"$indent"}$'\n'
         else
             [ "$language" != toml ] || block="sudo tee /etc/quorate/main.toml <<'END'"$'\n'"${block}END"
+            [ "$language" != python ] || block="cat >$script <<'END'"$'\n'"${block}END"
             [[ $heading != "$2" || $language == text || $block != *"${3-}"* ]] || blocks+=("$block")
             language=""
         fi
     done < <(sed -E "s/^( *id =) 1/\1 $machine/; /^ *(listen|http)/s/10\.0\.0\.1/10.0.0.$machine/
+        s/cache:6379/$net.5:6379/g; s/etcd:2379/$net.6:2379/g; s/127\.0\.0\.1:6379/$net.7:6379/g
         s/10\.1\.0\.1/$net.4/g; s/10\.0\.0\./$net./g; s#= \"/#= \"$scratch/$machine/#" "$docs/$1.md")
     [ ${#blocks[@]} -gt 0 ] || fail "$1.md has no commands with '${3-}' below '$2'"
 }

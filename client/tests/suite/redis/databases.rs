@@ -92,3 +92,14 @@ fn each_command_with_a_key_takes_a_database_and_messages_name_it() {
         "{said}"
     );
 }
+
+#[test]
+fn a_scan_and_an_export_of_database_0_leave_out_the_other_databases() {
+    let (cluster, proxy) = small(&[]);
+    proxy.connect().ask(r#"MSET a 1 "\xff\xff" 1 ; SELECT 1 ; MSET b 1 c 1"#);
+    let printed = |line: &str| quorate(&servers(&cluster), &line.split(' ').collect::<Vec<_>>()).printed();
+    assert_eq!(printed("scan --database 0 --keys-only"), "a\n\\xff\\xff\n");
+    assert_eq!(printed("scan --database 0 --keys-only --limit 2").lines().count(), 2);
+    assert_eq!(printed("export --database 0").lines().count(), 2);
+    assert_eq!(printed("export").lines().count(), 4);
+}

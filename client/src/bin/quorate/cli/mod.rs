@@ -39,6 +39,7 @@ use std::time::Duration;
 use quorate_client::internal::{self, Deadline};
 use quorate_client::{Builder, Client, Consistency, Entry, Error, NodeId, Role, Scan, SessionToken, prefix};
 use quorate_command_line::arguments::{print, unknown_variables};
+use quorate_command_line::database::Database;
 use quorate_command_line::message;
 use quorate_command_line::reference::Reference;
 use quorate_tls::{Owner, Tls};
@@ -222,13 +223,14 @@ async fn run_with(client: &Client, arguments: &Arguments, out: &mut impl Write) 
                 entry.key.drain(..database.prefix().len());
                 output::scanned(out, format, &entry, !keys_only, token)
             };
-            scan(keys, *limit, out, show).await.map(|keys| arguments.hint_if_none(keys))
+            scan(keys, arguments.database, *limit, out, show).await.map(|keys| arguments.hint_if_none(keys))
         }
         Command::Watch(arguments) => watch::run(client, arguments, database, format, out).await,
         Command::Export { prefix: start, freshness } => {
             let show = |out: &mut _, entry, _| output::exported(out, format, &entry);
+            let reader = reader(client, *freshness)?;
             let keys =
-                scan(reader(client, *freshness)?.scan(prefix(start.as_bytes())), None, out, show).await?;
+                scan(reader.scan(prefix(start.as_bytes())), arguments.database, None, out, show).await?;
             out.flush()?;
             arguments.hint_if_none(keys);
             let keys = safety::count(keys, "key");
@@ -384,6 +386,7 @@ async fn get(
 /// session token of the page on which the key was read.
 async fn scan<W: Write>(
     scan: Scan<'_>,
+    database: Option<Database>,
     limit: Option<u64>,
     out: &mut W,
     show: impl Fn(&mut W, Entry, SessionToken) -> io::Result<()>,
@@ -396,7 +399,11 @@ async fn scan<W: Write>(
         && let Some(page) = scan.next_page().await
     {
         let page = page.map_err(read_failure)?;
-        for item in page.entries.into_iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
+        // Database 0 has no prefix, so its range includes the others.
+        let is_wanted = |entry: &Entry| database.is_none() || Database::of(&entry.key) == database;
+        for item in
+            page.entries.into_iter().filter(is_wanted).take(usize::try_from(left).unwrap_or(usize::MAX))
+        {
             show(out, item, page.token)?;
             left -= 1;
             shown += 1;

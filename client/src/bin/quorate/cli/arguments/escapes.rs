@@ -63,13 +63,15 @@ impl Command {
             }) if permissions.admin => return Err("cannot limit --admin: leave one out"),
             _ => {}
         }
+        // These leave out the keys of other databases by themselves.
+        let is_filtered = matches!(self, Self::Scan { .. } | Self::Export { .. });
         let keys = self.keys();
         if keys.is_empty() {
             return Err("has no effect without a key or prefix: give one, or leave it out");
         }
         for key in keys {
             let stored = database.stored(key.as_bytes());
-            if NAMESPACE.starts_with(&stored) {
+            if NAMESPACE.starts_with(&stored) && !is_filtered {
                 return Err(
                     "0 needs a longer prefix, as this one covers the databases 1 to 15, too: for all keys, leave it out",
                 );

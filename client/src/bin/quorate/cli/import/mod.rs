@@ -32,6 +32,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_lite::future;
 use quorate_client::{Client, Error, Reason, Refusal, WriteCall, internal};
 use quorate_command_line::database::Database;
+use quorate_protocol::limits::KEY_BYTES_MAX;
 use quorate_protocol::request;
 use smol::Task;
 
@@ -168,8 +169,14 @@ fn pair(format: Format, moved: &mut Option<Relocation>, line: &[u8]) -> Result<P
         }
         pair.key = to.stored(name);
     }
-    request::Write::One(pair.set()).check().map_err(|error| error.to_string())?;
-    Ok(pair)
+    match request::Write::One(pair.set()).check() {
+        Ok(()) => Ok(pair),
+        // The number of a line says little if the input is a pipe.
+        Err(error) if (1..=KEY_BYTES_MAX).contains(&pair.key.len()) => {
+            Err(format!("{error} (key \"{}\")", pair.key.escape_ascii()))
+        }
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Lines that are written with one request.
