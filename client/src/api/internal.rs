@@ -95,6 +95,11 @@ pub fn with_token(client: &Client, token: &str, is_bound: bool) -> Result<(Clien
     Ok((new, driver))
 }
 
+/// Whether a node of the cluster at the named addresses now belongs to another one, as after a restore.
+pub fn is_replaced(client: &Client) -> bool {
+    client.handle.shared.is_replaced()
+}
+
 /// Asks the leader of a shard whether it knows the client's user.
 pub async fn check_user(client: &Client, shard: ShardId) -> Result<(), Error> {
     // This read needs a user, but no permission. Only a leader answers or refuses it.

@@ -414,6 +414,11 @@ impl Shared {
         lock(&self.servers).route.foreign_servers()
     }
 
+    /// See [`Route::is_replaced`].
+    pub(crate) fn is_replaced(&self) -> bool {
+        lock(&self.servers).route.is_replaced()
+    }
+
     pub(crate) fn server_count(&self) -> usize {
         lock(&self.servers).route.addresses().count()
     }

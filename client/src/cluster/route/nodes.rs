@@ -26,14 +26,13 @@ impl Route {
 
     /// Returns the servers that the caller has named, and that have turned out to be in other clusters.
     pub(crate) fn foreign_servers(&self) -> Vec<String> {
-        let is_outsider = |server: &&Server| {
-            server.is_named_by_caller
-                && matches!(
-                    server.refusal,
-                    Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. })
-                )
-        };
-        self.servers.iter().filter(is_outsider).map(|server| server.address.to_string()).collect()
+        let foreign = self.servers.iter().filter(|server| server.is_named_by_caller && is_foreign(server));
+        foreign.map(|server| server.address.to_string()).collect()
+    }
+
+    /// Whether a node of the client's cluster now belongs to another one, as after a restore.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.servers.iter().any(|server| server.node.is_some() && is_foreign(server))
     }
 
     /// Whether the client could still find a better cluster than that of the server at `index`. For that it must be bound
@@ -44,8 +43,9 @@ impl Route {
             let is_better = unfit == Unfit::ShardWaits && server.was_passed_over;
             let is_same_cluster =
                 other_index == index || server.is_inherited && self.servers[index].is_inherited;
+            let is_untried = server.failure_count == 0 && !server.is_unformed;
             !is_same_cluster
-                && (server.failure_count == 0 || is_better)
+                && (is_untried || is_better)
                 && welcome.nodes.iter().all(|node| *node.address != *server.address)
         };
         self.cluster.is_none()
@@ -124,6 +124,10 @@ impl Route {
             self.servers[index] = Server::new(new_node.address.as_str().into(), Some(new_node.node));
         }
     }
+}
+
+fn is_foreign(server: &Server) -> bool {
+    matches!(server.refusal, Some(Error::HelloRefused { refusal: HelloRefusal::OtherFormation(_), .. }))
 }
 
 /// Whether the server that has sent this answer to the handshake is the leader.

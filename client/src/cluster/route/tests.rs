@@ -442,3 +442,24 @@ fn a_new_client_asks_the_known_leader_first_and_takes_no_known_address_for_anoth
     // Node 4 was removed meanwhile.
     assert!(!new.may_find_better_cluster(leader, &welcome(3, Some(3), &[1, 2, 3]), Unfit::UnknownUser));
 }
+
+#[test]
+fn a_node_that_has_not_formed_is_no_reason_to_pass_over_a_cluster() {
+    let mut route = route(&["host1:7401", "host2:7401"]);
+    let of_cluster = welcome(1, Some(1), &[1]);
+    assert!(route.may_find_better_cluster(0, &of_cluster, Unfit::UnknownUser));
+    route.note_welcome(1, &welcome(2, None, &[2])).unwrap();
+    assert!(!route.may_find_better_cluster(0, &of_cluster, Unfit::UnknownUser));
+}
+
+#[test]
+fn a_cluster_counts_as_replaced_once_one_of_its_own_nodes_is_foreign() {
+    let mut route = route(&["host1:7401", "stranger:1"]);
+    route.note_welcome(0, &formed(1, Some(1))).unwrap();
+    let refusal = route.note_welcome(1, &Welcome { cluster_id: Some(ClusterId([2; 16])), ..formed(1, None) });
+    let error = Error::HelloRefused { server: "host".into(), refusal: refusal.unwrap_err() };
+    route.note_connection_loss(1, Some(error.clone()), Instant::now());
+    assert!(!route.is_replaced());
+    route.note_connection_loss(0, Some(error), Instant::now());
+    assert!(route.is_replaced());
+}

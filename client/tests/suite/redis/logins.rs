@@ -185,12 +185,16 @@ fn a_proxy_is_unready_while_the_user_of_its_certificate_is_removed() {
     let cluster = with_certificates(directory.path());
     let command = |token: &str, line: &str| as_web(directory.path(), &cluster, token, line);
     let root = command("", "users add root --admin").printed();
-    // These two are meant for logins. The first has been accepted, but only as `anonymous`.
+    // These three are meant for logins. The first two have been accepted, but only as `anonymous`.
+    let host = Host::new();
+    let mut with_certificate = command("", "redis --listen 127.0.0.1:0");
+    with_certificate.args(host.options());
+    let (_unused, unused_http) = with_http(with_certificate);
     let (early, early_http) = with_http(command("", "redis --listen 127.0.0.1:0"));
     assert_eq!(early.connect().ask(&format!("AUTH {}", root.trim())), "+OK");
     command(&root, "users remove anonymous").printed();
     let (_late, late_http) = with_http(command("", "redis --listen 127.0.0.1:0"));
-    for http in [&early_http, &late_http, &early_http] {
+    for http in [&unused_http, &early_http, &late_http, &early_http] {
         assert_eq!(request(http, "GET /readyz").0, 200);
     }
 

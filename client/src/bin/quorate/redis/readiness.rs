@@ -69,7 +69,8 @@ pub(crate) async fn check_within(listener: &Listener, timeout: Duration) -> Resu
     let ip = address.ip().to_canonical();
     let trusts_some = proxy.settings.trusts_network || ip.is_loopback() || ip.is_unspecified();
     let has_client_certificate = cluster_tls.as_ref().is_some_and(|tls| tls.expiry().is_some());
-    check_leader(&proxy.users, has_client_certificate, timeout).await?;
+    // With --certificate, the proxy is meant for logins.
+    check_leader(&proxy.users, has_client_certificate && certificate.is_none(), timeout).await?;
     let admits_some = trusts_some || certificate.is_some() && proxy.users.exist(timeout).await?;
     if admits_some { Ok(()) } else { Err(Obstacle::NoLogins) }
 }
@@ -80,9 +81,9 @@ async fn check_leader(users: &Users, has_certificate: bool, timeout: Duration) -
     if users.has_own_token {
         return Ok(own.check(timeout).await.result?);
     }
-    let user = users.without_login().unwrap_or_else(|| users.best_informed());
+    let user = users.best_informed();
     // The cluster has accepted the certificate before, and no client has shown that it can log in instead.
-    let needs_certificate = has_certificate && own.knows_cluster.get() && !users.have_logins();
+    let needs_certificate = has_certificate && own.knows_cluster.get() && !users.has_had_login.get();
     let result = match needs_certificate || user.refused.get().is_none() {
         true => user.check(timeout).await.result,
         // This read needs no user, so it leaves no line in the audit log.

@@ -4,18 +4,18 @@
 //! refused. While no leader answers, the last verdict holds, so an outage logs no connection out.
 //!
 //! A cluster without users accepts any token. So a client that the proxy does not trust needs a *proof* for its token:
-//! the cluster accepts it both before and after it has refused the *probe*, a token that no user has.
+//! one shard accepts it both before and after it has refused the *probe*, a token that no user has.
 
 mod check;
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use async_io::Timer;
 use futures_lite::future::zip;
-use quorate_client::internal::{check_user, join_all, with_token, within};
+use quorate_client::internal::{check_user, is_replaced, join_all, with_token, within};
 use quorate_client::{Builder, Error, Reason};
 use quorate_protocol::shard::ShardId;
 use quorate_protocol::user::PROBE_TOKEN;
@@ -48,6 +48,7 @@ pub(super) struct Users {
     own: RefCell<Rc<User>>,
     pub(super) has_own_token: bool,
     of_tokens: RefCell<HashMap<String, Rc<User>>>,
+    pub(super) has_had_login: Cell<bool>,
     tries: Semaphore,
     /// When the newest probe that has got a verdict began.
     probed_at: Cell<Option<Instant>>,
@@ -63,6 +64,7 @@ impl Users {
             own: Rc::new(User::new(&common, client, driver)).into(),
             has_own_token: own_token.is_some(),
             of_tokens: RefCell::default(),
+            has_had_login: Cell::new(false),
             tries: Semaphore::new(CONCURRENT_LOGINS_MAX),
             probed_at: Cell::new(None),
             is_cluster_open: Cell::new(false),
@@ -81,10 +83,6 @@ impl Users {
 
     pub(super) fn is_cluster_open(&self) -> bool {
         self.is_cluster_open.get()
-    }
-
-    pub(super) fn have_logins(&self) -> bool {
-        !self.of_tokens.borrow().is_empty()
     }
 
     /// The user whose client knows the cluster best. Only one that the cluster accepts keeps its map up to date.
@@ -135,12 +133,14 @@ impl Users {
     }
 
     async fn refresh(&self, user: &Rc<User>) {
-        if user.refresh().await.is_err_and(|error| error.reason() == Reason::ClusterReplaced) {
+        let Err(error) = user.refresh().await else { return };
+        // The error needs all known nodes to refuse, but a restore often leaves one of them dead.
+        if error.reason() == Reason::ClusterReplaced || is_replaced(&user.client) {
             user.knows_cluster.set(false);
-            // The restored cluster may lack the user. The proxy's own stays, so that its commands name the cause.
-            if !Rc::ptr_eq(user, &self.own()) {
-                user.refused.set(Some(Instant::now()));
-            }
+        }
+        // The restored cluster may lack the user. The proxy's own stays, so that its commands name the cause.
+        if error.reason() == Reason::ClusterReplaced && !Rc::ptr_eq(user, &self.own()) {
+            user.refused.set(Some(Instant::now()));
         }
     }
 
@@ -153,19 +153,17 @@ impl Users {
         if let Some(user) = known().filter(needs_no_check) {
             return Ok(Some(user));
         }
-        let permit =
+        let _permit =
             within(Timer::after(self.timeout()), self.tries.acquire()).await.ok_or(Error::Deadline)?;
         if let Some(user) = known().filter(needs_no_check) {
             return Ok(Some(user));
         }
         let (new, answer) = self.try_token(token, &self.best_informed(), self.timeout()).await?;
         answer.result?;
-        if !is_trusted {
-            let Some(shard) = self.probe(&new, self.timeout()).await? else { return Ok(None) };
-            drop(permit);
-            // The token may have been accepted before the first user came, or by a shard that has missed that user.
-            check_user(&new.client, shard).await?;
+        if !is_trusted && !self.prove(&new, answer.shard).await? {
+            return Ok(None);
         }
+        self.has_had_login.set(true);
         let user = known().unwrap_or_else(|| new.into());
         user.is_proven.update(|is_proven| is_proven || !is_trusted);
         let mut of_tokens = self.of_tokens.borrow_mut();
@@ -174,6 +172,20 @@ impl Users {
         }
         of_tokens.insert(token.into(), user.clone());
         Ok(Some(user))
+    }
+
+    /// Seeks the proof for a user whom the shard `first` has accepted. Returns false if the cluster has no users.
+    async fn prove(&self, user: &User, first: ShardId) -> Result<bool, Error> {
+        let mut accepted_by = BTreeSet::from([first]);
+        // Another shard may answer the probe. Each round then adds a shard, so this ends.
+        while let Some(shard) = self.probe(user, self.timeout()).await? {
+            // The token may have been accepted before the first user came, or by a shard that has missed that user.
+            check_user(&user.client, shard).await?;
+            if !accepted_by.insert(shard) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the cluster had users within the last second.
