@@ -21,9 +21,14 @@ impl<'a> LostData<'a> {
             !row.is_outside && !row.is_learner && row.problem(ProblemKind::Outvoted).is_none()
         };
         let members: Vec<_> = rows.iter().filter(is_member).collect();
-        let has_lost_data =
-            |row: &&&Row<'_>| row.own.as_ref().is_some_and(|own| own.formed && !own.voting && !own.repairing);
-        let lost = members.iter().filter(has_lost_data).filter_map(|row| row.id).collect();
+        let answers = || members.iter().filter_map(|row| row.own.as_ref());
+        let has_formed = answers().any(|own| own.formed);
+        let has_lost_data = |own: &&Status<'_>| match own.formed {
+            true => !own.voting && !own.repairing,
+            // A fixed leader learns the cluster from no other node, so it waits to form a new one.
+            false => has_formed && own.leadership == Leadership::Configured(own.node),
+        };
+        let lost = answers().filter(has_lost_data).map(|own| own.node).collect();
         Self { members, lost }
     }
 

@@ -346,7 +346,7 @@ fn a_cluster_that_has_lost_too_much_data_for_an_election_names_the_node_to_resto
     assert!(said.contains("the most complete of nodes 2 and 3, probably node 2"), "{said}");
 
     let (leadership, leader) = (Leadership::Configured(id(1)), status(1).leader);
-    let nodes = [empty(1), survivor(2), survivor(3)];
+    let nodes = [Status { formed: false, ..empty(1) }, survivor(2), survivor(3)];
     let said = verdict(nodes.map(|node| Status { leadership, leader: leader.clone(), ..node }));
     assert!(said.contains("cannot recover by itself"), "{said}");
 
