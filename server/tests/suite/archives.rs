@@ -131,6 +131,8 @@ fn a_dry_run_fails_for_settings_with_which_the_node_would_not_start() {
         assert!(said.contains(words), "{said}");
         shell(path, 0, &format!("tool restore backup.tar --data $(mktemp -dp .) {options}"));
     }
+    assert!(shell(path, 2, &format!("{dry_run} --data backup.tar")).contains("is a file"));
+    assert!(shell(path, 0, &format!("{dry_run} --data mistyped")).contains("nothing would be replaced"));
     // The running node has its port, and Kubernetes leaves --advertise out.
     shell(path, 0, &format!("{dry_run} --listen $(grep -om1 '127.0.0.1:[1-9][0-9]*' node.log)"));
     let flags = format!("tool restore backup.tar --data new --dry-run {others} --listen 0.0.0.0:7401");

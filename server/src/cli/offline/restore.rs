@@ -143,7 +143,7 @@ fn check_only(
     let (input, before) =
         Input::open_as_given(disk, backup, nearest_directory(&server.data))?.choose(wanted)?;
     match in_place {
-        true => check_owner(&server.data)?,
+        true => check_replaced(&**disk, &server.data)?,
         false => offline::refuse_unless_empty(&**disk, &input.path, &server.data)?,
     }
     offline::refuse_unless_backup(&*input.disk, &input.path)?;
@@ -179,6 +179,23 @@ fn check_only(
         return report(&text, EXIT_FAILURE.into());
     }
     report(&format!("node {node}: the backup is intact, and the settings match it\n"), ExitCode::SUCCESS)
+}
+
+/// Checks the directory that `--in-place` would replace.
+fn check_replaced(disk: &dyn Disk, data: &Path) -> Result<(), OfflineError> {
+    if data.is_file() {
+        return Err(OfflineError::WrongUse(format!(
+            "{} is a file, but a directory is needed",
+            data.display()
+        )));
+    }
+    // This is normal after the loss of a disk, so it is no warning.
+    if !disk.list(data).is_ok_and(|names| names.iter().any(|name| name == directory::IDENTITY)) {
+        let data = std::path::absolute(data).unwrap_or(data.into());
+        let note = format!("nothing would be replaced, as {} has no data of a node", data.display());
+        message::say(PROGRAM, note);
+    }
+    check_owner(data)
 }
 
 /// Warns of what the operator may not intend with a restore up to the entry `last`. Returns whether there was a warning.
