@@ -19,7 +19,9 @@ const UNITS: [(&str, u64); 6] = [
 ///
 /// Returns a message that says what to write instead.
 pub fn parse(text: &str, hours_max: u32) -> Result<Duration, String> {
-    let us = microseconds(text).ok_or("expected a number and a unit, for example 500ms, 2s, 1h30m or 7d")?;
+    let parts = if text.contains(char::is_whitespace) { None } else { parts(text) };
+    let parts = parts.ok_or("expected a number and a unit, for example 500ms, 2s, 1h30m or 7d")?;
+    let us: f64 = parts.iter().map(Part::microseconds).sum();
     let max = Duration::from_secs(u64::from(hours_max) * 3600);
     match Duration::try_from_secs_f64(us / 1e6) {
         Ok(Duration::ZERO) => Err("it must be more than 0".into()),
@@ -28,16 +30,32 @@ pub fn parse(text: &str, hours_max: u32) -> Result<Duration, String> {
     }
 }
 
-fn microseconds(mut text: &str) -> Option<f64> {
+/// A number with its unit, such as `30m` in `1h30m`.
+#[derive(Debug)]
+pub struct Part {
+    number: f64,
+    /// The length of the unit in microseconds.
+    pub unit_us: u64,
+}
+
+impl Part {
+    /// The length of this part.
+    pub fn microseconds(&self) -> f64 {
+        self.number * self.unit_us as f64
+    }
+}
+
+/// Splits a duration into one or more parts. Spaces around a unit are ignored.
+pub fn parts(mut text: &str) -> Option<Vec<Part>> {
     let is_of_number = |c: char| c.is_ascii_digit() || c == '.';
-    let mut sum = 0.0;
+    let mut parts = Vec::new();
     loop {
         let (number, rest) = text.split_at(text.find(|c| !is_of_number(c))?);
         let (unit, rest) = rest.split_at(rest.find(is_of_number).unwrap_or(rest.len()));
-        let (_, us) = UNITS.iter().find(|(name, _)| *name == unit)?;
-        sum += number.parse::<f64>().ok()? * *us as f64;
+        let (_, us) = UNITS.iter().find(|(name, _)| *name == unit.trim())?;
+        parts.push(Part { number: number.parse().ok()?, unit_us: *us });
         if rest.is_empty() {
-            return Some(sum);
+            return Some(parts);
         }
         text = rest;
     }

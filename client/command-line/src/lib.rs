@@ -7,10 +7,13 @@
 //! - [`duration`] reads and writes durations with their units.
 //! - [`hangup`] tells whether a program should continue without its terminal.
 //! - [`help`] keeps the help of `-h` short.
+//! - [`http`] answers requests for metrics and health checks.
 //! - [`message`] writes to standard error, and ignores failures to write.
 //! - [`parent`] ends the processes of `quorate-server local` together with it.
 //! - [`platform`] has the calls that only Linux has.
 //! - [`reference`](mod@reference) prints completions for shells and pages for `man`.
+//! - [`size`] writes numbers of bytes with their units.
+//! - [`wrap`] breaks text into lines.
 
 pub mod arguments;
 pub mod database;
@@ -18,10 +21,13 @@ pub mod duration;
 pub mod escapes;
 pub mod hangup;
 pub mod help;
+pub mod http;
 pub mod message;
 #[cfg(unix)]
 pub mod parent;
 #[cfg(unix)]
 pub mod platform;
 pub mod reference;
+pub mod size;
 pub mod text;
+pub mod wrap;

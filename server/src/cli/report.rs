@@ -2,6 +2,8 @@
 
 use std::fmt::Display;
 
+use quorate_command_line::wrap;
+
 use super::offline::Reached;
 use crate::checkpoint::Skipped;
 use crate::offline::point_in_time::{Coverage, Span};
@@ -29,19 +31,7 @@ pub(super) fn fit(text: &str) -> String {
 
 fn fit_line(line: &str) -> String {
     let has_name = line.starts_with("  ") && !line.starts_with("   ");
-    let indent = if has_name { VALUE_COLUMN } else { 4 };
-    let (mut fitted, mut column) = (String::new(), 0);
-    for word in line.split_inclusive(' ') {
-        let columns = word.trim_end().chars().count();
-        if column > indent && column + columns > COLUMNS {
-            fitted.truncate(fitted.trim_end().len());
-            fitted += &format!("\n{}", " ".repeat(indent));
-            column = indent;
-        }
-        fitted += word;
-        column += word.chars().count();
-    }
-    fitted + "\n"
+    wrap::wrapped(line, COLUMNS, if has_name { VALUE_COLUMN } else { 4 })
 }
 
 fn segments_of(count: u64) -> String {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_protocol::health::{Health, Problem, ProblemKind};
 use quorate_protocol::response::{Role, Status};
 
-use super::response::Response;
+use super::Response;
 use crate::event_loop::metrics::NodeMetrics;
 
 /// The event loop counts as dead if it has not run for this long. Normally it runs every few milliseconds,

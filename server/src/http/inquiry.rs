@@ -8,7 +8,7 @@ use futures_lite::future;
 use smol::Timer;
 use smol::channel::{self, Receiver, Sender};
 
-use super::{health, listener};
+use super::{CONNECTIONS_MAX, health};
 use crate::event_loop::metrics::NodeMetrics;
 use crate::event_loop::{EventLoop, Pulse};
 use crate::net::reactor::Reactor;
@@ -86,7 +86,7 @@ pub(crate) struct Inquiries {
 
 impl Inquiries {
     pub(crate) fn new() -> Self {
-        let (ask, questions) = channel::bounded(listener::CONNECTIONS_MAX);
+        let (ask, questions) = channel::bounded(CONNECTIONS_MAX);
         Self {
             pulse: Arc::default(),
             questions,

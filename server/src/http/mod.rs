@@ -3,8 +3,6 @@
 //! A separate thread answers the requests, so they are answered even if the event loop hangs. The [`Pulse`](crate::event_loop::Pulse)
 //! shows this thread whether the loop runs. The thread [asks](inquiry) the loop for the state of the node.
 //!
-//! - `listener`: the connections, with their limits and deadlines.
-//! - `request`, `response`: the heads of HTTP messages, as functions over bytes.
 //! - `inquiry`: questions to the event loop, and their answers.
 //! - `pages`: the answer for each path.
 //! - `health`: whether a node lives, is ready, leads or follows.
@@ -19,12 +17,9 @@
 mod exposition;
 mod health;
 mod inquiry;
-mod listener;
 mod metrics;
 mod pages;
 mod process;
-mod request;
-mod response;
 #[cfg(test)]
 mod tests;
 
@@ -33,6 +28,8 @@ use std::io;
 use std::thread::{self, JoinHandle};
 
 use async_net::TcpListener;
+use futures_lite::FutureExt;
+use quorate_command_line::http::{self, Response};
 use smol::channel::{self, Sender};
 
 use crate::net::tls::TlsSettings;
@@ -41,6 +38,9 @@ use crate::thread_group;
 pub(crate) use inquiry::{Inquirer, Inquiries};
 
 use pages::Pages;
+
+/// How many connections are served at a time.
+const CONNECTIONS_MAX: usize = 64;
 
 /// The thread that answers HTTP requests. Dropping this closes all connections and ends the thread.
 pub(crate) struct HttpThread {
@@ -61,7 +61,11 @@ impl HttpThread {
         let thread = match listeners.is_empty() {
             true => None,
             false => {
-                let run = move || listener::run(&listeners, &pages, &stopped);
+                let run = move || {
+                    let serving =
+                        http::serve(&listeners, CONNECTIONS_MAX, async |path: &str| pages.show(path).await);
+                    _ = smol::block_on(stopped.recv().or(async { Ok(serving.await) }));
+                };
                 Some(thread::Builder::new().name("http".to_owned()).spawn(thread_group::reporting(run))?)
             }
         };

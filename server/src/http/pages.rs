@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use smol::Timer;
 
+use super::Response;
 use super::health;
 use super::inquiry::Inquirer;
 use super::metrics::render;
 use super::process;
-use super::response::Response;
 use crate::event_loop::Pulse;
 use crate::event_loop::metrics::NodeMetrics;
 use crate::net::tls::TlsSettings;
@@ -59,7 +59,7 @@ impl Pages {
             "/readyz" => self.check(health::ready).await,
             "/leader" => self.check(health::leads).await,
             "/replica" => self.check(health::follows).await,
-            _ => Response::no_such_page(),
+            _ => Response::no_such_page("there is no such page: / lists the pages\n"),
         }
     }
 

@@ -14,11 +14,7 @@ const SHOWN_BYTES: usize = 64;
 
 /// Formats a number of bytes with a suitable unit.
 pub fn bytes(count: u64) -> String {
-    let units = [(1u64 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    match units.into_iter().find(|(unit, _)| count >= *unit) {
-        Some((unit, name)) => format!("{:.1} {name}", count as f64 / unit as f64),
-        None => format!("{count} B"),
-    }
+    quorate_command_line::size::text(count)
 }
 
 /// Bytes as hexadecimal digits.

@@ -4,30 +4,32 @@ use std::fmt::Display;
 
 /// An answer to an HTTP request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Response {
-    pub(super) status: u16,
+pub struct Response {
+    /// The status code, such as 200.
+    pub status: u16,
     content_type: &'static str,
     body: String,
 }
 
 impl Response {
     /// A page with text.
-    pub(super) fn ok(text: impl Into<String>) -> Self {
+    pub fn ok(text: impl Into<String>) -> Self {
         Self::new(200, text)
     }
 
     /// The answer if a condition is not met, with the reasons.
-    pub(super) fn unavailable(reasons: impl Into<String>) -> Self {
+    pub fn unavailable(reasons: impl Into<String>) -> Self {
         Self::new(503, reasons)
     }
 
     /// A page with metrics in Prometheus' text format.
-    pub(super) fn metrics(text: String) -> Self {
+    pub fn metrics(text: String) -> Self {
         Self { content_type: "text/plain; version=0.0.4; charset=utf-8", ..Self::ok(text) }
     }
 
-    pub(super) fn no_such_page() -> Self {
-        Self::new(404, "there is no such page: / lists the pages\n")
+    /// The answer for an unknown path, with a text that names the right ones.
+    pub fn no_such_page(advice: &str) -> Self {
+        Self::new(404, advice)
     }
 
     pub(super) fn wrong_method() -> Self {

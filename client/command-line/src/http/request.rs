@@ -5,7 +5,7 @@ use httparse::{EMPTY_HEADER, Status};
 use super::response::Response;
 
 /// The greatest size of a request's head: its first line and its headers.
-pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
+pub const HEAD_BYTES_MAX: usize = 8 << 10;
 
 const HEADERS_MAX: usize = 64;
 
