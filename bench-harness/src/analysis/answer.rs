@@ -27,7 +27,7 @@ use crate::model::plan::{Arrivals, Case, Plan, System};
 use crate::model::report::{Report, State};
 use crate::model::slo::Slo;
 use crate::model::statistics::median;
-use crate::model::units::{rounded, three_digits};
+use crate::model::units::{rounded, shown_us};
 
 /// The report compares all quorums under one load. If several numbers of clients were measured, the report
 /// picks the load whose number of calls in flight is nearest to this number.
@@ -211,15 +211,12 @@ impl Line<'_> {
 
 /// Subtracts two times as a reader does, who sees three digits of each.
 pub(crate) fn printed_difference(us: Option<f64>, baseline_us: Option<f64>) -> Option<f64> {
-    let printed = |us: f64| {
-        let unit = if us.round() < 1e6 { 1e3 } else { 1e6 };
-        if us < 1e3 {
-            Some(us.round())
-        } else {
-            Some(three_digits(us.round() / unit).parse::<f64>().ok()? * unit)
-        }
-    };
-    Some(printed(us?)? - printed(baseline_us?)?).filter(|difference| difference.is_finite())
+    let printed = |us: f64| if us.is_finite() { shown_us(us).micros() } else { None };
+    Some(printed(us?)? - printed(baseline_us?)?)
+}
+
+pub(crate) fn lines<'g, 'a>(groups: &'g [Group<'a>]) -> impl Iterator<Item = &'g Line<'a>> {
+    groups.iter().flat_map(|group| &group.lines)
 }
 
 /// Returns the summary table. Cases that only measure the highest rate or a failover of another case have no

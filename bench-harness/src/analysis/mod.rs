@@ -1,12 +1,17 @@
 //! What follows from reports: what each case costs, what changed between two reports, and what a cluster
 //! would do.
+//!
+//! Each threshold and each verdict is here, and yields a plain value. The [views](crate::views) find words for it.
 
+pub(crate) mod advice;
 pub(crate) mod answer;
 pub(crate) mod builds;
+pub(crate) mod caveats;
 pub mod compare;
 pub(crate) mod costs;
 pub mod fail_if;
 pub mod merge;
+pub(crate) mod missing;
 pub(crate) mod models;
 pub(crate) mod names;
 pub(crate) mod outages;
@@ -16,5 +21,8 @@ pub(crate) mod question;
 pub(crate) mod receipts;
 pub(crate) mod rows;
 pub(crate) mod scale;
+pub(crate) mod stores;
+pub(crate) mod totals;
+pub(crate) mod troubles;
 pub(crate) mod versus;
 pub(crate) mod waits;

@@ -10,6 +10,38 @@ use crate::model::report::{Distribution, ModelMetrics, Report, SiteCalls};
 pub(crate) const ALL: Range<usize> = 0..SITES as usize;
 pub(crate) const CONNECTED: Range<usize> = 1..SITES as usize;
 
+/// Writes go on during a cut if at least this share of them is acknowledged.
+const AVAILABLE_SHARE_MIN: f64 = 0.99;
+
+/// What an application may want from a replication model.
+#[derive(Clone, Copy)]
+pub(crate) enum Need {
+    FastestWrite,
+    SecondCopy,
+    NoAnomaly,
+    WritesWhenCutOff,
+    WritesWithoutOtherSite,
+}
+
+/// Each need that was measured, with the models that have met it. Those with the fastest writes come first.
+pub(crate) fn suitable<'c, 'a>(columns: &'c [Column<'a>]) -> Vec<(Need, Vec<&'c Column<'a>>)> {
+    use Need::*;
+    let mut models: Vec<_> =
+        columns.iter().filter(|column| column.replication.name != ReplicationModel::Unshared).collect();
+    let slowest = |column: &Column<'_>| column.slowest_us().unwrap_or(f64::INFINITY);
+    models.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
+    let of_need = |need: Need| {
+        let meets = |model: &Column<'_>| model.meets(need, slowest(models[0]));
+        let is_measured = models.iter().any(|model| meets(model).is_some());
+        is_measured
+            .then(|| (need, models.iter().copied().filter(|model| meets(model) == Some(true)).collect()))
+    };
+    [FastestWrite, SecondCopy, NoAnomaly, WritesWhenCutOff, WritesWithoutOtherSite]
+        .into_iter()
+        .filter_map(of_need)
+        .collect()
+}
+
 /// A replication model. Its figures are medians of the repeats.
 pub(crate) struct Column<'a> {
     pub(crate) replication: Replication,
@@ -30,6 +62,22 @@ pub(crate) fn columns(report: &Report) -> Vec<Column<'_>> {
 }
 
 impl<'a> Column<'a> {
+    /// None if that was not measured. `fastest_us` is the best model's median write in its slowest site.
+    fn meets(&self, need: Need, fastest_us: f64) -> Option<bool> {
+        // Other models may avoid anomalies in a short run, but only by chance.
+        let is_linearizable =
+            matches!(self.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
+        Some(match need {
+            Need::FastestWrite => self.slowest_us()? <= fastest_us,
+            Need::SecondCopy => self.figure(|metrics| metrics.copies)? >= 2.0,
+            Need::NoAnomaly => {
+                is_linearizable && self.stale_share()? + self.lost_share()? + self.conflict_share()? == 0.0
+            }
+            Need::WritesWhenCutOff => self.went_on(0..1)? >= AVAILABLE_SHARE_MIN,
+            Need::WritesWithoutOtherSite => self.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN,
+        })
+    }
+
     /// The model with only one of its repeats, for each of them.
     pub(crate) fn repeats(&self) -> impl Iterator<Item = Self> {
         let only = |row: &Row<'a>, at: usize| Some(Row::of(vec![row.runs.get(at)?]));

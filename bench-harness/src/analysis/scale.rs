@@ -6,6 +6,9 @@ use crate::model::report::{Report, Run};
 use crate::model::statistics::median;
 use crate::model::units::counted;
 
+/// The processors may have limited a rate if they worked for more than this part of the time.
+const BUSY_SHARE: f64 = 0.8;
+
 /// A case, beside the first of those with the same load.
 pub(crate) struct Line<'a> {
     pub(crate) row: Row<'a>,
@@ -82,12 +85,31 @@ pub(crate) fn resident_bytes(run: &Run) -> Option<f64> {
 }
 
 /// The number of cores that the harness kept busy.
-pub(crate) fn harness_cores(run: &Run) -> Option<f64> {
+fn harness_cores(run: &Run) -> Option<f64> {
     Some(run.harness.as_ref().filter(|_| run.duration_s > 0.0)?.cpu_s() / run.duration_s)
 }
 
-/// The number of cores that the nodes and the harness kept busy.
-pub(crate) fn cores(run: &Run) -> Option<f64> {
+/// The part of all cores that the nodes and the harness kept busy.
+pub(crate) fn cpu_share(report: &Report, run: &Run) -> Option<f64> {
     let nodes_s: Option<f64> = run.nodes.iter().map(|node| Some(node.usage.as_ref()?.cpu_s())).sum();
-    Some(harness_cores(run)? + nodes_s? / run.duration_s)
+    Some((harness_cores(run)? + nodes_s? / run.duration_s) / report.environment.cores as f64)
+}
+
+/// The parts of all cores that were busy, and of the one that the harness's load can use.
+pub(crate) struct CpuUse {
+    pub(crate) all: f64,
+    pub(crate) harness: f64,
+}
+
+impl CpuUse {
+    pub(crate) fn highest(report: &Report, lines: &[Line<'_>]) -> Option<Self> {
+        let most = |figure: &dyn Fn(&Run) -> Option<f64>| {
+            lines.iter().filter_map(|line| line.row.median(figure)).reduce(f64::max)
+        };
+        Some(Self { all: most(&|run| cpu_share(report, run))?, harness: most(&harness_cores)? })
+    }
+
+    pub(crate) fn may_be_limit(&self) -> bool {
+        self.all.max(self.harness) > BUSY_SHARE
+    }
 }

@@ -11,6 +11,10 @@ use crate::model::report::{Percentile, Report, Run};
 /// No store leads unless its figure is better by this factor.
 const DIFFERENT_MIN: f64 = 1.05;
 
+/// The load generator has one thread. If the harness uses more than this part of a core, that thread may limit
+/// the rate.
+const GENERATOR_BUSY: f64 = 0.9;
+
 const REDIS: System = System::Peer(PeerKind::Redis);
 
 /// How Quorate does beside Redis.
@@ -64,6 +68,16 @@ fn figures(case: &Case) -> &'static [Figure] {
 }
 
 impl Section<'_> {
+    /// Whether a rate may be that of the load generator. `side` is the store's position in the pairs of `runs`.
+    pub(crate) fn may_be_generator_bound(&self, side: usize) -> bool {
+        let is_busy = |run: &Run| {
+            run.harness.as_ref().is_some_and(|usage| usage.cpu_s() > GENERATOR_BUSY * run.duration_s)
+        };
+        self.case.load.arrivals == Arrivals::Closed
+            && self.case.preparation != Some(Preparation::Restart)
+            && self.runs.iter().any(|pair| is_busy(pair[side]))
+    }
+
     /// None if the line does not count. In a closed loop the median repeats the rate, and in an open one the rate is given.
     pub(crate) fn standing(&self, line: &Pairs) -> Option<Standing> {
         let counts = match self.case.load.arrivals {

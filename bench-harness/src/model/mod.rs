@@ -6,6 +6,7 @@ pub mod floor;
 pub(crate) mod grouping;
 pub mod plan;
 pub mod report;
+pub(crate) mod shown;
 pub mod slo;
 pub mod statistics;
 pub mod units;

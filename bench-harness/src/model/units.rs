@@ -9,12 +9,11 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use quorate_client::load::GAP_MIN;
+use quorate_command_line::{duration, size};
 use serde::Deserializer;
 use serde::de::{self, Visitor};
 
-/// Units of time with their microseconds, longest first.
-const TIME_UNITS: [(&str, u64); 5] =
-    [("h", 3_600_000_000), ("m", 60_000_000), ("s", 1_000_000), ("ms", 1_000), ("us", 1)];
+use super::shown::Shown;
 
 /// Units of size with their bytes.
 const SIZE_UNITS: [(&str, u64); 6] =
@@ -39,17 +38,11 @@ const DURATION_HOURS_MAX: f64 = 1_000.0;
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let advice =
         || format!("{text:?} is not a duration: write a number and a unit, like 10s, 100ms or 1m30s");
-    // Each unit must be shorter than the one before.
-    let mut micros = 0.0;
-    let mut units = TIME_UNITS.iter();
-    let mut rest = Some(text);
-    while let Some(part) = rest {
-        let (number, after) = split_number_and_unit(part).ok_or_else(advice)?;
-        let (unit, next) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
-        let (_, unit_us) = units.find(|(name, _)| *name == unit).ok_or_else(advice)?;
-        micros += number * *unit_us as f64;
-        rest = Some(next).filter(|next| !next.is_empty());
+    let parts = duration::parts(text.trim()).ok_or_else(advice)?;
+    if !parts.is_sorted_by(|one, next| one.unit_us > next.unit_us) {
+        return Err(advice());
     }
+    let micros: f64 = parts.iter().map(duration::Part::microseconds).sum();
     if micros > DURATION_HOURS_MAX * 3.6e9 {
         return Err(format!("{text:?} is too long: choose at most {DURATION_HOURS_MAX}h"));
     }
@@ -62,16 +55,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 /// Formats a duration in seconds, milliseconds or microseconds: the longest unit that needs no fraction.
 /// Fractions of a microsecond are cut off.
 pub fn format_duration(duration: Duration) -> String {
-    let micros = duration.as_micros();
-    if micros == 0 {
-        return "0s".to_owned();
+    match duration.as_micros() {
+        micros if micros.is_multiple_of(1_000_000) => format!("{}s", micros / 1_000_000),
+        micros if micros.is_multiple_of(1_000) => format!("{}ms", micros / 1_000),
+        micros => format!("{micros}us"),
     }
-    let (name, unit_us) = TIME_UNITS
-        .iter()
-        .skip(1) // hours are not used, and neither are minutes
-        .find(|(name, unit_us)| micros.is_multiple_of(u128::from(*unit_us)) && *name != "m")
-        .expect("every number of microseconds is a multiple of one");
-    format!("{}{name}", micros / u128::from(*unit_us))
 }
 
 /// Parses a size such as `100`, `100B`, `1KiB`, `1.5KiB` or `1MB`, in bytes. The error tells the user what to
@@ -158,20 +146,12 @@ fn split_number_and_unit(text: &str) -> Option<(f64, &str)> {
 
 /// Formats microseconds with a unit and at most three digits: `87 µs`, `1.15 ms`, `2.40 s`.
 pub fn show_us(micros: u64) -> String {
-    match micros {
-        0..1_000 => format!("{micros} µs"),
-        1_000..1_000_000 => format!("{} ms", three_digits(micros as f64 / 1e3)),
-        _ => format!("{} s", three_digits(micros as f64 / 1e6)),
-    }
+    Shown::time(micros).to_string()
 }
 
 /// Formats a number with three digits, or with all before its decimal point.
 pub fn three_digits(number: f64) -> String {
-    match number {
-        ..9.995 => format!("{number:.2}"),
-        ..99.95 => format!("{number:.1}"),
-        _ => format!("{number:.0}"),
-    }
+    Shown::three_digits(number, "").to_string()
 }
 
 /// Formats seconds with at most two decimals and without trailing zeros: `2 s`, `1.52 s`.
@@ -195,15 +175,12 @@ pub fn show_count(count: u64) -> String {
 
 /// Formats bytes in binary units: `100 B`, `1 KiB`, `7.8 GiB`.
 pub fn show_bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut number = bytes as f64;
-    let mut unit = 0;
-    while number >= 1024.0 && unit + 1 < UNITS.len() {
-        number /= 1024.0;
-        unit += 1;
-    }
-    let decimals = usize::from(number.fract() >= 0.05);
-    format!("{number:.decimals$} {}", UNITS[unit])
+    shown_bytes(bytes).to_string()
+}
+
+pub(crate) fn shown_bytes(bytes: u64) -> Shown {
+    let (number, unit) = size::scaled(bytes);
+    Shown::rounded(number, u8::from(number.fract() >= 0.05), unit)
 }
 
 /// Shown in place of a value that was not measured.
@@ -216,14 +193,22 @@ pub fn rounded(number: f64) -> f64 {
 
 /// Formats microseconds, or returns [`NOT_MEASURED`].
 pub fn us(micros: Option<f64>) -> String {
-    micros.map_or(NOT_MEASURED.to_owned(), |micros| show_us(micros.round() as u64))
+    micros.map_or(NOT_MEASURED.to_owned(), |micros| shown_us(micros).to_string())
+}
+
+pub(crate) fn shown_us(micros: f64) -> Shown {
+    Shown::time(micros.round() as u64)
 }
 
 /// Formats a time without acknowledged writes. Times under [`GAP_MIN`] are not measured, and are 0 in a report.
 pub fn without_writes(seconds: f64) -> String {
+    shown_without_writes(seconds).to_string()
+}
+
+pub(crate) fn shown_without_writes(seconds: f64) -> Shown {
     match seconds > 0.0 {
-        true => us(Some(seconds * 1e6)),
-        false => format!("under {}", show_us(GAP_MIN.as_micros() as u64)),
+        true => shown_us(seconds * 1e6),
+        false => Shown::time(GAP_MIN.as_micros() as u64).into_upper_bound(),
     }
 }
 
@@ -243,11 +228,14 @@ pub fn percent(part: f64) -> Percent {
 
 /// Formats a fraction in percent, or returns [`NOT_MEASURED`]. Only none and all are shown as 0 % and 100 %.
 pub fn show_share(part: Option<f64>) -> String {
+    part.map_or(NOT_MEASURED.to_owned(), |part| shown_share(part).to_string())
+}
+
+pub(crate) fn shown_share(part: f64) -> Shown {
     match part {
-        None => NOT_MEASURED.to_owned(),
-        Some(part) if part > 0.0 && part < 0.001 => "< 0.1 %".to_owned(),
-        Some(part) if part > 0.99 && part < 1.0 => "> 99 %".to_owned(),
-        Some(part) => format!("{} %", percent(part)),
+        _ if part > 0.0 && part < 0.001 => Shown::text("< 0.1", "%"),
+        _ if part > 0.99 && part < 1.0 => Shown::text("> 99", "%"),
+        _ => Shown::text(percent(part).to_string(), "%"),
     }
 }
 

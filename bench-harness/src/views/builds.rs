@@ -1,6 +1,6 @@
 //! The summary of `compare --against`: a verdict, and a line for each figure that it covers.
 
-use super::document::Document;
+use super::document::{Document, Paragraph};
 use super::headline;
 use super::spread::{self, Detail};
 use crate::analysis::answer::{self, Group};
@@ -25,8 +25,8 @@ pub(super) fn table(document: &mut Document, report: &Report, detail: Detail) {
         let [ours, other] = change.pairs.shown(&by_repeat(&ours, &other));
         vec![
             change.figure.name(),
-            detail.cell(Some(other), |value| change.figure.show(value)),
-            detail.cell(Some(ours), |value| change.figure.show(value)),
+            detail.cell(Some(other), |value| change.figure.shown(value)),
+            detail.cell(Some(ours), |value| change.figure.shown(value)),
             three_digits(change.amount()),
             change.ratio.map_or(NOT_MEASURED.to_owned(), |ratio| spread::range([ratio.low, ratio.high])),
             verdict.to_owned(),
@@ -39,37 +39,34 @@ pub(super) fn table(document: &mut Document, report: &Report, detail: Detail) {
 }
 
 /// Names each figure that has changed.
-pub(super) fn sentence(report: &Report, groups: &[Group<'_>]) -> String {
+pub(super) fn sentences(report: &Report, groups: &[Group<'_>]) -> Paragraph {
     let changes = changes(report);
-    let sentence = |group| {
-        let named = |is_so: fn(&Change) -> bool| {
-            let names: Vec<_> =
-                of_group(&changes, group).filter(|change| is_so(change)).map(Change::in_words).collect();
-            (!names.is_empty()).then(|| listed(&names))
-        };
-        let load = headline::title_suffix(group);
-        let judged = of_group(&changes, group).filter(|change| change.verdict != Verdict::NoVerdict).count();
-        let verdict = match (
-            named(|change| change.verdict == Verdict::Worse),
-            named(|change| change.verdict == Verdict::Better),
-        ) {
-            _ if judged == 0 => {
-                format!("There is no verdict{load}: it needs at least {PAIRS_MIN} finished --repeats.")
-            }
-            (Some(worse), Some(better)) => {
-                format!("This build is worse{load} in {worse}. It is better in {better}.")
-            }
-            (Some(worse), None) => format!("This build is worse{load} in {worse}."),
-            (None, Some(better)) => format!("This build is better{load} in {better}."),
-            (None, None) => {
-                format!("No difference is shown{load} in {}.", counted(judged as u64, "metric"))
-            }
-        };
-        let suspects =
-            named(Change::is_suspect).map(|names| format!(" Use more --repeats to check {names}."));
-        verdict + &suspects.unwrap_or_default()
+    groups.iter().flat_map(|group| verdict(&changes, group)).collect()
+}
+
+fn verdict(changes: &[Change], group: &Group<'_>) -> Vec<String> {
+    let named = |is_so: fn(&Change) -> bool| {
+        let names: Vec<_> =
+            of_group(changes, group).filter(|change| is_so(change)).map(Change::in_words).collect();
+        (!names.is_empty()).then(|| listed(&names))
     };
-    groups.iter().map(sentence).collect::<Vec<_>>().join(" ")
+    let load = headline::title_suffix(group);
+    let judged = of_group(changes, group).filter(|change| change.verdict != Verdict::NoVerdict).count();
+    let worse = named(|change| change.verdict == Verdict::Worse);
+    let better = named(|change| change.verdict == Verdict::Better);
+    let mut sentences = vec![match (&worse, &better) {
+        _ if judged == 0 => {
+            format!("There is no verdict{load}: it needs at least {PAIRS_MIN} finished --repeats.")
+        }
+        (Some(worse), _) => format!("This build is worse{load} in {worse}."),
+        (None, Some(better)) => format!("This build is better{load} in {better}."),
+        (None, None) => format!("No difference is shown{load} in {}.", counted(judged as u64, "metric")),
+    }];
+    if let (Some(_), Some(better)) = (worse, better) {
+        sentences.push(format!("It is better in {better}."));
+    }
+    sentences.extend(named(Change::is_suspect).map(|names| format!("Use more --repeats to check {names}.")));
+    sentences
 }
 
 fn of_group<'c>(changes: &'c [Change], group: &'c Group<'_>) -> impl Iterator<Item = &'c Change> {

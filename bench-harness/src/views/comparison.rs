@@ -1,7 +1,7 @@
 //! What `compare` has found between two reports, or among the runs of one.
 
 use super::document::{Block, Document};
-use crate::analysis::compare::{Comparison, EqualCase, EqualRuns, FigureComparison, Verdict};
+use crate::analysis::compare::{Comparison, EqualRuns, FigureComparison, Verdict};
 use crate::model::units::{self, NOT_MEASURED, counted, show_count};
 
 const EXPLANATION: [(&str, &str); 3] = [
@@ -23,10 +23,6 @@ const EQUAL_EXPLANATION: [(&str, &str); 3] = [
          random groups, the machine's speed drifts, and two reports differ by as much",
     ),
 ];
-
-/// If groups of earlier and later runs of the same case differ in more than this fraction of the comparisons,
-/// the output says that the machine's speed drifts.
-const DRIFT_SHARE: f64 = 0.05;
 
 /// The result, and the figures that differ. If `all` is true, the other figures follow, too.
 pub fn of_reports(comparison: &Comparison, all: bool) -> Document {
@@ -143,19 +139,19 @@ pub fn of_equal_runs(equal: &EqualRuns) -> Document {
 
 /// Says how often groups of runs of the same case seemed to differ, and whether the machine's speed drifts.
 fn equal_result(equal: &EqualRuns) -> String {
-    let sum = |of: fn(&EqualCase) -> usize| equal.cases.iter().map(of).sum::<usize>();
-    let called = sum(|case| case.figures.iter().map(|figure| figure.called).sum());
-    let compared = sum(|case| case.figures.len()) * equal.splits;
-    let called_by_time = sum(|case| case.figures.iter().map(|figure| figure.called_by_time).sum());
-    let compared_by_time = sum(|case| case.figures.len() * case.pairs_by_time);
-    let result = format!("{called} of {} metrics of equal runs differ", show_count(compared as u64));
-    if called_by_time as f64 <= compared_by_time as f64 * DRIFT_SHARE {
+    let [random, by_time] = [equal.random_groups(), equal.consecutive_groups()];
+    let result = format!(
+        "{} of {} metrics of equal runs differ",
+        random.differing,
+        show_count(random.compared as u64)
+    );
+    if !equal.drifts() {
         return result;
     }
     format!(
-        "{result}, but {called_by_time} of {} between groups that were measured one after the other: the \
-         machine's speed drifts",
-        show_count(compared_by_time as u64)
+        "{result}, but {} of {} between groups that were measured one after the other: the machine's speed drifts",
+        by_time.differing,
+        show_count(by_time.compared as u64)
     )
 }
 

@@ -64,7 +64,7 @@ pub(super) fn write(document: &mut Document, report: &Report, rows: &[Row<'_>]) 
     timeline::write(document, rows);
     advice::bad_day(document, report);
     let groups = answer::groups(report);
-    let at_risk = advice::on_one_disk(advice::lines(&groups).map(|line| &line.row));
+    let at_risk = advice::on_one_disk(&groups);
     document.list(groups.iter().filter_map(advice::waits).chain(advice::survivals(report)).chain(at_risk));
     document.list(advice::guarantees(report));
     document.list(remarks::warnings(report));

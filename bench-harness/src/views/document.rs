@@ -7,6 +7,9 @@ use crate::model::units::NOT_MEASURED;
 #[derive(Default)]
 pub struct Document(pub(super) Vec<Block>);
 
+/// Sentences that belong together. They stay apart, as a page moves the first one into its title.
+pub(super) type Paragraph = Vec<String>;
+
 pub(super) enum Block {
     Heading(String),
     /// What a reader must know before any result.

@@ -3,6 +3,7 @@
 use super::document::Document;
 use super::overview::{Column, cell};
 use crate::analysis::answer;
+use crate::analysis::missing::tail_has_failed;
 use crate::analysis::outages::Outages;
 use crate::analysis::rows::{Row, rows};
 use crate::model::figures::{CATCH_UP, Figure, LAG_MAX, LOST_WRITES, READ_P99, WRITE_P50, WRITE_P99};
@@ -58,10 +59,9 @@ fn effects(row: &Row<'_>) -> [(&'static str, Option<Cell>); 5] {
     ]
 }
 
-/// A tail of the latency. The answered calls would have a flattering one if a fault made over a hundredth of all fail.
+/// A tail of the latency.
 pub(super) fn tail(row: &Row<'_>, figure: &Figure) -> Option<String> {
-    let calls_fail = !row.case.faults.is_empty() && row.failed() * 100 > row.calls();
-    if calls_fail { Some("calls fail".to_owned()) } else { cell(row, figure) }
+    if tail_has_failed(row) { Some("calls fail".to_owned()) } else { cell(row, figure) }
 }
 
 fn downtime(row: &Row<'_>) -> Option<String> {

@@ -1,17 +1,17 @@
 //! The title and the answer of each kind of report.
 
+use super::document::Paragraph;
 use super::{advice, builds, faults, models, scale, spread, troubles, versus};
 use crate::analysis::answer::{self, Group, Line};
 use crate::analysis::models::columns;
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::analysis::scale::lines;
+use crate::analysis::stores::{self, Comparison, Ratio};
 use crate::model::figures::{
     GOODPUT, LAG_P50, OFFERED, READ_P50, READS_PER_S, RECOVERED, RECOVERY, WRITE_P50, WRITES_PER_S,
 };
-use crate::model::plan::{Arrivals, PeerKind, System};
 use crate::model::report::{Report, Run, State};
-use crate::model::statistics::Spread;
 use crate::model::units::{listed, show_seconds};
 use crate::run::slo;
 
@@ -28,31 +28,62 @@ pub(super) fn title(question: Question) -> &'static str {
     }
 }
 
-/// What the table does not say of the answer to the report's question, in parts that each begin a line.
-pub(super) fn sentences(report: &Report) -> Vec<String> {
-    let groups = answer::groups(report);
-    let answer = match Question::of(report) {
-        _ if groups.is_empty() => vec!["Nothing was measured.".to_owned()],
+/// The answer to a report's question.
+pub(super) struct Answer {
+    /// What the faults did, and what the harness did about them.
+    pub(super) events: Vec<Paragraph>,
+    /// What the table does not say.
+    pub(super) conclusion: Vec<Paragraph>,
+    /// The main figures in words, for a reader who has no table beside them.
+    pub(super) figures: Vec<Paragraph>,
+}
+
+impl Answer {
+    pub(super) fn of(report: &Report) -> Self {
+        let groups = answer::groups(report);
+        let slowness =
+            groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| slowness(group, line)));
+        Self {
+            events: slowness.chain(apart(repairs(&groups))).collect(),
+            conclusion: conclusion(report, &groups),
+            figures: apart(main_figures(report, &groups)),
+        }
+    }
+
+    /// The text of each paragraph.
+    pub(super) fn texts(self) -> impl Iterator<Item = String> {
+        [self.events, self.conclusion, self.figures]
+            .into_iter()
+            .flatten()
+            .map(|sentences| sentences.join(" "))
+    }
+}
+
+/// Makes a paragraph of each sentence.
+fn apart(sentences: impl IntoIterator<Item = String>) -> Vec<Paragraph> {
+    sentences.into_iter().map(|sentence| vec![sentence]).collect()
+}
+
+fn conclusion(report: &Report, groups: &[Group<'_>]) -> Vec<Paragraph> {
+    match Question::of(report) {
+        _ if groups.is_empty() => apart(["Nothing was measured.".to_owned()]),
         Question::Quorums | Question::Receipts => {
-            [advice::choice(report)].into_iter().chain(advice::risks(report)).collect()
+            [advice::choice(report)].into_iter().chain(apart(advice::risks(report))).collect()
         }
-        Question::Speed => advice::lines(&groups)
+        Question::Speed => answer::lines(groups)
             .filter_map(|line| scale::rebalance(&line.row))
-            .chain(rate(&groups))
+            .chain(apart(rate(groups)))
             .collect(),
-        Question::Search => report.goal.iter().map(slo::sentence).collect(),
+        Question::Search => apart(report.goal.iter().map(slo::sentence)),
         Question::Versus => {
-            versus::sentences(report).unwrap_or_else(|| groups.iter().filter_map(compare_stores).collect())
+            versus::paragraphs(report).unwrap_or_else(|| groups.iter().filter_map(compare_stores).collect())
         }
-        Question::Builds => vec![builds::sentence(report, &groups)],
-        Question::Scale => scale::sentences(&lines(report)),
+        Question::Builds => vec![builds::sentences(report, groups)],
+        Question::Scale => apart(scale::sentences(&lines(report))),
         // The best model for a need may be one that was not measured.
         Question::Models if report.state != State::Complete => Vec::new(),
-        Question::Models => models::conclusion(&columns(report)),
-    };
-    let slowness =
-        groups.iter().flat_map(|group| group.lines.iter().filter_map(|line| slowness(group, line)));
-    slowness.chain(repairs(&groups)).chain(answer).collect()
+        Question::Models => apart(models::conclusion(&columns(report))),
+    }
 }
 
 /// Whether the main table shows what faults did.
@@ -61,14 +92,12 @@ pub(super) fn is_about_faults(report: &Report) -> bool {
         && report.runs.iter().all(|run| !run.case.faults.is_empty())
 }
 
-/// The main figures in words, for a reader who has no table beside them.
-pub(super) fn main_figures(report: &Report) -> Vec<String> {
-    let groups = answer::groups(report);
+fn main_figures(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
     let effect = |line: &Line<'_>| {
         format!("With the fault at {}: {}.", line.name, faults::measured_effects(&line.row))
     };
     match Question::of(report) {
-        _ if is_about_faults(report) => advice::lines(&groups).map(effect).collect(),
+        _ if is_about_faults(report) => answer::lines(groups).map(effect).collect(),
         Question::Speed => groups.iter().filter_map(speed).collect(),
         Question::Quorums | Question::Receipts => advice::latency(report).into_iter().collect(),
         _ => Vec::new(),
@@ -77,7 +106,7 @@ pub(super) fn main_figures(report: &Report) -> Vec<String> {
 
 /// The answer as one text.
 pub(super) fn sentence(report: &Report) -> String {
-    [sentences(report), main_figures(report)].concat().join(" ")
+    Answer::of(report).texts().collect::<Vec<_>>().join(" ")
 }
 
 /// For the JSON file: the worst trouble, and the answer.
@@ -87,7 +116,7 @@ pub(super) fn with_trouble(report: &Report) -> String {
 
 /// The throughput of a single case, whose table has only times.
 fn rate(groups: &[Group<'_>]) -> Option<String> {
-    let [Line { row, .. }] = Vec::from_iter(advice::lines(groups))[..] else { return None };
+    let [Line { row, .. }] = Vec::from_iter(answer::lines(groups))[..] else { return None };
     let rates =
         [(WRITES_PER_S, "writes"), (READS_PER_S, "reads")].into_iter().filter_map(|(figure, calls)| {
             Some(format!("{} {calls}", figure.show(row.figure(&figure).filter(|rate| *rate > 0.0)?)))
@@ -97,15 +126,16 @@ fn rate(groups: &[Group<'_>]) -> Option<String> {
 }
 
 /// How many calls succeeded during a slowness, and how the cluster recovered.
-fn slowness(group: &Group<'_>, Line { row, name, .. }: &Line<'_>) -> Option<String> {
-    let goodput = GOODPUT.show(row.figure(&GOODPUT).filter(|_| row.case.has_slowness())?);
+fn slowness(group: &Group<'_>, Line { row, name, .. }: &Line<'_>) -> Option<Paragraph> {
+    if !row.case.has_slowness() {
+        return None;
+    }
+    let goodput = GOODPUT.show(row.figure(&GOODPUT)?);
     let name = if group.lines.len() > 1 { format!(" ({name})") } else { String::new() };
     let offered = if row.is_closed() { String::new() } else { format!(" of {}", row.shown(&OFFERED)) };
-    let recovery = recovery(row).map(|sentence| format!(" {sentence}")).unwrap_or_default();
-    Some(format!(
-        "Goodput during the fault{name}{}: {goodput}{offered} calls a second.{recovery}",
-        title_suffix(group)
-    ))
+    let goodput =
+        format!("Goodput during the fault{name}{}: {goodput}{offered} calls a second.", title_suffix(group));
+    Some([goodput].into_iter().chain(recovery(row)).collect())
 }
 
 /// What the harness did about lost disks, before it counted the lost writes.
@@ -114,7 +144,7 @@ fn repairs(groups: &[Group<'_>]) -> impl Iterator<Item = String> {
     repairs.into_iter().filter_map(|(is_restore, repair)| {
         let had_it =
             |run: &&Run| run.disk_loss().is_some_and(|loss| loss.restored_from.is_some() == is_restore);
-        let lines = advice::lines(groups).filter(|line| line.row.runs.iter().any(had_it));
+        let lines = answer::lines(groups).filter(|line| line.row.runs.iter().any(had_it));
         let names: Vec<_> = lines.map(|line| line.name.as_str()).collect();
         (!names.is_empty()).then(|| format!("After the load, the harness {repair} at {}.", listed(&names)))
     })
@@ -157,39 +187,23 @@ fn speed(group: &Group<'_>) -> Option<String> {
     ))
 }
 
-/// How Quorate differs from each other store. Its proxy stands in for Redis, and is compared with that.
-fn compare_stores(group: &Group<'_>) -> Option<String> {
-    let row = |system: System| group.lines.iter().map(|line| &line.row).find(|row| row.case.system == system);
-    let proxy = System::Peer(PeerKind::Proxy);
-    let compared = |subject: &str, ours: &Row<'_>, is_other: &dyn Fn(&System) -> bool| {
-        // In an open loop all stores get the same rate, so their latency is compared instead of their throughput.
-        let is_closed = ours.case.load.arrivals == Arrivals::Closed;
-        let ratio = |line: &Line<'_>| {
-            let figure =
-                |run: &Run| Some(if is_closed { run.calls().per_second } else { run.calls().latency_us.p50 });
-            let ratios = ours
-                .values(figure)
-                .into_iter()
-                .zip(line.row.values(figure))
-                .map(|(ours, other)| ours / other);
-            let name = line.row.runs[0].peer.as_ref().map_or(&line.name, |peer| &peer.name);
-            let ratio = Spread::of(&ratios.filter(|ratio| ratio.is_finite()).collect::<Vec<_>>())?;
-            let range =
-                if ratio.count > 1 { format!(" ({})", spread::range(ratio.range)) } else { String::new() };
-            Some(format!("{:.2} × that of {name}{range}", ours.median(figure)? / line.row.median(figure)?))
-        };
-        let ratios: Vec<_> =
-            group.lines.iter().filter(|line| is_other(&line.row.case.system)).filter_map(ratio).collect();
-        let figure = if is_closed { "throughput" } else { "median latency" };
-        (!ratios.is_empty())
-            .then(|| format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&ratios)))
+/// How Quorate and its proxy differ from the other stores.
+fn compare_stores(group: &Group<'_>) -> Option<Paragraph> {
+    let sentence = |comparison: &Comparison<'_>| {
+        let ratios = comparison.ratios.iter().map(|Ratio { store, of_medians, of_pairs }| {
+            let range = if of_pairs.count > 1 {
+                format!(" ({})", spread::range(of_pairs.range))
+            } else {
+                String::new()
+            };
+            format!("{of_medians:.2} × that of {store}{range}")
+        });
+        let subject = if comparison.is_of_proxy { "The Redis proxy" } else { "Quorate" };
+        let figure = if comparison.is_of_throughput { "throughput" } else { "median latency" };
+        format!("{subject}'s {figure}{} is {}.", title_suffix(group), listed(&Vec::from_iter(ratios)))
     };
-    let of_proxy = row(proxy.clone()).and_then(|ours| {
-        compared("The Redis proxy", ours, &|system| *system == System::Peer(PeerKind::Redis))
-    });
-    let is_other = |system: &System| *system != System::Quorate && (*system != proxy || of_proxy.is_none());
-    let of_quorate = row(System::Quorate).and_then(|ours| compared("Quorate", ours, &is_other));
-    of_proxy.into_iter().chain(of_quorate).reduce(|one, other| format!("{one} {other}"))
+    let comparisons = stores::compare(group);
+    (!comparisons.is_empty()).then(|| comparisons.iter().map(sentence).collect())
 }
 
 pub(super) fn title_suffix(group: &Group<'_>) -> String {

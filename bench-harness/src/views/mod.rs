@@ -1,5 +1,6 @@
 //! Writes results for people and for programs.
 //!
+//! A view takes values from the [analysis](crate::analysis), and decides only what to show, and in which words.
 //! What people read is first put into a [`Document`]. A small writer for each format then turns that into text
 //! for a [`terminal`], into [`markdown`], or into an HTML page.
 

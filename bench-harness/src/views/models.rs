@@ -3,17 +3,15 @@
 use super::document::Document;
 use super::remarks;
 use super::spread::Detail;
-use crate::analysis::models::{ALL, CONNECTED, Column};
+use crate::analysis::models::{ALL, CONNECTED, Column, Need, suitable};
 use crate::model::floor::link_between;
 use crate::model::plan::{Case, ReplicationModel};
 use crate::model::report::{Percentile, Report};
+use crate::model::shown::Shown;
 use crate::model::statistics::Spread;
 use crate::model::units::{
-    NOT_MEASURED, count, counted, format_duration, listed, show_share, us, without_writes,
+    count, counted, format_duration, listed, show_share, shown_share, shown_us, shown_without_writes, us,
 };
-
-/// Writes go on during a cut if at least this share of them is acknowledged.
-const AVAILABLE_SHARE_MIN: f64 = 0.99;
 
 /// A line for each model.
 pub(super) fn brief(document: &mut Document, columns: &[Column<'_>]) {
@@ -22,7 +20,7 @@ pub(super) fn brief(document: &mut Document, columns: &[Column<'_>]) {
         let writes = writes.map(|(spread, median)| Spread { median, ..spread });
         [
             model.replication.name.to_string(),
-            Detail::Brief.main_cell(writes, |time| us(Some(time))),
+            Detail::Brief.main_cell(writes, shown_us),
             us(model.visible_us()),
             show_share(model.stale_share()),
             show_share(model.lost_share()),
@@ -46,29 +44,33 @@ fn spread<'a>(column: &Column<'a>, of: impl Fn(&Column<'a>) -> Option<f64>) -> O
 
 /// A line for each figure.
 pub(super) fn full(document: &mut Document, report: &Report, columns: &[Column<'_>]) {
-    let line = |name: &str, show: fn(Option<f64>) -> String, of: &dyn Fn(&Column<'_>) -> Option<f64>| {
-        let cell = |column: &Column<'_>| Detail::Full.cell(spread(column, of), |value| show(Some(value)));
+    let line = |name: &str, show: fn(f64) -> Shown, of: &dyn Fn(&Column<'_>) -> Option<f64>| {
+        let cell = |column: &Column<'_>| Detail::Full.cell(spread(column, of), show);
         [name.to_owned()].into_iter().chain(columns.iter().map(cell)).collect::<Vec<_>>()
     };
-    let writes = ALL.map(|at| line(&format!("write in site {}", at + 1), us, &|column| column.write_us(at)));
-    let reads = ALL.map(|at| line(&format!("read in site {}", at + 1), us, &|column| column.read_us(at)));
+    let writes =
+        ALL.map(|at| line(&format!("write in site {}", at + 1), shown_us, &|column| column.write_us(at)));
+    let reads =
+        ALL.map(|at| line(&format!("read in site {}", at + 1), shown_us, &|column| column.read_us(at)));
     let others = [
-        line("copies at the ack", count, &|column| column.figure(|metrics| metrics.copies)),
-        line("visible everywhere", us, &|column| column.visible_us()),
-        line("the same, p99", us, &|column| {
+        line("copies at the ack", |copies| count(Some(copies)).into(), &|column| {
+            column.figure(|metrics| metrics.copies)
+        }),
+        line("visible everywhere", shown_us, &|column| column.visible_us()),
+        line("the same, p99", shown_us, &|column| {
             column.figure(|metrics| metrics.visible_us.known(Percentile::P99))
         }),
-        line("stale reads", show_share, &|column| column.stale_share()),
-        line("lost to an earlier one", show_share, &|column| column.lost_share()),
-        line("conflicts", show_share, &|column| column.conflict_share()),
+        line("stale reads", shown_share, &|column| column.stale_share()),
+        line("lost to an earlier one", shown_share, &|column| column.lost_share()),
+        line("conflicts", shown_share, &|column| column.conflict_share()),
     ];
     let mut sections = vec![(String::new(), writes.chain(reads).chain(others).collect())];
     if let Some(load) = columns.iter().find_map(|column| Some(&column.cut.as_ref()?.case.load)) {
         let [length, deadline] = [load.duration, load.deadline].map(format_duration);
         let lines = vec![
-            line("in site 1", show_share, &|column| column.went_on(0..1)),
-            line("in sites 2 and 3", show_share, &|column| column.went_on(CONNECTED)),
-            line("longest pause of all", pause, &|column| column.pause_s()),
+            line("in site 1", shown_share, &|column| column.went_on(0..1)),
+            line("in sites 2 and 3", shown_share, &|column| column.went_on(CONNECTED)),
+            line("longest pause of all", shown_without_writes, &|column| column.pause_s()),
         ];
         sections.push((
             format!("writes acknowledged within {deadline} while site 1 is cut off for {length}"),
@@ -95,49 +97,23 @@ pub(super) fn caption(case: &Case) -> String {
     format!("{}; each way {}", counted(case.load.keys, "key"), listed(&links))
 }
 
-fn pause(seconds: Option<f64>) -> String {
-    seconds.map_or(NOT_MEASURED.to_owned(), without_writes)
-}
-
-/// For each need, the replication models that have met it. Those with the fastest writes come first.
+/// For each need, the replication models that have met it.
 pub(super) fn conclusion(columns: &[Column<'_>]) -> Vec<String> {
-    let mut models: Vec<_> =
-        columns.iter().filter(|column| column.replication.name != ReplicationModel::Unshared).collect();
-    let slowest = |column: &Column<'_>| column.slowest_us().unwrap_or(f64::INFINITY);
-    models.sort_by(|one, other| slowest(one).total_cmp(&slowest(other)));
-    let line = |need: &str, has_met: &dyn Fn(&Column<'_>) -> Option<bool>| {
-        let judged: Vec<_> = models.iter().filter_map(|column| Some((column, has_met(column)?))).collect();
-        let named =
-            |column: &Column<'_>| format!("{} ({})", column.replication.name, us(column.slowest_us()));
-        let fit: Vec<_> =
-            judged.iter().filter(|(_, has_met)| *has_met).map(|(column, _)| named(column)).collect();
-        let fit = if fit.is_empty() { "none".to_owned() } else { fit.join(", ") };
-        (!judged.is_empty()).then(|| format!("For {need}: {fit}."))
+    let line = |(need, models): (Need, Vec<&Column<'_>>)| {
+        let need = match need {
+            Need::FastestWrite => "the fastest write in the slowest site",
+            Need::SecondCopy => "a second copy at the acknowledgement",
+            Need::NoAnomaly => "no stale read, lost write or conflict",
+            Need::WritesWhenCutOff => "writes in a site that is cut off",
+            Need::WritesWithoutOtherSite => "writes that go on when another site is lost",
+        };
+        let names: Vec<_> = models
+            .iter()
+            .map(|model| format!("{} ({})", model.replication.name, us(model.slowest_us())))
+            .collect();
+        format!("For {need}: {}.", if names.is_empty() { "none".to_owned() } else { names.join(", ") })
     };
-    let lines = [
-        line("the fastest write in the slowest site", &|column| {
-            Some(column.slowest_us()? <= slowest(models[0]))
-        }),
-        line("a second copy at the acknowledgement", &|column| {
-            Some(column.figure(|metrics| metrics.copies)? >= 2.0)
-        }),
-        // Only linearizable models qualify. Other models may avoid anomalies in a short run, but only by chance.
-        line("no stale read, lost write or conflict", &|column| {
-            let is_linearizable =
-                matches!(column.replication.name, ReplicationModel::Leader | ReplicationModel::Abd);
-            Some(
-                is_linearizable
-                    && column.stale_share()? + column.lost_share()? + column.conflict_share()? == 0.0,
-            )
-        }),
-        line("writes in a site that is cut off", &|column| {
-            Some(column.went_on(0..1)? >= AVAILABLE_SHARE_MIN)
-        }),
-        line("writes that go on when another site is lost", &|column| {
-            Some(column.went_on(CONNECTED)? >= AVAILABLE_SHARE_MIN)
-        }),
-    ];
-    lines.into_iter().flatten().collect()
+    suitable(columns).into_iter().map(line).collect()
 }
 
 /// What multi-leader adds to a write of nodes that share nothing.

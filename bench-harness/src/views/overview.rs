@@ -5,6 +5,7 @@ use super::faults;
 use super::spread::Detail;
 use super::summary::{signed, title};
 use crate::analysis::answer::{self, Group, Line};
+use crate::analysis::missing::{self, Missing};
 use crate::analysis::question::Question;
 use crate::analysis::rows::Row;
 use crate::model::figures::{self, Figure, Series};
@@ -104,7 +105,7 @@ fn columns(report: &Report, question: Question, group: &Group<'_>, line: &Line<'
     // An open loop that is sustained only repeats the rate that was asked for.
     let has_own_rate = row.is_closed() || row.often(|run| !run.keeps_up());
     let highest =
-        Detail::Brief.cell(Spread::of(&line.highest_rates), |rate| figures::WRITES_PER_S.show(rate));
+        Detail::Brief.cell(Spread::of(&line.highest_rates), |rate| figures::WRITES_PER_S.shown(rate));
     let writes = (has_own_rate && row.case.load.reads < 1.0).then(|| row.shown(&figures::WRITES_PER_S));
     // The rate of an overloaded case is itself the maximum.
     let is_repeated = writes.as_ref() == Some(&highest) && !row.is_closed();
@@ -129,16 +130,15 @@ fn adds(report: &Report, group: &Group<'_>, line: &Line<'_>) -> Option<String> {
 
 /// A percentile, or the reason why it is missing. None if the case has no such times.
 pub(super) fn cell(row: &Row<'_>, figure: &Figure) -> Option<String> {
-    let case = row.case;
-    let reason = match (row.figure(figure), figure.series()?) {
-        (Some(value), _) => return Some(figure.show(value)),
-        (_, Series::Reads) if case.load.reads <= 0.0 => return None,
-        (_, Series::Writes | Series::Lag) if case.load.reads >= 1.0 => return None,
-        (_, Series::Lag) if case.replicas == 1 => "no follower",
-        (_, Series::Lag) if case.shards.is_some() || !row.runs[0].is_quorate() => "not measured",
-        (_, Series::Lag) if row.runs.iter().all(|run| run.leader().is_none()) => "no leader",
-        (_, Series::Lag) if figure.of_runs(&row.runs).is_empty() => "no answer",
-        _ => TOO_FEW,
+    if let Some(value) = row.figure(figure) {
+        return Some(figure.show(value));
+    }
+    let reason = match missing::why(row, figure)? {
+        Missing::NoFollower => "no follower",
+        Missing::NotMeasured => "not measured",
+        Missing::NoLeader => "no leader",
+        Missing::NoAnswer => "no answer",
+        Missing::TooFew => TOO_FEW,
     };
     Some(reason.to_owned())
 }
@@ -159,7 +159,7 @@ pub(super) fn of_goal(report: &Report, shown: &[Figure]) -> Vec<Figure> {
 
 pub(super) fn with_range(row: &Row<'_>, figure: &Figure, detail: Detail) -> String {
     let spread = row.figure(figure).map(|value| Spread::around(value, &row.values(|run| figure.known(run))));
-    detail.main_cell(spread, |value| figure.show(value))
+    detail.main_cell(spread, |value| figure.shown(value))
 }
 
 /// The title of the column that has a range.

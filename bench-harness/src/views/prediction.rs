@@ -5,7 +5,8 @@ use crate::analysis::predict::Prediction;
 use crate::analysis::predict::failures::{Failures, LeaderDeath};
 use crate::analysis::predict::model::{ClusterPrediction, Latency, QuorumPrediction};
 use crate::model::grouping::group_by;
-use crate::model::units::{NOT_MEASURED, counted, listed, show_us};
+use crate::model::shown::Shown;
+use crate::model::units::{NOT_MEASURED, counted, listed};
 
 /// The column of the quickest leaders names at most this many nodes. If there are more, it ends with "…".
 const NAMED_MAX: usize = 4;
@@ -72,17 +73,17 @@ fn nodes_may_fail(failures: &Failures, replicas: u8) -> String {
     }
 }
 
-/// The lowest and the highest latency over all leaders. If both have the same text, it is shown once.
+/// The lowest and the highest latency over all leaders. If both look the same, one is shown.
 fn range(latencies: &[Latency], figure: fn(&Latency) -> u64) -> String {
     let [low, high] = [latencies.iter().map(figure).min(), latencies.iter().map(figure).max()]
         .map(Option::unwrap_or_default);
-    let [low, high] = [low, high].map(show_us);
-    if low == high { low } else { format!("{low} to {high}") }
+    let [low, high] = [low, high].map(Shown::time);
+    if low == high { low.to_string() } else { format!("{low} to {high}") }
 }
 
 /// The leaders with the lowest median latency. None if the latency does not depend on the leader.
 fn quickest(latencies: &[Latency]) -> Option<String> {
-    let shown = |latency: &Latency| show_us(latency.p50_us);
+    let shown = |latency: &Latency| Shown::time(latency.p50_us);
     let best = latencies.iter().min_by_key(|latency| latency.p50_us).map(shown)?;
     let nodes = latencies.iter().filter(|latency| shown(latency) == best);
     let mut nodes: Vec<_> = nodes.map(|latency| latency.leader.to_string()).collect();

@@ -29,7 +29,7 @@ fn table(document: &mut Document, row: &Row<'_>, goal: Option<&Slo>, detail: Det
         let [median, before] = [quorum, quorum - 1].map(|copies| known_us(row, copies, P50));
         let missed: u64 = row.runs.iter().map(|run| missed(run, quorum)).sum();
         let wait = Wait::at(quorum, run);
-        let show = |us| WRITE_P50.show(us);
+        let show = |us| WRITE_P50.shown(us);
         let time =
             |at| match known_us(row, quorum, at).map(|us| Spread::around(us, &of_runs_us(row, quorum, at))) {
                 None if shows(row, quorum) => TOO_FEW.to_owned(),

@@ -3,6 +3,7 @@
 use super::caveats::caveats;
 use super::charts::fault_in_words;
 use super::troubles;
+use crate::analysis;
 use crate::analysis::rows::Row;
 use crate::model::grouping::group_by;
 use crate::model::report::{Calls, CatchUp, Event, Percentile, Report, Run, State, Verified};
@@ -110,7 +111,7 @@ fn problems(run: &Run) -> Vec<String> {
         remarks.push(format!("interrupted after {:.1} s, and not verified", run.duration_s));
     }
     remarks.extend(run.verified.iter().flat_map(verified));
-    remarks.extend(troubles::of_run(run));
+    remarks.extend(analysis::troubles::of_run(run).iter().map(troubles::describe));
     let generator = &run.generator;
     if generator.fell_behind {
         let delay = generator.schedule_lag_us.known(Percentile::P99);

@@ -1,33 +1,33 @@
 //! Both ways to scale: the summary of `scale`, and the result of the fault `add-shard`.
 
-use super::document::Document;
+use super::document::{Document, Paragraph};
 use super::overview::range_title;
 use super::remarks;
 use super::spread::Detail;
 use crate::analysis::rows::Row;
-use crate::analysis::scale::{Line, cores, harness_cores, resident_bytes, store_bytes};
+use crate::analysis::scale::{CpuUse, Line, cpu_share, resident_bytes, store_bytes};
 use crate::model::plan::ReadFrom;
 use crate::model::report::{Report, Run};
+use crate::model::shown::Shown;
 use crate::model::statistics::Spread;
-use crate::model::units::{count, counted, percent, show_bytes, show_count, show_seconds, show_us};
-
-/// The processors may have limited a rate if they worked for more than this part of the time.
-const BUSY_SHARE: f64 = 0.8;
+use crate::model::units::{count, counted, percent, show_count, show_seconds, show_us, shown_bytes};
 
 pub(super) fn table(document: &mut Document, report: &Report, lines: &[Line<'_>], detail: Detail) {
     let cells = |line: &Line<'_>| {
-        let cell = |values: Vec<f64>, show: fn(f64) -> String| detail.cell(Spread::of(&values), show);
+        let cell = |values: Vec<f64>, show: fn(f64) -> Shown| detail.cell(Spread::of(&values), show);
         let rates = line.row.values(|run| Some(run.calls().per_second));
         let memory = |of: fn(&Run) -> Option<f64>| {
-            cell(line.row.values(|run| of(run).filter(|_| !line.reads())), |bytes| show_bytes(bytes as u64))
+            cell(line.row.values(|run| of(run).filter(|_| !line.reads())), |bytes| shown_bytes(bytes as u64))
         };
         vec![
             line.size(line.row.case),
-            detail.main_cell(Spread::of(&rates), |rate| count(Some(rate))),
-            cell(line.ratios(), remarks::times),
+            detail.main_cell(Spread::of(&rates), |rate| count(Some(rate)).into()),
+            cell(line.ratios(), |ratio| Shown::rounded(ratio, 2, "×")),
             memory(store_bytes),
             memory(resident_bytes),
-            cell(line.row.values(|run| cpu_share(report, run)), |share| format!("{} %", percent(share))),
+            cell(line.row.values(|run| cpu_share(report, run)), |share| {
+                Shown::text(percent(share).to_string(), "%")
+            }),
         ]
     };
     let section = |lines: &[Line<'_>]| {
@@ -53,10 +53,6 @@ pub(super) fn table(document: &mut Document, report: &Report, lines: &[Line<'_>]
     document.sections("", &header, groups(lines).map(section).collect());
 }
 
-fn cpu_share(report: &Report, run: &Run) -> Option<f64> {
-    Some(cores(run)? / report.environment.cores as f64)
-}
-
 /// What has limited the rates, and whether all writes were found.
 pub(super) fn notes(report: &Report, lines: &[Line<'_>]) -> Vec<String> {
     let mut notes = Vec::new();
@@ -64,17 +60,14 @@ pub(super) fn notes(report: &Report, lines: &[Line<'_>]) -> Vec<String> {
         notes
             .push("The capacity is emulated, so ratios only show how evenly the work is divided.".to_owned());
     }
-    let most = |figure: &dyn Fn(&Run) -> Option<f64>| {
-        lines.iter().filter_map(|line| line.row.median(figure)).reduce(f64::max)
-    };
-    if let Some((all, harness)) = most(&|run| cpu_share(report, run)).zip(most(&harness_cores)) {
-        let verdict = match all.max(harness) > BUSY_SHARE {
+    if let Some(cpu) = CpuUse::highest(report, lines) {
+        let verdict = match cpu.may_be_limit() {
             true => "The CPUs may have been the limit, so choose a lower --capacity",
             false => "The CPUs were not the limit",
         };
         let cores = counted(report.environment.cores as u64, "core");
-        let all = percent(all);
-        let harness = percent(harness);
+        let all = percent(cpu.all);
+        let harness = percent(cpu.harness);
         notes.push(format!(
             "{verdict}: nodes and harness used up to {all} % of {cores}, the harness {harness} % of one."
         ));
@@ -107,25 +100,27 @@ pub(super) fn sentences(lines: &[Line<'_>]) -> Vec<String> {
 }
 
 /// What the fault `add-shard` did in a case: medians of its repeats, but the longest pause of any.
-pub(super) fn rebalance(row: &Row<'_>) -> Option<String> {
+pub(super) fn rebalance(row: &Row<'_>) -> Option<Paragraph> {
     let took = show_seconds(row.median(|run| Some(run.rebalance?.duration_s))?);
     let (shards, keys) = (row.case.started_shards(), show_count(row.case.load.keys));
-    let mut words = format!("The rebalance of {keys} keys to {shards} shards took {took}.");
+    let mut sentences = vec![format!("The rebalance of {keys} keys to {shards} shards took {took}.")];
     let all = || row.runs.iter().filter_map(|run| run.rebalance);
     let Some(pause_us) = all()
         .map(|rebalance| rebalance.pause_max_us)
         .collect::<Option<Vec<_>>>()
         .and_then(|all| all.into_iter().max())
     else {
-        return Some(words + " It outlasted the load: for its pause and rate, choose a longer --duration.");
+        sentences
+            .push("It outlasted the load: for its pause and rate, choose a longer --duration.".to_owned());
+        return Some(sentences);
     };
     let before = all().filter_map(|rebalance| rebalance.pause_max_before_us).max();
     let before = before.map_or(String::new(), |before_us| format!(" ({} before)", show_us(before_us)));
-    words += &format!(" Meanwhile the longest call took {}{before}.", show_us(pause_us));
+    sentences.push(format!("Meanwhile the longest call took {}{before}.", show_us(pause_us)));
     let rates =
         row.median(|run| run.rebalance?.rate_share).zip(row.median(|run| run.rebalance?.rate_after_share));
-    words.extend(rates.map(|(during, after)| {
-        format!(" The rate was {} % of that before, and {} % afterwards.", percent(during), percent(after))
+    sentences.extend(rates.map(|(during, after)| {
+        format!("The rate was {} % of that before, and {} % afterwards.", percent(during), percent(after))
     }));
-    Some(words)
+    Some(sentences)
 }

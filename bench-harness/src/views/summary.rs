@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use super::caveats::caveats;
 use super::charts::as_it_ran;
 use super::document::{Block, Document};
+use super::headline::Answer;
 use super::spread::Detail;
-use super::{
-    advice, builds, faults, headline, models, overview, receipts, remarks, scale, terminal, troubles, versus,
-};
+use super::{advice, builds, faults, models, overview, receipts, remarks, scale, terminal, troubles, versus};
 use crate::analysis::answer::{self, Group};
 use crate::analysis::costs::Difference;
 use crate::analysis::fail_if;
@@ -30,10 +29,11 @@ pub(super) fn write(document: &mut Document, report: &Report) {
     let groups = answer::groups(report);
     caption(report, &groups).into_iter().for_each(|line| document.note(line));
     table(document, report);
-    let noise_max = if advice::lines(&groups).count() > SHORT_LINES { 1 } else { usize::MAX };
+    let noise_max = if answer::lines(&groups).count() > SHORT_LINES { 1 } else { usize::MAX };
     notes(report).into_iter().chain(caveats(report, noise_max)).for_each(|note| document.note(note));
     document.add(Block::Warnings(remarks::alarms(report)));
-    headline::sentences(report).into_iter().for_each(|sentence| document.add(Block::Lead(sentence)));
+    let answer = Answer { figures: Vec::new(), ..Answer::of(report) };
+    answer.texts().for_each(|text| document.add(Block::Lead(text)));
     faults::cost_beside_benefit(document, report);
     document.list(fail_if::verdicts(report));
 }
@@ -89,7 +89,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
 /// What all lines of the table have in common: one line with the cluster and the load, and then any further settings
 /// and faults.
 pub(super) fn caption(report: &Report, groups: &[Group<'_>]) -> Vec<String> {
-    let rows: Vec<_> = advice::lines(groups).map(|line| &line.row).collect();
+    let rows: Vec<_> = answer::lines(groups).map(|line| &line.row).collect();
     let Some(first) = rows.first() else { return Vec::new() };
     let mut cases: Vec<_> = rows.iter().map(|row| as_it_ran(row)).collect();
     let mut faults = cases[0].faults.clone();

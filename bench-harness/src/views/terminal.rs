@@ -1,8 +1,7 @@
 //! Writes a document as text that fits the lines of a terminal.
 
-use std::fmt::Write as _;
-
 use console::Term;
+use quorate_command_line::wrap;
 
 use super::document::{Block, Document, Table};
 
@@ -117,28 +116,13 @@ fn draw_table(table: &Table, width: usize) -> String {
     text
 }
 
-/// Wraps text into lines of at most `width` characters, and indents all lines but the first. A line is longer
-/// only if a single word is.
+/// Like [`wrap::wrapped`], but no line ends between a number and its unit, or within "n = 2".
 fn wrapped(text: &str, width: usize, indent: usize) -> String {
-    let mut lines = String::new();
-    let mut letters = 0;
-    // No line ends between a number and its unit, or within "n = 2".
     let bound = [" µs", " ms", " s ", " %", " ×", " = "]
         .iter()
         .fold(text.to_owned(), |text, part| text.replace(part, &part.replace(' ', NO_BREAK)));
-    for word in bound.split_ascii_whitespace() {
-        let more = word.chars().count();
-        if letters > 0 && letters + 1 + more > width {
-            let _ = write!(lines, "\n{:indent$}", ""); // writing to a String cannot fail
-            letters = indent;
-        } else if letters > 0 {
-            lines.push(' ');
-            letters += 1;
-        }
-        lines.push_str(word);
-        letters += more;
-    }
-    lines.replace(NO_BREAK, " ") + "\n"
+    let words: Vec<_> = bound.split_ascii_whitespace().collect();
+    wrap::wrapped(&words.join(" "), width, indent).replace(NO_BREAK, " ")
 }
 
 /// A list of terms with their explanations beside them.

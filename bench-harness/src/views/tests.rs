@@ -203,7 +203,7 @@ fn the_proxy_is_compared_with_redis_and_not_with_quorate() {
 }
 
 #[test]
-fn a_cluster_that_ran_already_is_not_described_by_this_machine() {
+fn a_report_of_a_connected_cluster_leaves_out_this_machines_disk() {
     let mut report = whole();
     assert!(page(&report).contains("µs per sync"));
     let connected = System::Connected(vec!["10.0.0.1:7401".to_owned()]);

@@ -1,21 +1,16 @@
 //! Quorate beside Redis: the table of `versus --results`, and the headline that says it in a few sentences.
 
-use super::document::{Block, Document};
+use super::document::{Block, Document, Paragraph};
 use super::remarks::{conditions, times, warnings};
 use super::spread::{self, Detail};
 use crate::analysis::pairs::Pairs;
 use crate::analysis::versus::{Section, Standing, sections};
 use crate::model::figures::{DISK_BYTES, WRITE_P50, WRITES_PER_S};
 use crate::model::plan::{Arrivals, Preparation};
-use crate::model::report::{Report, Run};
-use crate::model::units::{
-    NOT_MEASURED, count, counted, format_duration, listed, show_count, show_us, three_digits,
-};
+use crate::model::report::Report;
+use crate::model::shown::Shown;
+use crate::model::units::{NOT_MEASURED, count, counted, format_duration, listed, show_count, show_us};
 use crate::systems::peers::survives;
-
-/// The load generator has one thread. If the harness uses more than this part of a core, that thread may limit
-/// the rate.
-const GENERATOR_BUSY: f64 = 0.9;
 
 /// The table, with each store's guarantee and the conditions. None if the report has no such figures.
 pub fn table(report: &Report) -> Option<Document> {
@@ -27,7 +22,7 @@ pub fn table(report: &Report) -> Option<Document> {
 fn opening(report: &Report) -> Option<Document> {
     let mut document = Document::default();
     document.add(Block::Warnings(warnings(report)));
-    document.add(Block::Lead(sentences(report)?.join(" ")));
+    document.add(Block::Lead(paragraphs(report)?.concat().join(" ")));
     Some(document)
 }
 
@@ -88,7 +83,7 @@ pub fn headline(report: &Report) -> Option<Document> {
 }
 
 /// The first rate of writes, and where Quorate is behind. None if the report has no such figures.
-pub(super) fn sentences(report: &Report) -> Option<Vec<String>> {
+pub(super) fn paragraphs(report: &Report) -> Option<Vec<Paragraph>> {
     let sections = sections(report);
     let rate = |Section { case, lines, .. }: &Section<'_>| {
         let line = lines
@@ -103,12 +98,12 @@ pub(super) fn sentences(report: &Report) -> Option<Vec<String>> {
             spread::range(line.ratio.range)
         ))
     };
-    (!sections.is_empty())
-        .then(|| sections.iter().find_map(rate).into_iter().chain([standings(&sections)]).collect())
+    let rate = sections.iter().find_map(rate).map(|sentence| vec![sentence]);
+    (!sections.is_empty()).then(|| rate.into_iter().chain([standings(&sections)]).collect())
 }
 
 /// Counts the lines of each standing, and names all in which Quorate is behind.
-fn standings(sections: &[Section<'_>]) -> String {
+fn standings(sections: &[Section<'_>]) -> Paragraph {
     let [ahead, equal, unclear, behind] =
         [Standing::Ahead, Standing::Equal, Standing::Unclear, Standing::Behind].map(|standing| {
             let lines =
@@ -121,9 +116,10 @@ fn standings(sections: &[Section<'_>]) -> String {
     let named = if behind.is_empty() { String::new() } else { format!(": {}", listed(&behind)) };
     let [ahead, equal, unclear, behind] = [ahead, equal, unclear, behind].map(|lines| lines.len());
     let all = ahead + equal + unclear + behind;
-    format!(
-        "Of {all} results, {unclear} are unclear. Quorate is ahead in {ahead}, equal in {equal}, and behind in {behind}{named}."
-    )
+    vec![
+        format!("Of {all} results, {unclear} are unclear."),
+        format!("Quorate is ahead in {ahead}, equal in {equal}, and behind in {behind}{named}."),
+    ]
 }
 
 fn cells(name: String, section: &Section<'_>, line: &Pairs, detail: Detail) -> [String; 5] {
@@ -135,8 +131,9 @@ fn cells(name: String, section: &Section<'_>, line: &Pairs, detail: Detail) -> [
         None => NOT_MEASURED,
     };
     let [quorate, redis] =
-        line.shown(&section.runs).map(|store| detail.cell(Some(store), |value| line.figure.show(value)));
-    [name, quorate, redis, detail.main_cell(Some(line.ratio), three_digits), standing.to_owned()]
+        line.shown(&section.runs).map(|store| detail.cell(Some(store), |value| line.figure.shown(value)));
+    let ratio = detail.main_cell(Some(line.ratio), |ratio| Shown::three_digits(ratio, ""));
+    [name, quorate, redis, ratio, standing.to_owned()]
 }
 
 fn name(line: &Pairs) -> String {
@@ -204,14 +201,8 @@ fn floor(Section { case, runs, lines }: &Section<'_>) -> Option<String> {
 
 /// Says which rates may be those of the load generator, and not those of a store.
 pub(super) fn generator_limits(sections: &[Section<'_>]) -> Vec<String> {
-    let is_busy =
-        |run: &Run| run.harness.as_ref().is_some_and(|usage| usage.cpu_s() > GENERATOR_BUSY * run.duration_s);
     let of_store = |(side, store): (usize, &str)| {
-        let full = sections.iter().filter(|section| {
-            section.case.load.arrivals == Arrivals::Closed
-                && section.case.preparation != Some(Preparation::Restart)
-        });
-        let limited = full.filter(|section| section.runs.iter().any(|runs| is_busy(runs[side])));
+        let limited = sections.iter().filter(|section| section.may_be_generator_bound(side));
         let limited: Vec<_> =
             limited.map(|section| format!("{} at {}", name(&section.lines[0]), load(section))).collect();
         (!limited.is_empty()).then(|| {

@@ -31,6 +31,9 @@ const GROUP_MIN: usize = 5;
 /// gives the same answer.
 const SEED: u64 = 1;
 
+/// The machine's speed drifts if groups of consecutive runs differ in more than this fraction of the comparisons.
+const DRIFT_SHARE: f64 = 0.05;
+
 /// How much repeated runs of the same case differ within one report.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct EqualRuns {
@@ -82,7 +85,34 @@ pub struct EqualFigure {
     pub called_by_time: usize,
 }
 
+/// How many comparisons of a figure there were in all cases, and how many showed a difference.
+pub(crate) struct Tally {
+    pub(crate) compared: usize,
+    pub(crate) differing: usize,
+}
+
 impl EqualRuns {
+    pub(crate) fn random_groups(&self) -> Tally {
+        let figures = || self.cases.iter().flat_map(|case| &case.figures);
+        Tally {
+            compared: figures().count() * self.splits,
+            differing: figures().map(|figure| figure.called).sum(),
+        }
+    }
+
+    pub(crate) fn consecutive_groups(&self) -> Tally {
+        let figures = self.cases.iter().flat_map(|case| &case.figures);
+        Tally {
+            compared: self.cases.iter().map(|case| case.figures.len() * case.pairs_by_time).sum(),
+            differing: figures.map(|figure| figure.called_by_time).sum(),
+        }
+    }
+
+    pub(crate) fn drifts(&self) -> bool {
+        let Tally { compared, differing } = self.consecutive_groups();
+        differing as f64 > compared as f64 * DRIFT_SHARE
+    }
+
     /// Divides the runs of each case into groups and compares them. Fails if no case has enough runs for two
     /// groups. `name` is the name of the report.
     pub fn check(name: String, report: &Report, figures: &[Figure], alpha: f64) -> Result<Self, Failure> {

@@ -18,8 +18,9 @@ pub use tails::Tails;
 
 use super::report::Percentile::{self, Max, P50, P90, P99, P99_9};
 use super::report::{Distribution, Node, Run};
+use super::shown::Shown;
 use super::statistics::median;
-use super::units::{NOT_MEASURED, show_bytes, show_count, show_share, show_us};
+use super::units::{NOT_MEASURED, show_count, shown_bytes, shown_share, shown_us, shown_without_writes};
 
 pub const WRITES_PER_S: Figure =
     Figure::new("writes_per_s", "writes/s", Unit::PerSecond, |run| Some(run.writes.per_second));
@@ -277,22 +278,25 @@ impl Figure {
 
     /// Formats a value with its unit. The text has enough digits to show a change of 1 %.
     pub fn show(&self, number: impl Into<Option<f64>>) -> String {
-        let Some(number) = number.into() else { return NOT_MEASURED.to_owned() };
+        number.into().map_or(NOT_MEASURED.to_owned(), |number| self.shown(number).to_string())
+    }
+
+    pub(crate) fn shown(&self, number: f64) -> Shown {
         match self.unit {
             Unit::Seconds if number == ENDLESS && *self == STOPPED => {
-                "no writes until the run ended".to_owned()
+                Shown::text("no writes until the run ended", "")
             }
-            _ if number == ENDLESS => "never".to_owned(),
-            Unit::Share => show_share(Some(number)),
-            Unit::Ratio => format!("{number:.*}", if number < 0.01 { 4 } else { 3 }),
-            Unit::PerSecond if number < 100.0 => tenths(number),
-            Unit::PerSecond | Unit::FailedCalls => show_count(number.round() as u64),
-            Unit::Microseconds if number < 100.0 => format!("{number:.1} µs"),
-            Unit::Microseconds => show_us(number.round() as u64),
-            Unit::Seconds => super::units::without_writes(number),
-            Unit::Bytes if number < 100.0 => format!("{} B", tenths(number)),
-            Unit::Bytes if number < 10_240.0 => format!("{} B", show_count(number.round() as u64)),
-            Unit::Bytes => show_bytes(number.round() as u64),
+            _ if number == ENDLESS => Shown::text("never", ""),
+            Unit::Share => shown_share(number),
+            Unit::Ratio => Shown::rounded(number, if number < 0.01 { 4 } else { 3 }, ""),
+            Unit::PerSecond if number < 100.0 => tenths(number).into(),
+            Unit::PerSecond | Unit::FailedCalls => show_count(number.round() as u64).into(),
+            Unit::Microseconds if number < 100.0 => Shown::rounded(number, 1, "µs"),
+            Unit::Microseconds => shown_us(number),
+            Unit::Seconds => shown_without_writes(number),
+            Unit::Bytes if number < 100.0 => Shown::text(tenths(number), "B"),
+            Unit::Bytes if number < 10_240.0 => Shown::text(show_count(number.round() as u64), "B"),
+            Unit::Bytes => shown_bytes(number.round() as u64),
         }
     }
 }

@@ -8,7 +8,6 @@
 
 mod machine;
 mod probe;
-mod utc;
 
 use std::fs;
 use std::path::Path;
@@ -20,8 +19,6 @@ use quorate_server::machine::Mount;
 use super::directories::DataDirs;
 use crate::model::failure::Failure;
 use crate::model::report::{Disk, Environment, FsyncProbe, LoopbackProbe, TimerProbe};
-
-pub use utc::utc;
 
 /// Text that a report has in place of a fact that the machine does not reveal.
 const UNKNOWN: &str = "unknown";
@@ -110,6 +107,11 @@ fn text_or_unknown(text: &str) -> String {
     if text.is_empty() { UNKNOWN } else { text }.to_owned()
 }
 
+/// Formats a point in time by RFC 3339 in UTC: `2026-11-22T17:02:57Z`.
+pub fn utc(time: SystemTime) -> String {
+    jiff::Timestamp::try_from(time).unwrap_or_default().strftime("%FT%TZ").to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -145,5 +147,11 @@ mod tests {
     fn an_environment_reads_back_from_its_json() {
         let json = serde_json::to_string(&environment()).unwrap();
         assert_eq!(serde_json::from_str::<Environment>(&json).unwrap(), environment());
+    }
+
+    #[test]
+    fn times_are_written_in_utc() {
+        let time = SystemTime::UNIX_EPOCH + std::time::Duration::from_millis(1_795_366_977_900);
+        assert_eq!(utc(time), "2026-11-22T17:02:57Z");
     }
 }

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_between_the_ends_whatever_comes() {
+    fn any_value_is_placed_within_the_axis() {
         for scale in [Scale::Linear, Scale::Time, Scale::Log, Scale::Quantile] {
             for numbers in [&[][..], &[0.0], &[7.0], &[0.0, 1e9], &[f64::NAN, 3.0], &[1e-320, f64::MAX]] {
                 let axis = axis(scale, numbers);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn each_nine_takes_as_much_room() {
+    fn p90_p99_and_p99_9_are_evenly_spaced() {
         let axis = axis(Scale::Quantile, &[QUANTILE_MAX]);
         let [median, p90, p99, p99_9] = [0.5, 0.9, 0.99, 0.999].map(|quantile| axis.position(quantile));
         assert_eq!(median, 0.0);

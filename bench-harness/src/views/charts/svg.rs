@@ -101,15 +101,18 @@ pub(super) fn column_width<'a>(texts: impl Iterator<Item = &'a String>, width_ma
 }
 
 /// Breaks a text into lines: after a comma if possible, which keeps numbers with their units.
-pub(super) fn wrapped(mut text: &str, width: f64) -> Vec<&str> {
+pub(super) fn wrapped(text: &str, width: f64) -> Vec<&str> {
+    let letters = ((width / LETTER_WIDTH) as usize).max(1);
     let mut lines = Vec::new();
-    while let Some((limit, _)) = text.char_indices().nth((width / LETTER_WIDTH) as usize) {
-        let gap = ["; ", ", ", ": ", " (", " "].iter().find_map(|gap| text[..limit].rfind(gap));
-        let (line, rest) = text.split_at(gap.map_or(limit, |gap| gap + 1));
-        lines.push(line.trim_end());
-        text = rest.trim_start();
+    for mut line in quorate_command_line::wrap::lines(text, letters, 0, &["; ", ", ", ": ", " ("]) {
+        // A word that is too long would run out of the picture, so it is cut.
+        while !line.is_empty() {
+            let (first, rest) =
+                line.split_at(line.char_indices().nth(letters).map_or(line.len(), |(at, _)| at));
+            lines.push(first);
+            line = rest;
+        }
     }
-    lines.extend((!text.is_empty()).then_some(text));
     lines
 }
 

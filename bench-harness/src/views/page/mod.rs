@@ -5,7 +5,8 @@ mod tests;
 
 use super::caveats::caveats;
 use super::document::{Block, Document};
-use super::{advice, case, charts, conditions, details, faults, headline, html, remarks, summary};
+use super::headline::Answer;
+use super::{case, charts, conditions, details, faults, headline, html, remarks, summary};
 use crate::analysis::question::Question;
 use crate::analysis::rows::rows;
 use crate::analysis::{answer, fail_if};
@@ -13,7 +14,8 @@ use crate::model::report::Report;
 
 /// Everything, as one HTML page. The answer, its charts and the terminal's table are open, and the rest is folded.
 pub fn page(report: &Report) -> String {
-    let (mut document, rows) = (Document::default(), rows(report));
+    let mut document = Document::default();
+    let rows = rows(report);
     let (title, rest) = title_and_rest(report);
     document.add(Block::Warnings(remarks::alarms(report)));
     let conditions_note = [vec![caption(report)], caveats(report, usize::MAX)].concat().join(" ");
@@ -62,27 +64,25 @@ pub fn headline_chart_svg(report: &Report) -> String {
 /// Divides the answer. The title has the first sentence of each of its main parts.
 fn title_and_rest(report: &Report) -> (String, Vec<String>) {
     let question = Question::of(report);
-    let mut figures = headline::main_figures(report);
+    let mut answer = Answer::of(report);
     // A title with the figures of one of several rows would seem to speak for all.
-    let has_several = figures.len() > 1;
+    let has_several = answer.figures.len() > 1;
     if has_several && headline::is_about_faults(report) {
-        figures.clear();
+        answer.figures.clear();
     }
-    let mut parts = [headline::sentences(report), figures.clone()].concat();
+    let Answer { events, conclusion, figures } = &mut answer;
     let main_parts = match question {
-        Question::Quorums | Question::Receipts => [Some(advice::choice(report)), figures.first().cloned()],
+        Question::Quorums | Question::Receipts if report.runs.is_empty() => [None, None],
+        Question::Quorums | Question::Receipts => [conclusion.first_mut(), figures.first_mut()],
         // Each need has its own best model, and a title would favour one.
         Question::Models => [None, None],
         _ if has_several => [None, None],
-        _ => [figures.first().or(parts.first()).cloned(), None],
+        _ => [figures.first_mut().or(events.first_mut()).or(conclusion.first_mut()), None],
     };
-    let mut title = Vec::new();
-    for part in parts.iter_mut().filter(|part| main_parts.iter().flatten().any(|main| main == *part)) {
-        let (first, rest) = part.split_at(part.find(". ").map_or(part.len(), |stop| stop + 1));
-        title.push(first.to_owned());
-        *part = rest.trim_start().to_owned();
-    }
-    (if title.is_empty() { headline::title(question).to_owned() } else { title.join(" ") }, parts)
+    let main_parts = main_parts.into_iter().flatten().filter(|sentences| !sentences.is_empty());
+    let title: Vec<_> = main_parts.map(|sentences| sentences.remove(0)).collect();
+    let title = if title.is_empty() { headline::title(question).to_owned() } else { title.join(" ") };
+    (title, answer.texts().collect())
 }
 
 fn caption(report: &Report) -> String {

@@ -147,7 +147,7 @@ fn what_others_wrote_is_text_wherever_it_stands() {
 }
 
 #[test]
-fn a_case_in_detail_has_its_nodes_and_its_way_back() {
+fn the_details_of_a_case_show_its_nodes_and_its_catch_up() {
     let mut report = report();
     report.runs = vec![run(1), run_with_a_pause()];
     report.runs[1].catch_ups.push(CatchUp { node: 2, t_s: 6.0, entries: 1, bytes: 1, drained_s: None });
